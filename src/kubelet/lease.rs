@@ -14,21 +14,24 @@ const NAMESPACE: &str = "kube-node-lease";
 const DURATION_SECONDS: i32 = 40;
 /// A quarter of the duration (upstream's `nodeLeaseRenewIntervalFraction`).
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Wait after a failed renewal; short enough for several retries before the node counts as lost.
-const RETRY: Duration = Duration::from_secs(2);
+/// The first wait after a failed renewal. A new node's first attempt fails because its Node is still being created.
+const RETRY_MIN: Duration = Duration::from_millis(100);
+/// Short enough for several retries before the node counts as lost.
+const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// Renews the lease until `stop`.
 pub async fn run(client: Client, node: String, stop: CancellationToken) {
-    let mut held = None;
+    let (mut held, mut retry) = (None, RETRY_MIN);
     loop {
         let wait = match renew(&client, &node, held.take()).await {
             Ok(lease) => {
-                held = Some(lease);
+                (held, retry) = (Some(lease), RETRY_MIN);
                 INTERVAL
             }
             Err(error) => {
                 tracing::debug!(node, %error, "node lease not renewed; retrying");
-                RETRY
+                let next = (retry * 2).min(RETRY_MAX);
+                std::mem::replace(&mut retry, next)
             }
         };
         tokio::select! {

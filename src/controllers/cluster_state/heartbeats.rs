@@ -19,6 +19,8 @@ use tokio::time::Instant;
 
 /// The namespace of the kubelets' leases.
 const NAMESPACE: &str = "kube-node-lease";
+/// How our kubelets' `containerRuntimeVersion` begins.
+const RUNTIME: &str = "coracle://";
 /// How often leases are read (upstream's `--node-monitor-period`).
 const PERIOD: Duration = Duration::from_secs(5);
 /// The most that one round adds: if this process was stopped or the API did not answer, missing heartbeats prove
@@ -42,6 +44,8 @@ struct NodeFields {
     has_posted: bool,
     /// The condition's `lastHeartbeatTime`. The node controller does not change it.
     posted: Option<jiff::Timestamp>,
+    /// Whether one of our kubelets wrote the status. It may have failed before it created its lease.
+    has_kubelet: bool,
 }
 
 #[derive(Debug)]
@@ -65,7 +69,9 @@ fn node_fields(node: &Node) -> NodeFields {
         .iter()
         .flat_map(|s| s.conditions.iter().flatten());
     let ready = conditions.into_iter().find(|c| c.type_ == "Ready");
+    let info = node.status.as_ref().and_then(|s| s.node_info.as_ref());
     NodeFields {
+        has_kubelet: info.is_some_and(|info| info.container_runtime_version.starts_with(RUNTIME)),
         uid: node.metadata.uid.clone(),
         has_posted: ready.is_some(),
         posted: ready.and_then(|c| Some(c.last_heartbeat_time.as_ref()?.0)),
@@ -130,13 +136,15 @@ impl Heartbeats {
         touched
     }
 
-    /// Time since the last heartbeat. Zero for a node with a status but without a lease: it has no kubelet, and whoever
+    /// Time since the last heartbeat. Zero for a node with a status but with neither a lease nor a kubelet: whoever
     /// wrote its status is responsible for it.
     pub fn silence(&self, node: &Node) -> Duration {
         let name = node.metadata.name.as_deref().unwrap_or_default();
         let heartbeat = self.nodes.get(name);
         heartbeat
-            .filter(|heartbeat| heartbeat.lease.is_some() || !heartbeat.sign.has_posted)
+            .filter(|NodeHeartbeat { sign, lease, .. }| {
+                lease.is_some() || sign.has_kubelet || !sign.has_posted
+            })
             .filter(|heartbeat| heartbeat.sign == node_fields(node))
             .map_or(Duration::ZERO, |heartbeat| heartbeat.silence)
     }
@@ -206,6 +214,21 @@ mod tests {
     fn node(posted: &str, version: u64) -> Value {
         json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n", "uid": "N", "resourceVersion": version.to_string()},
             "status": {"conditions": [{"type": "Ready", "status": "True", "lastHeartbeatTime": posted}]}})
+    }
+
+    #[test]
+    fn a_kubelet_that_fails_before_its_first_lease_is_silent() {
+        let mut node = node("2026-01-01T00:00:00Z", 1);
+        node["status"]["nodeInfo"] = json!({"containerRuntimeVersion": "coracle://0.1.0"});
+        let mut state = ClusterState::of(&[node]);
+        for _ in 0..3 {
+            state.apply(ObjectChange::Heartbeats(LeaseRound {
+                elapsed: PERIOD,
+                leases: BTreeMap::new(),
+            }));
+        }
+        let node = state.nodes.get(&(String::new(), "n".into())).unwrap();
+        assert_eq!(state.heartbeats.silence(node), PERIOD * 2);
     }
 
     #[test]
