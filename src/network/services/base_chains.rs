@@ -46,8 +46,10 @@ pub fn chains(config: &ProxyConfig) -> Vec<Chain> {
     for family in IpFamily::BOTH {
         let (header, digit) = (family.header(), family.digit());
         let key = format!("{header} daddr . meta l4proto . th dport");
+        // For `meta l4proto` in a set with ranges, nft 1.0.6 (Debian 12) emits a byte swap that Linux 7.3 refuses.
+        let with_source = format!("{header} daddr . ct protocol . th dport . {header} saddr");
         before = before.rule(format!(
-            "{key} @svc-guarded{digit} {key} . {header} saddr != @svc-guests{digit} drop"
+            "{key} @svc-guarded{digit} {with_source} != @svc-guests{digit} drop"
         ));
         dispatch = dispatch.rule(format!("{key} vmap @svc-ways{digit}"));
         on_node.push(format!(
