@@ -11,6 +11,7 @@ mod certificates;
 mod clock;
 mod cluster_config;
 mod cluster_membership;
+pub mod cluster_seed;
 pub mod cluster_upgrade;
 mod dns;
 pub mod host_record;
@@ -110,6 +111,8 @@ pub struct NodeConfig {
     pub mesh_listen: SocketAddr,
     /// The cluster to join; `None`: create one or continue in the present one.
     pub join: Option<JoinPlan>,
+    /// The file with the seed of the cluster to create.
+    pub seed: Option<PathBuf>,
     pub cgroup_root: String,
     pub profile: Profile,
     /// Whether `RuntimeDefault` is the seccomp profile of containers without one.
@@ -159,6 +162,7 @@ impl NodeConfig {
             mesh_addresses: self.mesh_addresses(),
             limits: Limits::default(),
             join: self.join.clone(),
+            seed: self.seed.clone(),
         }
     }
 

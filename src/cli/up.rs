@@ -13,7 +13,7 @@ use crate::mesh::join::Role;
 use crate::network::overlay::Mode;
 use crate::network::{CLUSTER_CIDR, ClusterCidr, PodCidr};
 use crate::node::host_record::{self, HostRecord};
-use crate::node::{ClusterConfig, JoinPlan, Node, NodeConfig};
+use crate::node::{ClusterConfig, JoinPlan, Node, NodeConfig, cluster_seed};
 use crate::object::address_pool::AddressPool;
 use crate::profile::Profile;
 use std::collections::BTreeSet;
@@ -130,6 +130,10 @@ pub struct NodeFlags {
     /// `images` beside the file of --config].
     #[arg(long, value_name = "DIR")]
     image_dir: Vec<PathBuf>,
+    /// Seed from `coracle token create --seed`, with which this node creates its cluster; the node then deletes it
+    /// [default: cluster-seed.json beside the file of --config or in /etc/coracle, if there is one].
+    #[arg(long, value_name = "FILE")]
+    seed: Option<PathBuf>,
     /// File with the DNS resolvers for names outside the cluster, and the search domains of pods.
     #[arg(long, value_name = "FILE", default_value = host_record::RESOLV_CONF)]
     resolv_conf: PathBuf,
@@ -220,6 +224,15 @@ fn apply_dirs(
     Ok(found)
 }
 
+/// The requested seed, or else one that is beside the configuration.
+fn seed_file(
+    requested: Option<PathBuf>,
+    config_file: Option<&Path>,
+) -> Result<Option<PathBuf>, std::io::Error> {
+    let usual = folders(Vec::new(), config_file, cluster_seed::FILE)?;
+    Ok(requested.or_else(|| usual.into_iter().find(|file| file.exists())))
+}
+
 /// Starts the node. `join` may wait for DNS, so it is called after all checks that can fail immediately.
 fn start(
     args: NodeFlags,
@@ -275,6 +288,7 @@ fn start(
         overlay: args.overlay,
         mesh_listen: args.member.mesh_listen,
         join: join(role.unwrap_or(Role::Server), cluster.as_ref())?,
+        seed: seed_file(args.seed, config_file)?,
         cgroup_root: names.cgroup_root,
         profile,
         seccomp_default: args.seccomp_default,

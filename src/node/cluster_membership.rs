@@ -1,6 +1,7 @@
 //! This node's cluster membership: created, joined, or restored after a restart. Starts the mesh.
 
 use super::cluster_config::ClusterConfig;
+use super::cluster_seed;
 use super::removal::{self, RemovedNodesList};
 use crate::mesh::identity::{
     Authority, NodeIdentity, NodeSubject, certificates, fingerprint, install_keys, write_private,
@@ -47,6 +48,8 @@ pub struct MembershipConfig {
     /// The cluster to join, or the current addresses of this cluster's servers; `None`: create a cluster or continue in
     /// the present one.
     pub join: Option<JoinPlan>,
+    /// The file with the seed of the cluster to create.
+    pub seed: Option<PathBuf>,
 }
 
 /// The setting with a joining node's pod network.
@@ -99,6 +102,9 @@ impl ClusterMembership {
             (None, Some(plan)) => join_cluster(config, plan, &identity, &time).await?,
             (None, None) => create_cluster(config, &identity, &time)?,
         };
+        if let (Some(seed), Some((_, trusted))) = (&config.seed, identity.credential()?) {
+            cluster_seed::remove(seed, &trusted);
+        }
         if cluster_config.node_name != config.node_name {
             anyhow::bail!(
                 "this node is a member named {}, and its name cannot change to {}; start it with --node-name {}, or run `coracle reset` to make it a new node",
@@ -169,7 +175,11 @@ fn create_cluster(
     identity: &NodeIdentity,
     time: &TimeFloor,
 ) -> Result<ClusterConfig, anyhow::Error> {
-    let authority = Authority::open(&pki_dir(&config.data_dir))?;
+    let pki = pki_dir(&config.data_dir);
+    if let Some(seed) = &config.seed {
+        cluster_seed::install(seed, &config.data_dir, &pki)?;
+    }
+    let authority = Authority::open(&pki)?;
     let subject = NodeSubject {
         name: config.node_name.clone(),
         server: true,

@@ -105,6 +105,7 @@ impl Node {
         };
         let masters = client("system:coracle", &["system:masters"]);
         let _ = reader.set(masters.clone());
+        super::cluster_seed::store_tokens(&config.data_dir, &masters).await?;
         let report = CertificatesApi {
             mesh: membership.mesh.clone(),
             authority: authority.clone(),

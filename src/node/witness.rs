@@ -117,6 +117,7 @@ impl Witness {
             data_dir: config.data_dir.clone(),
             node_name: config.node_name,
             pod_cidr: None,
+            seed: None,
             overlay: None,
             mesh_listen: config.mesh_listen,
             mesh_addresses,

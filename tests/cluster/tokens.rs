@@ -1,12 +1,57 @@
-//! Refused joins and removed nodes leave nothing behind that blocks later joins or a certificate rotation.
+//! Join tokens: those from before the cluster exists, and what refused joins and removed nodes leave behind.
 
-use crate::common::{eventually, run};
+use crate::common::{coracle, eventually, run};
 use crate::lab::Lab;
 
-pub const TESTS: &[(&str, fn())] = &[(
-    "refused_joins_and_removed_nodes_leave_nothing_behind",
-    refused_joins_and_removed_nodes_leave_nothing_behind,
-)];
+pub const TESTS: &[(&str, fn())] = &[
+    (
+        "refused_joins_and_removed_nodes_leave_nothing_behind",
+        refused_joins_and_removed_nodes_leave_nothing_behind,
+    ),
+    (
+        "nodes_join_with_tokens_from_before_the_first_start",
+        nodes_join_with_tokens_from_before_the_first_start,
+    ),
+];
+
+fn nodes_join_with_tokens_from_before_the_first_start() {
+    let card = tempfile::tempdir().unwrap();
+    let [config, seed] = ["coracle.toml", "cluster-seed.json"].map(|name| card.path().join(name));
+    std::fs::write(&config, "").unwrap();
+    let create = |role: &str| {
+        let create = ["token", "create", "--role", role, "--seed"];
+        run(coracle().args(create).arg(&seed))
+    };
+    let mut lab = Lab::new();
+    lab.add_node();
+    lab.nodes[0].options = vec![format!("--config={}", config.display())];
+
+    // A damaged seed must not give a cluster that none of the other cards can join.
+    std::fs::write(&seed, "{").unwrap();
+    create("agent").must_fail_with("not a cluster's seed");
+    run(&mut lab.nodes[0].up_command()).must_fail_with("not a cluster's seed");
+    std::fs::remove_file(&seed).unwrap();
+
+    let tokens = ["server", "agent"].map(|role| (role, create(role).must().stdout));
+    let copy = std::fs::read(&seed).unwrap();
+    lab.nodes[0].up();
+    assert!(!seed.exists(), "the cluster's key is still on the card");
+    for (role, token) in &tokens {
+        let number = lab.add_node();
+        lab.join(number, 0, token.trim(), role);
+        lab.await_ready(number);
+    }
+
+    // As on a card that cannot be written: the seed is still there at the next start.
+    let id = &tokens[1].1.split_once("::").unwrap().1[..6];
+    let listed = |lab: &Lab| lab.nodes[0].coracle(&["token", "list"]).must().stdout;
+    assert!(listed(&lab).contains(id));
+    lab.nodes[0].coracle(&["token", "revoke", id]).must();
+    std::fs::write(&seed, copy).unwrap();
+    lab.nodes[0].kill_hard();
+    lab.nodes[0].up();
+    assert!(!listed(&lab).contains(id), "a revoked token came back");
+}
 
 fn refused_joins_and_removed_nodes_leave_nothing_behind() {
     let mut lab = Lab::new();

@@ -65,6 +65,7 @@ pub fn run(args: &DemoArgs) -> Outcome {
         overlay: None,
         mesh_listen: (Ipv4Addr::LOCALHOST, 0).into(),
         join: None,
+        seed: None,
         cgroup_root: node.record.cgroup_root.clone(),
         settings: pressure_args::without_eviction(&profile)?,
         profile,

@@ -6,11 +6,13 @@ use super::tokens;
 use crate::client::{Client, DeleteParams};
 use crate::mesh::identity::{certificates, fingerprint};
 use crate::mesh::join::Token;
+use crate::node::cluster_seed::ClusterSeed;
 use crate::object::duration::parse_non_negative_ms;
 use crate::object::join_token::{JoinToken, NAMESPACE};
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
@@ -28,6 +30,10 @@ pub struct CreateArgs {
     /// Description of the token's purpose.
     #[arg(long, value_name = "TEXT", default_value = "")]
     description: String,
+    /// Create the token for a cluster that does not exist yet. Its first server needs this file, which gets the
+    /// cluster's key and may hold several tokens.
+    #[arg(long, value_name = "FILE")]
+    seed: Option<PathBuf>,
 }
 
 /// The cluster remembers at most this many nodes per token.
@@ -45,24 +51,44 @@ fn parse_ttl(text: &str) -> Result<SignedDuration, String> {
     Ok(ttl)
 }
 
+impl CreateArgs {
+    /// A new token for the cluster with this authority, and its stored form.
+    fn generate(
+        &self,
+        authority: &[u8],
+        now: Timestamp,
+    ) -> Result<(Token, JoinToken), anyhow::Error> {
+        let token = Token::generate(authority_fingerprint(authority)?)?;
+        let stored = JoinToken {
+            id: token.id().to_owned(),
+            verifier: token.stored().0,
+            role: self.role.clone(),
+            expires: (!self.ttl.is_zero())
+                .then(|| now.checked_add(self.ttl))
+                .transpose()?,
+            uses_max: self.uses,
+            admitted: Vec::new(),
+            description: self.description.clone(),
+        };
+        Ok((token, stored))
+    }
+}
+
 pub async fn run(args: CreateArgs, client: ClientArgs) -> Outcome {
+    let now = Timestamp::now();
+    if let Some(path) = &args.seed {
+        let mut seed = ClusterSeed::read_or_generate(path)?;
+        let (token, stored) = args.generate(seed.certificate.as_bytes(), now)?;
+        seed.add_token(&stored);
+        seed.write(path)?;
+        println!("{token}");
+        return Ok(ExitCode::SUCCESS);
+    }
     let session = client.connect()?;
     let authority = session.certificate_authority.as_deref().context(
         "the kubeconfig has no certificate authority, which a token needs; use the kubeconfig from `coracle kubeconfig` on a server",
     )?;
-    let token = Token::generate(authority_fingerprint(authority)?)?;
-    let now = Timestamp::now();
-    let stored = JoinToken {
-        id: token.id().to_owned(),
-        verifier: token.stored().0,
-        role: args.role,
-        expires: (!args.ttl.is_zero())
-            .then(|| now.checked_add(args.ttl))
-            .transpose()?,
-        uses_max: args.uses,
-        admitted: Vec::new(),
-        description: args.description,
-    };
+    let (token, stored) = args.generate(authority, now)?;
     let _: Secret = session
         .client
         .create(Some(NAMESPACE), &stored.write(None))
@@ -77,7 +103,7 @@ fn authority_fingerprint(pem: &[u8]) -> Result<[u8; 32], anyhow::Error> {
     let text = std::str::from_utf8(pem).unwrap_or_default();
     let certificates = certificates(text).unwrap_or_default();
     let first = certificates.first().and_then(fingerprint);
-    first.context("the certificate authority in the kubeconfig is invalid")
+    first.context("the cluster's certificate authority is invalid")
 }
 
 /// Deletes expired tokens.

@@ -97,6 +97,22 @@ impl Authority {
         })
     }
 
+    /// The certificate and key of a new authority, for [`Authority::create`].
+    pub fn generate() -> Result<Credential, IdentityError> {
+        make_root()
+    }
+
+    /// Puts an authority into a directory, unless it has one.
+    pub fn create(directory: &Path, credential: &Credential) -> Result<(), IdentityError> {
+        Signing::of(credential.clone(), String::new(), String::new())
+            .map_err(IdentityError::Unusable)?;
+        make_private_directory(directory)?;
+        if read(directory, AUTHORITY)?.is_none() {
+            write(directory, AUTHORITY, credential)?;
+        }
+        Ok(())
+    }
+
     fn signing(&self) -> Arc<Signing> {
         self.signing
             .read()
