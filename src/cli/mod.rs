@@ -7,6 +7,7 @@
 #[macro_use]
 mod print;
 
+pub mod allocator;
 mod annotate;
 mod api_resources;
 mod api_versions;

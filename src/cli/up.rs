@@ -7,7 +7,7 @@ use super::node_args::{
     parse_pod_cidr, parse_sysctl,
 };
 use super::pressure_args::PressureArgs;
-use super::{Outcome, config_file, heap, host, memory_trim, upgrade, watchdog};
+use super::{Outcome, allocator, config_file, heap, host, memory_trim, upgrade, watchdog};
 use crate::kubelet::DeviceFlag;
 use crate::mesh::join::Role;
 use crate::network::overlay::Mode;
@@ -478,6 +478,9 @@ pub fn runtime(profile: &Profile) -> Result<tokio::runtime::Runtime, std::io::Er
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(profile.threads.workers.max(1))
         .max_blocking_threads(profile.threads.blocking_max.max(1))
+        .on_thread_start(allocator::enable_cache)
+        .on_thread_park(allocator::release_if_requested)
+        .on_thread_stop(allocator::disable_cache)
         .enable_all()
         .build()
 }

@@ -1,0 +1,216 @@
+//! The program's allocator: the C library's, with a cache of small free blocks for each thread of a node's runtime.
+//!
+//! A request makes and drops thousands of small values. glibc keeps seven blocks of each size per thread, and musl none.
+//! Allocators such as mimalloc are as fast, but hold several MiB.
+#![allow(unsafe_code)] // An allocator has no safe interface.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::ptr::{self, NonNull};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// What `malloc` aligns to.
+const ALIGN: usize = 2 * size_of::<usize>();
+/// Blocks have 24, 40, 56 … bytes: with the C library's header these are multiples of 16, so rounding up wastes nothing.
+const SMALLEST_BYTES: usize = 24;
+const STEP_BYTES: usize = 16;
+const CLASSES: usize = 63;
+/// Per thread: the values of some large objects.
+const CACHED_BYTES_MAX: usize = 128 * 1024;
+
+/// Counts the calls of [`request_release`].
+static RELEASES: AtomicU32 = AtomicU32::new(0);
+
+/// Free blocks by size. Each begins with the address of the next one.
+struct Cache {
+    free: [Cell<*mut u8>; CLASSES],
+    /// How many more bytes it takes; 0 on threads without a cache.
+    room: Cell<usize>,
+    /// [`RELEASES`] when it was last emptied.
+    releases: Cell<u32>,
+}
+
+thread_local! {
+    // Without a destructor, so that using it never allocates.
+    static CACHE: Cache = const {
+        Cache {
+            free: [const { Cell::new(ptr::null_mut()) }; CLASSES],
+            room: Cell::new(0),
+            releases: Cell::new(0),
+        }
+    };
+}
+
+/// The size class of a small block.
+#[inline]
+fn class_of(size: usize, align: usize) -> Option<usize> {
+    let class = size.saturating_sub(SMALLEST_BYTES).div_ceil(STEP_BYTES);
+    (class < CLASSES && align <= ALIGN).then_some(class)
+}
+
+#[inline]
+fn layout_of(class: usize) -> Layout {
+    // SAFETY: the alignment is a power of two, and the size is about a KiB at most.
+    unsafe { Layout::from_size_align_unchecked(SMALLEST_BYTES + class * STEP_BYTES, ALIGN) }
+}
+
+impl Cache {
+    #[inline]
+    fn pop(&self, class: usize) -> Option<NonNull<u8>> {
+        let block = NonNull::new(self.free[class].get())?;
+        // SAFETY: `push` wrote this address, and the block has been the cache's since.
+        self.free[class].set(unsafe { block.cast::<*mut u8>().read() });
+        self.room.set(self.room.get() + layout_of(class).size());
+        Some(block)
+    }
+
+    /// Takes the block unless the cache is full.
+    ///
+    /// # Safety
+    /// It was allocated with the layout of `class`, and is no longer used.
+    #[inline]
+    unsafe fn push(&self, class: usize, block: *mut u8) -> bool {
+        let Some(room) = self.room.get().checked_sub(layout_of(class).size()) else {
+            return false;
+        };
+        self.room.set(room);
+        #[allow(clippy::cast_ptr_alignment)] // Blocks have the alignment of their class.
+        let next = block.cast::<*mut u8>();
+        // SAFETY: the block is ours, and large enough for an address.
+        unsafe { next.write(self.free[class].replace(block)) };
+        true
+    }
+
+    fn release(&self) {
+        for class in 0..CLASSES {
+            while let Some(block) = self.pop(class) {
+                // SAFETY: `System` allocated it with this layout.
+                unsafe { System.dealloc(block.as_ptr(), layout_of(class)) };
+            }
+        }
+    }
+}
+
+pub struct CachingAllocator;
+
+// SAFETY: all blocks come from `System`. A small one has the layout of its class there, which covers every layout that
+// `class_of` maps to it, and a block in a cache is in no other list and not in use.
+unsafe impl GlobalAlloc for CachingAllocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let Some(class) = class_of(layout.size(), layout.align()) else {
+            return unsafe { System.alloc(layout) };
+        };
+        match CACHE.with(|cache| cache.pop(class)) {
+            Some(block) => block.as_ptr(),
+            None => unsafe { System.alloc(layout_of(class)) },
+        }
+    }
+
+    /// Bypasses the cache: large zeroed blocks must stay untouched, so that the kernel provides no memory for them.
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        let class = class_of(layout.size(), layout.align());
+        unsafe { System.alloc_zeroed(class.map_or(layout, layout_of)) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        let class = class_of(layout.size(), layout.align());
+        if !class.is_some_and(|class| CACHE.with(|cache| unsafe { cache.push(class, block) })) {
+            unsafe { System.dealloc(block, class.map_or(layout, layout_of)) };
+        }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        let align = layout.align();
+        match (class_of(layout.size(), align), class_of(size, align)) {
+            (None, None) => unsafe { System.realloc(block, layout, size) },
+            (old, new) if old == new => block,
+            _ => unsafe {
+                let moved = self.alloc(Layout::from_size_align_unchecked(size, align));
+                if !moved.is_null() {
+                    ptr::copy_nonoverlapping(block, moved, size.min(layout.size()));
+                    self.dealloc(block, layout);
+                }
+                moved
+            },
+        }
+    }
+}
+
+/// Gives this thread a cache, until [`disable_cache`].
+pub fn enable_cache() {
+    CACHE.with(|cache| cache.room.set(CACHED_BYTES_MAX));
+}
+
+/// Must be called before a thread with a cache ends.
+pub fn disable_cache() {
+    CACHE.with(|cache| {
+        cache.release();
+        cache.room.set(0);
+    });
+}
+
+/// Asks all threads to empty their caches, whose scattered blocks keep the C library from returning pages.
+pub fn request_release() {
+    RELEASES.fetch_add(1, Ordering::Relaxed);
+    release_if_requested();
+}
+
+/// For a thread that has nothing to do.
+pub fn release_if_requested() {
+    let releases = RELEASES.load(Ordering::Relaxed);
+    CACHE.with(|cache| {
+        if cache.releases.replace(releases) != releases {
+            cache.release();
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        /// Each step frees or resizes the block in a slot, or allocates one if there is none.
+        #[test]
+        fn blocks_are_aligned_and_keep_their_bytes(
+            steps in prop::collection::vec((0..8_u8, prop_oneof![1..60_usize, 990..1040_usize], 0..7_u32, any::<bool>()), 0..200)
+        ) {
+            enable_cache();
+            let mut slots = [None::<(*mut u8, Layout)>; 8];
+            let free_all = (0..8).map(|slot| (slot, 1, 0, true));
+            for (mark, size, align, frees) in steps.into_iter().chain(free_all) {
+                let slot = &mut slots[usize::from(mark)];
+                let is_marked = |block, size| unsafe { std::slice::from_raw_parts(block, size) } == vec![mark; size];
+                *slot = match *slot {
+                    Some((block, layout)) if frees => {
+                        prop_assert!(is_marked(block.cast_const(), layout.size()));
+                        unsafe { CachingAllocator.dealloc(block, layout) };
+                        None
+                    }
+                    Some((block, layout)) => {
+                        let block = unsafe { CachingAllocator.realloc(block, layout, size) };
+                        prop_assert!(is_marked(block.cast_const(), size.min(layout.size())));
+                        Some((block, Layout::from_size_align(size, layout.align()).unwrap()))
+                    }
+                    None if frees => None,
+                    None => {
+                        let layout = Layout::from_size_align(size, 1 << align).unwrap();
+                        Some((unsafe { CachingAllocator.alloc(layout) }, layout))
+                    }
+                };
+                if let Some((block, layout)) = *slot {
+                    prop_assert_eq!(block.addr() % layout.align(), 0);
+                    unsafe { block.write_bytes(mark, layout.size()) };
+                }
+            }
+            request_release();
+            prop_assert_eq!(CACHE.with(|cache| cache.room.get()), CACHED_BYTES_MAX);
+            disable_cache();
+        }
+    }
+}
