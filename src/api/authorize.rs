@@ -55,7 +55,7 @@ impl Api {
         attributes: &Attributes,
     ) -> ApiResult<super::rbac::policy::Decision> {
         if let Some(node) = super::node_limits::node_of(user) {
-            let allowed = super::node_limits::allows(&self.inner.store, node, attributes)?;
+            let allowed = super::node_limits::allows(&self.inner.pod_index, node, attributes)?;
             if let Some(reason) = allowed.err() {
                 return Ok(super::rbac::policy::Decision {
                     allowed: false,

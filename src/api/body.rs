@@ -57,7 +57,7 @@ pub fn decode_as(
         duplicates,
     } = read_text(headers, body)?;
     let mut warnings = report_fields(kind, validation, "duplicate", &duplicates)?;
-    warnings.extend(check(kind, &mut object, &[], validation)?);
+    warnings.extend(check(kind, &mut object, Vec::new, validation)?);
     Ok((object, warnings))
 }
 
@@ -124,11 +124,11 @@ pub fn media_type(headers: &http::HeaderMap) -> &str {
 }
 
 /// Checks that `object` is of `kind` and that its fields have the right types. Removes unknown fields and reports them
-/// as `validation` says, except those in `accepted`. Returns warnings.
+/// as `validation` says, except those that `accepted` returns. Returns warnings.
 pub fn check(
     kind: &Kind,
     object: &mut Value,
-    accepted: &[String],
+    accepted: impl FnOnce() -> Vec<String>,
     validation: FieldValidation,
 ) -> ApiResult<Vec<String>> {
     let api_version = kind.api_version();
@@ -148,7 +148,10 @@ pub fn check(
         let colon = if path.is_empty() { "" } else { ": " };
         return Err(cannot_handle(kind, &format!("{path}{colon}{problem}")));
     }
-    checked.unknown.retain(|path| !accepted.contains(path));
+    if validation != FieldValidation::Ignore && !checked.unknown.is_empty() {
+        let accepted = accepted();
+        checked.unknown.retain(|path| !accepted.contains(path));
+    }
     report_fields(kind, validation, "unknown", &checked.unknown)
 }
 

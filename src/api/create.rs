@@ -9,13 +9,13 @@ use super::lease_cache::client_revision;
 use super::rbac::rules::{Attributes, Resource};
 use super::status::{ApiError, ApiResult};
 use super::{
-    Api, Call, cluster_ip, decode_stored, discovery, key, managed_fields, metadata, node_port,
-    pod_cidrs,
+    Api, Call, cluster_ip, discovery, key, managed_fields, metadata, node_port, pod_cidrs,
 };
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
 use coracle_object::json_fields::text;
+use coracle_object::json_text;
 use coracle_schema::ownership::Managers;
 use coracle_store::{Expect, Key, Op, Revision, Txn, TxnOutcome};
 use http::Response;
@@ -236,8 +236,7 @@ impl Api {
             .store
             .get(&key)?
             .ok_or_else(|| ApiError::not_found(namespaces, namespace))?;
-        let terminating =
-            !text(&decode_stored(&stored.json)?, "/metadata/deletionTimestamp").is_empty();
+        let terminating = !json_text::text(&stored.json, "/metadata/deletionTimestamp").is_empty();
         if terminating {
             return Err(ApiError::forbidden(format!(
                 "{} {name:?} is forbidden: unable to create new content in namespace {namespace} because it is being terminated",

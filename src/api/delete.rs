@@ -118,6 +118,7 @@ impl Api {
         loop {
             let page = self.inner.store.list(&ListOptions {
                 after: after.take(),
+                counts_remaining: false,
                 ..options.clone()
             })?;
             is_empty &= page.items.is_empty();

@@ -318,7 +318,7 @@ fn aggregated_resource(kind: &Kind) -> Value {
 pub fn find<'a>(kinds: &'a [Kind], group: &str, version: &str, plural: &str) -> Option<&'a Kind> {
     kinds
         .iter()
-        .find(|kind| kind.group == group && kind.version == version && kind.plural == plural)
+        .find(|kind| kind.plural == plural && kind.group == group && kind.version == version)
 }
 
 /// The stored kind, if `kind` is another version of it.

@@ -4,6 +4,7 @@ use super::managed_fields;
 use super::status::{ApiError, ApiResult};
 use bytes::{BufMut, Bytes, BytesMut};
 use coracle_object::json_fields::{DEPTH_MAX, exceeds_depth};
+use coracle_object::json_text;
 use coracle_schema::OBJECT_BYTES_MAX;
 use coracle_store::{Body, Revision};
 use serde_json::Value;
@@ -94,6 +95,19 @@ pub fn with_revision(body: &Body, revision: Revision) -> Bytes {
     json.put_slice(digits.as_bytes());
     json.put_slice(&body.json[at..]);
     json.freeze()
+}
+
+/// A stored object with `revision` as its resourceVersion.
+pub fn with_other_revision(json: &Bytes, revision: Revision) -> Bytes {
+    let new = format!("\"{}\"", revision.0);
+    match json_text::at(json, "/metadata/resourceVersion") {
+        Some(old) if old != new.as_bytes() => {
+            let start = old.as_ptr().addr() - json.as_ptr().addr();
+            let parts = [&json[..start], new.as_bytes(), &json[start + old.len()..]];
+            parts.concat().into()
+        }
+        _ => json.clone(),
+    }
 }
 
 #[cfg(test)]

@@ -4,9 +4,10 @@ use super::kinds::Kind;
 use super::negotiate::Form;
 use super::query::Query;
 use super::status::{ApiError, ApiResult, json_response};
-use super::{Api, Call, decode_stored, discovery, encode, managed_fields, table};
+use super::{Api, Call, decode_stored, discovery, encode, gzip, managed_fields, table};
 use axum::body::Body;
 use bytes::Bytes;
+use coracle_object::json_text;
 use http::Response;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -45,7 +46,7 @@ pub fn object(
             let rows = table(kind, &[value], metadata, include_object(query)?, true);
             json_response(code, rows.to_string())
         }
-        Form::Metadata => json_response(code, partial(&decode_stored(&json)?).to_string()),
+        Form::Metadata => json_response(code, partial(&json)?),
     })
 }
 
@@ -108,28 +109,52 @@ pub fn table(
     table
 }
 
-/// The `PartialObjectMetadata` of an object.
-pub fn partial(object: &Value) -> Value {
-    let mut partial = json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object["metadata"]});
-    managed_fields::expand_from(object, &mut partial);
-    partial
+/// The `PartialObjectMetadata` of a stored object.
+pub fn partial(json: &[u8]) -> ApiResult<Vec<u8>> {
+    const HEAD: &[u8] =
+        br#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":"#;
+    let mut object = Vec::with_capacity(json.len() + 1024);
+    managed_fields::write(json, true, &mut object);
+    let metadata = json_text::field(&object, "metadata")
+        .ok_or_else(|| ApiError::internal("a stored object has no metadata"))?;
+    Ok([HEAD, metadata, b"}"].concat())
 }
 
-/// Bytes of a list that are sent together.
-const CHUNK_BYTES: usize = 64 * 1024;
+/// Bytes of a list that are sent together, and the room for the item that exceeds them.
+const CHUNK_BYTES: usize = 48 * 1024;
+const CHUNK_CAPACITY: usize = 64 * 1024;
 
-/// A list of stored objects, which is written while it is sent.
+/// A list of stored objects.
 pub fn list(kind: &'static Kind, form: Form, metadata: Value, items: Vec<Bytes>) -> Response<Body> {
     let mut head = discovery::list_head(kind);
     head["metadata"] = metadata;
+    stream_list(&head, items, move |item, chunk| {
+        let converted = to_version(kind, item)?;
+        managed_fields::write(
+            converted.as_deref().unwrap_or(item),
+            form == Form::Json,
+            chunk,
+        );
+        Ok(())
+    })
+}
+
+/// A list that is written while it is sent. `head` has all its fields but the items, which `write` adds.
+pub fn stream_list(
+    head: &Value,
+    items: Vec<Bytes>,
+    write: impl Fn(&[u8], &mut Vec<u8>) -> ApiResult<()> + Send + 'static,
+) -> Response<Body> {
     let mut head = head.to_string();
     // The head is an object with at least one field; the items go before its closing brace.
     head.pop();
     head.push_str(",\"items\":[");
-    let mut items = items.into_iter().peekable();
+    let bytes: usize = items.iter().map(Bytes::len).sum();
+    let mut items = items.into_iter();
     let (mut next, mut is_first) = (Some(head.into_bytes()), true);
     let chunks = std::iter::from_fn(move || {
         let mut chunk = next.take()?;
+        chunk.reserve(CHUNK_CAPACITY.min(2 * bytes));
         while chunk.len() < CHUNK_BYTES {
             let Some(item) = items.next() else {
                 chunk.extend_from_slice(b"]}");
@@ -138,16 +163,13 @@ pub fn list(kind: &'static Kind, form: Form, metadata: Value, items: Vec<Bytes>)
             if !std::mem::take(&mut is_first) {
                 chunk.push(b',');
             }
-            match to_version(kind, &item) {
-                Ok(converted) => {
-                    let item = converted.unwrap_or(item);
-                    managed_fields::write(&item, form == Form::Json, &mut chunk);
-                }
-                Err(error) => return Some(Err(error.message)),
+            if let Err(error) = write(&item, &mut chunk) {
+                return Some(Err(error.message));
             }
         }
-        next = Some(Vec::with_capacity(CHUNK_BYTES));
+        next = Some(Vec::new());
         Some(Ok(Bytes::from(chunk)))
     });
-    json_response(200, Body::from_stream(futures::stream::iter(chunks)))
+    let body = Body::from_stream(futures::stream::iter(chunks));
+    gzip::mark_by_size(bytes, json_response(200, body))
 }

@@ -8,7 +8,7 @@
 //! of the Lease to the store is in progress.
 
 use super::decode_stored;
-use super::encode::{encode, with_revision};
+use super::encode::{encode, with_other_revision, with_revision};
 use super::kinds::Kind;
 use super::request::ResourcePath;
 use super::status::ApiResult;
@@ -51,21 +51,6 @@ pub(super) fn client_revision(kind: &Kind, revision: Revision) -> Revision {
         lease_revision(revision, 0)
     } else {
         revision
-    }
-}
-
-/// The object stored at `revision`, with the resourceVersion that clients see.
-pub(super) fn with_client_revision(kind: &Kind, json: &Bytes, revision: Revision) -> Bytes {
-    /// Stored objects have it first in their metadata.
-    const FIELD: &str = "{\"resourceVersion\":\"";
-    let client_version = client_revision(kind, revision);
-    let text = std::str::from_utf8(json).unwrap_or_default();
-    let parts = text.split_once(FIELD);
-    match parts.and_then(|(head, rest)| Some((head, rest.split_once('"')?.1))) {
-        Some((head, tail)) if client_version != revision => {
-            Bytes::from(format!("{head}{FIELD}{}\"{tail}", client_version.0))
-        }
-        _ => json.clone(),
     }
 }
 
@@ -210,7 +195,7 @@ impl LeaseCache {
             let lease = lease.filter(|lease| lease.base == stored.revision);
             stored.json = match lease.and_then(|lease| lease.last.as_ref()) {
                 Some((_, json)) => json.clone(),
-                None => with_client_revision(kind, &stored.json, stored.revision),
+                None => with_other_revision(&stored.json, client_revision(kind, stored.revision)),
             };
         }
         stored

@@ -32,6 +32,7 @@ mod flow_control;
 mod follow_up;
 mod form;
 mod freshness;
+mod gzip;
 mod health;
 mod identity;
 mod impersonate;
@@ -74,6 +75,7 @@ mod update;
 mod update_rules;
 mod warnings;
 mod watch;
+mod watch_events;
 mod yaml;
 
 #[cfg(test)]
@@ -152,9 +154,11 @@ struct Inner {
     identity: Identity,
     tokens: Verifier,
     policy: PolicyCache,
+    pod_index: node_limits::PodIndex,
     flow_control: flow_control::FlowControl,
     /// Renewals of Leases that are not in the store.
     lease_cache: lease_cache::LeaseCache,
+    watch_events: watch_events::EventCache,
     /// Serializes changes to the quotas and disruption budgets of a namespace.
     namespace_locks: namespace_locks::NamespaceLocks,
     /// Services may have IPv4 and IPv6 addresses.
@@ -225,6 +229,7 @@ impl Api {
             inner: Arc::new(Inner {
                 tokens: Verifier::new(store.clone(), identity.token_keys.clone()),
                 policy: PolicyCache::new(store.clone()),
+                pod_index: node_limits::PodIndex::new(store.clone()),
                 flow_control: flow_control::FlowControl::new(store.clone()),
                 custom_kinds: custom_kinds::CustomKinds::new(store.clone()),
                 aggregated_apis: aggregation::AggregatedApis::new(store.clone(), kinds::all()),
@@ -240,6 +245,7 @@ impl Api {
                 audit: audit::Audit::default(),
                 identity,
                 lease_cache: lease_cache::LeaseCache::default(),
+                watch_events: watch_events::EventCache::default(),
                 namespace_locks: namespace_locks::NamespaceLocks::default(),
                 is_dual_stack: AtomicBool::new(false),
                 admin_api: OnceLock::new(),
@@ -301,7 +307,13 @@ impl Api {
             return coracle_console::respond(&request);
         }
         let info = audit::RequestInfo::of(&request);
-        self.respond(user.as_ref(), request, Some(info)).await
+        let wants_gzip = gzip::is_wanted(&request);
+        let response = self.respond(user.as_ref(), request, Some(info)).await;
+        if wants_gzip {
+            gzip::compress_if_large(response)
+        } else {
+            response
+        }
     }
 
     /// `info`: the request's details for the audit log, `None` for requests that are not audited.
@@ -411,9 +423,7 @@ impl Api {
         };
         self.authorize(user, &attributes)?;
         if let Some(api) = self.aggregated_api(&target) {
-            return self
-                .forward_to_extension_server(&api, user, &target, request)
-                .await;
+            return Box::pin(self.forward_to_extension_server(&api, user, &target, request)).await;
         }
         if let Target::Resource(path) = target {
             // The query of a proxied request is for the server behind the proxy.
@@ -452,7 +462,7 @@ impl Api {
         let value: Value = match &target {
             Target::Health => {
                 let uri = request.uri().clone();
-                return self.health(&uri).await;
+                return Box::pin(self.health(&uri)).await;
             }
             Target::Version => discovery::version(),
             Target::Audit => return Ok(self.inner.audit.list()),
@@ -504,7 +514,7 @@ impl Api {
                 let (uri, headers) = (request.uri().clone(), request.headers().clone());
                 let custom = self.inner.custom_kinds.all();
                 let extensions = match target {
-                    Target::OpenApiV2 => self.open_api_extensions(apis).await,
+                    Target::OpenApiV2 => Box::pin(self.open_api_extensions(apis)).await,
                     _ => openapi::Extensions::default(),
                 };
                 let apis = apis.iter().map(AggregatedApi::path).collect::<Vec<_>>();

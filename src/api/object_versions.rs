@@ -2,19 +2,18 @@
 //!
 //! Upstream's kubelet opens a watch for each object; several hundred streams per node would be too many for a small
 //! server. A node sees the same objects here as in requests by name (`node_limits`). Each change costs every connected
-//! node a lookup of its key; only pods that contain the node's name are decoded.
+//! node a lookup of its key; only the node's own pods are decoded.
 
-use super::node_limits::{node_of, referenced_objects};
+use super::node_limits::{PODS, PodIndex, bound_node, node_of, referenced_objects};
 use super::status::{ApiError, ApiResult, json_response};
 use super::{Api, User, decode_stored};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_client::object_versions::ObjectVersion;
-use coracle_store::{Change, Key, ListOptions, Revision, Store, StoreError, Watch};
+use coracle_store::{Change, Key, Revision, Store, StoreError, Watch};
 use futures::future::{BoxFuture, FutureExt};
 use http::Response;
 use rand::Rng;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -22,9 +21,6 @@ use tokio::time::Instant;
 /// A stream ends after this time, up to doubled at random, so that nodes spread over the servers again, but not all at
 /// once.
 const SECONDS_MIN: u64 = 1800;
-/// Pods read at a time.
-const CHUNK_ROWS: usize = 50;
-const PODS: &str = "pods/";
 
 impl Api {
     pub(super) fn object_versions(&self, user: Option<&User>) -> ApiResult<Response<Body>> {
@@ -32,7 +28,7 @@ impl Api {
             .and_then(node_of)
             .ok_or_else(|| ApiError::forbidden("only node agents may read object versions"))?;
         let seconds = rand::rng().random_range(SECONDS_MIN..SECONDS_MIN * 2);
-        let (mentioned, watch, first) = References::read(&self.inner.store, node)?;
+        let (mentioned, watch, first) = References::read(&self.inner.pod_index, node)?;
         let api = self.clone();
         let answer = VersionStream {
             store: self.inner.store.clone(),
@@ -90,8 +86,6 @@ impl VersionStream {
 /// The objects that the pods of a node reference.
 struct References {
     node: String,
-    /// The node's name as a JSON string, to search pods for it.
-    quoted_node: String,
     pods: BTreeMap<Key, BTreeSet<Key>>,
     objects: BTreeMap<Key, ReferencedObject>,
 }
@@ -105,31 +99,21 @@ struct ReferencedObject {
 
 impl References {
     /// The current references, a watch of later changes, and the first lines.
-    fn read(store: &Store, node: &str) -> Result<(References, Watch, Vec<u8>), StoreError> {
+    fn read(pods: &PodIndex, node: &str) -> Result<(References, Watch, Vec<u8>), StoreError> {
+        let store = &pods.store;
         let mut mentioned = References {
             node: node.to_owned(),
-            quoted_node: Value::from(node).to_string(),
             pods: BTreeMap::new(),
             objects: BTreeMap::new(),
         };
         // Started before the pods are read, so that no change in between is missed.
         let watch = store.watch("", store.revision())?;
         let mut lines = Vec::new();
-        let mut options = ListOptions {
-            prefix: PODS.to_owned(),
-            limit: Some(CHUNK_ROWS),
-            ..ListOptions::default()
-        };
-        loop {
-            let page = store.list(&options)?;
-            for pod in &page.items {
-                mentioned.update_pod(store, &pod.key, Some(&pod.json), &mut lines)?;
-            }
-            options.after = page.items.into_iter().last().map(|item| item.key);
-            if !page.more {
-                return Ok((mentioned, watch, lines));
-            }
+        for pod in pods.pods_of(node, PODS)? {
+            let pod = pod?;
+            mentioned.update_pod(store, &pod.key, Some(&pod.json), &mut lines)?;
         }
+        Ok((mentioned, watch, lines))
     }
 
     fn apply_change(
@@ -159,10 +143,9 @@ impl References {
         json: Option<&[u8]>,
         lines: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
-        let text = json.and_then(|json| std::str::from_utf8(json).ok());
-        let now = text
-            .filter(|text| text.contains(&self.quoted_node))
-            .and_then(|text| decode_stored(text.as_bytes()).ok())
+        let now = json
+            .filter(|json| bound_node(json).is_some_and(|node| node == self.node))
+            .and_then(|json| decode_stored(json).ok())
             .map(|pod| referenced_objects(&pod, &self.node))
             .unwrap_or_default();
         let before = self.pods.remove(key).unwrap_or_default();

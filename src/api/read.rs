@@ -4,7 +4,7 @@ use super::custom_kinds::Converter;
 use super::freshness::Freshness;
 use super::negotiate::Form;
 use super::status::{ApiError, ApiResult, json_response};
-use super::{Api, Call, decode_stored, form, list_metadata, prefix};
+use super::{Api, Call, decode_stored, form, gzip, list_metadata, prefix};
 use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -77,14 +77,18 @@ impl Selectors {
         self.labels.is_empty() && self.fields.is_empty()
     }
 
-    /// Whether the selectors match a stored object.
-    pub(super) fn match_json(&self, json: &Bytes) -> bool {
-        let may = std::str::from_utf8(json).is_ok_and(|text| self.fields.may_match(text));
-        may && decode_or_log(json).is_some_and(|object| self.matches(&object))
+    /// Makes the prefix of a collection's keys longer if the selectors require a name.
+    pub(super) fn narrow(&self, call: &Call<'_>, prefix: String) -> String {
+        let ends_before_name = call.path.namespace.is_some() || !call.kind.namespaced;
+        match self.fields.name() {
+            Some(name) if ends_before_name => prefix + name,
+            _ => prefix,
+        }
     }
 
-    fn matches(&self, object: &Value) -> bool {
-        self.labels.matches_object(object) && self.fields.matches_object(object)
+    /// Whether the selectors match a stored object.
+    pub(super) fn match_json(&self, json: &[u8]) -> bool {
+        self.labels.matches_json(json) && self.fields.matches_json(json)
     }
 }
 
@@ -128,13 +132,15 @@ impl Api {
                     at: Some(Revision(token.rv)).filter(|revision| revision.0 > 0),
                     after: Some(Key(token.start)),
                     limit,
+                    counts_remaining: selectors.is_empty(),
                 }
             }
             None => ListOptions {
                 at: requested_revision(call, &self.inner.store, limit.is_some())?,
-                prefix,
+                prefix: selectors.narrow(call, prefix),
                 after: None,
                 limit,
+                counts_remaining: selectors.is_empty(),
             },
         };
         let start = options.after.clone();
@@ -184,19 +190,16 @@ impl Api {
             Form::Table => {
                 let objects: Vec<Value> = items.filter_map(|json| decode_or_log(&json)).collect();
                 let include = form::include_object(&call.query)?;
-                Ok(json_response(
-                    200,
-                    form::table(call.requested_kind, &objects, metadata, include, true).to_string(),
-                ))
+                let table =
+                    form::table(call.requested_kind, &objects, metadata, include, true).to_string();
+                Ok(gzip::mark_by_size(table.len(), json_response(200, table)))
             }
             Form::Metadata => {
-                let objects = items.filter_map(|json| decode_or_log(&json));
-                let objects: Vec<Value> = objects.map(|object| form::partial(&object)).collect();
-                let list = json!({
-                    "kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1",
-                    "metadata": metadata, "items": objects,
-                });
-                Ok(json_response(200, list.to_string()))
+                let head = json!({"kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1", "metadata": metadata});
+                Ok(form::stream_list(&head, items.collect(), |item, chunk| {
+                    chunk.extend_from_slice(&form::partial(item)?);
+                    Ok(())
+                }))
             }
         }
     }

@@ -59,14 +59,14 @@ const NAMESPACE_SUBRESOURCES: &[&str] = &["status", "finalize"];
 
 impl Target {
     pub fn parse(path: &str) -> Target {
-        let mut parts = Vec::new();
+        let mut parts = Vec::with_capacity(8);
         for part in path.split('/').filter(|part| !part.is_empty()) {
             match percent_decode_str(part).decode_utf8() {
-                Ok(part) => parts.push(part.into_owned()),
+                Ok(part) => parts.push(part),
                 Err(_) => return Target::Unknown,
             }
         }
-        let segments: Vec<&str> = parts.iter().map(String::as_str).collect();
+        let segments: Vec<&str> = parts.iter().map(|part| &**part).collect();
         match segments.as_slice() {
             ["healthz" | "livez" | "readyz", ..] => Target::Health,
             ["version"] => Target::Version,

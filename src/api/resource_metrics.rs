@@ -139,7 +139,8 @@ impl Api {
                 )
             }
             Form::Metadata => {
-                let items: Vec<Value> = items.iter().map(form::partial).collect();
+                let partial = |item: &Value| json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": item["metadata"]});
+                let items: Vec<Value> = items.iter().map(partial).collect();
                 json_response(
                     200,
                     json!({
@@ -177,6 +178,7 @@ impl Api {
             prefix: prefix(core, namespace),
             at: None,
             after: None,
+            counts_remaining: false,
             limit: None,
         };
         let page = collect(&self.inner.store, options, &selectors, None).await?;

@@ -53,11 +53,10 @@ impl Api {
         }
         if let Some(part) = part {
             let head = (request.uri(), request.headers());
-            self.admit_connection((kind, requested), path, part, user, head)
-                .await?;
+            Box::pin(self.admit_connection((kind, requested), path, part, user, head)).await?;
         }
         if part == Some(Subresource::Proxy) {
-            return self.proxy(kind, path, request).await;
+            return Box::pin(self.proxy(kind, path, request)).await;
         }
         let query = Query::parse(request.uri().query())?;
         if let Some(
@@ -67,9 +66,7 @@ impl Api {
             | Subresource::PortForward),
         ) = part
         {
-            return self
-                .forward_to_kubelet(kind, path, &query, part, request)
-                .await;
+            return Box::pin(self.forward_to_kubelet(kind, path, &query, part, request)).await;
         }
         let (head, body) = request.into_parts();
         let call = Call {
@@ -104,7 +101,7 @@ impl Api {
         let (kind, path) = (call.kind, call.path);
         if kind.group == kinds::metrics::GROUP {
             return if method == Method::GET && !call.query.flag("watch") {
-                self.metrics(call).await
+                Box::pin(self.metrics(call)).await
             } else {
                 Err(ApiError::method_not_allowed())
             };
@@ -118,7 +115,7 @@ impl Api {
         }
         if kind.is_bindings() {
             return if method == Method::POST && path.name.is_none() {
-                self.bind_by_name(call, body::read(body).await?).await
+                Box::pin(self.bind_by_name(call, body::read(body).await?)).await
             } else {
                 Err(ApiError::method_not_allowed())
             };
@@ -132,6 +129,22 @@ impl Api {
             Method::PUT | Method::PATCH if has_object_format(part) => {}
             _ => self.ensure_fresh(Freshness::MostRecent).await?,
         }
+        if method == Method::GET && on_object && has_object_format(part) {
+            return self.get(call).await;
+        }
+        // A future is as large as its largest branch, and is copied several times before it runs.
+        Box::pin(self.dispatch_others(call, part, method, body)).await
+    }
+
+    /// Everything but the GET of an object.
+    async fn dispatch_others(
+        &self,
+        call: &Call<'_>,
+        part: Option<Subresource>,
+        method: Method,
+        body: Body,
+    ) -> ApiResult<Response<Body>> {
+        let (kind, on_object) = (call.kind, call.path.name.is_some());
         match (method, part) {
             (Method::GET, Some(Subresource::Scale)) => self.scale(call).await,
             (Method::PUT, Some(Subresource::Scale)) => {
@@ -140,7 +153,6 @@ impl Api {
             (Method::PATCH, Some(Subresource::Scale)) => {
                 self.patch_scale(call, body::read(body).await?).await
             }
-            (Method::GET, part) if on_object && has_object_format(part) => self.get(call).await,
             (Method::GET, None) if call.query.flag("watch") => self.watch(call).await,
             (Method::GET, None) => self.list(call).await,
             (Method::POST, None) if !on_object => self.create(call, body::read(body).await?).await,

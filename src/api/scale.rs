@@ -117,7 +117,7 @@ impl Api {
 fn check_scale(call: &Call<'_>, scale: &mut Value) -> ApiResult<()> {
     let validation = call.query.field_validation()?;
     call.warnings
-        .add(body::check(&SCALE, scale, &[], validation)?);
+        .add(body::check(&SCALE, scale, Vec::new, validation)?);
     let namespace = call.path.namespace.as_deref();
     metadata::match_path(&SCALE, scale, namespace, Some(call.name()?))
 }

@@ -122,7 +122,7 @@ impl Api {
     pub(super) async fn finalize(&self, call: &Call<'_>, body: Bytes) -> ApiResult<Response<Body>> {
         let (kind, name, form) = (call.kind, call.name()?, call.form()?);
         let mut desired = body::decode(call.headers, &body)?;
-        body::check(kind, &mut desired, &[], call.query.field_validation()?)?;
+        body::check(kind, &mut desired, Vec::new, call.query.field_validation()?)?;
         metadata::match_path(kind, &mut desired, None, Some(name))?;
         let request = AdmissionRequest::new(call, Operation::Update, Some(Subresource::Finalize));
         if self.has_webhooks(&request)? {

@@ -18,12 +18,13 @@ use super::{
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_text;
 use coracle_schema::ownership::Managers;
 use coracle_schema::{OBJECT_BYTES_MAX, patch};
 use coracle_store::{Expect, Key, Op, Stored, Txn, TxnOutcome};
 use http::Response;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// The result of one attempt to write.
 enum WriteResult {
@@ -405,13 +406,28 @@ impl<'b> Patch<'b> {
             }
             Patch::Other(media_type, body, validation) => {
                 let mut visible = before.clone();
-                managed_fields::expand(&mut visible);
+                // A JSON patch can copy any part, also many times. Merge patches only add their own text.
+                let is_json_patch = *media_type == patch::JSON_PATCH;
+                if is_json_patch || may_name_managed_fields(body) {
+                    managed_fields::expand(&mut visible);
+                } else {
+                    managed_fields::remove(&mut visible);
+                }
                 visible = call.requested_kind.from_stored(visible);
                 let object = apply_patch(media_type, &visible, body)?;
+                if is_json_patch && object.to_string().len() > OBJECT_BYTES_MAX {
+                    return Err(ApiError::too_large("the patched object", OBJECT_BYTES_MAX));
+                }
                 Ok((check_patched(call, &visible, object, *validation)?, None))
             }
         }
     }
+}
+
+/// Whether a merge patch may change `managedFields`. Otherwise they need not be written out for it.
+fn may_name_managed_fields(patch: &[u8]) -> bool {
+    std::str::from_utf8(patch)
+        .is_ok_and(|text| text.contains("managedFields") || text.contains("\\u"))
 }
 
 /// The patch's media type. Unsupported ones are rejected whether or not the object exists.
@@ -517,11 +533,11 @@ pub(super) fn check_revision(
     if revision.is_empty() && uid.is_empty() {
         return Ok(());
     }
-    let old = decode_stored(&old.json)?;
-    if !revision.is_empty() && revision != text(&old, "/metadata/resourceVersion") {
+    let stored = |pointer| json_text::text(&old.json, pointer);
+    if !revision.is_empty() && revision != stored("/metadata/resourceVersion") {
         return Err(ApiError::modified(kind, name));
     }
-    if !uid.is_empty() && uid != text(&old, "/metadata/uid") {
+    if !uid.is_empty() && uid != stored("/metadata/uid") {
         return Err(ApiError::conflict(
             kind,
             name,
@@ -541,15 +557,8 @@ fn check_patched(
     validation: FieldValidation,
 ) -> ApiResult<Value> {
     let kind = call.requested_kind;
-    if object.to_string().len() > OBJECT_BYTES_MAX {
-        return Err(ApiError::too_large("the patched object", OBJECT_BYTES_MAX));
-    }
-    let accepted = if validation == FieldValidation::Ignore {
-        Vec::new()
-    } else {
-        kind.check(&mut before.clone()).unknown
-    };
-    let warnings = body::check(kind, &mut object, &accepted, validation).map_err(|error| {
+    let accepted = || kind.check(&mut before.clone()).unknown;
+    let warnings = body::check(kind, &mut object, accepted, validation).map_err(|error| {
         // The client's object is fine; the patch is wrong.
         let error = FieldError::invalid_hidden("patch", &error.message);
         ApiError::invalid_object("", "", "", &[error])
@@ -564,25 +573,14 @@ fn same_but_revision(before: &Value, object: &Value) -> bool {
 
 /// Whether two objects differ at most in these fields of their metadata.
 fn same_but(before: &Value, object: &Value, ignored: &[&str]) -> bool {
-    let (Some(one), Some(other)) = (before.as_object(), object.as_object()) else {
-        return false;
+    let is_same = |one: &Map<String, Value>, other: &Map<String, Value>, ignored: &[&str]| {
+        let counts = |name: &&String| !ignored.contains(&name.as_str());
+        let mut fields = one.iter().filter(|(name, _)| counts(name));
+        one.keys().filter(counts).count() == other.keys().filter(counts).count()
+            && fields.all(|(name, value)| other.get(name) == Some(value))
     };
-    let rest = |fields: &serde_json::Map<String, Value>| {
-        fields.keys().filter(|name| *name != "metadata").count()
-    };
-    let metadata = |fields: &serde_json::Map<String, Value>| {
-        let mut metadata = fields.get("metadata").cloned().unwrap_or_default();
-        if let Some(metadata) = metadata.as_object_mut() {
-            metadata.retain(|name, _| !ignored.contains(&name.as_str()));
-        }
-        metadata
-    };
-    rest(one) == rest(other)
-        && one
-            .iter()
-            .filter(|(name, _)| *name != "metadata")
-            .all(|(name, value)| other.get(name) == Some(value))
-        && metadata(one) == metadata(other)
+    is_same(map(before, "/metadata"), map(object, "/metadata"), ignored)
+        && is_same(map(before, ""), map(object, ""), &["metadata"])
 }
 
 /// Whether a deleted object has no finalizers and no grace period left, so that it can be removed.

@@ -8,17 +8,19 @@ use super::negotiate::Form;
 use super::read::{Selectors, collect, needs_conversion};
 use super::status::{ApiError, ApiResult, json_response};
 use super::table::IncludeObject;
-use super::{Api, Call, decode_stored, form, managed_fields, prefix};
+use super::watch_events::{EventId, line, value_line};
+use super::{Api, Call, decode_stored, encode, form, managed_fields, prefix};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_store::{Change, ListOptions, Revision, StoreError, Stored, Watch};
 use futures::future::{BoxFuture, FutureExt};
 use http::Response;
 use rand::Rng;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep_until};
 
 /// A watch without a timeout ends after this time, up to doubled at random, so that clients do not all reconnect at
 /// once.
@@ -48,6 +50,8 @@ struct WatchStream {
     initial_end: Option<Revision>,
     next_bookmark: Instant,
     ends: Instant,
+    /// Fires no later than `ends` and the next bookmark. It is only set again then, not for each event.
+    timer: Pin<Box<Sleep>>,
     /// Ends the watch of a custom kind.
     definition: Option<DefinitionWatch>,
     /// Ends the watch, so that the client connects to another server: see [`Api::wait_until_outdated`].
@@ -62,7 +66,7 @@ impl Api {
     pub(super) async fn watch(&self, call: &Call<'_>) -> ApiResult<Response<Body>> {
         let (selectors, form) = (Selectors::of(call)?, call.form()?);
         let store = &self.inner.store;
-        let prefix = prefix(call.kind, call.path.namespace.as_deref());
+        let prefix = selectors.narrow(call, prefix(call.kind, call.path.namespace.as_deref()));
         let bookmarks = call.query.flag("allowWatchBookmarks");
         let send_initial = call.query.optional_flag("sendInitialEvents");
         let initial_events = send_initial == Some(true);
@@ -134,6 +138,9 @@ impl Api {
             initial_end: (initial_events && bookmarks).then_some(from),
             next_bookmark: now + BOOKMARK_INTERVAL,
             ends: now + Duration::from_secs(timeout),
+            timer: Box::pin(sleep_until(
+                now + BOOKMARK_INTERVAL.min(Duration::from_secs(timeout)),
+            )),
             definition: DefinitionWatch::start(store, call.kind)?,
             outdated: {
                 let api = self.clone();
@@ -195,14 +202,30 @@ impl WatchStream {
                     Err(error) => self.push_store_error(error),
                 },
                 () = renewed => self.push_renewals(),
-                () = tokio::time::sleep_until(self.next_bookmark), if self.bookmarks => {
-                    self.push_bookmark(self.watch.progress(), false);
-                }
-                () = tokio::time::sleep_until(self.ends) => self.ended = true,
+                () = &mut self.timer => self.on_timer().await,
                 () = &mut self.outdated => self.ended = true,
                 () = defined => self.ended = true,
             }
         }
+    }
+
+    /// Ends the watch, or sends a bookmark if one is due.
+    async fn on_timer(&mut self) {
+        let now = Instant::now();
+        self.ended = now >= self.ends;
+        if self.bookmarks && now >= self.next_bookmark {
+            match self.watch.poll() {
+                Ok(Some(change)) => self.push_changes(change).await,
+                Ok(None) => self.push_bookmark(self.watch.progress(), false),
+                Err(error) => self.push_store_error(error),
+            }
+        }
+        let next = if self.bookmarks {
+            self.next_bookmark
+        } else {
+            self.ends
+        };
+        self.timer.as_mut().reset(next.min(self.ends));
     }
 
     /// Sends a change. If a webhook has to convert objects, it gets those of the next changes too.
@@ -249,7 +272,7 @@ impl WatchStream {
         match renewals.unwrap_or_else(|| Ok(Vec::new())) {
             Ok(leases) => {
                 for json in leases {
-                    if self.selectors.is_empty() || self.selectors.match_json(&json) {
+                    if self.selectors.match_json(&json) {
                         self.push_event("MODIFIED", &json);
                     }
                 }
@@ -260,75 +283,72 @@ impl WatchStream {
 
     /// Sends a change. With selectors, an object that starts to match is sent as added, and one that stops matching as
     /// deleted.
-    fn push_change(&mut self, mut change: Change) {
-        if let Some(after) = &mut change.after {
-            *after = lease_cache::with_client_revision(self.kind, after, change.revision);
-        }
-        let change = &change;
-        if self.selectors.is_empty() {
-            return match (&change.before, &change.after) {
-                (None, Some(after)) => self.push_event("ADDED", after),
-                (Some(_), Some(after)) => self.push_event("MODIFIED", after),
-                (Some(before), None) => self.push_deletion(before, change.revision),
-                (None, None) => {}
-            };
-        }
-        let chosen = |json: &Option<Bytes>| {
-            json.as_ref()
-                .is_some_and(|json| self.selectors.match_json(json))
+    fn push_change(&mut self, change: Change) {
+        let chosen = |json: Option<Bytes>| json.filter(|json| self.selectors.match_json(json));
+        let (event_type, json) = match (chosen(change.before), chosen(change.after)) {
+            (None, Some(after)) => ("ADDED", after),
+            (Some(_), Some(after)) => ("MODIFIED", after),
+            (Some(before), None) => ("DELETED", before),
+            (None, None) => return,
         };
-        let (before, after) = (chosen(&change.before), chosen(&change.after));
-        match (before, after, &change.before, &change.after) {
-            (false, true, _, Some(json)) => self.push_event("ADDED", json),
-            (true, true, _, Some(json)) => self.push_event("MODIFIED", json),
-            (true, false, Some(json), _) => self.push_deletion(json, change.revision),
-            _ => {}
-        }
-    }
-
-    /// Sends the last state of a deleted object, with the revision of the deletion.
-    fn push_deletion(&mut self, before: &Bytes, revision: Revision) {
-        match decode_stored(before) {
-            Ok(mut object) => {
-                let revision = lease_cache::client_revision(self.kind, revision);
-                object["metadata"]["resourceVersion"] = revision.0.to_string().into();
-                self.push_event("DELETED", object.to_string().as_bytes());
-            }
-            Err(error) => self.push_error(&error),
-        }
+        let encode = || {
+            // The last state of a deleted object gets the revision of the deletion.
+            let revision = lease_cache::client_revision(self.kind, change.revision);
+            self.encode(event_type, &encode::with_other_revision(&json, revision))
+        };
+        // A Table has ages, and its columns only once. Custom objects change with their definition.
+        let line = if self.form == Form::Table || self.kind.strategy.custom().is_some() {
+            encode()
+        } else {
+            let id = EventId {
+                revision: change.revision,
+                key: &change.key,
+                event_type,
+                kind: self.kind,
+                form: self.form,
+            };
+            self.api.inner.watch_events.get_or_encode(&id, encode)
+        };
+        self.push_line(line);
     }
 
     fn push_event(&mut self, event_type: &str, json: &[u8]) {
-        let line = match self.form {
-            Form::Json | Form::WithoutManagedFields | Form::Discovery => {
-                let converted = match form::to_version(self.kind, json) {
-                    Ok(converted) => converted,
-                    Err(error) => return self.push_error(&error),
-                };
-                let json = converted.as_deref().unwrap_or(json);
-                let mut object = Vec::with_capacity(json.len() + 1024);
-                managed_fields::write(json, self.form == Form::Json, &mut object);
-                line(event_type, &object)
-            }
-            Form::Table | Form::Metadata => match decode_stored(json) {
-                Ok(object) => line(
-                    event_type,
-                    self.convert_object(object).to_string().as_bytes(),
-                ),
-                Err(error) => return self.push_error(&error),
-            },
-        };
-        self.ready.push_back(line);
+        self.push_line(self.encode(event_type, json));
+    }
+
+    fn push_line(&mut self, line: ApiResult<Bytes>) {
+        match line {
+            Ok(line) => self.ready.push_back(line),
+            Err(error) => self.push_error(&error),
+        }
+        self.headers_sent = true;
         self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
     }
 
-    fn convert_object(&mut self, object: Value) -> Value {
-        if self.form == Form::Metadata {
-            return form::partial(&object);
-        }
-        let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
-        let headers = !std::mem::replace(&mut self.headers_sent, true);
-        form::table(self.kind, &[object], metadata, self.include, headers)
+    /// The line of an event with a stored object.
+    fn encode(&self, event_type: &str, json: &[u8]) -> ApiResult<Bytes> {
+        Ok(match self.form {
+            Form::Json | Form::WithoutManagedFields | Form::Discovery => {
+                let converted = form::to_version(self.kind, json)?;
+                let json = converted.as_deref().unwrap_or(json);
+                line(event_type, json.len() * 3 / 2, |line| {
+                    managed_fields::write(json, self.form == Form::Json, line);
+                })
+            }
+            Form::Metadata => {
+                let partial = form::partial(json)?;
+                line(event_type, partial.len(), |line| {
+                    line.extend_from_slice(&partial);
+                })
+            }
+            Form::Table => {
+                let object = decode_stored(json)?;
+                let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
+                let headers = !self.headers_sent;
+                let table = form::table(self.kind, &[object], metadata, self.include, headers);
+                value_line(event_type, &table)
+            }
+        })
     }
 
     fn push_bookmark(&mut self, revision: Revision, initial_end: bool) {
@@ -346,8 +366,7 @@ impl WatchStream {
             Form::Table => form::table(self.kind, &[], metadata, self.include, false),
             _ => json!({"kind": kind, "apiVersion": api_version, "metadata": metadata}),
         };
-        self.ready
-            .push_back(line("BOOKMARK", object.to_string().as_bytes()));
+        self.ready.push_back(value_line("BOOKMARK", &object));
         self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
     }
 
@@ -356,18 +375,7 @@ impl WatchStream {
     }
 
     fn push_error(&mut self, error: &ApiError) {
-        self.ready
-            .push_back(line("ERROR", error.to_value().to_string().as_bytes()));
+        self.ready.push_back(value_line("ERROR", &error.to_value()));
         self.ended = true;
     }
-}
-
-fn line(event_type: &str, object: &[u8]) -> Bytes {
-    let mut line = Vec::with_capacity(object.len() + 40);
-    line.extend_from_slice(b"{\"type\":\"");
-    line.extend_from_slice(event_type.as_bytes());
-    line.extend_from_slice(b"\",\"object\":");
-    line.extend_from_slice(object);
-    line.extend_from_slice(b"}\n");
-    line.into()
 }

@@ -1,6 +1,7 @@
 //! Field selectors: equality on the fields that a kind supports.
 //! <https://kubernetes.io/docs/concepts/overview/working-with-objects/field-selectors/>
 
+use super::json_text;
 use serde_json::Value;
 
 /// Maximum number of terms in a selector; no kind has as many fields.
@@ -80,16 +81,21 @@ impl FieldSelector {
         })
     }
 
-    /// Whether an object in this JSON, as written by `serde_json`, may match. If not, it need not be decoded: every
-    /// node watches its own pods, so nearly every change is irrelevant to nearly every watch.
-    pub fn may_match(&self, json: &str) -> bool {
-        let is_written_as_it_is =
-            |value: &str| !value.contains(|c: char| matches!(c, '"' | '\\') || c.is_control());
-        self.terms
-            .iter()
-            .filter(|term| term.equal && term.value != term.zero)
-            .filter(|term| is_written_as_it_is(&term.value))
-            .all(|term| json.contains(&term.value))
+    /// Matches an object without decoding it: every node watches its own pods, so nearly every change is irrelevant to
+    /// nearly every watch.
+    pub fn matches_json(&self, json: &[u8]) -> bool {
+        self.terms.iter().all(|term| {
+            let is_set = |value: &&[u8]| *value != b"\"\"";
+            let mut pointers = term.pointer.split('|');
+            let holds = match pointers.find_map(|at| json_text::at(json, at).filter(is_set)) {
+                Some(text @ [b'"', ..]) => {
+                    json_text::string(text).is_some_and(|text| text == term.value)
+                }
+                None | Some([b'{' | b'[' | b'n', ..]) => term.value == term.zero,
+                Some(boolean_or_number) => boolean_or_number == term.value.as_bytes(),
+            };
+            holds == term.equal
+        })
     }
 
     /// The name that the selector requires, if any: a list can then be served as a get.
@@ -201,13 +207,20 @@ mod tests {
         ] {
             let selector = FieldSelector::parse(text, FIELDS).unwrap();
             assert_eq!(selector.matches_object(&pod), want, "{text}");
-            assert!(!want || selector.may_match(&pod.to_string()), "{text}");
+            assert_eq!(
+                selector.matches_json(pod.to_string().as_bytes()),
+                want,
+                "{text}"
+            );
         }
         let elsewhere = FieldSelector::parse("spec.nodeName=n-2", FIELDS).unwrap();
-        assert!(!elsewhere.may_match(&pod.to_string()));
+        assert!(!elsewhere.matches_json(pod.to_string().as_bytes()));
         let quoted = json!({"metadata": {"name": "a\"b"}});
         let selector = FieldSelector::parse("metadata.name=a\"b", FIELDS).unwrap();
-        assert!(selector.matches_object(&quoted) && selector.may_match(&quoted.to_string()));
+        assert!(
+            selector.matches_object(&quoted)
+                && selector.matches_json(quoted.to_string().as_bytes())
+        );
         assert_eq!(
             FieldSelector::parse("status.phase=x,metadata.name=a", FIELDS)
                 .unwrap()

@@ -3,6 +3,7 @@
 use super::names::{check_label_value, check_qualified};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::ops::Deref;
 
 /// Maximum number of requirements in a selector; bounds the work per object.
 const REQUIREMENTS_MAX: usize = 1000;
@@ -173,10 +174,22 @@ impl LabelSelector {
         self.matches_with(|key| labels.get(key).and_then(Value::as_str))
     }
 
-    fn matches_with<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
+    /// The same without decoding the object.
+    pub fn matches_json(&self, json: &[u8]) -> bool {
+        use super::json_text::{at, field, string};
+        self.is_empty() || {
+            let labels = at(json, "/metadata/labels").unwrap_or_default();
+            self.matches_with(|key| string(field(labels, key)?))
+        }
+    }
+
+    fn matches_with<Text: Deref<Target = str>>(
+        &self,
+        label: impl Fn(&str) -> Option<Text>,
+    ) -> bool {
         self.requirements
             .iter()
-            .all(|requirement| requirement.test.accepts(label(&requirement.key)))
+            .all(|requirement| requirement.test.accepts(label(&requirement.key).as_deref()))
     }
 }
 

@@ -14,6 +14,7 @@ pub mod interner;
 pub mod ip_family;
 pub mod join_token;
 pub mod json_fields;
+pub mod json_text;
 pub mod names;
 pub mod node_selector;
 pub mod quantity;

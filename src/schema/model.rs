@@ -331,21 +331,34 @@ impl<'s> Struct<'s> {
 
     /// The fields in JSON, in the order in which upstream writes them.
     pub fn fields(self) -> impl Iterator<Item = Field<'s>> {
-        let named = self.entries.iter().filter(|entry| entry.name.length > 0);
-        named.map(move |entry| self.view(entry))
+        self.with_positions().map(|(_, field)| field)
     }
 
     /// The field with this name in JSON.
     pub fn field(self, name: &str) -> Option<Field<'s>> {
-        if self.is_sorted {
+        self.find(name).map(|(_, field)| field)
+    }
+
+    /// A field with its position, by which fields are ordered.
+    pub fn find(self, name: &str) -> Option<(usize, Field<'s>)> {
+        let position = if self.is_sorted {
             let by_name = |entry: &FieldEntry| self.schema.word(entry.name).cmp(name);
-            let found = self.entries.binary_search_by(by_name).ok()?;
-            return Some(self.view(&self.entries[found]));
-        }
-        let same_length = |entry: &&FieldEntry| entry.name.length as usize == name.len();
-        let mut entries = self.entries.iter().filter(same_length);
-        let entry = entries.find(|entry| !name.is_empty() && self.schema.word(entry.name) == name);
-        entry.map(|entry| self.view(entry))
+            self.entries.binary_search_by(by_name).ok()?
+        } else {
+            self.entries.iter().position(|entry| {
+                entry.name.length as usize == name.len()
+                    && !name.is_empty()
+                    && self.schema.word(entry.name) == name
+            })?
+        };
+        Some((position, self.view(&self.entries[position])))
+    }
+
+    /// The fields that have names, with their positions.
+    pub fn with_positions(self) -> impl Iterator<Item = (usize, Field<'s>)> {
+        let entries = self.entries.iter().enumerate();
+        let named = entries.filter(|(_, entry)| entry.name.length > 0);
+        named.map(move |(position, entry)| (position, self.view(entry)))
     }
 
     /// The type of a field. Objects of custom kinds may have more fields than their type names.

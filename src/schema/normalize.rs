@@ -71,30 +71,36 @@ impl fmt::Display for Path<'_> {
 
 impl Problems {
     fn fields(&mut self, known: Struct<'_>, object: &mut Map<String, Value>, at: &Path<'_>) {
-        let mut given = Map::new();
-        for (name, mut value) in std::mem::take(object) {
-            let here = Path::Field(at, &name);
-            match known.field(&name) {
-                Some(_) if value.is_null() => {}
-                Some(field) => {
-                    self.value(field.value_type(), &mut value, &here);
-                    if !is_omitted(field, &value) {
-                        given.insert(name, value);
-                    }
+        // Where each remaining field stands among the type's.
+        let mut positions = Vec::with_capacity(object.len());
+        object.retain(|name, value| {
+            let here = Path::Field(at, name);
+            let Some((position, field)) = known.find(name) else {
+                if self.unknown.len() < UNKNOWN_MAX {
+                    self.unknown.push(here.to_string());
                 }
-                None if self.unknown.len() < UNKNOWN_MAX => self.unknown.push(here.to_string()),
-                None => {}
+                return false;
+            };
+            let stays = !value.is_null() && {
+                self.value(field.value_type(), value, &here);
+                !is_omitted(field, value)
+            };
+            positions.extend(stays.then_some(position));
+            stays
+        });
+        for (position, field) in known.with_positions() {
+            if is_always_written(field) && self.added < ADDED_MAX && !positions.contains(&position)
+            {
+                object.insert(field.name().to_owned(), absent_value(field));
+                positions.push(position);
+                self.added += 1;
             }
         }
-        for field in known.fields() {
-            let mut value = given.get_mut(field.name()).map(Value::take);
-            if value.is_none() && self.added < ADDED_MAX {
-                value = always_written(field);
-                self.added += usize::from(value.is_some());
-            }
-            if let Some(value) = value {
-                object.insert(field.name().to_owned(), value);
-            }
+        // Stored objects, and most of what clients send, are in order already.
+        if !positions.is_sorted() {
+            let mut fields: Vec<_> = positions.into_iter().zip(std::mem::take(object)).collect();
+            fields.sort_unstable_by_key(|(position, _)| *position);
+            *object = fields.into_iter().map(|(_, field)| field).collect();
         }
     }
 
@@ -119,7 +125,9 @@ impl Problems {
                 for (key, value) in entries.iter_mut() {
                     self.value(inner, value, &Path::Field(at, key));
                 }
-                entries.sort_keys();
+                if !entries.keys().is_sorted() {
+                    entries.sort_keys();
+                }
             }
             (Shape::Struct(_), other) => self.wrong_type_error("an object", other, at),
             (Shape::List(..), other) => self.wrong_type_error("a list", other, at),
@@ -199,26 +207,26 @@ fn is_go_struct(of: Type<'_>) -> bool {
     )
 }
 
-/// What Go writes for an absent field; `None`: nothing.
-fn always_written(field: Field<'_>) -> Option<Value> {
-    let of = field.value_type();
-    let is_written = !field.omits_empty() || !field.is_pointer() && is_go_struct(of);
-    is_written.then(|| {
-        if field.is_pointer() {
-            Value::Null
-        } else {
-            zero(of)
-        }
-    })
+/// Whether Go writes the field also if it is absent.
+fn is_always_written(field: Field<'_>) -> bool {
+    !field.omits_empty() || !field.is_pointer() && is_go_struct(field.value_type())
+}
+
+/// What Go writes for such a field.
+fn absent_value(field: Field<'_>) -> Value {
+    if field.is_pointer() {
+        Value::Null
+    } else {
+        zero(field.value_type())
+    }
 }
 
 /// Go's zero value of a type, in JSON.
 fn zero(of: Type<'_>) -> Value {
     match of.shape() {
         Shape::Struct(known) => {
-            let written = known.fields();
-            let written =
-                written.filter_map(|field| Some((field.name().to_owned(), always_written(field)?)));
+            let written = known.fields().filter(|field| is_always_written(*field));
+            let written = written.map(|field| (field.name().to_owned(), absent_value(field)));
             Value::Object(written.collect())
         }
         Shape::List(..) | Shape::Map(_) => Value::Null,

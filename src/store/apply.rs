@@ -4,7 +4,7 @@ use super::engine::{Batch, Engine, EngineError};
 use super::history::{History, HistoryEntry};
 use super::rows::{self, Head, Row};
 use super::write_buffer::WriteBuffer;
-use super::{Change, ChangeSignal, Expect, Key, Op, Revision, Store, StoreState, Txn, TxnOutcome};
+use super::{Change, Expect, Key, Op, Revision, Store, StoreState, Txn, TxnOutcome};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -28,17 +28,14 @@ impl Applier {
         history_bytes: usize,
     ) -> Result<(Applier, Vec<u8>), EngineError> {
         let head = read_head(&*engine)?;
-        let (sender, _) = tokio::sync::watch::channel(ChangeSignal {
-            revision: head.revision,
-            closed: false,
-        });
         let window = History::new(head.revision, history_entries, history_bytes);
         let shared = Arc::new(StoreState {
             engine,
             history: Mutex::new(window),
             applying: Mutex::new(()),
             write_buffer: Mutex::new(WriteBuffer::default()),
-            changes: sender,
+            changes: tokio::sync::watch::Sender::new(head.revision),
+            is_closed: false.into(),
         });
         Ok((Applier { shared }, head.tag))
     }
@@ -56,11 +53,33 @@ impl Applier {
         txns: impl IntoIterator<Item = &'a Txn>,
         tag: &[u8],
     ) -> Result<Vec<TxnOutcome>, EngineError> {
-        let _applying = self
-            .shared
-            .applying
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        self.while_paused(|| {
+            let outcomes = self.apply_in_memory(txns, tag)?;
+            // On a full disk changes stay in memory. They cannot exceed the log, which waits for space as well.
+            if self.shared.dirty().full() && self.shared.engine.has_space() {
+                self.write_buffer_out()?;
+            }
+            Ok(outcomes)
+        })
+    }
+
+    /// Like [`Applier::apply`], but never waits for a write to the disk. `None`: it would have to, and has done nothing.
+    pub fn try_apply<'a>(
+        &self,
+        txns: impl IntoIterator<Item = &'a Txn>,
+        tag: &[u8],
+    ) -> Option<Result<Vec<TxnOutcome>, EngineError>> {
+        let _applying = self.shared.applying.try_lock().ok()?;
+        let is_full = self.shared.dirty().full();
+        (!is_full).then(|| self.apply_in_memory(txns, tag))
+    }
+
+    /// The caller holds `applying`.
+    fn apply_in_memory<'a>(
+        &self,
+        txns: impl IntoIterator<Item = &'a Txn>,
+        tag: &[u8],
+    ) -> Result<Vec<TxnOutcome>, EngineError> {
         let mut revision = self.shared.window().revision();
         let mut touched = BatchState::new();
         let mut past = Vec::new();
@@ -90,12 +109,12 @@ impl Applier {
             }
             dirty.set_head(revision, tag);
         }
-        self.shared.window().publish(revision);
-        self.announce(revision);
-        // On a full disk changes stay in memory. They cannot exceed the log, which waits for space as well.
-        if self.shared.dirty().full() && self.shared.engine.has_space() {
-            self.write_buffer_out()?;
+        let changed = self.shared.window().publish(revision);
+        // Outside the lock, which each watch takes.
+        for subscription in changed {
+            subscription.wake();
         }
+        self.announce(revision);
         Ok(outcomes)
     }
 
@@ -189,14 +208,12 @@ impl Applier {
     }
 
     /// Notifies of every applied change.
-    pub fn subscribe(&self) -> tokio::sync::watch::Receiver<ChangeSignal> {
+    pub fn subscribe(&self) -> tokio::sync::watch::Receiver<Revision> {
         self.shared.changes.subscribe()
     }
 
     fn announce(&self, revision: Revision) {
-        self.shared
-            .changes
-            .send_modify(|signal| signal.revision = revision);
+        self.shared.changes.send_replace(revision);
     }
 
     fn read(&self, key: &Key, touched: &BatchState) -> Result<Option<Row>, EngineError> {

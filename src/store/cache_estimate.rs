@@ -9,12 +9,24 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 /// Bytes of rows that fill about one page of the engine.
-pub const PAGE_BYTES: usize = 8 * 1024;
+const PAGE_BYTES: usize = 8 * 1024;
 /// New pages per eviction. An eviction costs as much as reading ten pages; each page more adds up to 2 MiB of memory, one
 /// page in each shard.
 const PAGES_PER_EVICTION: usize = 2;
 /// Bits to remember rows by. Two rows with the same bit count as one, so their page is evicted later.
 const BITS: usize = 64 * 1024;
+
+/// Bytes that a single row counts for at least, which bounds the number of remembered rows.
+const ROW_BYTES_MIN: usize = 1024;
+
+/// An access to a row of so many bytes.
+#[derive(Debug, Clone, Copy)]
+pub enum Access {
+    /// After its neighbour, so mostly in the same page.
+    InOrder(usize),
+    /// It may load a page for itself. But when the same rows are read again and again, sled's own checks do the eviction.
+    Single(usize),
+}
 
 /// Rows accessed since the cache was last filled.
 #[derive(Debug)]
@@ -22,9 +34,9 @@ pub struct CacheEstimate {
     seen: Box<[AtomicU64]>,
     /// Size of all rows in `seen`.
     bytes: AtomicUsize,
-    /// The part of it since the last eviction.
+    /// Size of the pages that were loaded since the last eviction, or the start.
     fresh: AtomicUsize,
-    /// Whether more rows than fit were ever accessed.
+    /// Whether more pages than fit were ever loaded.
     is_full: AtomicBool,
     cache_bytes: usize,
 }
@@ -40,9 +52,9 @@ impl CacheEstimate {
         }
     }
 
-    /// Records an access to a row of `bytes`. Returns whether to trigger eviction now. Concurrent accesses may be
+    /// Records an access to a row. Returns whether to trigger eviction now. Concurrent accesses may be
     /// miscounted; then eviction is a page early or late.
-    pub fn record_access(&self, key: &[u8], bytes: usize) -> bool {
+    pub fn record_access(&self, key: &[u8], access: Access) -> bool {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
         let bit = hasher.finish() as usize % BITS;
@@ -50,18 +62,20 @@ impl CacheEstimate {
         if self.seen[bit / 64].fetch_or(mask, Ordering::Relaxed) & mask != 0 {
             return false;
         }
+        let (bytes, loaded) = match access {
+            Access::InOrder(bytes) => (bytes, bytes),
+            Access::Single(bytes) => (bytes.max(ROW_BYTES_MIN), PAGE_BYTES),
+        };
         if self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > self.cache_bytes {
             // The rows read first are evicted by now, and would be read into memory again.
             self.forget();
-            self.is_full.store(true, Ordering::Relaxed);
         }
-        if !self.is_full.load(Ordering::Relaxed) {
+        let fresh = self.fresh.fetch_add(loaded, Ordering::Relaxed) + loaded;
+        let is_full = self.is_full.load(Ordering::Relaxed) || fresh > self.cache_bytes;
+        if !is_full || fresh < PAGES_PER_EVICTION * PAGE_BYTES {
             return false;
         }
-        let fresh = self.fresh.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        if fresh < PAGES_PER_EVICTION * PAGE_BYTES {
-            return false;
-        }
+        self.is_full.store(true, Ordering::Relaxed);
         self.fresh.store(0, Ordering::Relaxed);
         true
     }
@@ -80,24 +94,24 @@ mod tests {
 
     const MIB: usize = 1024 * 1024;
 
-    /// Number of evictions when `rows` of `bytes` are read in order, `times` times.
-    fn evictions(resident: &CacheEstimate, rows: u32, bytes: usize, times: u32) -> usize {
+    /// Number of evictions when `rows` are read `times` times.
+    fn evictions(resident: &CacheEstimate, rows: u32, access: Access, times: u32) -> usize {
         (0..times)
             .flat_map(|_| 0..rows)
-            .filter(|row| resident.record_access(&row.to_be_bytes(), bytes))
+            .filter(|row| resident.record_access(&row.to_be_bytes(), access))
             .count()
     }
 
     #[test]
     fn never_for_what_fits_the_cache() {
         let resident = CacheEstimate::new(4 * MIB as u64);
-        assert_eq!(evictions(&resident, 4000, 1024, 100), 0);
+        assert_eq!(evictions(&resident, 4000, Access::InOrder(1024), 100), 0);
     }
 
     #[test]
     fn again_each_time_for_what_does_not_fit() {
         let resident = CacheEstimate::new(4 * MIB as u64);
-        let thrice = evictions(&resident, 10_000, 2048, 3);
+        let thrice = evictions(&resident, 10_000, Access::InOrder(2048), 3);
         assert!(
             (3000..=3500).contains(&thrice),
             "{thrice} for 7,500 pages, 512 of them before the cache was full"
@@ -107,6 +121,13 @@ mod tests {
     #[test]
     fn single_rows_count_as_a_page_each() {
         let resident = CacheEstimate::new(0);
-        assert_eq!(evictions(&resident, 20, PAGE_BYTES, 1), 10);
+        assert_eq!(evictions(&resident, 20, Access::Single(100), 1), 10);
+    }
+
+    #[test]
+    fn single_rows_that_fit_the_cache_count_only_once() {
+        let resident = CacheEstimate::new(2 * MIB as u64);
+        assert!(evictions(&resident, 1000, Access::Single(1400), 1) > 300);
+        assert_eq!(evictions(&resident, 1000, Access::Single(1400), 5), 0);
     }
 }

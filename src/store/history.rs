@@ -1,9 +1,11 @@
 //! The history: the newest changes in memory, bounded, shared by all watches and by lists at older revisions.
 
 use super::rows::Row;
+use super::subscriptions::{Subscription, Subscriptions};
 use super::{Change, Revision, StoreError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// Bytes counted per change in addition to its key and values.
 const CHANGE_BYTES: usize = 128;
@@ -28,6 +30,7 @@ pub struct History {
     bytes: usize,
     entries_max: usize,
     bytes_max: usize,
+    subscriptions: Subscriptions,
 }
 
 impl History {
@@ -40,6 +43,7 @@ impl History {
             bytes: 0,
             entries_max,
             bytes_max,
+            subscriptions: Subscriptions::default(),
         }
     }
 
@@ -52,19 +56,65 @@ impl History {
         for past in changes {
             debug_assert!(past.change.revision > self.revision);
             self.bytes += weight(&past.change);
+            self.subscriptions
+                .record_change(&past.change.key, self.end());
             self.changes.push_back(past);
         }
     }
 
-    /// Makes the staged changes up to `revision` visible, after they were written.
-    pub fn publish(&mut self, revision: Revision) {
+    /// Makes the staged changes up to `revision` visible, after they were written. Returns whom to wake.
+    pub fn publish(&mut self, revision: Revision) -> Vec<Arc<Subscription>> {
         debug_assert!(revision >= self.revision);
+        let mut changed: Vec<Arc<Subscription>> = Vec::new();
+        for subscription in self
+            .staged()
+            .flat_map(|change| self.subscriptions.of(&change.key))
+        {
+            if !changed
+                .iter()
+                .any(|known| Arc::ptr_eq(known, &subscription))
+            {
+                changed.push(subscription);
+            }
+        }
         self.revision = revision;
         while self.changes.len() > self.entries_max || self.bytes > self.bytes_max {
             let Some(oldest) = self.changes.front().map(|p| p.change.revision) else {
                 break;
             };
             self.drop_until(oldest);
+        }
+        changed
+    }
+
+    /// The changes that are not visible yet, newest first.
+    fn staged(&self) -> impl Iterator<Item = &Change> {
+        let changes = self.changes.iter().rev().map(|past| &past.change);
+        changes.take_while(|change| change.revision > self.revision)
+    }
+
+    /// Sequence number after the newest change.
+    fn end(&self) -> u64 {
+        self.first + self.changes.len() as u64
+    }
+
+    pub fn subscribe(&mut self, prefix: &str) -> Arc<Subscription> {
+        self.subscriptions.subscribe(prefix, self.first..self.end())
+    }
+
+    pub fn wake_all(&self) {
+        self.subscriptions.all().for_each(|one| one.wake());
+    }
+
+    /// Moves a watch's sequence number past changes that are known to be of other resources. `None`: changes of its own
+    /// were dropped.
+    pub fn skip_others(&self, subscription: &Subscription, from: u64) -> Option<u64> {
+        if subscription.has_lost_changes_from(from) {
+            None
+        } else if subscription.has_changes_from(from) {
+            Some(from.max(self.first))
+        } else {
+            Some(self.end())
         }
     }
 
@@ -82,6 +132,8 @@ impl History {
         self.bytes = 0;
         self.floor = revision;
         self.revision = revision;
+        self.subscriptions.record_gap(self.first);
+        self.wake_all();
     }
 
     /// Drops all changes at or before `upto`.
@@ -91,6 +143,7 @@ impl History {
                 break;
             }
             self.bytes -= weight(&past.change);
+            self.subscriptions.record_drop(&past.change.key, self.first);
             self.changes.pop_front();
             self.first += 1;
         }
@@ -123,13 +176,12 @@ impl History {
         Ok(self.first + index as u64)
     }
 
-    /// The changes from sequence number `from` on; `None`: some were dropped.
-    pub fn since(&self, from: u64) -> Option<impl Iterator<Item = &Change>> {
-        let skip = usize::try_from(from.checked_sub(self.first)?).ok()?;
-        let start = skip.min(self.changes.len());
+    /// The visible changes from sequence number `from` on, which the history must have.
+    pub fn since(&self, from: u64) -> impl Iterator<Item = &Change> {
+        let start = (from - self.first) as usize;
         let published = self.revision;
         let changes = self.changes.range(start..).map(|past| &past.change);
-        Some(changes.take_while(move |change| change.revision <= published))
+        changes.take_while(move |change| change.revision <= published)
     }
 
     pub fn floor(&self) -> Revision {

@@ -27,6 +27,7 @@ mod rows;
 mod sled_engine;
 mod small_disk;
 mod std_disk;
+mod subscriptions;
 mod watch;
 mod write_buffer;
 
@@ -45,6 +46,7 @@ use bytes::Bytes;
 use engine::{Engine, EngineError};
 use history::History;
 use serde::{Deserialize, Serialize};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use write_buffer::WriteBuffer;
 
@@ -142,6 +144,8 @@ pub struct ListOptions {
     pub after: Option<Key>,
     /// Maximum number of items; `None` or 0: all.
     pub limit: Option<usize>,
+    /// Whether to count the keys after the page, which takes as long as reading them.
+    pub counts_remaining: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -151,7 +155,7 @@ pub struct Page {
     pub revision: Revision,
     /// Whether `limit` truncated the list.
     pub more: bool,
-    /// Number of keys after this page, if it is cheap to count them.
+    /// Number of keys after this page, if they were counted and are not too many.
     pub remaining: Option<u64>,
 }
 
@@ -183,15 +187,9 @@ struct StoreState {
     write_buffer: Mutex<WriteBuffer>,
     /// Held by the applier while it writes, so that a reader can block writes as a last resort.
     applying: Mutex<()>,
-    /// Wakes watches.
-    changes: tokio::sync::watch::Sender<ChangeSignal>,
-}
-
-/// What wakes watches.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ChangeSignal {
-    revision: Revision,
-    closed: bool,
+    /// The revision, for those who follow all changes.
+    changes: tokio::sync::watch::Sender<Revision>,
+    is_closed: AtomicBool,
 }
 
 impl StoreState {
@@ -262,8 +260,7 @@ impl Store {
 
     /// Ends all watches.
     pub fn close(&self) {
-        self.shared
-            .changes
-            .send_modify(|signal| signal.closed = true);
+        self.shared.is_closed.store(true, Ordering::SeqCst);
+        self.shared.window().wake_all();
     }
 }

@@ -2,7 +2,7 @@
 
 use super::rows::{self, Row};
 use super::{Key, ListOptions, Page, Revision, StoreError, StoreState, Stored};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::PoisonError;
 
@@ -42,6 +42,7 @@ fn page(shared: &StoreState, options: &ListOptions, at: Revision) -> Result<Page
         rows.truncate(limit);
     }
     let remaining = match rows.last() {
+        Some(_) if more && !options.counts_remaining => None,
         Some((last, _)) if more => remaining(shared, &options.prefix, last, at)?,
         _ => Some(0),
     };
@@ -121,6 +122,9 @@ pub(super) fn rows_at(
     wanted: usize,
 ) -> Result<Vec<(String, Row)>, StoreError> {
     shared.window().check(at)?;
+    if wanted == 0 {
+        return Ok(Vec::new());
+    }
     let to = rows::objects_end(prefix);
     let mut lower = after.map(str::to_owned);
     let mut out = Vec::new();
@@ -135,38 +139,27 @@ pub(super) fn rows_at(
             _ => rows::object_key(prefix),
         };
         let dirty = dirty_after(shared, prefix, lower.as_deref());
-        let mut chunk = BTreeMap::new();
-        let mut read = 0;
-        for row in shared.engine.range(&from, &to).take(CHUNK_ROWS) {
+        let count = CHUNK_ROWS.min(wanted - out.len());
+        let mut chunk = Vec::new();
+        for row in shared.engine.range(&from, &to).take(count) {
             let (key, value) = row?;
-            read += 1;
-            chunk.insert(rows::key_of_object(&key)?.0, Row::decode(value)?);
+            chunk.push((rows::key_of_object(&key)?.0, Row::decode(value)?));
         }
-        let exhausted = read < CHUNK_ROWS;
         // The rows read cover the keys in (lower, upper]; without `upper`, all remaining keys.
-        let upper = (!exhausted)
-            .then(|| chunk.last_key_value().map(|(key, _)| key.clone()))
-            .flatten();
-        for (key, row) in dirty {
-            if upper.as_deref().is_some_and(|upper| key.as_str() > upper) {
-                break;
-            }
-            match row {
-                Some(row) => chunk.insert(key, row),
-                None => chunk.remove(&key),
-            };
-        }
-        let undo = shared.window().undo(at, prefix, |key| {
+        let upper = chunk
+            .last()
+            .filter(|_| chunk.len() == count)
+            .map(|(key, _)| key.clone());
+        let is_covered = |key: &str| {
             lower.as_deref().is_none_or(|lower| key > lower)
                 && upper.as_deref().is_none_or(|upper| key <= upper)
-        })?;
-        for (key, before) in undo {
-            match before {
-                Some(row) => chunk.insert(key, row),
-                None => chunk.remove(&key),
-            };
-        }
-        out.extend(chunk);
+        };
+        let chunk = with_changes(
+            chunk,
+            dirty.into_iter().take_while(|(key, _)| is_covered(key)),
+        );
+        let undo = shared.window().undo(at, prefix, is_covered)?;
+        out.extend(with_changes(chunk, undo));
         if out.len() >= wanted {
             out.truncate(wanted);
             return Ok(out);
@@ -176,4 +169,26 @@ pub(super) fn rows_at(
             None => return Ok(out),
         }
     }
+}
+
+/// Merges changes into rows; both are sorted by key. `None` removes a row.
+fn with_changes(
+    rows: Vec<(String, Row)>,
+    changes: impl IntoIterator<Item = (String, Option<Row>)>,
+) -> Vec<(String, Row)> {
+    let mut changes = changes.into_iter().peekable();
+    if changes.peek().is_none() {
+        return rows;
+    }
+    let mut merged = Vec::with_capacity(rows.len());
+    let mut rows = rows.into_iter().peekable();
+    for (key, row) in changes {
+        merged.extend(std::iter::from_fn(|| {
+            rows.next_if(|(known, _)| *known < key)
+        }));
+        rows.next_if(|(known, _)| *known == key);
+        merged.extend(row.map(|row| (key, row)));
+    }
+    merged.extend(rows);
+    merged
 }

@@ -1,7 +1,7 @@
 //! The [`Engine`] implementation with sled; no other file uses sled.
 
 use super::StdDisk;
-use super::cache_estimate::{CacheEstimate, PAGE_BYTES};
+use super::cache_estimate::{Access, CacheEstimate};
 use super::disk::{Disk, DiskFile};
 use super::engine::{Batch, Engine, EngineError, Rows};
 use bytes::Bytes;
@@ -121,8 +121,8 @@ impl SledEngine {
     }
 
     /// Records an access to a row, and triggers sled's eviction when its cache is too large.
-    fn accessed(&self, key: &[u8], bytes: usize) -> Result<(), EngineError> {
-        if self.resident.record_access(key, bytes) {
+    fn accessed(&self, key: &[u8], access: Access) -> Result<(), EngineError> {
+        if self.resident.record_access(key, access) {
             for _ in 0..ACCESSES_TO_EVICT {
                 self.db.get(key)?;
             }
@@ -137,8 +137,8 @@ impl SledEngine {
 
 impl Engine for SledEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let value = self.db.get(key)?.map(|v| Bytes::copy_from_slice(&v));
-        self.accessed(key, PAGE_BYTES)?;
+        let value = self.db.get(key)?.map(Bytes::from_owner);
+        self.accessed(key, Access::Single(value.as_ref().map_or(0, Bytes::len)))?;
         Ok(value)
     }
 
@@ -148,8 +148,8 @@ impl Engine for SledEngine {
         }
         Box::new(self.db.range(from..to).map(|row| {
             let (k, v) = row?;
-            self.accessed(&k, k.len() + v.len())?;
-            Ok((Bytes::copy_from_slice(&k), Bytes::copy_from_slice(&v)))
+            self.accessed(&k, Access::InOrder(k.len() + v.len()))?;
+            Ok((Bytes::copy_from_slice(&k), Bytes::from_owner(v)))
         }))
     }
 
@@ -157,8 +157,8 @@ impl Engine for SledEngine {
         let mut rows = sled::Batch::default();
         let mut keys = Vec::with_capacity(batch.rows.len());
         for (key, value) in batch.rows {
-            keys.push(sled::IVec::from(key));
-            let key = keys[keys.len() - 1].clone();
+            let key = sled::IVec::from(key);
+            keys.push((key.clone(), value.as_ref().map_or(0, Vec::len)));
             match value {
                 Some(value) => rows.insert(key, value),
                 None => rows.remove(key),
@@ -173,8 +173,8 @@ impl Engine for SledEngine {
             synced.all = false;
             self.db.apply_batch(rows)?;
         }
-        for key in keys {
-            self.accessed(&key, PAGE_BYTES)?;
+        for (key, bytes) in keys {
+            self.accessed(&key, Access::Single(bytes))?;
         }
         Ok(())
     }

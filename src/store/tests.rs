@@ -116,7 +116,7 @@ proptest! {
         for (revision, state) in states.iter().enumerate() {
             let at = Some(Revision(revision as u64));
             let after = after.map(|key| Key(KEYS[key].to_owned()));
-            let options = ListOptions { prefix: prefix.to_owned(), at, after: after.clone(), limit };
+            let options = ListOptions { prefix: prefix.to_owned(), at, after: after.clone(), limit, counts_remaining: true };
             let listed = store.list(&options);
             if (revision as u64) < floor {
                 let compacted = matches!(listed, Err(StoreError::Compacted { .. }));
@@ -138,7 +138,7 @@ proptest! {
             // Replaying a watch from here must give the newest state.
             let mut replayed = state.clone();
             let mut watch = store.watch("", Revision(revision as u64)).unwrap();
-            while let Some(change) = watch.advance().unwrap() {
+            while let Some(change) = watch.poll().unwrap() {
                 let key = change.key.0;
                 let before = replayed.get(&key).map(|(_, json)| json.clone());
                 prop_assert_eq!(before, change.before);
@@ -180,7 +180,7 @@ fn a_watch_that_falls_behind_is_told() {
         };
         applier.apply(&[Txn { ops: vec![op] }], b"").unwrap();
     }
-    let told = watch.advance();
+    let told = watch.poll();
     assert!(
         matches!(
             told,
@@ -191,4 +191,46 @@ fn a_watch_that_falls_behind_is_told() {
         ),
         "{told:?}"
     );
+}
+
+#[test]
+fn changes_of_other_resources_neither_wake_a_watch_nor_end_it() {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::task::{Context, Wake, Waker};
+    struct Woken(AtomicBool);
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::SeqCst);
+        }
+    }
+    let (applier, _) = Applier::open(Arc::new(Memory::default()), 2, 1 << 20).unwrap();
+    let create = |key: String| {
+        let (json, revision_at, expect) = (Bytes::new(), 0, Expect::Absent);
+        let (key, body) = (Key(key), Body { json, revision_at });
+        let ops = vec![Op::Put { key, body, expect }];
+        applier.apply(&[Txn { ops }], b"").unwrap();
+    };
+    let mut watch = applier.store().watch("pods/a/", Revision(0)).unwrap();
+    let woken = Arc::new(Woken(false.into()));
+    let waker = Waker::from(woken.clone());
+    let mut next = Box::pin(watch.next());
+    assert!(
+        next.as_mut()
+            .poll(&mut Context::from_waker(&waker))
+            .is_pending()
+    );
+    (0..5).for_each(|n| create(format!("secrets/a/{n}")));
+    assert!(!woken.0.load(Ordering::SeqCst));
+    create("pods/a/web".into());
+    assert!(woken.0.load(Ordering::SeqCst));
+    drop(next);
+    assert_eq!(watch.poll().unwrap().unwrap().revision, Revision(6));
+    (5..10).for_each(|n| create(format!("secrets/a/{n}")));
+    assert_eq!(
+        (watch.poll().unwrap(), watch.progress()),
+        (None, Revision(11))
+    );
+    create("pods/a/missed".into());
+    (10..15).for_each(|n| create(format!("secrets/a/{n}")));
+    assert!(matches!(watch.poll(), Err(StoreError::Compacted { .. })));
 }

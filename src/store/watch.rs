@@ -1,15 +1,18 @@
 //! Watches: each is a cursor into the shared history, without a copy of its own.
 
 use super::history::History;
-use super::{Change, ChangeSignal, Revision, StoreError, StoreState};
+use super::subscriptions::Subscription;
+use super::{Change, Revision, StoreError, StoreState};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::watch;
 
-/// A running watch. It ends with `Compacted` when it falls behind the history.
+/// A running watch. It ends with `Compacted` when the history drops a change of its resource that it has not seen.
 #[derive(Debug)]
 pub struct Watch {
     shared: Arc<StoreState>,
-    changes: watch::Receiver<ChangeSignal>,
+    subscription: Arc<Subscription>,
+    changes: watch::Receiver<()>,
     prefix: String,
     /// Sequence number of the next change to check.
     cursor: u64,
@@ -22,11 +25,12 @@ impl Watch {
         prefix: &str,
         from: Revision,
     ) -> Result<Watch, StoreError> {
-        let receiver = shared.changes.subscribe();
-        let cursor = shared.window().seek(from)?;
+        let mut window = shared.window();
+        let (cursor, subscription) = (window.seek(from)?, window.subscribe(prefix));
         Ok(Watch {
             shared: Arc::clone(shared),
-            changes: receiver,
+            changes: subscription.receiver(),
+            subscription,
             prefix: prefix.to_owned(),
             cursor,
             progress: from,
@@ -37,8 +41,9 @@ impl Watch {
     pub async fn next(&mut self) -> Result<Option<Change>, StoreError> {
         loop {
             // Mark as seen before checking, so that a change between checking and waiting still wakes.
-            let closed = self.changes.borrow_and_update().closed;
-            if let Some(change) = self.advance()? {
+            self.changes.mark_unchanged();
+            let closed = self.shared.is_closed.load(Ordering::SeqCst);
+            if let Some(change) = self.poll()? {
                 return Ok(Some(change));
             }
             if closed || self.changes.changed().await.is_err() {
@@ -47,23 +52,20 @@ impl Watch {
         }
     }
 
-    /// The next change if there is one; never waits.
-    pub fn poll(&mut self) -> Result<Option<Change>, StoreError> {
-        self.advance()
-    }
-
-    /// The revision up to which `next` has delivered everything, for bookmarks.
+    /// The revision up to which everything was delivered, for bookmarks. Changes of other resources count once the
+    /// watch is polled.
     pub fn progress(&self) -> Revision {
         self.progress
     }
 
-    pub(super) fn advance(&mut self) -> Result<Option<Change>, StoreError> {
-        let shared = Arc::clone(&self.shared);
-        let window = shared.window();
-        let Some(changes) = window.since(self.cursor) else {
+    /// The next change if there is one; never waits.
+    pub fn poll(&mut self) -> Result<Option<Change>, StoreError> {
+        let window = self.shared.window();
+        let Some(cursor) = window.skip_others(&self.subscription, self.cursor) else {
             return Err(self.compacted(&window));
         };
-        let mut changes = changes.peekable();
+        self.cursor = cursor;
+        let mut changes = window.since(cursor).peekable();
         while let Some(change) = changes.next() {
             self.cursor += 1;
             if change.key.0.starts_with(&self.prefix) {

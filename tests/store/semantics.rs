@@ -296,6 +296,7 @@ pub fn list_is_one_revision() {
         let page = ListOptions {
             limit: Some(2),
             after: Some(Key("m/001".into())),
+            counts_remaining: true,
             ..prefix("m/")
         };
         let page = raft.store.list(&page).unwrap();

@@ -1,13 +1,14 @@
 //! Restricts agents beyond their RBAC role to the objects that their own pods need, like upstream's Node authorizer.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/node/>
 //!
-//! Upstream keeps a graph of all pods and their references. Here each check scans the pods of one namespace and decodes
-//! only those whose JSON contains the right names. That needs no memory and costs less than the response that it
-//! protects. `admission/node_restriction.rs` checks what agents write.
+//! Upstream keeps a graph of all pods and their references. Here each check reads the node's own pods, which needs far less
+//! memory. `admission/node_restriction.rs` checks what agents write.
 
+mod pod_index;
 mod references;
 mod volume_secrets;
 
+pub(super) use pod_index::{PODS, PodIndex, bound_node};
 pub(super) use references::{first_reference, referenced_objects};
 
 use super::User;
@@ -41,14 +42,14 @@ pub(super) fn node_of(user: &User) -> Option<&str> {
 
 /// Whether a node's agent may make this request, if its role allows it too; the inner error says why not.
 pub(super) fn allows(
-    store: &Store,
+    pods: &PodIndex,
     node: &str,
     attributes: &Attributes,
 ) -> ApiResult<Result<(), String>> {
     let verdict = if node.is_empty() {
         Err("its user name does not name a node")
     } else if let Some(resource) = &attributes.resource {
-        check_resource(store, node, &attributes.verb, resource)?
+        check_resource(pods, node, &attributes.verb, resource)?
     } else {
         Ok(())
     };
@@ -56,12 +57,13 @@ pub(super) fn allows(
 }
 
 fn check_resource(
-    store: &Store,
+    pods: &PodIndex,
     node: &str,
     verb: &str,
     resource: &Resource,
 ) -> ApiResult<Result<(), &'static str>> {
     let only_if = |is_own: bool, why| Ok(if is_own { Ok(()) } else { Err(why) });
+    let store = &pods.store;
     let changes = CHANGING_VERBS.contains(&verb);
     let part = resource.subresource.as_str();
     if verb == "deletecollection" {
@@ -92,7 +94,7 @@ fn check_resource(
             return only_if(is_own_pod(store, node, resource)?, why);
         }
         "persistentvolumeclaims" if changes && part == "status" => {
-            let is_used = uses_claim(store, node, &resource.namespace, &resource.name)?;
+            let is_used = uses_claim(pods, node, &resource.namespace, &resource.name)?;
             return only_if(is_used, "it may only change claims that its pods use");
         }
         "persistentvolumeclaims" if changes => {
@@ -116,8 +118,8 @@ fn check_resource(
         return Ok(Err("it can only read these objects one at a time"));
     }
     let why = "no relationship found between it and this object";
-    let is_needed = is_referenced(store, node, resource, mention)?
-        || mention == Reference::Secret && volume_secrets::is_needed(store, node, resource)?;
+    let is_needed = is_referenced(pods, node, resource, mention)?
+        || mention == Reference::Secret && volume_secrets::is_needed(pods, node, resource)?;
     only_if(is_needed, why)
 }
 
@@ -141,8 +143,7 @@ fn is_own_pod(store: &Store, node: &str, resource: &Resource) -> ApiResult<bool>
     let Some(stored) = store.get(&key)? else {
         return Ok(true);
     };
-    let pod = super::decode_stored(&stored.json)?;
-    Ok(text(&pod, "/spec/nodeName") == node)
+    Ok(bound_node(&stored.json).is_some_and(|bound| bound == node))
 }
 
 /// Whether a PersistentVolume is usable only on this node, as the local volumes are that a node creates and removes

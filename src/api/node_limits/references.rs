@@ -1,16 +1,14 @@
 //! Finds the API objects that pods reference, which their node may therefore read.
 
+use super::{PODS, PodIndex};
 use crate::decode_stored;
 use crate::kinds::pod_is_mirror;
 use crate::rbac::rules::Resource;
 use crate::status::ApiResult;
 use coracle_object::json_fields::{list, present, text};
-use coracle_store::{Key, ListOptions, Store};
+use coracle_store::Key;
 use serde_json::Value;
 use std::collections::BTreeSet;
-
-/// Pods read at a time.
-pub const CHUNK_ROWS: usize = 50;
 
 /// How deep a pod is searched for references. The source of a projected volume is six levels down.
 const DEPTH_MAX: usize = 12;
@@ -26,20 +24,20 @@ pub enum Reference {
 
 /// Whether a pod of `node` references the object that `resource` names.
 pub fn is_referenced(
-    store: &Store,
+    pods: &PodIndex,
     node: &str,
     resource: &Resource,
     mention: Reference,
 ) -> ApiResult<bool> {
     let name = resource.name.as_str();
-    any_pod(store, node, &resource.namespace, name, |pod| {
+    any_pod(pods, node, &resource.namespace, name, |pod| {
         references_object(pod, node, mention, name)
     })
 }
 
 /// Whether a pod of `node` uses the claim. The claim of an ephemeral volume is named after pod and volume.
-pub fn uses_claim(store: &Store, node: &str, namespace: &str, claim: &str) -> ApiResult<bool> {
-    any_pod(store, node, namespace, "", |pod| {
+pub fn uses_claim(pods: &PodIndex, node: &str, namespace: &str, claim: &str) -> ApiResult<bool> {
+    any_pod(pods, node, namespace, "", |pod| {
         let own = text(pod, "/metadata/name");
         let mut volumes = list(pod, "/spec/volumes").iter();
         grants_access(pod, node)
@@ -51,9 +49,9 @@ pub fn uses_claim(store: &Store, node: &str, namespace: &str, claim: &str) -> Ap
     })
 }
 
-/// Whether `is_wanted` holds for a pod of the namespace whose JSON contains the node's name, and `name` unless empty.
+/// Whether `is_wanted` holds for a pod of the node in the namespace whose JSON contains `name`, unless that is empty.
 fn any_pod(
-    store: &Store,
+    pods: &PodIndex,
     node: &str,
     namespace: &str,
     name: &str,
@@ -64,29 +62,14 @@ fn any_pod(
     } else {
         Value::from(name).to_string()
     };
-    let node_needle = Value::from(node).to_string();
-    let mut options = ListOptions {
-        prefix: format!("pods/{namespace}/"),
-        limit: Some(CHUNK_ROWS),
-        ..ListOptions::default()
-    };
-    loop {
-        let page = store.list(&options)?;
-        for item in &page.items {
-            let text = std::str::from_utf8(&item.json).unwrap_or_default();
-            if !text.contains(&node_needle) || !text.contains(&needle) {
-                continue;
-            }
-            let pod = decode_stored(&item.json)?;
-            if is_wanted(&pod) {
-                return Ok(true);
-            }
-        }
-        options.after = page.items.into_iter().last().map(|item| item.key);
-        if !page.more {
-            return Ok(false);
+    for pod in pods.pods_of(node, &format!("{PODS}{namespace}/"))? {
+        let json = pod?.json;
+        let is_named = std::str::from_utf8(&json).is_ok_and(|text| text.contains(&needle));
+        if is_named && is_wanted(&decode_stored(&json)?) {
+            return Ok(true);
         }
     }
+    Ok(false)
 }
 
 /// Whether `pod` lets `node` read the objects it references. Mirror pods do not, because the node writes them itself.

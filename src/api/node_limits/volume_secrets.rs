@@ -1,13 +1,17 @@
 //! Secrets that a node passes to storage drivers: a PersistentVolume names them, in any namespace, and a pod on the node
 //! uses the volume.
 
-use super::references::{CHUNK_ROWS, uses_claim};
+use super::PodIndex;
+use super::references::uses_claim;
 use crate::decode_stored;
 use crate::rbac::rules::Resource;
 use crate::status::ApiResult;
 use coracle_object::json_fields::text;
-use coracle_store::{ListOptions, Store};
+use coracle_store::ListOptions;
 use serde_json::Value;
+
+/// Volumes read at a time.
+const CHUNK_ROWS: usize = 50;
 
 /// The Secrets for a driver's calls on nodes. Those for its controller are none of the nodes' business.
 const FIELDS: [&str; 3] = [
@@ -17,7 +21,7 @@ const FIELDS: [&str; 3] = [
 ];
 
 /// Whether a volume of a pod on `node` needs the Secret that `resource` names.
-pub fn is_needed(store: &Store, node: &str, resource: &Resource) -> ApiResult<bool> {
+pub fn is_needed(pods: &PodIndex, node: &str, resource: &Resource) -> ApiResult<bool> {
     let needle = Value::from(resource.name.as_str()).to_string();
     let mut options = ListOptions {
         prefix: "persistentvolumes/".into(),
@@ -25,7 +29,7 @@ pub fn is_needed(store: &Store, node: &str, resource: &Resource) -> ApiResult<bo
         ..ListOptions::default()
     };
     loop {
-        let page = store.list(&options)?;
+        let page = pods.store.list(&options)?;
         for item in &page.items {
             let json = std::str::from_utf8(&item.json).unwrap_or_default();
             if !json.contains(&needle) {
@@ -34,7 +38,7 @@ pub fn is_needed(store: &Store, node: &str, resource: &Resource) -> ApiResult<bo
             let volume = decode_stored(&item.json)?;
             let claim = &volume["spec"]["claimRef"];
             if names(&volume, &resource.namespace, &resource.name)
-                && uses_claim(store, node, text(claim, "/namespace"), text(claim, "/name"))?
+                && uses_claim(pods, node, text(claim, "/namespace"), text(claim, "/name"))?
             {
                 return Ok(true);
             }

@@ -14,6 +14,8 @@ use super::managers::{Manager, Managers, Operation};
 use super::path::{Leaf, PathElement};
 use jiff::Timestamp;
 use serde_json::Value;
+use std::borrow::Cow;
+use std::io::Write;
 use std::sync::LazyLock;
 
 /// Names with a code. Stored objects refer to their positions, so new names are only appended.
@@ -169,8 +171,12 @@ pub fn decode(text: &str, api_version: &str) -> Option<Managers> {
         let mut fields = Vec::new();
         reader.fields(&mut fields)?;
         managers.0.push(Manager {
+            name: head.name.into_owned(),
+            operation: head.operation,
+            api_version: head.api_version.into_owned(),
+            subresource: head.subresource.into_owned(),
+            seconds: head.seconds,
             fields: fields.into_iter().next()?,
-            ..head
         });
     }
     Some(managers)
@@ -190,23 +196,23 @@ pub fn write_json(text: &str, api_version: &str, json: &mut Vec<u8>) -> Option<(
             Operation::Apply => "Apply",
             Operation::Update => "Update",
         };
-        json.extend(b"{\"manager\":");
+        json.extend_from_slice(b"{\"manager\":");
         push_json(json, &head.name);
-        json.extend(b",\"operation\":\"");
-        json.extend(operation.as_bytes());
-        json.extend(b"\",\"apiVersion\":");
+        json.extend_from_slice(b",\"operation\":\"");
+        json.extend_from_slice(operation.as_bytes());
+        json.extend_from_slice(b"\",\"apiVersion\":");
         push_json(json, &head.api_version);
         if let Some(time) = head
             .seconds
             .and_then(|time| Timestamp::from_second(time).ok())
         {
-            json.extend(format!(",\"time\":\"{time}\"").as_bytes());
+            write!(json, ",\"time\":\"{time}\"").ok()?;
         }
-        json.extend(b",\"fieldsType\":\"FieldsV1\",\"fieldsV1\":{");
+        json.extend_from_slice(b",\"fieldsType\":\"FieldsV1\",\"fieldsV1\":{");
         reader.write_fields(json)?;
         json.push(b'}');
         if !head.subresource.is_empty() {
-            json.extend(b",\"subresource\":");
+            json.extend_from_slice(b",\"subresource\":");
             push_json(json, &head.subresource);
         }
         json.push(b'}');
@@ -218,6 +224,15 @@ pub fn write_json(text: &str, api_version: &str, json: &mut Vec<u8>) -> Option<(
 fn push_json(json: &mut Vec<u8>, text: &str) {
     // Writing a string into a vector cannot fail.
     let _ = serde_json::to_writer(json, text);
+}
+
+/// An entry without its fields.
+struct Head<'t> {
+    name: Cow<'t, str>,
+    operation: Operation,
+    api_version: Cow<'t, str>,
+    subresource: Cow<'t, str>,
+    seconds: Option<i64>,
 }
 
 /// The rest of the text.
@@ -232,13 +247,14 @@ impl<'t> Reader<'t> {
 
     /// The text up to the next `;`.
     fn raw(&mut self) -> Option<&'t str> {
-        let (text, rest) = self.0.split_once(';')?;
-        self.0 = rest;
+        let (text, rest) = self
+            .0
+            .split_at(self.0.bytes().position(|byte| byte == b';')?);
+        self.0 = &rest[1..];
         Some(text)
     }
 
-    /// The next entry without its fields.
-    fn head(&mut self, api_version: &str) -> Option<Manager> {
+    fn head(&mut self, api_version: &'t str) -> Option<Head<'t>> {
         let operation = match self.byte()? {
             b'A' => Operation::Apply,
             b'U' => Operation::Update,
@@ -246,11 +262,11 @@ impl<'t> Reader<'t> {
         };
         let (name, version) = (unescape(self.raw()?)?, unescape(self.raw()?)?);
         let (subresource, time) = (unescape(self.raw()?)?, self.raw()?);
-        Some(Manager {
+        Some(Head {
             name,
             operation,
             api_version: if version.is_empty() {
-                api_version.to_owned()
+                api_version.into()
             } else {
                 version
             },
@@ -260,7 +276,6 @@ impl<'t> Reader<'t> {
             } else {
                 Some(i64::from_str_radix(time, 36).ok()?)
             },
-            fields: FieldSet::default(),
         })
     }
 
@@ -310,15 +325,18 @@ impl<'t> Reader<'t> {
                         json.push(b',');
                     }
                     if let Some(name) = name_of(first, self) {
-                        json.extend(b"\"f:");
-                        json.extend(name.as_bytes());
-                        json.extend(b"\":{");
+                        json.extend_from_slice(b"\"f:");
+                        json.extend_from_slice(name.as_bytes());
+                        json.extend_from_slice(b"\":{");
+                    } else if first == b':' {
+                        push_json(json, &["f:", &unescape(self.raw()?)?].concat());
+                        json.extend_from_slice(b":{");
                     } else {
                         push_json(json, &self.element(first)?.notation());
-                        json.extend(b":{");
+                        json.extend_from_slice(b":{");
                     }
                     if self.0.starts_with("(.") {
-                        json.extend(b"\".\":{}");
+                        json.extend_from_slice(b"\".\":{}");
                         self.0 = &self.0[2..];
                         depth += 1;
                     } else if self.0.starts_with('(') {
@@ -339,13 +357,13 @@ impl<'t> Reader<'t> {
         }
         let text = self.raw()?;
         Some(match first {
-            b':' => PathElement::Field(unescape(text)?),
+            b':' => PathElement::Field(unescape(text)?.into_owned()),
             b'=' => PathElement::Value(Leaf(value(text)?)),
             b'+' => PathElement::Index(text.parse().ok()?),
             b'#' => {
                 let pairs = text.split(',').map(|pair| {
                     let (key, text) = pair.split_once('=')?;
-                    Some((unescape(key)?, Leaf(value(text)?)))
+                    Some((unescape(key)?.into_owned(), Leaf(value(text)?)))
                 });
                 PathElement::Key(pairs.collect::<Option<_>>()?)
             }
@@ -377,7 +395,10 @@ fn value(text: &str) -> Option<Value> {
     }
 }
 
-fn unescape(text: &str) -> Option<String> {
+fn unescape(text: &str) -> Option<Cow<'_, str>> {
+    if !text.as_bytes().contains(&b'%') {
+        return Some(text.into());
+    }
     let mut parts = text.split('%');
     let mut plain = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -385,7 +406,7 @@ fn unescape(text: &str) -> Option<String> {
         plain.push(char::from(code));
         plain.push_str(&part[2..]);
     }
-    Some(plain)
+    Some(plain.into())
 }
 
 #[cfg(test)]

@@ -46,6 +46,7 @@ pub fn warn_of_pods(store: &Store, before: &Value, namespace: &Value) -> ApiResu
     let deadline = Instant::now() + TIME_MAX;
     let name = text(namespace, "/metadata/name");
     let page = store.list(&ListOptions {
+        counts_remaining: true,
         prefix: format!("pods/{name}/"),
         limit: Some(PODS_MAX),
         ..ListOptions::default()

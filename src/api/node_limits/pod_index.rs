@@ -1,0 +1,105 @@
+//! The pods of each node, so that a check of a node's request does not read all pods of the cluster.
+
+use coracle_object::json_text;
+use coracle_store::{Key, ListOptions, Store, StoreError, Stored, Watch};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+
+pub const PODS: &str = "pods/";
+/// Pods read at a time.
+const CHUNK_ROWS: usize = 200;
+
+/// Each use first applies the changes since the last one, so acknowledged changes always count.
+pub struct PodIndex {
+    pub store: Store,
+    current: Mutex<Option<WatchedPods>>,
+}
+
+struct WatchedPods {
+    by_node: BTreeMap<String, BTreeSet<Key>>,
+    changes: Watch,
+}
+
+impl PodIndex {
+    pub fn new(store: Store) -> PodIndex {
+        let current = Mutex::new(None);
+        PodIndex { store, current }
+    }
+
+    /// The pods that are bound to `node` and whose keys have the prefix.
+    pub fn pods_of(
+        &self,
+        node: &str,
+        prefix: &str,
+    ) -> Result<impl Iterator<Item = Result<Stored, StoreError>>, StoreError> {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        // If the history no longer has the changes, the pods are read again.
+        let known = current
+            .take()
+            .and_then(|mut pods| pods.catch_up().is_ok().then_some(pods));
+        let pods = current.insert(known.map_or_else(|| WatchedPods::read(&self.store), Ok)?);
+        let keys = pods.by_node.get(node).into_iter().flatten();
+        let keys: Vec<Key> = keys
+            .filter(|key| key.0.starts_with(prefix))
+            .cloned()
+            .collect();
+        Ok(keys
+            .into_iter()
+            .filter_map(|key| self.store.get(&key).transpose()))
+    }
+}
+
+/// The node that a stored pod is bound to.
+pub fn bound_node(pod: &[u8]) -> Option<std::borrow::Cow<'_, str>> {
+    json_text::string(json_text::at(pod, "/spec/nodeName")?)
+}
+
+impl WatchedPods {
+    fn read(store: &Store) -> Result<WatchedPods, StoreError> {
+        // Watched first: changes during the reads are applied afterwards, and applying one twice is harmless.
+        let mut pods = WatchedPods {
+            by_node: BTreeMap::new(),
+            changes: store.watch(PODS, store.revision())?,
+        };
+        let mut options = ListOptions {
+            prefix: PODS.to_owned(),
+            limit: Some(CHUNK_ROWS),
+            ..ListOptions::default()
+        };
+        loop {
+            let page = store.list(&options)?;
+            for pod in &page.items {
+                pods.update(&pod.key, None, Some(&pod.json));
+            }
+            options.after = page.items.into_iter().last().map(|item| item.key);
+            if !page.more {
+                return Ok(pods);
+            }
+        }
+    }
+
+    fn catch_up(&mut self) -> Result<(), StoreError> {
+        while let Some(change) = self.changes.poll()? {
+            self.update(
+                &change.key,
+                change.before.as_deref(),
+                change.after.as_deref(),
+            );
+        }
+        Ok(())
+    }
+
+    fn update(&mut self, key: &Key, before: Option<&[u8]>, after: Option<&[u8]>) {
+        if let Some(node) = before.and_then(bound_node)
+            && let Some(keys) = self.by_node.get_mut(&*node)
+            && keys.remove(key)
+            && keys.is_empty()
+        {
+            self.by_node.remove(&*node);
+        }
+        if let Some(node) = after.and_then(bound_node) {
+            let keys = self.by_node.entry(node.into_owned()).or_default();
+            keys.insert(key.clone());
+        }
+    }
+}
