@@ -1,6 +1,7 @@
 //! State shared by the parts of a member: openraft's handle, the client for other members, and queries on both.
 
 use super::disk_space::DiskSpace;
+use super::leader_lease::LeaderLease;
 use super::peer_client::PeerClient;
 use super::pre_vote::is_quorum;
 use super::{NodeId, Types};
@@ -25,6 +26,7 @@ pub struct Core {
     pub raft: openraft::Raft<Types>,
     pub peers: PeerClient,
     pub disk_space: DiskSpace,
+    pub lease: LeaderLease,
     /// Index of the newest applied entry.
     pub applied: watch::Receiver<u64>,
     /// Whether another member has sent a vote or entry since this process started.
@@ -72,6 +74,7 @@ impl Core {
             raft,
             peers,
             disk_space,
+            lease: LeaderLease::default(),
             applied,
             peer_message_seen: AtomicBool::new(false),
             transferring_leadership: AtomicBool::new(false),

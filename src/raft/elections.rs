@@ -52,7 +52,11 @@ async fn elections(core: &Core) {
             ElectionStep::RequestPreVotes => {
                 tries += 1;
                 if request_pre_votes(core).await {
-                    start_election(core).await;
+                    let _voting = core.peers.activity.begin_voting();
+                    // The leader may have been heard meanwhile, and have this member's promise.
+                    if core.peers.activity.leader_silence() >= pre_vote::SILENCE_MIN {
+                        start_election(core).await;
+                    }
                 }
                 if !is_leader(core) {
                     tokio::time::sleep(pre_vote::retry_delay(core.number(), tries)).await;

@@ -132,6 +132,7 @@ async fn request_takeover(core: &Core, successor: Successor) -> bool {
         "asking member {:016x} to take over leadership",
         successor.number
     );
+    core.lease.revoke(vote);
     let request = Request::HandOver { vote };
     let answer = core
         .peers

@@ -36,6 +36,7 @@ mod disk_stall;
 mod elections;
 mod encrypted_file;
 mod encryption_at_rest;
+mod leader_lease;
 mod leadership_transfer;
 mod leadership_watch;
 mod log;

@@ -287,6 +287,10 @@ impl RaftLogReader<Types> for Log {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry<Types>>, StorageError<NodeId>> {
+        if end == start + 1 {
+            // The usual case needs no wait for the files, which are locked during each append.
+            return self.try_get_log_entries(start..end).await;
+        }
         let end = self
             .with_segments(move |files| Ok(files.end_within(start, end, MESSAGE_BYTES)))
             .await

@@ -25,12 +25,23 @@ struct State {
     heard: BTreeMap<NodeId, Instant>,
     leader: Option<(Vote<NodeId>, Instant)>,
     handed_over: Option<Vote<NodeId>>,
+    /// Votes and candidacies that are being decided.
+    voting: usize,
     /// When a member with state but a lagging log asked for a pre-vote: a witness may have to bring it up to date.
     behind: Option<Instant>,
     /// For each member, the last entry covered by the newest snapshot sent to it.
     given: BTreeMap<NodeId, u64>,
     /// The last entry that all replicas have, according to the newest leader.
     held: Option<(Vote<NodeId>, u64)>,
+}
+
+/// While it exists, this member promises no leader anything.
+pub struct VotingGuard<'a>(&'a MemberActivity);
+
+impl Drop for VotingGuard<'_> {
+    fn drop(&mut self) {
+        self.0.state().voting -= 1;
+    }
 }
 
 impl MemberActivity {
@@ -60,6 +71,19 @@ impl MemberActivity {
         if state.leader.is_none_or(|(current, _)| current <= vote) {
             state.leader = Some((vote, Instant::now()));
         }
+    }
+
+    /// Call this before the leader's silence is read for a vote or candidacy, and keep the result until openraft has it.
+    pub fn begin_voting(&self) -> VotingGuard<'_> {
+        self.state().voting += 1;
+        VotingGuard(self)
+    }
+
+    /// Records a heartbeat, and returns whether all votes from now on will respect it.
+    pub fn promise(&self, vote: Vote<NodeId>) -> bool {
+        self.record_leader(vote);
+        let state = self.state();
+        state.voting == 0 && state.leader.is_some_and(|(leader, _)| leader == vote)
     }
 
     /// Time since the last message from `member`.

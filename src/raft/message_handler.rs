@@ -102,14 +102,13 @@ impl Inner {
                 }
                 Answer::Yes
             }
-            Request::Confirm { vote } if is_from_candidate(&vote, from) => {
-                match core.raft_state().await {
-                    Some(moment) if moment.vote == vote => {
-                        core.peers.activity.record_leader(vote);
-                        Answer::Yes
-                    }
-                    Some(_) => Answer::No,
-                    None => Answer::Refused(Refusal::Closed),
+            Request::Confirm { vote } if is_from_candidate(&vote, from) => self.confirm(vote).await,
+            Request::Promise { vote } if is_from_candidate(&vote, from) => {
+                // In this order, a vote is either refused or already visible to `confirm`.
+                if vote >= core.server_metrics().vote && core.peers.activity.promise(vote) {
+                    self.confirm(vote).await
+                } else {
+                    Answer::No
                 }
             }
             Request::Write(proposal) => self.write(proposal).await,
@@ -158,6 +157,18 @@ impl Inner {
                 Answer::Yes
             }
             _ => Answer::Refused(Refusal::NotUnderstood),
+        }
+    }
+
+    /// Whether this member still follows the leader with `vote`.
+    async fn confirm(&self, vote: Vote<NodeId>) -> Answer {
+        match self.core.raft_state().await {
+            Some(moment) if moment.vote == vote => {
+                self.core.peers.activity.record_leader(vote);
+                Answer::Yes
+            }
+            Some(_) => Answer::No,
+            None => Answer::Refused(Refusal::Closed),
         }
     }
 
@@ -210,6 +221,7 @@ impl Inner {
     ) -> Answer {
         let core = &self.core;
         core.record_peer_message();
+        let _voting = core.peers.activity.begin_voting();
         let state = self.voter_state(request.vote.leader_id.voted_for.unwrap_or_default());
         let Some(moment) = core.raft_state().await else {
             return Answer::Refused(Refusal::Closed);

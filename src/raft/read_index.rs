@@ -3,11 +3,11 @@
 //!
 //! The leader takes its commit index and confirms with a quorum that it is still the leader (Ongaro's thesis, 6.4).
 //! Concurrent readers share one round. A round costs messages, but never a log entry; in a single-node cluster it is
-//! free.
+//! free, and so are the rounds shortly after another one ([`leader_lease`](super::leader_lease)).
 
 use super::core::{Core, Route};
 use super::pre_vote::is_quorum;
-use super::wire::{Answer, Request};
+use super::wire::{Answer, Refusal, Request};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::BTreeSet;
@@ -169,26 +169,35 @@ async fn confirm(core: &Core) -> Option<u64> {
         return None;
     }
     let mut yes = BTreeSet::from([core.number()]);
-    if is_quorum(&moment.configs, &yes) {
+    if is_quorum(&moment.configs, &yes) || core.lease.holds(&moment) {
         return Some(committed.index);
     }
+    let (mut promised, asked) = (yes.clone(), Instant::now());
     let voters: BTreeSet<_> = moment.configs.iter().flatten().copied().collect();
-    let request = Request::Confirm { vote };
     let mut calls: FuturesUnordered<_> = voters
         .into_iter()
         .filter(|voter| *voter != core.number())
-        .map(|to| {
-            let request = &request;
-            async move { (to, core.peers.call(to, request, ROUND_DEADLINE).await) }
+        .map(|to| async move {
+            let call = async |request| core.peers.call(to, &request, ROUND_DEADLINE).await;
+            match call(Request::Promise { vote }).await {
+                Ok(Answer::Refused(Refusal::NotUnderstood)) => {
+                    (to, call(Request::Confirm { vote }).await, false)
+                }
+                answer => (to, answer, true),
+            }
         })
         .collect();
-    while let Some((to, answer)) = calls.next().await {
+    while let Some((to, answer, is_promise)) = calls.next().await {
         match answer {
             Ok(Answer::Yes) => {
                 yes.insert(to);
+                promised.extend(is_promise.then_some(to));
             }
             Ok(Answer::No | Answer::Refused(_)) | Err(_) => {}
             Ok(_) => return None,
+        }
+        if is_quorum(&moment.configs, &promised) {
+            core.lease.grant(&moment, asked);
         }
         if is_quorum(&moment.configs, &yes) {
             return Some(committed.index);

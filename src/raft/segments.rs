@@ -2,7 +2,8 @@
 //!
 //! Records are `u32 length, u32 CRC-32 of index and payload, u64 index, payload`, little-endian, in files named by
 //! their first index. A synced append writes only the last page or two of a file, where an ordered storage engine
-//! writes its pages several times.
+//! writes its pages several times. The newest file may end in zeros, which the next records overwrite: their sync then
+//! changes no metadata, and so needs no commit of the file system's journal.
 
 use coracle_store::disk::{Disk, DiskFile};
 use coracle_store::engine::EngineError;
@@ -14,6 +15,9 @@ use std::sync::Arc;
 const HEADER_BYTES: usize = 16;
 /// Size at which a new file is started: the log is purged file by file.
 const FILE_BYTES: u64 = 4 * 1024 * 1024;
+/// Zeros written after a short append that makes the file longer. Longer appends would gain little and wear the disk twice.
+const PADDING_BYTES: u64 = 32 * 1024;
+const PADDED_APPEND_BYTES_MAX: usize = 8 * 1024;
 /// Longest valid record: a group of proposals and one more.
 const RECORD_BYTES_MAX: u32 = 32 * 1024 * 1024;
 
@@ -34,6 +38,8 @@ struct Segment {
     /// Offset and length of each payload; record `first + i` is at index `i`.
     records: Vec<(u64, u32)>,
     bytes: u64,
+    /// The length of the file: the records and the zeros after them.
+    length: u64,
     /// Whether preallocation was tried.
     reserved: bool,
 }
@@ -119,7 +125,7 @@ impl Segments {
             return Ok(AppendOutcome::Flushed);
         };
         file.reserve(self.file_bytes);
-        let done = file.append(records);
+        let done = file.append(records, self.file_bytes);
         outcome(&file.path, done)
     }
 
@@ -129,6 +135,13 @@ impl Segments {
         {
             // The existing records are older than an installed snapshot; nothing follows them.
             self.remove(|_| true)?;
+        }
+        if let Some(file) = self
+            .files
+            .back_mut()
+            .filter(|file| file.length > file.bytes)
+        {
+            file.cut(file.bytes).map_err(|e| error(&file.path, &e))?;
         }
         let path = self.dir.join(format!("{first:020}.log"));
         let created = self.disk.create(&path);
@@ -142,6 +155,7 @@ impl Segments {
             first,
             records: Vec::new(),
             bytes: 0,
+            length: 0,
             reserved: false,
         });
         Ok(AppendOutcome::Flushed)
@@ -222,13 +236,8 @@ impl Segments {
                 .records
                 .get(keep)
                 .map_or(file.bytes, |(offset, _)| offset - HEADER_BYTES as u64);
-            file.file
-                .set_len(end)
-                .and_then(|()| file.file.sync_all())
-                .map_err(|e| error(&file.path, &e))?;
+            file.cut(end).map_err(|e| error(&file.path, &e))?;
             file.records.truncate(keep);
-            file.bytes = end;
-            file.reserved = false;
         }
         Ok(())
     }
@@ -290,10 +299,14 @@ impl Segment {
                     path.display()
                 )));
             }
-            tracing::info!(
-                "{}: truncated at byte {offset}, because an append was interrupted",
-                path.display()
-            );
+            let mut header = [0; HEADER_BYTES];
+            file.read_at(&mut header, offset).map_err(failed)?;
+            if header != [0; HEADER_BYTES] {
+                tracing::info!(
+                    "{}: truncated at byte {offset}, because an append was interrupted",
+                    path.display()
+                );
+            }
             file.set_len(offset)
                 .and_then(|()| file.sync_all())
                 .map_err(failed)?;
@@ -304,6 +317,7 @@ impl Segment {
             first,
             records: positions,
             bytes: offset,
+            length: offset,
             reserved: false,
         })
     }
@@ -318,12 +332,21 @@ impl Segment {
     fn reserve(&mut self, upto: u64) {
         if !self.reserved {
             // If this fails, a later append may report a full disk.
-            let _ = self.file.reserve(upto.saturating_sub(self.bytes));
+            let _ = self.file.reserve(upto.saturating_sub(self.length));
             self.reserved = true;
         }
     }
 
-    fn append(&mut self, records: &[(u64, Vec<u8>)]) -> io::Result<()> {
+    /// Durably ends the file at `bytes`.
+    fn cut(&mut self, bytes: u64) -> io::Result<()> {
+        self.file.set_len(bytes)?;
+        self.file.sync_all()?;
+        (self.bytes, self.length, self.reserved) = (bytes, bytes, false);
+        Ok(())
+    }
+
+    /// Zeros never make the file longer than `file_bytes`.
+    fn append(&mut self, records: &[(u64, Vec<u8>)], file_bytes: u64) -> io::Result<()> {
         let mut out = Vec::new();
         let mut positions = Vec::with_capacity(records.len());
         for (index, payload) in records {
@@ -334,10 +357,16 @@ impl Segment {
             positions.push((self.bytes + out.len() as u64, length));
             out.write_all(payload)?;
         }
+        let end = self.bytes + out.len() as u64;
+        if end > self.length && out.len() <= PADDED_APPEND_BYTES_MAX {
+            let padding = PADDING_BYTES.min(file_bytes.saturating_sub(end));
+            out.resize(out.len() + padding as usize, 0);
+        }
+        self.length = self.length.max(self.bytes + out.len() as u64);
         self.file.write_all_at(&out, self.bytes)?;
         // fdatasync(2) also syncs the file's length, which is needed to read the data back.
         self.file.sync_data()?;
-        self.bytes += out.len() as u64;
+        self.bytes = end;
         self.records.extend(positions);
         Ok(())
     }
@@ -396,4 +425,28 @@ fn outcome(path: &Path, done: io::Result<()>) -> Result<AppendOutcome, EngineErr
 
 fn error(path: &Path, error: &io::Error) -> EngineError {
     EngineError(format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use coracle_store::StdDisk;
+
+    #[test]
+    fn short_appends_overwrite_zeros_that_no_reader_takes_for_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Segments::open(Arc::new(StdDisk), dir.path()).unwrap();
+        let mut segments = open();
+        let append = |segments: &mut Segments, index: u64| {
+            segments.append(&[(index, vec![7; 100])]).unwrap();
+            segments.files[0].file.len().unwrap()
+        };
+        assert_eq!(append(&mut segments, 0), append(&mut segments, 1));
+        // The first file is closed while it ends in zeros.
+        segments.limit_files(200);
+        assert_eq!(append(&mut segments, 2), 2 * 116);
+        drop(segments);
+        assert_eq!(open().read(0, 10).unwrap(), vec![vec![7; 100]; 3]);
+    }
 }

@@ -4,7 +4,7 @@ use super::log::{decode, encode};
 use super::snapshot_stream::{self, SnapshotStream};
 use super::{Member, NodeId, Outcomes, Proposal, Types};
 use coracle_store::Applier;
-use coracle_store::disk::{Disk, blocking};
+use coracle_store::disk::{Disk, DiskPool, blocking};
 use coracle_store::engine::EngineError;
 use openraft::storage::{RaftStateMachine, Snapshot};
 use openraft::{
@@ -147,12 +147,22 @@ impl RaftStateMachine<Types> for StateMachine {
         let applier = Arc::clone(&self.applier);
         let tag = encode(&progress)
             .map_err(|e| StorageIOError::write_state_machine(AnyError::new(&e)))?;
-        let outcomes = blocking(&*self.disk, move || {
-            let txns = groups.iter().flat_map(|proposal| proposal.txns.iter());
-            applier.apply(txns, &tag)
-        })
-        .await
-        .map_err(|e| StorageIOError::write_state_machine(AnyError::new(&e)))?;
+        // The switch to another thread and back takes longer than applying one entry.
+        let applied = match &groups[..] {
+            [only] if self.disk.pool() == DiskPool::Threads => {
+                applier.try_apply(only.txns.iter(), &tag)
+            }
+            _ => None,
+        };
+        let outcomes = if let Some(outcomes) = applied {
+            outcomes
+        } else {
+            let apply =
+                move || applier.apply(groups.iter().flat_map(|group| group.txns.iter()), &tag);
+            blocking(&*self.disk, apply).await
+        };
+        let outcomes =
+            outcomes.map_err(|e| StorageIOError::write_state_machine(AnyError::new(&e)))?;
         self.progress = progress;
         self.report();
         let mut outcomes = outcomes.into_iter();

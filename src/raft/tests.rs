@@ -47,9 +47,11 @@ fn an_unfinished_append_is_cut_off() {
         .unwrap()
         .path();
     let bytes = std::fs::read(&path).unwrap();
-    let record = bytes.len() / 5;
-    for length in (0..=bytes.len()).rev().step_by(7) {
-        std::fs::write(&path, &bytes[..length]).unwrap();
+    let record = 16 + payloads(5..6)[0].len();
+    let lengths = (0..=5 * record).rev().step_by(7);
+    // The rest is missing, or still has the zeros that it was to overwrite.
+    for (length, zeros) in lengths.flat_map(|length| [(length, 0), (length, 1000)]) {
+        std::fs::write(&path, [&bytes[..length], &vec![0; zeros]].concat()).unwrap();
         let mut log = segments(dir.path()).unwrap();
         let end = 5 + (length / record) as u64;
         assert_eq!(log.last(), (end > 5).then(|| end - 1));

@@ -51,6 +51,8 @@ pub enum Request {
     Change(Change),
     /// Tells a witness that all replicas have the entries up to this one.
     Held { vote: Vote<NodeId>, upto: u64 },
+    /// Like `Confirm`, and the receiver promises to elect nobody else for a while. Older versions do not understand it.
+    Promise { vote: Vote<NodeId> },
 }
 
 /// An operator's change of a member.

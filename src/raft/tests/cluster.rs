@@ -361,3 +361,26 @@ async fn a_slow_link_is_no_dead_leader() {
     *cluster.net.delay.lock().unwrap() = Duration::ZERO;
     cluster.close().await;
 }
+
+#[tokio::test]
+async fn a_leader_reads_alone_only_while_nobody_else_can_be_elected() {
+    let cluster = Cluster::of(3).await;
+    let leader = cluster.leader().await;
+    let read = || cluster[leader].writer.read_index();
+    // On a busy machine the lease may be over before the second read.
+    let mut has_read_alone = false;
+    for _ in 0..10 {
+        cluster.net.heal();
+        let _ = read().await;
+        cluster.net.isolate(leader);
+        has_read_alone =
+            tokio::time::timeout(Duration::from_millis(200), read()).await == Ok(Ok(()));
+        if has_read_alone {
+            break;
+        }
+    }
+    assert!(has_read_alone);
+    create(&cluster[cluster.others(leader)[0]], "after").await;
+    assert!(read().await.is_err(), "the old leader missed a write");
+    cluster.close().await;
+}
