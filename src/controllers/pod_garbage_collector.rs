@@ -154,7 +154,7 @@ impl Controller for FinishedPodLimit {
         }
     }
 
-    fn debounce(&self, _: &Change) -> Duration {
+    fn debounce(&self, _: &ClusterState, _: &Change) -> Duration {
         PERIOD
     }
 

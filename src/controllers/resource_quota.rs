@@ -48,7 +48,7 @@ impl Controller for Quotas {
         }
     }
 
-    fn debounce(&self, change: &Change) -> Duration {
+    fn debounce(&self, _: &ClusterState, change: &Change) -> Duration {
         match change {
             Change::Quota(_) => Duration::ZERO,
             _ => DEBOUNCE,

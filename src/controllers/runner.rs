@@ -32,7 +32,7 @@ pub trait Controller: Send + Sync {
     /// Keys of the objects to reconcile because of this change.
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key>;
     /// How long to delay the reconcile after this change, so that several changes are handled at once.
-    fn debounce(&self, _: &Change) -> Duration {
+    fn debounce(&self, _: &ClusterState, _: &Change) -> Duration {
         Duration::ZERO
     }
     /// The actions needed for this object; empty if it is as desired.
@@ -64,7 +64,7 @@ impl Runner {
     pub fn on_changes(&mut self, changes: impl IntoIterator<Item = Change>, now: Instant) {
         for change in changes {
             for (index, controller) in self.controllers.iter().enumerate() {
-                let at = now + controller.debounce(&change);
+                let at = now + controller.debounce(&self.cluster_state, &change);
                 for key in controller.affected_keys(&self.cluster_state, &change) {
                     if self.queue.add_at((index, key), at) {
                         self.metrics.added(controller.name());

@@ -21,7 +21,7 @@ pub struct Limits {
     pub small_bytes_max: usize,
     /// Memory per service for large requests that are being read or handled.
     pub large_bytes_max: usize,
-    /// Connections past their hello, over all peers: twice the number for 50 boards.
+    /// Connections past their hello, over all peers: twice the number for the 256 nodes of an address book.
     pub connections_max: usize,
     /// Unfinished handshakes; a quarter of them may come from sources that have not proven their address.
     pub half_open_max: usize,
@@ -67,7 +67,7 @@ impl Default for Limits {
             message_bytes_max: 8 * 1024 * 1024,
             small_bytes_max: 64 * 1024,
             large_bytes_max: 16 * 1024 * 1024,
-            connections_max: 128,
+            connections_max: 512,
             half_open_max: 32,
             half_open_per_source_max: 8,
             streams_per_peer_max: 448,

@@ -40,6 +40,9 @@ pub fn connect(images: &Arc<Images>, mesh: &Mesh) {
 /// How long a node is left out after it could not be reached: every question to it would cost its whole deadline.
 const SILENCE_TIME: Duration = Duration::from_mins(1);
 
+/// Each node that is asked costs a connection. In larger clusters these are the servers, connected nodes, and random others.
+const NEIGHBOURS_MAX: usize = 50;
+
 struct MeshNeighbours {
     mesh: Mesh,
     /// When nodes could not be reached. Bounded by the cluster's nodes.
@@ -68,7 +71,14 @@ impl Neighbours for MeshNeighbours {
             is_server: peer.server,
             round_trip: peer.rtt,
         };
-        peers.map(neighbour).collect()
+        let mut peers: Vec<_> = peers.collect();
+        peers
+            .sort_by_cached_key(|peer| (!peer.server, !peer.is_connected(), rand::random::<u32>()));
+        peers
+            .into_iter()
+            .take(NEIGHBOURS_MAX)
+            .map(neighbour)
+            .collect()
     }
 
     fn ask(

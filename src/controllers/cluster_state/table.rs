@@ -85,6 +85,10 @@ impl<T: Watched> Table<T> {
         self.objects.get(key)
     }
 
+    pub fn count(&self) -> usize {
+        self.objects.len()
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = &Arc<T>> {
         self.objects.values()
     }

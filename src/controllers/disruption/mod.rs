@@ -47,7 +47,7 @@ impl Controller for Budgets {
         }
     }
 
-    fn debounce(&self, change: &Change) -> Duration {
+    fn debounce(&self, _: &ClusterState, change: &Change) -> Duration {
         match change {
             Change::Pod(_) => DEBOUNCE,
             _ => Duration::ZERO,

@@ -18,7 +18,13 @@ const MANAGER: &str = "endpointslice-controller.k8s.io";
 /// Maximum number of endpoints in a slice (upstream's default).
 const ENDPOINTS_MAX: usize = 100;
 /// Delay for changes, so that pods that change together are written together.
-pub const DEBOUNCE: Duration = Duration::from_millis(50);
+const DEBOUNCE_MIN: Duration = Duration::from_millis(50);
+/// Each write of a slice is sent to every node, so larger clusters wait longer: a second with 200 nodes.
+const DEBOUNCE_PER_NODE: Duration = Duration::from_millis(5);
+
+pub fn pod_debounce(state: &ClusterState) -> Duration {
+    DEBOUNCE_MIN.max(DEBOUNCE_PER_NODE * state.nodes.count() as u32)
+}
 
 pub struct EndpointSlices;
 
@@ -39,9 +45,9 @@ impl Controller for EndpointSlices {
         }
     }
 
-    fn debounce(&self, change: &Change) -> Duration {
+    fn debounce(&self, state: &ClusterState, change: &Change) -> Duration {
         match change {
-            Change::Pod(_) => DEBOUNCE,
+            Change::Pod(_) => pod_debounce(state),
             _ => Duration::ZERO,
         }
     }

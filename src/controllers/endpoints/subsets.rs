@@ -1,7 +1,7 @@
 //! Endpoints for Services with a selector: all addresses in one object, for clients that do not support slices.
 
 use super::mirror::LEADER_ANNOTATION;
-use super::slices::DEBOUNCE;
+use super::slices::pod_debounce;
 use super::truncate::{OVER_CAPACITY, truncate};
 use super::{HEADLESS, is_ending, labels_patch, service_pods, with_owner_check};
 use crate::action::{Action, Plan, Target};
@@ -44,9 +44,9 @@ impl Controller for ServiceEndpoints {
         }
     }
 
-    fn debounce(&self, change: &Change) -> Duration {
+    fn debounce(&self, state: &ClusterState, change: &Change) -> Duration {
         match change {
-            Change::Pod(_) => DEBOUNCE,
+            Change::Pod(_) => pod_debounce(state),
             _ => Duration::ZERO,
         }
     }

@@ -76,7 +76,7 @@ impl Controller for Jobs {
         }
     }
 
-    fn debounce(&self, change: &Change) -> Duration {
+    fn debounce(&self, _: &ClusterState, change: &Change) -> Duration {
         match change {
             Change::Pod(diff) => match (&diff.old, &diff.new) {
                 // We created the pod or removed its finalizer: the next step is due now.

@@ -17,6 +17,7 @@ mod map_elements;
 mod names;
 mod ndp;
 mod neighbours;
+mod pacing;
 mod proxy;
 mod route;
 mod script;

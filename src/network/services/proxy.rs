@@ -1,5 +1,6 @@
 //! Follows the catalog and applies changes to the kernel's rules.
 
+use super::pacing::Pacing;
 use super::script::{ExistingChains, replace_all, update};
 use super::stale_flows::UdpTargets;
 use super::{ProxyConfig, announce, base_chains, health, neighbours, route};
@@ -13,6 +14,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -67,7 +69,7 @@ impl Proxy {
         let mut config = self.place.clone();
         let mut applied: Option<Arc<View>> = None;
         let mut request: Option<RestoreRequest> = None;
-        let mut back_off = BackOff::default();
+        let (mut back_off, mut pacing) = (BackOff::default(), Pacing::default());
         loop {
             let complete = views.wait_for(|view| view.is_complete()).await;
             let Ok(view) = complete.map(|view| view.clone()) else {
@@ -80,6 +82,7 @@ impl Proxy {
                 config = Arc::new(ProxyConfig { zone, ..there });
                 applied = None;
             }
+            let began = Instant::now();
             if let Err(error) = apply(applied.take(), &view, &config).await {
                 // The next attempt replaces all rules, whatever the state is.
                 let pause = back_off.next_pause();
@@ -96,6 +99,7 @@ impl Proxy {
             if let Some(asked) = request.take() {
                 let _ = asked.send(());
             }
+            tokio::time::sleep(pacing.pause_after(began, Instant::now())).await;
             tokio::select! {
                 changed = views.changed() => if changed.is_err() {
                     return std::future::pending().await;
