@@ -3,8 +3,10 @@
 mod browser;
 
 use crate::busybox;
+use crate::common::eventually;
 use crate::lab::Lab;
 use browser::Browser;
+use serde_json::json;
 
 pub const TESTS: &[(&str, fn())] = &[(
     "a_phone_mends_a_deployment_or_is_skipped_without_chromium",
@@ -25,7 +27,7 @@ spec:
       - {name: main, image: "test.local/busybox:1", command: [sh, -c, COMMAND]}
 "#;
 
-/// Markup in a log, which must stay text.
+/// Markup, which must stay text.
 const MARKUP: &str = "<img src=x onerror=hacked=1>";
 
 fn a_phone_mends_a_deployment() {
@@ -89,12 +91,28 @@ fn a_phone_mends_a_deployment() {
     browser.press("Apply");
     browser.see("2 of 2 ready");
 
+    let old_pods = node.kubectl(&["get", "pods", "-o=name"]).must().stdout;
+    browser.press("Restart");
+    browser.see("Restart web?");
+    browser.press("Restart");
+    let are_replaced = || {
+        let pods = node.kubectl(&["get", "pods", "-o=name"]).must().stdout;
+        pods.lines().count() == 2 && pods.lines().all(|pod| !old_pods.contains(pod))
+    };
+    assert!(eventually(are_replaced), "{}", browser.text());
+    node.kubectl(&["rollout", "status", "deployment/web"])
+        .must();
+    browser.see("2 of 2 ready");
+
     browser.resize(1280, 800);
     browser.press("web-");
     browser.press("Terminal");
     browser.see("/ #");
     browser.enter("echo $((600 * 7))x\n");
     browser.see("4200x");
+
+    downloads_an_image(&browser, &lab);
+    markup_stays_text(&browser, &lab);
 
     // Who may only read has no buttons that change anything.
     browser.open(&link(&["console"]));
@@ -108,4 +126,76 @@ fn a_phone_mends_a_deployment() {
     browser.see("the link is out of date");
     assert!(browser.evaluate("window.hacked").is_null());
     browser.assert_without_exceptions();
+}
+
+/// Only the server has the image, so the agent gets it from there.
+fn downloads_an_image(browser: &Browser, lab: &Lab) {
+    let (server, agent, image) = (&lab.nodes[0], &lab.nodes[1], "127.0.0.1:1/spare:1");
+    let directory = tempfile::tempdir().unwrap();
+    let archive = directory.path().join("spare.tar");
+    busybox::write_archive_named(&archive, image, "spare", 0);
+    let archive = archive.to_string_lossy();
+    server
+        .coracle(&["image", "import", &archive, "--node", &server.name])
+        .must();
+    browser.press("More");
+    browser.press("Images");
+    browser.see(image);
+    browser.evaluate("document.querySelector('#reference').focus()");
+    browser.enter(image);
+    browser.press("Download");
+    let listed = || {
+        server
+            .coracle(&["image", "ls", "--node", &agent.name])
+            .must()
+            .stdout
+    };
+    assert!(
+        eventually(|| listed().contains("spare")),
+        "{}",
+        browser.text()
+    );
+    browser.see("The image is on");
+}
+
+/// The API refuses markup in a pod's name and labels. It may be in all its other texts, and in the name of a role.
+fn markup_stays_text(browser: &Browser, lab: &Lab) {
+    let node = &lab.nodes[0];
+    let pod = |metadata| {
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata,
+            "spec": {"containers": [{"name": "main", "image": MARKUP}]}})
+    };
+    for metadata in [
+        json!({"name": MARKUP}),
+        json!({"name": "odd", "labels": {"a": MARKUP}}),
+    ] {
+        let refused = node.kubectl_input(&["create", "-f", "-"], &pod(metadata).to_string());
+        refused.must_fail_with("Invalid value");
+    }
+    for object in [
+        pod(json!({"name": "odd", "labels": {"script": "alert"}, "annotations": {"a": MARKUP}})),
+        json!({"apiVersion": "v1", "kind": "Event", "metadata": {"name": "odd"}, "type": "Warning",
+            "involvedObject": {"kind": "Pod", "namespace": "default", "name": "odd"},
+            "reason": "<b>Odd</b>", "message": format!("<script>hacked=1</script>{MARKUP}")}),
+        json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": MARKUP}}),
+    ] {
+        node.apply(&object.to_string());
+    }
+    let see_as_text = |text: &str| {
+        browser.see(text);
+        let elements =
+            browser.evaluate("document.querySelectorAll('body img, body b, main script').length");
+        assert_eq!(elements, 0, "{}", browser.text());
+        assert!(browser.evaluate("window.hacked").is_null());
+    };
+    browser.press("Overview");
+    see_as_text("odd cannot start");
+    browser.press("More");
+    browser.press("Pods");
+    browser.press("odd");
+    see_as_text(&format!("<b>Odd</b> <script>hacked=1</script>{MARKUP}"));
+    see_as_text("script=alert");
+    browser.press("More");
+    browser.press("ClusterRole");
+    see_as_text(MARKUP);
 }
