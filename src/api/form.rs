@@ -128,13 +128,15 @@ const CHUNK_CAPACITY: usize = 64 * 1024;
 pub fn list(kind: &'static Kind, form: Form, metadata: Value, items: Vec<Bytes>) -> Response<Body> {
     let mut head = discovery::list_head(kind);
     head["metadata"] = metadata;
+    let mut writer = managed_fields::ItemWriter::default();
     stream_list(&head, items, move |item, chunk| {
         let converted = to_version(kind, item)?;
-        managed_fields::write(
-            converted.as_deref().unwrap_or(item),
-            form == Form::Json,
-            chunk,
-        );
+        let item = converted.as_deref().unwrap_or(item);
+        if form == Form::Json {
+            writer.write(item, chunk);
+        } else {
+            managed_fields::write(item, false, chunk);
+        }
         Ok(())
     })
 }
@@ -143,7 +145,7 @@ pub fn list(kind: &'static Kind, form: Form, metadata: Value, items: Vec<Bytes>)
 pub fn stream_list(
     head: &Value,
     items: Vec<Bytes>,
-    write: impl Fn(&[u8], &mut Vec<u8>) -> ApiResult<()> + Send + 'static,
+    mut write: impl FnMut(&[u8], &mut Vec<u8>) -> ApiResult<()> + Send + 'static,
 ) -> Response<Body> {
     let mut head = head.to_string();
     // The head is an object with at least one field; the items go before its closing brace.

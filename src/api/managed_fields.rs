@@ -116,6 +116,15 @@ struct StoredField<'j> {
 }
 
 impl StoredField<'_> {
+    /// Adds the field `managedFields`, unless the owners are damaged.
+    fn write_managers(&self, into: &mut Vec<u8>) {
+        let start = into.len();
+        into.extend_from_slice(b",\"managedFields\":");
+        if compact::write_json(&self.text, self.api_version, into).is_none() {
+            into.truncate(start);
+        }
+    }
+
     /// `None`: the object has no owners. The encoder writes those that have some in this order.
     fn find(json: &[u8]) -> Option<StoredField<'_>> {
         let rest = json.strip_prefix(b"{\"kind\":\"")?;
@@ -130,7 +139,7 @@ impl StoredField<'_> {
             start,
             end: json.len() - rest.len(),
             api_version: std::str::from_utf8(api_version).ok()?,
-            text: if text.contains('\\') {
+            text: if text.as_bytes().contains(&b'\\') {
                 serde_json::from_str(&format!("\"{text}\"")).ok()?
             } else {
                 text.into()
@@ -153,18 +162,46 @@ fn until_quote(json: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Adds a stored object as clients get it. `with_managers`: with `managedFields`.
 pub fn write(json: &[u8], with_managers: bool, into: &mut Vec<u8>) {
+    write_with(json, into, |stored, into| {
+        if with_managers {
+            stored.write_managers(into);
+        }
+    });
+}
+
+/// Adds a stored object, with what `managers` adds in the place of its owners.
+fn write_with(
+    json: &[u8],
+    into: &mut Vec<u8>,
+    managers: impl FnOnce(&StoredField<'_>, &mut Vec<u8>),
+) {
     let Some(stored) = StoredField::find(json) else {
         return into.extend_from_slice(json);
     };
     into.extend_from_slice(&json[..stored.start]);
-    if with_managers {
-        let start = into.len();
-        into.extend_from_slice(b",\"managedFields\":");
-        if compact::write_json(&stored.text, stored.api_version, into).is_none() {
-            into.truncate(start);
-        }
-    }
+    managers(&stored, into);
     into.extend_from_slice(&json[stored.end..]);
+}
+
+/// Writes the items of a list with their `managedFields`. Neighbours often have the same ones, as the pods of a ReplicaSet do.
+#[derive(Default)]
+pub struct ItemWriter {
+    /// The previous item's owners: stored, and written out. All items have the same version.
+    stored: String,
+    written: Vec<u8>,
+}
+
+impl ItemWriter {
+    pub fn write(&mut self, json: &[u8], into: &mut Vec<u8>) {
+        write_with(json, into, |stored, into| {
+            if stored.text != self.stored {
+                (*stored.text).clone_into(&mut self.stored);
+                self.written.clear();
+                stored.write_managers(&mut self.written);
+            }
+            into.extend_from_slice(&self.written);
+        });
+    }
 }
 
 /// A stored object as clients get it.
@@ -401,6 +438,13 @@ mod tests {
         let mut decoded: Value = serde_json::from_slice(&stored).unwrap();
         expand(&mut decoded);
         assert_eq!(decoded["metadata"]["managedFields"], json!([entry]));
+        let other = String::from_utf8_lossy(&stored).replace("\"Uk;", "\"Uother;");
+        let mut writer = ItemWriter::default();
+        for item in [&stored, &stored, other.as_bytes(), &stored] {
+            let mut written = Vec::new();
+            writer.write(item, &mut written);
+            assert_eq!(written, for_client(Bytes::copy_from_slice(item), true));
+        }
         let older = Bytes::from_static(b"{\"metadata\":{\"name\":\"a\"},\"kind\":\"ConfigMap\"}");
         assert_eq!(for_client(older.clone(), true), older);
     }

@@ -24,8 +24,9 @@ static RELEASES: AtomicU32 = AtomicU32::new(0);
 /// Free blocks by size. Each begins with the address of the next one.
 struct Cache {
     free: [Cell<*mut u8>; CLASSES],
-    /// How many more bytes it takes; 0 on threads without a cache.
+    /// How many more bytes it takes.
     room: Cell<usize>,
+    is_enabled: Cell<bool>,
     /// [`RELEASES`] when it was last emptied.
     releases: Cell<u32>,
 }
@@ -35,7 +36,8 @@ thread_local! {
     static CACHE: Cache = const {
         Cache {
             free: [const { Cell::new(ptr::null_mut()) }; CLASSES],
-            room: Cell::new(0),
+            room: Cell::new(CACHED_BYTES_MAX),
+            is_enabled: Cell::new(false),
             releases: Cell::new(0),
         }
     };
@@ -64,16 +66,21 @@ impl Cache {
         Some(block)
     }
 
-    /// Takes the block unless the cache is full.
+    /// Takes the block, if this thread has a cache.
     ///
     /// # Safety
     /// It was allocated with the layout of `class`, and is no longer used.
     #[inline]
     unsafe fn push(&self, class: usize, block: *mut u8) -> bool {
-        let Some(room) = self.room.get().checked_sub(layout_of(class).size()) else {
+        if !self.is_enabled.get() {
             return false;
-        };
-        self.room.set(room);
+        }
+        let size = layout_of(class).size();
+        if self.room.get() < size {
+            // Otherwise it would fill with sizes that only other threads allocate.
+            self.release();
+        }
+        self.room.set(self.room.get() - size);
         #[allow(clippy::cast_ptr_alignment)] // Blocks have the alignment of their class.
         let next = block.cast::<*mut u8>();
         // SAFETY: the block is ours, and large enough for an address.
@@ -81,6 +88,7 @@ impl Cache {
         true
     }
 
+    #[cold]
     fn release(&self) {
         for class in 0..CLASSES {
             while let Some(block) = self.pop(class) {
@@ -141,14 +149,14 @@ unsafe impl GlobalAlloc for CachingAllocator {
 
 /// Gives this thread a cache, until [`disable_cache`].
 pub fn enable_cache() {
-    CACHE.with(|cache| cache.room.set(CACHED_BYTES_MAX));
+    CACHE.with(|cache| cache.is_enabled.set(true));
 }
 
 /// Must be called before a thread with a cache ends.
 pub fn disable_cache() {
     CACHE.with(|cache| {
         cache.release();
-        cache.room.set(0);
+        cache.is_enabled.set(false);
     });
 }
 

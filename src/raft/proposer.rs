@@ -22,6 +22,8 @@ const WAITING_MAX: usize = 64;
 const GROUP_TXNS_MAX: usize = 64;
 /// An entry of this size is closed: long entries delay all writers in them.
 const GROUP_BYTES: usize = 1024 * 1024;
+/// How often a group that is still growing lets other tasks run.
+const YIELDS_MAX: usize = 8;
 /// Bytes counted per operation in addition to its key and body.
 const OP_BYTES: usize = 16;
 
@@ -199,15 +201,22 @@ impl Proposer {
     async fn gather(&mut self, first: PendingGroup) -> Vec<PendingGroup> {
         let (mut bytes, mut txns) = (first.bytes, first.txns.len());
         let mut group = vec![first];
-        // Writers that were just answered are about to send their next transaction, so let them run first.
-        tokio::task::yield_now().await;
-        while txns < GROUP_TXNS_MAX && bytes < GROUP_BYTES {
-            let Ok(next) = self.queue.try_recv() else {
+        let is_open = |bytes, txns| txns < GROUP_TXNS_MAX && bytes < GROUP_BYTES;
+        // Writers that were just answered are about to send their next transaction, so let them run first, for as long as
+        // that brings more.
+        for _ in 0..YIELDS_MAX {
+            tokio::task::yield_now().await;
+            let before = group.len();
+            while is_open(bytes, txns)
+                && let Ok(next) = self.queue.try_recv()
+            {
+                bytes += next.bytes;
+                txns += next.txns.len();
+                group.push(next);
+            }
+            if group.len() == before {
                 break;
-            };
-            bytes += next.bytes;
-            txns += next.txns.len();
-            group.push(next);
+            }
         }
         group
     }
