@@ -104,3 +104,49 @@ impl Rows {
         }
     }
 }
+
+/// One figure of Coracle and its peers, measured in rounds. Shows the medians, and Coracle's ratio to each peer: the
+/// median of the rounds' ratios, with the lowest and the highest.
+pub struct Comparison {
+    /// Coracle first.
+    names: Vec<&'static str>,
+    rounds: Vec<Vec<f64>>,
+}
+
+impl Comparison {
+    pub fn new(names: Vec<&'static str>) -> Comparison {
+        let rounds = vec![Vec::new(); names.len()];
+        Comparison { names, rounds }
+    }
+
+    /// Adds the next round of the one with this index.
+    pub fn add(&mut self, index: usize, figure: f64) {
+        self.rounds[index].push(figure);
+    }
+}
+
+/// Lowest, median and highest.
+fn spread(figures: impl Iterator<Item = f64>) -> [f64; 3] {
+    let mut sorted: Vec<f64> = figures.collect();
+    sorted.sort_by(f64::total_cmp);
+    [0, sorted.len() / 2, sorted.len() - 1].map(|index| sorted[index])
+}
+
+impl std::fmt::Display for Comparison {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let median = |rounds: &[f64]| match spread(rounds.iter().copied())[1] {
+            large if large >= 100.0 => format!("{large:.0}"),
+            small => format!("{small:.2}"),
+        };
+        let own = &self.rounds[0];
+        write!(f, "{}", median(own))?;
+        for (name, rounds) in self.names.iter().zip(&self.rounds).skip(1) {
+            let [lowest, ratio, highest] = spread(own.iter().zip(rounds).map(|(a, b)| a / b));
+            write!(f, "; {name} {}, ratio {ratio:.2}", median(rounds))?;
+            if rounds.len() > 1 {
+                write!(f, " ({lowest:.2} to {highest:.2})")?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,51 @@
+//! The API of one node beside its peers, in turns: `cargo bench --bench api` (as root).
+//!
+//! Peers are upstream's control plane, if `kube-apiserver` and `etcd` are installed, and the binary that
+//! `CORACLE_PEER_BIN` names. `cargo bench --bench api -- reads` runs one part: `writes`, `reads`, `watches`, `idle`,
+//! `ten-thousand`.
+#![allow(clippy::unwrap_used)]
+
+#[path = "../../tests/common/mod.rs"]
+mod common;
+mod connection;
+mod footprint;
+#[path = "../gauge/mod.rs"]
+mod gauge;
+mod objects;
+mod requests;
+mod server;
+mod upstream;
+mod watches;
+
+use gauge::Rows;
+use server::Server;
+
+fn main() {
+    if !common::is_root() {
+        println!("benches/api needs root: it starts a whole node. NOT RUN.");
+        return;
+    }
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let arguments = std::env::args().skip(1);
+    let selected: Vec<String> = arguments.filter(|word| !word.starts_with("--")).collect();
+    // One thread, so that the clients take at most one core from the servers.
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().build().unwrap();
+    let mut rows = Rows::default();
+    for part in ["writes", "reads", "watches", "idle", "ten-thousand"] {
+        if !selected.is_empty() && !selected.iter().any(|word| word == part) {
+            continue;
+        }
+        runtime.block_on(async {
+            let servers = &Server::start_all().await;
+            match part {
+                "writes" => requests::writes(servers, &mut rows).await,
+                "reads" => requests::reads(servers, &mut rows).await,
+                "watches" => watches::run(servers, &mut rows).await,
+                "idle" => footprint::idle(servers, &mut rows).await,
+                _ => footprint::ten_thousand(servers, &mut rows).await,
+            }
+        });
+    }
+    rows.print();
+}

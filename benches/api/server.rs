@@ -1,0 +1,70 @@
+//! The servers that are compared: this binary first, then its peers.
+
+use crate::common::{TestNode, files_below};
+use crate::connection::Endpoint;
+use crate::upstream::Upstream;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+pub struct Server {
+    pub name: &'static str,
+    pub endpoint: Endpoint,
+    processes: Processes,
+}
+
+enum Processes {
+    Coracle(Box<TestNode>),
+    Upstream(Upstream),
+}
+
+impl Server {
+    pub async fn start_all() -> Vec<Server> {
+        let mut servers = vec![Server::coracle("Coracle", None)];
+        if let Some(binary) = std::env::var_os("CORACLE_PEER_BIN") {
+            servers.push(Server::coracle("the other binary", Some(binary.into())));
+        }
+        if let Some((upstream, endpoint)) = Upstream::start(&servers[0].endpoint).await {
+            servers.push(Server {
+                name: "upstream",
+                endpoint,
+                processes: Processes::Upstream(upstream),
+            });
+        }
+        servers
+    }
+
+    fn coracle(name: &'static str, binary: Option<PathBuf>) -> Server {
+        let mut node = TestNode::prepare();
+        node.binary = binary;
+        node.up();
+        Server {
+            name,
+            endpoint: Endpoint::from_kubeconfig(&node.kubeconfig(), node.port),
+            processes: Processes::Coracle(Box::new(node)),
+        }
+    }
+
+    /// The sum of a figure over the server's processes.
+    pub fn sum(&self, figure: fn(u32) -> u64) -> f64 {
+        let pids = match &self.processes {
+            Processes::Coracle(node) => vec![node.pid()],
+            Processes::Upstream(upstream) => upstream.pids(),
+        };
+        pids.into_iter().map(figure).sum::<u64>() as f64
+    }
+
+    /// Disk space of the server's data.
+    pub fn disk_bytes(&self) -> f64 {
+        let dir = match &self.processes {
+            Processes::Coracle(node) => node.data_dir().join("store"),
+            Processes::Upstream(upstream) => upstream.data_dir(),
+        };
+        let files = files_below(&dir).into_iter();
+        let files = files.filter_map(|file| dir.join(file).metadata().ok());
+        files.map(|file| file.blocks() * 512).sum::<u64>() as f64
+    }
+}
+
+pub fn names(servers: &[Server]) -> Vec<&'static str> {
+    servers.iter().map(|server| server.name).collect()
+}

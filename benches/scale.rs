@@ -1,0 +1,199 @@
+//! A large cluster of real nodes on one machine: `cargo bench --bench scale -- [NODES [PODS]]` (as root).
+//!
+//! The default is 200 nodes with 5,000 pods, which takes 12 GiB of memory. Each node is a process in a network namespace,
+//! and each pod a real container that sleeps. The pods are deployed and replaced, then a third of the nodes is cut off and
+//! brought back. Run it with two sizes to see what grows faster than the cluster.
+#![allow(clippy::unwrap_used)]
+
+#[path = "../tests/common/busybox.rs"]
+mod busybox;
+#[path = "../tests/common/mod.rs"]
+mod common;
+mod gauge;
+#[path = "../tests/cluster/lab.rs"]
+#[allow(dead_code)]
+mod lab;
+
+use gauge::{Rows, mib, seconds};
+use lab::Lab;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+const SERVERS: usize = 3;
+/// Each has a Service.
+const DEPLOYMENTS: usize = 10;
+/// Agents that join at the same time.
+const JOINING: usize = 8;
+/// Longest wait for any state.
+const PATIENCE: Duration = Duration::from_mins(30);
+const IDLE_WATCHED: Duration = Duration::from_secs(30);
+
+struct Cluster {
+    lab: Lab,
+    leader: usize,
+    pods_each: usize,
+    rows: Rows,
+}
+
+fn main() {
+    if !common::is_root() {
+        return println!("benches/scale needs root: it starts whole nodes. NOT RUN.");
+    }
+    let mut sizes = std::env::args().filter_map(|word| word.parse::<usize>().ok());
+    let nodes = sizes.next().unwrap_or(200);
+    let pods = sizes.next().unwrap_or(nodes * 25);
+    assert!((2 * SERVERS..=250).contains(&nodes), "6 to 250 nodes");
+    let lab = Lab::cluster(SERVERS, 0);
+    let mut cluster = Cluster {
+        leader: lab.await_voters(0, SERVERS),
+        lab,
+        pods_each: pods / DEPLOYMENTS,
+        rows: Rows::default(),
+    };
+    cluster.phase(&format!("{nodes} nodes join"), |cluster| {
+        cluster.join(nodes);
+    });
+    cluster.idle("without pods");
+    if cluster.pods_each > 0 {
+        cluster.phase(&format!("{pods} pods start"), |cluster| cluster.roll_out(1));
+        cluster.idle("with pods");
+        cluster.phase("all pods are replaced", |cluster| cluster.roll_out(2));
+    }
+    let lost = nodes - nodes / 3..nodes;
+    cluster.phase(
+        "a third of the nodes is cut off and counts as lost",
+        |cluster| {
+            lost.clone().for_each(|node| cluster.set_link(node, "down"));
+            cluster.await_state("lost nodes", |cluster| cluster.ready_nodes() == lost.start);
+        },
+    );
+    cluster.phase("they are back, and all pods ready", |cluster| {
+        lost.clone().for_each(|node| cluster.set_link(node, "up"));
+        cluster.await_state("all nodes", |cluster| cluster.ready_nodes() == nodes);
+        cluster.await_state("all pods", |cluster| {
+            cluster.pods_each == 0 || cluster.is_rolled_out()
+        });
+    });
+    cluster.rows.print();
+}
+
+impl Cluster {
+    /// CPU ticks of each node's process.
+    fn ticks(&self) -> Vec<u64> {
+        let nodes = self.lab.nodes.iter();
+        nodes.map(|node| gauge::cpu_ticks(node.pid())).collect()
+    }
+
+    /// CPU seconds since `before`: of the leader, and of an average agent.
+    fn cpu_since(&self, before: &[u64]) -> (f64, f64) {
+        let now = self.ticks();
+        let used = |node: usize| (now[node] - before.get(node).unwrap_or(&0)) as f64 / 100.0;
+        let agents: f64 = (SERVERS..now.len()).map(used).sum();
+        (used(self.leader), agents / (now.len() - SERVERS) as f64)
+    }
+
+    fn phase(&mut self, what: &str, work: impl FnOnce(&mut Cluster)) {
+        let (began, before, machine) = (Instant::now(), self.ticks(), gauge::machine_ticks());
+        work(self);
+        let (leader, agent) = self.cpu_since(&before);
+        let machine = (gauge::machine_ticks() - machine) / 100;
+        let took = seconds(began.elapsed());
+        let cpu = format!("leader {leader:.1} s, an agent {agent:.2} s, the machine {machine} s");
+        self.rows.push(what, format!("{took}; CPU time: {cpu}"), "");
+        self.leader = self.lab.await_voters(0, SERVERS);
+    }
+
+    fn idle(&mut self, what: &str) {
+        std::thread::sleep(IDLE_WATCHED);
+        let before = self.ticks();
+        std::thread::sleep(IDLE_WATCHED);
+        let (leader, agent) = self.cpu_since(&before);
+        let [leader, agent] = [leader, agent].map(|used| used * 100.0 / IDLE_WATCHED.as_secs_f64());
+        let shares = format!("leader {leader:.2} % of a core, an agent {agent:.2} %");
+        self.rows.push(
+            format!("idle {what}: CPU"),
+            shares,
+            "leader with 50 agents: ≤ 0.3 %",
+        );
+        let heap = |node: usize| mib(gauge::anonymous_bytes(self.lab.nodes[node].pid()));
+        let [leader, voter, agent] = [self.leader, (self.leader + 1) % SERVERS, SERVERS].map(heap);
+        let memory = format!("leader {leader}, another server {voter}, an agent {agent}");
+        self.rows
+            .push(format!("idle {what}: memory not from files"), memory, "");
+    }
+
+    fn await_state(&self, what: &str, condition: impl Fn(&Cluster) -> bool) {
+        let began = Instant::now();
+        while !condition(self) {
+            let log = || common::tail(&self.lab.nodes[self.leader].log(), 30);
+            assert!(began.elapsed() < PATIENCE, "waiting for {what}:\n{}", log());
+            std::thread::sleep(Duration::from_secs(1));
+        }
+    }
+
+    /// What `template` shows of each object of a kind.
+    fn lines(&self, kind: &str, template: &str) -> Vec<String> {
+        let format = format!("-o=jsonpath={{range .items[*]}}{template}{{\"\\n\"}}{{end}}");
+        let listed = self.lab.nodes[0].coracle(&["get", kind, &format]);
+        listed.stdout.lines().map(str::to_owned).collect()
+    }
+
+    fn ready_nodes(&self) -> usize {
+        let states = self.lines("nodes", "{.status.conditions[?(@.type==\"Ready\")].status}");
+        states.iter().filter(|state| *state == "True").count()
+    }
+
+    fn is_rolled_out(&self) -> bool {
+        let counts = "{.status.replicas} {.status.updatedReplicas} {.status.availableReplicas}";
+        let template = format!("{{.metadata.generation}} {{.status.observedGeneration}} {counts}");
+        let (lines, all) = (self.lines("deployments", &template), self.pods_each);
+        let is_done = |line: &&String| {
+            let generation = line.split(' ').next().unwrap_or_default();
+            **line == format!("{generation} {generation} {all} {all} {all}")
+        };
+        lines.iter().filter(is_done).count() == DEPLOYMENTS
+    }
+
+    fn join(&mut self, nodes: usize) {
+        let token = self.lab.token(&[]);
+        for number in SERVERS..nodes {
+            self.lab.add_node();
+            self.lab.join(number, number % SERVERS, &token, "agent");
+            if number % JOINING == 0 {
+                self.lab.await_ready(number);
+            }
+        }
+        self.await_state("all nodes", |cluster| cluster.ready_nodes() == nodes);
+    }
+
+    /// Creates or changes the Deployments. One server gets the image, and the nodes pass it on.
+    fn roll_out(&self, version: usize) {
+        let (first, directory) = (&self.lab.nodes[0], tempfile::tempdir().unwrap());
+        let (archive, image) = (directory.path().join("image.tar"), "127.0.0.1:1/sleep:1");
+        busybox::write_archive_named(&archive, image, "", 0);
+        let archive = archive.to_string_lossy();
+        first
+            .coracle(&["image", "import", &archive, "--node", &first.name])
+            .must();
+        let objects = (0..DEPLOYMENTS).flat_map(|number| {
+            let name = format!("app-{number}");
+            let pod = json!({"terminationGracePeriodSeconds": 0, "containers": [
+                {"name": "main", "image": image, "command": ["sleep", format!("{version}000000")]}]});
+            [
+                json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
+                    "spec": {"replicas": self.pods_each, "selector": {"matchLabels": {"app": name}},
+                        "template": {"metadata": {"labels": {"app": name}}, "spec": pod}}}),
+                json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
+                    "spec": {"selector": {"app": name}, "ports": [{"port": 80}]}}),
+            ]
+        });
+        let items: Vec<_> = objects.collect();
+        first.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string());
+        self.await_state("the rollout", Cluster::is_rolled_out);
+    }
+
+    fn set_link(&self, node: usize, state: &str) {
+        let mut ip = self.lab.command_in(node, "ip");
+        common::run(ip.args(["link", "set", "eth0", state])).must();
+    }
+}
