@@ -7,7 +7,6 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::ptr::{self, NonNull};
-use std::sync::atomic::{AtomicU32, Ordering};
 
 /// What `malloc` aligns to.
 const ALIGN: usize = 2 * size_of::<usize>();
@@ -18,17 +17,12 @@ const CLASSES: usize = 63;
 /// Per thread: the values of some large objects.
 const CACHED_BYTES_MAX: usize = 128 * 1024;
 
-/// Counts the calls of [`request_release`].
-static RELEASES: AtomicU32 = AtomicU32::new(0);
-
 /// Free blocks by size. Each begins with the address of the next one.
 struct Cache {
     free: [Cell<*mut u8>; CLASSES],
     /// How many more bytes it takes.
     room: Cell<usize>,
     is_enabled: Cell<bool>,
-    /// [`RELEASES`] when it was last emptied.
-    releases: Cell<u32>,
 }
 
 thread_local! {
@@ -38,7 +32,6 @@ thread_local! {
             free: [const { Cell::new(ptr::null_mut()) }; CLASSES],
             room: Cell::new(CACHED_BYTES_MAX),
             is_enabled: Cell::new(false),
-            releases: Cell::new(0),
         }
     };
 }
@@ -88,7 +81,6 @@ impl Cache {
         true
     }
 
-    #[cold]
     fn release(&self) {
         for class in 0..CLASSES {
             while let Some(block) = self.pop(class) {
@@ -160,20 +152,9 @@ pub fn disable_cache() {
     });
 }
 
-/// Asks all threads to empty their caches, whose scattered blocks keep the C library from returning pages.
-pub fn request_release() {
-    RELEASES.fetch_add(1, Ordering::Relaxed);
-    release_if_requested();
-}
-
-/// For a thread that has nothing to do.
-pub fn release_if_requested() {
-    let releases = RELEASES.load(Ordering::Relaxed);
-    CACHE.with(|cache| {
-        if cache.releases.replace(releases) != releases {
-            cache.release();
-        }
-    });
+/// For a thread that goes to sleep: its scattered blocks would keep the C library from returning pages.
+pub fn release_cache() {
+    CACHE.with(Cache::release);
 }
 
 #[cfg(test)]
@@ -216,7 +197,7 @@ mod tests {
                     unsafe { block.write_bytes(mark, layout.size()) };
                 }
             }
-            request_release();
+            release_cache();
             prop_assert_eq!(CACHE.with(|cache| cache.room.get()), CACHED_BYTES_MAX);
             disable_cache();
         }

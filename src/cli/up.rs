@@ -479,7 +479,7 @@ pub fn runtime(profile: &Profile) -> Result<tokio::runtime::Runtime, std::io::Er
         .worker_threads(profile.threads.workers.max(1))
         .max_blocking_threads(profile.threads.blocking_max.max(1))
         .on_thread_start(allocator::enable_cache)
-        .on_thread_park(allocator::release_if_requested)
+        .on_thread_park(allocator::release_cache)
         .on_thread_stop(allocator::disable_cache)
         .enable_all()
         .build()

@@ -26,6 +26,8 @@ pub enum Access {
     InOrder(usize),
     /// It may load a page for itself. But when the same rows are read again and again, sled's own checks do the eviction.
     Single(usize),
+    /// A lookup that found nothing. The row's first write still counts.
+    Missing,
 }
 
 /// Rows accessed since the cache was last filled.
@@ -55,21 +57,12 @@ impl CacheEstimate {
     /// Records an access to a row. Returns whether to trigger eviction now. Concurrent accesses may be
     /// miscounted; then eviction is a page early or late.
     pub fn record_access(&self, key: &[u8], access: Access) -> bool {
-        let mut hasher = DefaultHasher::new();
-        key.hash(&mut hasher);
-        let bit = hasher.finish() as usize % BITS;
-        let mask = 1 << (bit % 64);
-        if self.seen[bit / 64].fetch_or(mask, Ordering::Relaxed) & mask != 0 {
-            return false;
-        }
-        let (bytes, loaded) = match access {
-            Access::InOrder(bytes) => (bytes, bytes),
-            Access::Single(bytes) => (bytes.max(ROW_BYTES_MIN), PAGE_BYTES),
+        let loaded = match access {
+            Access::InOrder(bytes) if self.remember(key, bytes) => bytes,
+            Access::Single(bytes) if self.remember(key, bytes.max(ROW_BYTES_MIN)) => PAGE_BYTES,
+            Access::Missing if self.remember(&[key, b"\0"].concat(), ROW_BYTES_MIN) => PAGE_BYTES,
+            _ => return false,
         };
-        if self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > self.cache_bytes {
-            // The rows read first are evicted by now, and would be read into memory again.
-            self.forget();
-        }
         let fresh = self.fresh.fetch_add(loaded, Ordering::Relaxed) + loaded;
         let is_full = self.is_full.load(Ordering::Relaxed) || fresh > self.cache_bytes;
         if !is_full || fresh < PAGES_PER_EVICTION * PAGE_BYTES {
@@ -77,6 +70,22 @@ impl CacheEstimate {
         }
         self.is_full.store(true, Ordering::Relaxed);
         self.fresh.store(0, Ordering::Relaxed);
+        true
+    }
+
+    /// Returns whether the row is new.
+    fn remember(&self, key: &[u8], bytes: usize) -> bool {
+        let mut hasher = DefaultHasher::new();
+        key.hash(&mut hasher);
+        let bit = hasher.finish() as usize % BITS;
+        let mask = 1 << (bit % 64);
+        if self.seen[bit / 64].fetch_or(mask, Ordering::Relaxed) & mask != 0 {
+            return false;
+        }
+        if self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > self.cache_bytes {
+            // The rows read first are evicted by now, and would be read into memory again.
+            self.forget();
+        }
         true
     }
 
@@ -122,6 +131,13 @@ mod tests {
     fn single_rows_count_as_a_page_each() {
         let resident = CacheEstimate::new(0);
         assert_eq!(evictions(&resident, 20, Access::Single(100), 1), 10);
+    }
+
+    #[test]
+    fn new_rows_count_although_they_were_looked_for() {
+        let resident = CacheEstimate::new(2 * MIB as u64);
+        evictions(&resident, 500, Access::Missing, 1);
+        assert!(evictions(&resident, 500, Access::Single(1400), 1) > 200);
     }
 
     #[test]

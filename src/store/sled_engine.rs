@@ -138,7 +138,12 @@ impl SledEngine {
 impl Engine for SledEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let value = self.db.get(key)?.map(Bytes::from_owner);
-        self.accessed(key, Access::Single(value.as_ref().map_or(0, Bytes::len)))?;
+        self.accessed(
+            key,
+            value
+                .as_ref()
+                .map_or(Access::Missing, |value| Access::Single(value.len())),
+        )?;
         Ok(value)
     }
 
