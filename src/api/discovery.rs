@@ -60,9 +60,15 @@ impl Kind {
 /// The Kubernetes release whose API this is (the newest of k8s-openapi), followed by Coracle's version.
 pub const GIT_VERSION: &str = concat!("v1.37.0+coracle", env!("CARGO_PKG_VERSION"));
 
+/// Set by `cross/build.sh`. Clients expect hexadecimal digits, so other builds have git's ID for "no commit".
+const COMMIT: &str = match option_env!("CORACLE_COMMIT") {
+    Some(commit) if !commit.is_empty() => commit,
+    _ => "0000000000000000000000000000000000000000",
+};
+
 pub fn version() -> Value {
     json!({
-        "major": "1", "minor": "37", "gitVersion": GIT_VERSION, "gitCommit": "", "gitTreeState": "clean",
+        "major": "1", "minor": "37", "gitVersion": GIT_VERSION, "gitCommit": COMMIT, "gitTreeState": "clean",
         "buildDate": "", "goVersion": "", "compiler": "rustc",
         "platform": format!("linux/{}", architecture()),
     })

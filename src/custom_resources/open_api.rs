@@ -3,7 +3,7 @@
 //! They are made from the stored definition when somebody reads them: compiled versions have no descriptions.
 
 use crate::structural::Builder;
-use coracle_schema::openapi::{Definitions, META, Version, group_version_kind};
+use coracle_schema::openapi::{Definitions, META, Version, description, group_version_kind};
 use serde_json::{Map, Value, json};
 
 /// What version 2 cannot express.
@@ -101,7 +101,7 @@ impl Publisher {
         published
     }
 
-    /// Adds the fields that every object has, with the definition's own descriptions.
+    /// Adds the fields that every object has, with the definition's own descriptions if it has any.
     fn add_header(&self, schema: &mut Value) {
         let given = schema["properties"].take();
         let mut properties = match given {
@@ -110,18 +110,19 @@ impl Publisher {
         };
         for name in ["apiVersion", "kind", "metadata"] {
             let given = properties.get(name);
-            let description = given.and_then(|given| given.get("description")).cloned();
+            let text = given.and_then(|given| given.get("description")).cloned();
+            let text = text.or_else(|| description(name).map(Value::from));
             let mut property = if name == "metadata" {
                 self.reference("ObjectMeta")
             } else {
                 json!({"type": "string"})
             };
-            if let Some(description) = description {
+            if let Some(text) = text {
                 // A reference with siblings is only valid inside `allOf`.
                 if self.format == Version::V3 && name == "metadata" {
                     property = json!({"allOf": [property]});
                 }
-                property["description"] = description;
+                property["description"] = text;
             }
             properties.insert(name.to_owned(), property);
         }
@@ -250,12 +251,15 @@ mod tests {
         assert_eq!(published[0].0, "com.example.a.v1.Widget");
         let metadata =
             json!({"$ref": "#/components/schemas/io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"});
+        let metadata = json!({"allOf": [metadata], "description": description("metadata")});
+        let [version, kind] = ["apiVersion", "kind"]
+            .map(|name| json!({"type": "string", "description": description(name)}));
         let want = json!({
             "type": "object",
             "description": "d",
             "properties": {
-                "apiVersion": {"type": "string"},
-                "kind": {"type": "string"},
+                "apiVersion": version,
+                "kind": kind,
                 "metadata": metadata,
                 "spec": {"type": "object", "properties": {
                     "port": {
@@ -267,7 +271,7 @@ mod tests {
                         "type": "object",
                         "x-kubernetes-embedded-resource": true,
                         "x-kubernetes-preserve-unknown-fields": true,
-                        "properties": {"apiVersion": {"type": "string"}, "kind": {"type": "string"}, "metadata": metadata},
+                        "properties": {"apiVersion": version, "kind": kind, "metadata": metadata},
                         "required": ["kind", "apiVersion"],
                     },
                 }},

@@ -29,6 +29,9 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
+/// Pause before a changed spec is acted on. Clients often write the pod again at once, without a retry, and would conflict
+/// with the status that reports the change: other kubelets are slower.
+const EDIT_DELAY: Duration = Duration::from_millis(250);
 /// Maximum decide-and-act rounds before the worker observes again: more than the longest possible chain (prepare, start
 /// and remove every container), so it only stops a bug from looping forever.
 const ROUNDS_MAX: usize = 512;
@@ -141,6 +144,9 @@ impl Worker {
                     if changed.is_err() {
                         return;
                     }
+                    if self.is_edited() {
+                        tokio::time::sleep(EDIT_DELAY).await;
+                    }
                 }
                 Some(pulled) = self.pulls.join_next(), if !self.pulls.is_empty() => {
                     match pulled {
@@ -155,6 +161,12 @@ impl Worker {
                 () = tokio::time::sleep(sleep.unwrap_or(Duration::MAX)), if sleep.is_some() => {}
             }
         }
+    }
+
+    /// Whether somebody has changed the pod's spec, other than by deleting it.
+    fn is_edited(&self) -> bool {
+        let desired = &self.desired.borrow().pod.metadata;
+        desired.generation > self.pod.metadata.generation && desired.deletion_timestamp.is_none()
     }
 
     async fn recover(&mut self, refused: Option<PodFailure>) {

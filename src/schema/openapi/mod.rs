@@ -1,13 +1,15 @@
 //! The types of the API in OpenAPI 2 and 3, under the names and in the form that upstream publishes.
 //!
 //! kubectl reads the fields for `kubectl explain` and validation, and the patch strategies for `kubectl apply`.
-//! Descriptions are left out, because upstream's take megabytes.
+//! Only metadata has descriptions, because upstream's take megabytes.
 
+mod descriptions;
 pub mod protobuf;
 mod schema;
 #[cfg(test)]
 mod tests;
 
+pub use descriptions::description;
 pub use schema::{KEY_USAGES, group_version_kind};
 
 use super::built_in;

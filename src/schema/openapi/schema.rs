@@ -122,6 +122,9 @@ fn property(version: Version, owner: &str, field: Field<'_>) -> Map<String, Valu
             schema.insert("default".to_owned(), default);
         }
     }
+    if let Some(text) = super::description(field.name()).filter(|_| owner == "ObjectMeta") {
+        schema.insert("description".to_owned(), text.into());
+    }
     let mut extend =
         |name: &str, value: Value| schema.insert(format!("x-kubernetes-{name}"), value);
     match value.shape() {

@@ -95,13 +95,14 @@ fn object_meta() {
         "x-kubernetes-patch-strategy": "merge",
     });
     let labels = json!({"type": "object", "additionalProperties": {"type": "string"}});
-    for (name, expected) in [
+    for (name, mut expected) in [
         ("creationTimestamp", time),
         ("generation", json!({"type": "integer", "format": "int64"})),
         ("labels", labels),
         ("finalizers", finalizers),
         ("ownerReferences", owners),
     ] {
+        expected["description"] = description(name).unwrap().into();
         assert_eq!(meta["properties"][name], expected, "{name}");
     }
     // Metadata is part of an object, not one itself.
