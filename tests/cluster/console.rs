@@ -141,6 +141,8 @@ fn downloads_an_image(browser: &Browser, lab: &Lab) {
     browser.press("More");
     browser.press("Images");
     browser.see(image);
+    let choose = "const list = document.querySelector('main select'); list.value = NODE; list.dispatchEvent(new Event('change'))";
+    browser.evaluate(&choose.replace("NODE", &json!(agent.name).to_string()));
     browser.evaluate("document.querySelector('#reference').focus()");
     browser.enter(image);
     browser.press("Download");
