@@ -14,7 +14,15 @@ pub const TESTS: &[(&str, fn())] = &[(
 const IMAGE: &str = "127.0.0.1:1/team/app:latest";
 
 fn an_image_imported_on_one_node_runs_on_the_others() {
-    let lab = Lab::cluster(1, 1);
+    let mut lab = Lab::cluster(1, 0);
+    let agent = lab.add_node();
+    // As on a small system that has no certificate authorities.
+    lab.nodes[agent].environment = ["SSL_CERT_FILE", "SSL_CERT_DIR"]
+        .map(|name| (name, "/missing".to_owned()))
+        .into();
+    let token = lab.token(&[]);
+    lab.join(agent, 0, &token, "agent");
+    lab.await_ready(agent);
     let [first, second] = &lab.nodes[..] else {
         unreachable!()
     };

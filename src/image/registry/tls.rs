@@ -4,7 +4,7 @@ use super::session::error_with_causes;
 use crate::ImageError;
 use crate::sources::{Endpoint, Tls};
 use coracle_client::trusted_certificates::TrustedCertificates;
-use reqwest::{Client, Identity};
+use reqwest::{Client, ClientBuilder, Identity};
 use rustls::ClientConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -28,6 +28,24 @@ pub fn client(endpoint: &Endpoint, stall: Duration) -> Result<Client, ImageError
     if CryptoProvider::get_default().is_none() {
         return Err(ImageError::NoCryptoProvider);
     }
+    let built = match builder(endpoint, stall)?.build() {
+        Ok(client) => Ok(client),
+        // A small system may have no certificates. It can still use HTTP, and other nodes once the registry has failed.
+        Err(error) => {
+            tracing::warn!(
+                "no registry's certificate can be verified ({}); install the package ca-certificates",
+                error_with_causes(&error)
+            );
+            builder(endpoint, stall)?.tls_certs_only([]).build()
+        }
+    };
+    built.map_err(|error| ImageError::Unreachable {
+        registry: endpoint.host.clone(),
+        why: error_with_causes(&error),
+    })
+}
+
+fn builder(endpoint: &Endpoint, stall: Duration) -> Result<ClientBuilder, ImageError> {
     let mut builder = Client::builder()
         .http1_only()
         .user_agent(concat!("coracle/", env!("CARGO_PKG_VERSION")))
@@ -49,10 +67,7 @@ pub fn client(endpoint: &Endpoint, stall: Duration) -> Result<Client, ImageError
             }
         };
     }
-    builder.build().map_err(|error| ImageError::Unreachable {
-        registry: endpoint.host.clone(),
-        why: error_with_causes(&error),
-    })
+    Ok(builder)
 }
 
 /// A TLS configuration that trusts the certificates in `path` in addition to the system's.
