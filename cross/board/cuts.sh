@@ -3,14 +3,8 @@
 # $1: the number of the last ConfigMap whose creation was acknowledged; `none` at the first start.
 if [ "$1" = none ]; then
   # What somebody puts on the card of a board without a registry: an image's archive, and a manifest.
-  mkdir -p /etc/coracle/images /etc/coracle/manifests /tmp/layer/bin
-  cp /bin/busybox /tmp/layer/bin/
-  tar -C /tmp/layer -cf /tmp/layer.tar bin
-  layer=$(sha256sum < /tmp/layer.tar | cut -d ' ' -f 1)
-  echo '{"architecture": "arm64", "os": "linux", "rootfs": {"type": "layers", "diff_ids": ["sha256:'"$layer"'"]}}' > /tmp/config.json
-  echo '[{"Config": "config.json", "RepoTags": ["site.example/steady:1"], "Layers": ["layer.tar"]}]' > /tmp/manifest.json
-  tar -C /tmp -cf /etc/coracle/images/steady.tar manifest.json config.json layer.tar
-  rm -r /tmp/layer /tmp/layer.tar
+  mkdir -p /etc/coracle/images /etc/coracle/manifests
+  busybox_archive /bin/busybox arm64 site.example/steady:1 /etc/coracle/images/steady.tar
   cat > /etc/coracle/manifests/steady.yaml <<'POD'
 apiVersion: v1
 kind: Pod

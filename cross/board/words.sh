@@ -16,3 +16,16 @@ failed() {
   echo "--- end of the node's log"; tail -n 40 /tmp/up.log 2>/dev/null
   exit 1
 }
+
+# busybox_archive BUSYBOX ARCHITECTURE NAME ARCHIVE: writes an image with only /bin/busybox, as `docker save` would.
+busybox_archive() {
+  parts=$(mktemp -d)
+  mkdir "$parts/bin"
+  cp "$1" "$parts/bin/busybox"
+  tar -C "$parts" -cf "$parts/layer.tar" bin
+  layer=$(sha256sum < "$parts/layer.tar" | cut -d ' ' -f 1)
+  echo '{"architecture": "'"$2"'", "os": "linux", "rootfs": {"type": "layers", "diff_ids": ["sha256:'"$layer"'"]}}' > "$parts/config.json"
+  echo '[{"Config": "config.json", "RepoTags": ["'"$3"'"], "Layers": ["layer.tar"]}]' > "$parts/manifest.json"
+  tar -C "$parts" -cf "$4" manifest.json config.json layer.tar
+  rm -r "$parts"
+}
