@@ -1,6 +1,6 @@
 //! A large cluster of real nodes on one machine: `cargo bench --bench scale -- [NODES [PODS]]` (as root).
 //!
-//! The default is 200 nodes with 5,000 pods, which takes 12 GiB of memory. Each node is a process in a network namespace,
+//! The default is 200 nodes with 5,000 pods. Each node is a process in a network namespace,
 //! and each pod a real container that sleeps. The pods are deployed and replaced, then a third of the nodes is cut off and
 //! brought back. Run it with two sizes to see what grows faster than the cluster.
 #![allow(clippy::unwrap_used)]
