@@ -24,6 +24,7 @@ mod history;
 pub mod key_encryption_key;
 mod list;
 mod rows;
+mod scan;
 mod sled_engine;
 mod small_disk;
 mod std_disk;
@@ -37,6 +38,7 @@ mod tests;
 pub use apply::Applier;
 pub use rows::OWNER;
 pub use rows::{Row, object_key, objects_end};
+pub use scan::Scan;
 pub use sled_engine::SledEngine;
 pub use small_disk::SmallDisk;
 pub use std_disk::StdDisk;
@@ -235,6 +237,11 @@ impl Store {
     /// A page of the objects whose keys have a prefix, sorted by key.
     pub fn list(&self, options: &ListOptions) -> Result<Page, StoreError> {
         list::list(&self.shared, options)
+    }
+
+    /// All objects whose keys have a prefix, sorted by key. Only `chunk_rows` of them are in memory at a time.
+    pub fn scan(&self, prefix: &str, chunk_rows: usize) -> Scan<'_> {
+        Scan::new(self, prefix, chunk_rows)
     }
 
     /// Rows with their envelopes at `revision`, to copy the whole state.

@@ -16,6 +16,7 @@ const TESTS: &[Test] = &[
     ("compare_and_swap", semantics::compare_and_swap),
     ("malformed_is_refused", semantics::malformed_is_refused),
     ("gone_after_compaction", semantics::gone_after_compaction),
+    ("scan_reads_all_pages", semantics::scan_reads_all_pages),
     ("watch_in_order", semantics::watch_in_order),
     ("list_is_one_revision", semantics::list_is_one_revision),
     (

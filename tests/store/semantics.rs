@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use coracle::profile::StoreProfile;
 use coracle::raft::{OpenError, Raft, WriteError};
-use coracle::store::{Body, Expect, Key, ListOptions, Op, Revision, StoreError, Txn, TxnOutcome};
+use coracle::store::{
+    Body, Expect, Key, ListOptions, Op, Revision, Scan, StoreError, Txn, TxnOutcome,
+};
 use std::path::Path;
 
 pub fn profile() -> StoreProfile {
@@ -436,4 +438,26 @@ async fn full_disk(dir: &Path) {
     std::fs::remove_file(dir.join("ballast")).unwrap();
     commit(&raft, put("b", "1", Expect::Absent)).await;
     raft.close().await;
+}
+
+pub fn scan_reads_all_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    runtime().block_on(async {
+        let raft = open(dir.path()).await;
+        for key in ["a/1", "b/1", "b/2", "b/3", "c/1"] {
+            commit(&raft, put(key, "", Expect::Absent)).await;
+        }
+        let before = raft.store.revision();
+        commit(&raft, put("b/4", "", Expect::Absent)).await;
+        let keys = |scan: Scan<'_>| scan.map(|item| item.unwrap().key.0).collect::<Vec<_>>();
+        for chunk_rows in [1, 2, 3, 9] {
+            let scan = || raft.store.scan("b/", chunk_rows);
+            assert_eq!(keys(scan()), ["b/1", "b/2", "b/3", "b/4"]);
+            assert_eq!(keys(scan().at(before)), ["b/1", "b/2", "b/3"]);
+        }
+        raft.store.compact(before);
+        let failed: Vec<_> = raft.store.scan("b/", 1).at(before).collect();
+        assert!(matches!(failed[..], [Err(StoreError::Compacted { .. })]));
+        raft.close().await;
+    });
 }

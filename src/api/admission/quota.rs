@@ -123,26 +123,18 @@ impl Api {
             if !unknown.iter().any(|name| tracks(&name)) {
                 continue;
             }
-            let mut options = ListOptions {
-                prefix: prefix(kind, Some(namespace)),
-                limit: Some(CHUNK_ROWS),
-                ..ListOptions::default()
-            };
-            loop {
-                let page = self.inner.store.list(&options)?;
-                for item in &page.items {
-                    let object = decode_stored(&item.json)?;
-                    if !quota::matches(limits, kind.group, kind.plural, &object) {
-                        continue;
-                    }
-                    for (name, amount) in quota::usage(kind.group, kind.plural, &object, now) {
-                        let sum = counted.entry(name).or_default();
-                        *sum = sum.plus(amount);
-                    }
+            for item in self
+                .inner
+                .store
+                .scan(&prefix(kind, Some(namespace)), CHUNK_ROWS)
+            {
+                let object = decode_stored(&item?.json)?;
+                if !quota::matches(limits, kind.group, kind.plural, &object) {
+                    continue;
                 }
-                options.after = page.items.into_iter().last().map(|item| item.key);
-                if !page.more {
-                    break;
+                for (name, amount) in quota::usage(kind.group, kind.plural, &object, now) {
+                    let sum = counted.entry(name).or_default();
+                    *sum = sum.plus(amount);
                 }
             }
         }

@@ -6,7 +6,7 @@ use super::finalize::{finalize, modify};
 use crate::status::ApiError;
 use crate::{Api, decode_stored};
 use coracle_object::json_fields::text;
-use coracle_store::{Change, Key, ListOptions, Watch};
+use coracle_store::{Change, Key, Watch};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,22 +85,12 @@ impl Definitions {
     fn read(api: &Api) -> Result<(Definitions, Watch), ApiError> {
         let store = &api.inner.store;
         let mut definitions = Definitions::default();
-        let mut options = ListOptions {
-            prefix: PREFIX.to_owned(),
-            limit: Some(CHUNK_ROWS),
-            ..ListOptions::default()
-        };
-        loop {
-            let page = store.list(&options)?;
-            for item in &page.items {
-                definitions.set(&item.key, Some(&item.json));
-            }
-            options.at = Some(page.revision);
-            options.after = page.items.into_iter().last().map(|item| item.key);
-            if !page.more {
-                return Ok((definitions, store.watch(PREFIX, page.revision)?));
-            }
+        let revision = store.revision();
+        for item in store.scan(PREFIX, CHUNK_ROWS).at(revision) {
+            let item = item?;
+            definitions.set(&item.key, Some(&item.json));
         }
+        Ok((definitions, store.watch(PREFIX, revision)?))
     }
 
     fn apply(&mut self, change: &Change) {

@@ -22,7 +22,7 @@ use super::outbound::JsonClient;
 use super::status::ApiResult;
 use coracle_custom_resources::Definition;
 use coracle_object::selector::SelectableField;
-use coracle_store::{Change, Key, ListOptions, Revision, Store, Watch};
+use coracle_store::{Change, Key, Revision, Store, Watch};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
@@ -266,23 +266,13 @@ impl CustomKinds {
 
     fn read(&self, state: &mut State) -> ApiResult<()> {
         state.definitions.clear();
-        let mut options = ListOptions {
-            prefix: PREFIX.to_owned(),
-            limit: Some(CHUNK_ROWS),
-            ..ListOptions::default()
-        };
-        loop {
-            let page = self.store.list(&options)?;
-            for item in &page.items {
-                self.insert(state, &item.key, &item.json);
-            }
-            options.at = Some(page.revision);
-            options.after = page.items.into_iter().last().map(|item| item.key);
-            if !page.more {
-                state.watch = Some(self.store.watch(PREFIX, page.revision)?);
-                return Ok(());
-            }
+        let revision = self.store.revision();
+        for item in self.store.scan(PREFIX, CHUNK_ROWS).at(revision) {
+            let item = item?;
+            self.insert(state, &item.key, &item.json);
         }
+        state.watch = Some(self.store.watch(PREFIX, revision)?);
+        Ok(())
     }
 
     fn update(&self, state: &mut State, change: &Change) {

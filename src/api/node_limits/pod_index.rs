@@ -1,7 +1,7 @@
 //! The pods of each node, so that a check of a node's request does not read all pods of the cluster.
 
 use coracle_object::json_text;
-use coracle_store::{Key, ListOptions, Store, StoreError, Stored, Watch};
+use coracle_store::{Key, Store, StoreError, Stored, Watch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
@@ -61,21 +61,11 @@ impl WatchedPods {
             by_node: BTreeMap::new(),
             changes: store.watch(PODS, store.revision())?,
         };
-        let mut options = ListOptions {
-            prefix: PODS.to_owned(),
-            limit: Some(CHUNK_ROWS),
-            ..ListOptions::default()
-        };
-        loop {
-            let page = store.list(&options)?;
-            for pod in &page.items {
-                pods.update(&pod.key, None, Some(&pod.json));
-            }
-            options.after = page.items.into_iter().last().map(|item| item.key);
-            if !page.more {
-                return Ok(pods);
-            }
+        for pod in store.scan(PODS, CHUNK_ROWS) {
+            let pod = pod?;
+            pods.update(&pod.key, None, Some(&pod.json));
         }
+        Ok(pods)
     }
 
     fn catch_up(&mut self) -> Result<(), StoreError> {

@@ -7,7 +7,6 @@ use crate::decode_stored;
 use crate::rbac::rules::Resource;
 use crate::status::ApiResult;
 use coracle_object::json_fields::text;
-use coracle_store::ListOptions;
 use serde_json::Value;
 
 /// Volumes read at a time.
@@ -23,31 +22,20 @@ const FIELDS: [&str; 3] = [
 /// Whether a volume of a pod on `node` needs the Secret that `resource` names.
 pub fn is_needed(pods: &PodIndex, node: &str, resource: &Resource) -> ApiResult<bool> {
     let needle = Value::from(resource.name.as_str()).to_string();
-    let mut options = ListOptions {
-        prefix: "persistentvolumes/".into(),
-        limit: Some(CHUNK_ROWS),
-        ..ListOptions::default()
-    };
-    loop {
-        let page = pods.store.list(&options)?;
-        for item in &page.items {
-            let json = std::str::from_utf8(&item.json).unwrap_or_default();
-            if !json.contains(&needle) {
-                continue;
-            }
-            let volume = decode_stored(&item.json)?;
-            let claim = &volume["spec"]["claimRef"];
-            if names(&volume, &resource.namespace, &resource.name)
-                && uses_claim(pods, node, text(claim, "/namespace"), text(claim, "/name"))?
-            {
-                return Ok(true);
-            }
+    for item in pods.store.scan("persistentvolumes/", CHUNK_ROWS) {
+        let json = item?.json;
+        if !std::str::from_utf8(&json).is_ok_and(|json| json.contains(&needle)) {
+            continue;
         }
-        options.after = page.items.into_iter().last().map(|item| item.key);
-        if !page.more {
-            return Ok(false);
+        let volume = decode_stored(&json)?;
+        let claim = &volume["spec"]["claimRef"];
+        if names(&volume, &resource.namespace, &resource.name)
+            && uses_claim(pods, node, text(claim, "/namespace"), text(claim, "/name"))?
+        {
+            return Ok(true);
         }
     }
+    Ok(false)
 }
 
 fn names(volume: &Value, namespace: &str, name: &str) -> bool {

@@ -2,7 +2,7 @@
 
 use super::Policy;
 use super::policy::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES};
-use coracle_store::{ListOptions, Store, StoreError, Watch};
+use coracle_store::{Store, StoreError, Watch};
 use serde_json::Value;
 use std::sync::{Mutex, PoisonError};
 
@@ -56,20 +56,9 @@ impl WatchedPolicy {
         let changes = [store.watch(wide, revision)?, store.watch(near, revision)?];
         let mut policy = Policy::default();
         for prefix in [CLUSTER_ROLES, CLUSTER_ROLE_BINDINGS, ROLES, ROLE_BINDINGS] {
-            let mut options = ListOptions {
-                prefix: prefix.to_owned(),
-                limit: Some(CHUNK_ROWS),
-                ..ListOptions::default()
-            };
-            loop {
-                let page = store.list(&options)?;
-                for item in &page.items {
-                    policy.update(&item.key.0, decoded(&item.json).as_ref());
-                }
-                options.after = page.items.into_iter().last().map(|item| item.key);
-                if !page.more {
-                    break;
-                }
+            for item in store.scan(prefix, CHUNK_ROWS) {
+                let item = item?;
+                policy.update(&item.key.0, decoded(&item.json).as_ref());
             }
         }
         let mut current = WatchedPolicy { policy, changes };

@@ -8,7 +8,6 @@ use coracle_admission::policy::{Cluster, ParamKind, Request, merge_apply_configu
 use coracle_admission::{Attributes, ResourceVersion};
 use coracle_object::selector::LabelSelector;
 use coracle_schema::{Type, normalize};
-use coracle_store::ListOptions;
 use serde_json::Value;
 
 /// Objects that a selector may be compared with for a request, so that it ends soon.
@@ -109,28 +108,24 @@ impl Cluster for PolicyCluster<'_> {
             return Ok(());
         };
         let stored = discovery::stored_kind(self.api.inner.kinds, kind);
-        let mut options = ListOptions {
-            prefix: prefix(stored, namespace),
-            limit: Some(CHUNK_ROWS),
-            ..ListOptions::default()
-        };
-        for _ in 0..SELECTED_FROM_MAX / CHUNK_ROWS {
-            let page = self.api.inner.store.list(&options);
-            let page = page.map_err(|error| error.to_string())?;
-            for item in &page.items {
-                let param = self.decode_param(kind, &item.json)?;
-                if selector.matches_object(&param) {
-                    visit(param);
-                }
+        let items = self
+            .api
+            .inner
+            .store
+            .scan(&prefix(stored, namespace), CHUNK_ROWS);
+        for (number, item) in items.enumerate() {
+            if number == SELECTED_FROM_MAX {
+                return Err(format!(
+                    "there are more than {SELECTED_FROM_MAX} objects to select parameters from"
+                ));
             }
-            options.after = page.items.into_iter().last().map(|item| item.key);
-            if !page.more {
-                return Ok(());
+            let item = item.map_err(|error| error.to_string())?;
+            let param = self.decode_param(kind, &item.json)?;
+            if selector.matches_object(&param) {
+                visit(param);
             }
         }
-        Err(format!(
-            "there are more than {SELECTED_FROM_MAX} objects to select parameters from"
-        ))
+        Ok(())
     }
 
     fn namespace(&self, name: &str) -> Option<Value> {

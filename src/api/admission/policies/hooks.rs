@@ -2,7 +2,7 @@
 
 use crate::decode_stored;
 use coracle_admission::policy::{Hooks, MutatingPolicy, Policy, ValidatingPolicy};
-use coracle_store::{Key, ListOptions, Store, StoreError, Watch};
+use coracle_store::{Key, Store, StoreError, Watch};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Rows read at a time while the policies are read.
@@ -66,20 +66,9 @@ impl<P: Policy> HookCache<P> {
         // Watch first: changes during the reads are then applied afterwards, and applying one twice is harmless.
         let changes = self.store.watch(self.prefix, self.store.revision())?;
         let mut hooks = Hooks::default();
-        let mut options = ListOptions {
-            prefix: self.prefix.to_owned(),
-            limit: Some(CHUNK_ROWS),
-            ..ListOptions::default()
-        };
-        loop {
-            let page = self.store.list(&options)?;
-            for item in &page.items {
-                apply(&mut hooks, &item.key, Some(&item.json));
-            }
-            options.after = page.items.into_iter().last().map(|item| item.key);
-            if !page.more {
-                break;
-            }
+        for item in self.store.scan(self.prefix, CHUNK_ROWS) {
+            let item = item?;
+            apply(&mut hooks, &item.key, Some(&item.json));
         }
         let mut watched = Watched {
             hooks: Arc::new(hooks),
