@@ -8,7 +8,6 @@
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, symlink};
@@ -77,13 +76,11 @@ impl CollectedLogs {
     /// Removes the links to runs whose logs were deleted. `pod` is `(namespace, name)`.
     pub fn remove_old_runs(&self, (namespace, name): (&str, &str), container: &str) {
         let prefix = format!("{name}_{namespace}_{container}-");
-        for link in links(&self.root.join(CONTAINERS)) {
-            let is_of_container = |name: &OsStr| name.to_string_lossy().starts_with(&prefix);
+        for link in links(&self.root.join(CONTAINERS), |name| {
+            name.starts_with(&prefix)
+        }) {
             // A log in memory is a link itself, which may lead nowhere after a power cut.
-            if link.path.file_name().is_some_and(is_of_container)
-                && link.target.starts_with(self.pods())
-                && fs::symlink_metadata(&link.target).is_err()
-            {
+            if link.target.starts_with(self.pods()) && fs::symlink_metadata(&link.target).is_err() {
                 let _ = fs::remove_file(&link.path);
             }
         }
@@ -91,12 +88,12 @@ impl CollectedLogs {
 
     /// Removes a pod's links.
     pub fn remove_pod(&self, uid: &str) {
-        self.remove_links(|target| target == Path::new(&self.mount).join(uid));
+        self.remove_links(uid, |target| target == Path::new(&self.mount).join(uid));
     }
 
     /// Removes everything that belongs to this node, for `coracle reset`. Returns what was removed.
     pub fn remove_all(&self) -> io::Result<Vec<PathBuf>> {
-        self.remove_links(|target| target.starts_with(&self.mount));
+        self.remove_links("", |target| target.starts_with(&self.mount));
         let mut removed = Vec::new();
         for point in [self.memory(), self.mount_point()] {
             if !point.exists() {
@@ -114,15 +111,17 @@ impl CollectedLogs {
         Ok(removed)
     }
 
-    /// Removes the pods with such targets, and the links to their containers' logs.
-    fn remove_links(&self, is_removed: impl Fn(&Path) -> bool) {
-        let pods: Vec<Link> = links(&self.pods())
+    /// Removes the pods whose links have this suffix and such a target, and the links to their containers' logs.
+    fn remove_links(&self, suffix: &str, is_removed: impl Fn(&Path) -> bool) {
+        let pods: Vec<Link> = links(&self.pods(), |name| name.ends_with(suffix))
             .filter(|link| is_removed(&link.target))
             .collect();
         if pods.is_empty() {
             return;
         }
-        for link in links(&self.root.join(CONTAINERS)) {
+        let prefixes: Vec<String> = pods.iter().filter_map(Link::prefix_of_runs).collect();
+        let is_of_pods = |name: &str| prefixes.iter().any(|prefix| name.starts_with(prefix));
+        for link in links(&self.root.join(CONTAINERS), is_of_pods) {
             if pods.iter().any(|pod| link.target.starts_with(&pod.path)) {
                 let _ = fs::remove_file(&link.path);
             }
@@ -138,9 +137,22 @@ struct Link {
     target: PathBuf,
 }
 
-/// The symbolic links in a directory.
-fn links(directory: &Path) -> impl Iterator<Item = Link> + use<> {
+impl Link {
+    /// How the names of the links to the logs of this pod's containers begin.
+    fn prefix_of_runs(&self) -> Option<String> {
+        let mut parts = self.path.file_name()?.to_str()?.split('_');
+        let (namespace, name) = (parts.next()?, parts.next()?);
+        Some(format!("{name}_{namespace}_"))
+    }
+}
+
+/// The symbolic links with such names in a directory.
+fn links<F: Fn(&str) -> bool>(
+    directory: &Path,
+    is_wanted: F,
+) -> impl Iterator<Item = Link> + use<F> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let entries = entries.filter(move |entry| entry.file_name().to_str().is_some_and(&is_wanted));
     entries.filter_map(|entry| {
         let path = entry.path();
         let target = fs::read_link(&path).ok()?;

@@ -67,7 +67,7 @@ impl Network {
         let (config, leases) = (self.config.clone(), self.leases.clone());
         let chains = self.asked().chains(&config);
         nft::apply_newest(move || {
-            let sets = format!("{}\n{}", masquerade::HAIRPIN_SETS, host_port::MAPS);
+            let sets = format!("{}\n{}", masquerade::hairpin_sets(&config), host_port::MAPS);
             let elements = host_port::map_elements(&config, lock_leases(&leases).ports());
             nft::replace(&config.table, &sets, &chains) + &elements
         })

@@ -3,9 +3,15 @@
 use super::NetworkConfig;
 use super::nft::Chain;
 
-/// Sets of (address, same address) pairs, for hairpin traffic.
-pub const HAIRPIN_SETS: &str = "set pods-self { type ipv4_addr . ipv4_addr; flags dynamic; size 65535; }\n\
-                        set pods-self6 { type ipv6_addr . ipv6_addr; flags dynamic; size 65535; }";
+/// Sets of (address, same address) pairs, for hairpin traffic. They are no larger than the node's range, because the kernel
+/// allocates the whole table at once and scans it every second.
+pub fn hairpin_sets(config: &NetworkConfig) -> String {
+    let size = (1_u32 << (32 - config.pod_cidr.prefix.max(16))).min(u16::MAX.into());
+    format!(
+        "set pods-self {{ type ipv4_addr . ipv4_addr; flags dynamic; size {size}; }}\n\
+         set pods-self6 {{ type ipv6_addr . ipv6_addr; flags dynamic; size {size}; }}"
+    )
+}
 
 /// Masquerades connections that leave the cluster, and hairpin connections.
 ///
@@ -64,7 +70,8 @@ mod tests {
             table: "t".into(),
             leases_dir: "/run/x".into(),
         };
-        let rules = super::super::nft::replace("t", HAIRPIN_SETS, &chains(&config));
+        let rules = super::super::nft::replace("t", &hairpin_sets(&config), &chains(&config));
+        assert_eq!(rules.matches("size 256;").count(), 2, "{rules}");
         let last =
             "ip saddr 10.42.7.0/24 ip daddr != 10.42.7.0/24 ip daddr != 10.42.0.0/16 masquerade";
         assert!(rules.contains(last), "{rules}");

@@ -22,7 +22,11 @@ pub fn remove_tree(directory: &Path) -> Result<(), VolumeError> {
 }
 
 fn unmount_below(directory: &Path) -> Result<(), VolumeError> {
-    for point in at_and_below(directory) {
+    let points = at_and_below(directory);
+    if points.is_empty() {
+        return Ok(());
+    }
+    for point in points {
         let path = &point.path;
         if point.is_in_memory {
             umount2(path, MntFlags::MNT_DETACH)
