@@ -8,6 +8,7 @@ use super::{Api, Call, decode_stored, discovery, encode, gzip, managed_fields, t
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_object::json_text;
+use futures::StreamExt;
 use http::Response;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -172,6 +173,14 @@ pub fn stream_list(
         next = Some(Vec::new());
         Some(Ok(Bytes::from(chunk)))
     });
-    let body = Body::from_stream(futures::stream::iter(chunks));
+    // The pause lets each chunk be sent before the next is written, so that all use the same memory, and lets other
+    // requests run.
+    let chunks = futures::stream::iter(chunks).then(async |chunk| {
+        if chunk.as_ref().is_ok_and(|chunk| chunk.len() >= CHUNK_BYTES) {
+            tokio::task::yield_now().await;
+        }
+        chunk
+    });
+    let body = Body::from_stream(chunks);
     gzip::mark_by_size(bytes, json_response(200, body))
 }

@@ -20,6 +20,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
+/// The namespace of the nodes' heartbeats.
+pub(super) const NODE_LEASES: &str = "kube-node-lease";
+
 /// Cached Leases: a few for each node and each elected leader. Renewals of further ones are written to the store.
 const RENEWED_MAX: usize = 1024;
 

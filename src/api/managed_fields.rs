@@ -9,6 +9,7 @@ use super::{Call, discovery};
 use bytes::Bytes;
 use coracle_custom_resources::{Definition, Version};
 use coracle_object::json_fields::text;
+use coracle_object::json_text::until_quote;
 use coracle_schema::ownership::{
     self, Applied, ApplyError, FieldSet, Managers, Request, Versions, compact,
 };
@@ -148,18 +149,6 @@ impl StoredField<'_> {
     }
 }
 
-/// Splits at the end of a JSON string.
-fn until_quote(json: &[u8]) -> Option<(&[u8], &[u8])> {
-    let mut at = 0;
-    loop {
-        match json.get(at)? {
-            b'"' => return Some((&json[..at], &json[at + 1..])),
-            b'\\' => at += 2,
-            _ => at += 1,
-        }
-    }
-}
-
 /// Adds a stored object as clients get it. `with_managers`: with `managedFields`.
 pub fn write(json: &[u8], with_managers: bool, into: &mut Vec<u8>) {
     write_with(json, into, |stored, into| {
@@ -236,13 +225,13 @@ impl KindVersions<'_> {
 
     fn find(&self, api_version: &str) -> Option<&'static Kind> {
         let is_same = |kind: &&'static Kind| {
-            kind.api_version() == api_version
-                && match kind.strategy.alternate_of() {
-                    None => kind.kind == self.kind.kind && kind.group == self.kind.group,
-                    Some(stored) => {
-                        stored.group == self.kind.group && stored.plural == self.kind.plural
-                    }
+            let is_of_kind = match kind.strategy.alternate_of() {
+                None => kind.kind == self.kind.kind && kind.group == self.kind.group,
+                Some(stored) => {
+                    stored.group == self.kind.group && stored.plural == self.kind.plural
                 }
+            };
+            is_of_kind && kind.api_version() == api_version
         };
         kinds::all().iter().find(is_same)
     }

@@ -10,6 +10,7 @@ use super::{Api, User, decode_stored};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_client::object_versions::ObjectVersion;
+use coracle_object::json_text;
 use coracle_store::{Change, Key, Revision, Store, StoreError, Watch};
 use futures::future::{BoxFuture, FutureExt};
 use http::Response;
@@ -144,6 +145,7 @@ impl References {
         lines: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let now = json
+            .filter(|json| json_text::may_have_value(json, &self.node))
             .filter(|json| bound_node(json).is_some_and(|node| node == self.node))
             .and_then(|json| decode_stored(json).ok())
             .map(|pod| referenced_objects(&pod, &self.node))

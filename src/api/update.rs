@@ -53,18 +53,20 @@ impl Api {
     ) -> ApiResult<Response<Body>> {
         let kind = call.kind;
         call.form()?;
-        let mut object = call.decode(&body)?;
+        let decode = || -> ApiResult<Value> {
+            let mut object = call.decode(&body)?;
+            let namespace = call.path.namespace.as_deref();
+            metadata::match_path(kind, &mut object, namespace, Some(call.name()?))?;
+            Ok(object)
+        };
+        let mut decoded = Some(decode()?);
         let (name, key) = (call.name()?, call.key()?);
-        metadata::match_path(
-            kind,
-            &mut object,
-            call.path.namespace.as_deref(),
-            Some(name),
-        )?;
         let request = AdmissionRequest::new(call, Operation::Update, part);
-        let mut consistency = self.initial_consistency(&request).await?;
+        let mut consistency = self.initial_consistency(call, &request).await?;
         for _ in 0..ATTEMPTS_MAX {
             let attempt = async {
+                // Further attempts are rare, so they decode again instead of all making a copy.
+                let object = decoded.take().map_or_else(decode, Ok)?;
                 let old = self.read_current(kind, &key, name)?;
                 if !update_rules::allows_unconditional_update(kind) {
                     require_version(kind, name, &object)?;
@@ -72,7 +74,7 @@ impl Api {
                 // Without a resourceVersion the update is unconditional.
                 check_revision(kind, name, &object, &old)?;
                 let before = self.comparable(kind, &old).await?;
-                let object = (object.clone(), None);
+                let object = (object, None);
                 self.write(call, &key, (&old, before), object, &request, consistency)
                     .await
             };
@@ -82,7 +84,7 @@ impl Api {
                 && part.is_none()
                 && update_rules::allows_create_on_update(kind)
             {
-                return self.create_by_update(call, object, None).await;
+                return self.create_by_update(call, decode()?, None).await;
             }
             if let Some(json) = settled? {
                 return self.object_response(call, 200, json).await;
@@ -102,7 +104,7 @@ impl Api {
         let (name, key) = (call.name()?, call.key()?);
         let patch = Patch::decode(call, part, &body)?;
         let request = AdmissionRequest::new(call, Operation::Update, part);
-        let mut consistency = self.initial_consistency(&request).await?;
+        let mut consistency = self.initial_consistency(call, &request).await?;
         for _ in 0..ATTEMPTS_MAX {
             let attempt = async {
                 let old = self.read_current(kind, &key, name)?;
@@ -163,12 +165,16 @@ impl Api {
     }
 
     /// Renewals of Leases are acknowledged from memory, without a transaction's checks, so they need a linearizable
-    /// read. Webhooks should be asked only once, and about the newest state.
+    /// read. Nodes' heartbeats are the exception: they elect nobody, and one that a deposed leader accepts is merely late.
+    /// Webhooks should be asked only once, and about the newest state.
     async fn initial_consistency(
         &self,
+        call: &Call<'_>,
         request: &AdmissionRequest<'_>,
     ) -> ApiResult<ReadConsistency> {
-        if !lease_cache::is_lease(request.kind) && !self.has_webhooks(request)? {
+        let is_heartbeat = call.path.namespace.as_deref() == Some(lease_cache::NODE_LEASES);
+        let may_elect = lease_cache::is_lease(request.kind) && !is_heartbeat;
+        if !may_elect && !self.has_webhooks(request)? {
             return Ok(ReadConsistency::Local);
         }
         self.ensure_fresh(Freshness::MostRecent).await?;

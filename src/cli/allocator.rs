@@ -1,4 +1,4 @@
-//! The program's allocator: the C library's, with a cache of small free blocks for each thread of a node's runtime.
+//! The program's allocator: the C library's, with a cache of small free blocks for each running thread of a node's runtime.
 //!
 //! A request makes and drops thousands of small values. glibc keeps seven blocks of each size per thread, and musl none.
 //! Allocators such as mimalloc are as fast, but hold several MiB.
@@ -7,33 +7,44 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::ptr::{self, NonNull};
+use std::sync::{Mutex, PoisonError};
 
 /// What `malloc` aligns to.
 const ALIGN: usize = 2 * size_of::<usize>();
 /// Blocks have 24, 40, 56 … bytes: with the C library's header these are multiples of 16, so rounding up wastes nothing.
 const SMALLEST_BYTES: usize = 24;
 const STEP_BYTES: usize = 16;
-const CLASSES: usize = 63;
-/// Per thread: the values of some large objects.
-const CACHED_BYTES_MAX: usize = 128 * 1024;
+/// Up to 2 KiB, which includes the nodes of B-trees and the tables of JSON objects.
+const CLASSES: usize = 128;
+/// Per cache: the values of some large objects.
+const CACHED_BYTES_MAX: usize = 256 * 1024;
 
 /// Free blocks by size. Each begins with the address of the next one.
 struct Cache {
     free: [Cell<*mut u8>; CLASSES],
     /// How many more bytes it takes.
     room: Cell<usize>,
-    is_enabled: Cell<bool>,
 }
 
+// SAFETY: a cache owns its blocks, and `System` frees blocks on any thread.
+unsafe impl Send for Cache {}
+
 thread_local! {
-    // Without a destructor, so that using it never allocates.
-    static CACHE: Cache = const {
-        Cache {
-            free: [const { Cell::new(ptr::null_mut()) }; CLASSES],
-            room: Cell::new(CACHED_BYTES_MAX),
-            is_enabled: Cell::new(false),
-        }
-    };
+    // From `Box::into_raw`, or null. Without a destructor, so that using it never allocates.
+    static ATTACHED: Cell<*mut Cache> = const { Cell::new(ptr::null_mut()) };
+}
+
+/// The caches of threads that sleep or have ended, the last used one at the end.
+#[allow(clippy::vec_box)] // Threads use them by address.
+static UNUSED: Mutex<Vec<Box<Cache>>> = Mutex::new(Vec::new());
+
+/// Runs `work` with this thread's cache, if it has one.
+#[inline]
+fn with_cache<T>(work: impl FnOnce(&Cache) -> T) -> Option<T> {
+    // Unlike `get`, this is inlined in builds that are optimised for size.
+    let cache = ATTACHED.try_with(Cell::get).ok()?;
+    // SAFETY: only this thread uses an attached cache, and `work` does not detach it.
+    unsafe { cache.as_ref() }.map(work)
 }
 
 /// The size class of a small block.
@@ -45,7 +56,7 @@ fn class_of(size: usize, align: usize) -> Option<usize> {
 
 #[inline]
 fn layout_of(class: usize) -> Layout {
-    // SAFETY: the alignment is a power of two, and the size is about a KiB at most.
+    // SAFETY: the alignment is a power of two, and the size is about 2 KiB at most.
     unsafe { Layout::from_size_align_unchecked(SMALLEST_BYTES + class * STEP_BYTES, ALIGN) }
 }
 
@@ -59,15 +70,12 @@ impl Cache {
         Some(block)
     }
 
-    /// Takes the block, if this thread has a cache.
+    /// Takes the block.
     ///
     /// # Safety
     /// It was allocated with the layout of `class`, and is no longer used.
     #[inline]
-    unsafe fn push(&self, class: usize, block: *mut u8) -> bool {
-        if !self.is_enabled.get() {
-            return false;
-        }
+    unsafe fn push(&self, class: usize, block: *mut u8) {
         let size = layout_of(class).size();
         if self.room.get() < size {
             // Otherwise it would fill with sizes that only other threads allocate.
@@ -78,9 +86,9 @@ impl Cache {
         let next = block.cast::<*mut u8>();
         // SAFETY: the block is ours, and large enough for an address.
         unsafe { next.write(self.free[class].replace(block)) };
-        true
     }
 
+    #[cold]
     fn release(&self) {
         for class in 0..CLASSES {
             while let Some(block) = self.pop(class) {
@@ -88,6 +96,12 @@ impl Cache {
                 unsafe { System.dealloc(block.as_ptr(), layout_of(class)) };
             }
         }
+    }
+}
+
+impl Drop for Cache {
+    fn drop(&mut self) {
+        self.release();
     }
 }
 
@@ -101,7 +115,7 @@ unsafe impl GlobalAlloc for CachingAllocator {
         let Some(class) = class_of(layout.size(), layout.align()) else {
             return unsafe { System.alloc(layout) };
         };
-        match CACHE.with(|cache| cache.pop(class)) {
+        match with_cache(|cache| cache.pop(class)).flatten() {
             Some(block) => block.as_ptr(),
             None => unsafe { System.alloc(layout_of(class)) },
         }
@@ -116,9 +130,11 @@ unsafe impl GlobalAlloc for CachingAllocator {
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        let class = class_of(layout.size(), layout.align());
-        if !class.is_some_and(|class| CACHE.with(|cache| unsafe { cache.push(class, block) })) {
-            unsafe { System.dealloc(block, class.map_or(layout, layout_of)) };
+        let Some(class) = class_of(layout.size(), layout.align()) else {
+            return unsafe { System.dealloc(block, layout) };
+        };
+        if with_cache(|cache| unsafe { cache.push(class, block) }).is_none() {
+            unsafe { System.dealloc(block, layout_of(class)) };
         }
     }
 
@@ -139,22 +155,35 @@ unsafe impl GlobalAlloc for CachingAllocator {
     }
 }
 
-/// Gives this thread a cache, until [`disable_cache`].
-pub fn enable_cache() {
-    CACHE.with(|cache| cache.is_enabled.set(true));
-}
-
-/// Must be called before a thread with a cache ends.
-pub fn disable_cache() {
-    CACHE.with(|cache| {
-        cache.release();
-        cache.is_enabled.set(false);
+/// Gives this thread a cache, until [`detach_cache`].
+pub fn attach_cache() {
+    if !ATTACHED.get().is_null() {
+        return;
+    }
+    let unused = UNUSED.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    let cache = unused.unwrap_or_else(|| {
+        Box::new(Cache {
+            free: [const { Cell::new(ptr::null_mut()) }; CLASSES],
+            room: Cell::new(CACHED_BYTES_MAX),
+        })
     });
+    ATTACHED.set(Box::into_raw(cache));
 }
 
-/// For a thread that goes to sleep: its scattered blocks would keep the C library from returning pages.
-pub fn release_cache() {
-    CACHE.with(Cache::release);
+/// For a thread that goes to sleep or ends: the next thread that wakes gets its cache.
+pub fn detach_cache() {
+    let cache = ATTACHED.replace(ptr::null_mut());
+    if !cache.is_null() {
+        let mut unused = UNUSED.lock().unwrap_or_else(PoisonError::into_inner);
+        // SAFETY: `attach_cache` made it from a box, and this thread no longer uses it.
+        unused.push(unsafe { Box::from_raw(cache) });
+    }
+}
+
+/// Frees the caches that no thread uses: their scattered blocks keep the C library from returning pages.
+pub fn free_unused_caches() {
+    let unused = std::mem::take(&mut *UNUSED.lock().unwrap_or_else(PoisonError::into_inner));
+    drop(unused);
 }
 
 #[cfg(test)]
@@ -167,9 +196,9 @@ mod tests {
         /// Each step frees or resizes the block in a slot, or allocates one if there is none.
         #[test]
         fn blocks_are_aligned_and_keep_their_bytes(
-            steps in prop::collection::vec((0..8_u8, prop_oneof![1..60_usize, 990..1040_usize], 0..7_u32, any::<bool>()), 0..200)
+            steps in prop::collection::vec((0..8_u8, prop_oneof![1..60_usize, 2030..2080_usize], 0..7_u32, any::<bool>()), 0..200)
         ) {
-            enable_cache();
+            attach_cache();
             let mut slots = [None::<(*mut u8, Layout)>; 8];
             let free_all = (0..8).map(|slot| (slot, 1, 0, true));
             for (mark, size, align, frees) in steps.into_iter().chain(free_all) {
@@ -197,9 +226,14 @@ mod tests {
                     unsafe { block.write_bytes(mark, layout.size()) };
                 }
             }
-            release_cache();
-            prop_assert_eq!(CACHE.with(|cache| cache.room.get()), CACHED_BYTES_MAX);
-            disable_cache();
+            let room = with_cache(|cache| {
+                cache.release();
+                cache.room.get()
+            });
+            prop_assert_eq!(room, Some(CACHED_BYTES_MAX));
+            detach_cache();
+            prop_assert!(with_cache(|_| ()).is_none());
+            free_unused_caches();
         }
     }
 }

@@ -273,6 +273,11 @@ fn start(
         }),
         (args.run_dir, args.bridge, args.cgroup_root),
     );
+    let join = join(role.unwrap_or(Role::Server), cluster.as_ref())?;
+    anyhow::ensure!(
+        join.is_none() || cluster.is_some() || args.seed.is_none(),
+        "--seed creates a cluster, and this node joins one: leave it out, and keep the seed off this node"
+    );
     let config = NodeConfig {
         data_dir,
         run_dir: names.run_dir,
@@ -287,7 +292,7 @@ fn start(
         cluster_cidr: args.cluster_cidr.unwrap_or(CLUSTER_CIDR.into()),
         overlay: args.overlay,
         mesh_listen: args.member.mesh_listen,
-        join: join(role.unwrap_or(Role::Server), cluster.as_ref())?,
+        join,
         seed: seed_file(args.seed, config_file)?,
         cgroup_root: names.cgroup_root,
         profile,
@@ -478,9 +483,10 @@ pub fn runtime(profile: &Profile) -> Result<tokio::runtime::Runtime, std::io::Er
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(profile.threads.workers.max(1))
         .max_blocking_threads(profile.threads.blocking_max.max(1))
-        .on_thread_start(allocator::enable_cache)
-        .on_thread_park(allocator::release_cache)
-        .on_thread_stop(allocator::disable_cache)
+        .on_thread_start(allocator::attach_cache)
+        .on_thread_park(allocator::detach_cache)
+        .on_thread_unpark(allocator::attach_cache)
+        .on_thread_stop(allocator::detach_cache)
         .enable_all()
         .build()
 }

@@ -4,11 +4,13 @@
 
 use super::back_off::BackOff;
 use super::{Client, ClientError, Lines, ListParams, path, typed};
+use coracle_object::json_text;
 use futures::stream::BoxStream;
 use http::Method;
 use k8s_openapi::Resource;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -111,30 +113,6 @@ struct Watch {
     lines: Lines,
     opened: Instant,
     has_received: bool,
-}
-
-/// The envelope of an event, decoded without the object.
-#[derive(Deserialize)]
-struct EventHeader {
-    #[serde(rename = "type")]
-    kind: String,
-    #[serde(default)]
-    object: ObjectHeader,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct ObjectHeader {
-    metadata: MetadataHeader,
-    /// Only in a `Status`.
-    code: Option<u16>,
-    message: Option<serde_json::Value>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(rename_all = "camelCase", default)]
-struct MetadataHeader {
-    resource_version: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -307,25 +285,29 @@ impl Informer {
 }
 
 fn read<K: DeserializeOwned>(line: &[u8]) -> WatchLine<K> {
-    let head: EventHeader = match serde_json::from_slice(line) {
-        Ok(head) => head,
-        Err(cause) => return WatchLine::Failed(format!("cannot decode a watch event: {cause}")),
-    };
-    let version = head.object.metadata.resource_version;
+    let version = json_text::at(line, "/object/metadata/resourceVersion");
+    let version = version.and_then(json_text::string).map(Cow::into_owned);
     let decode = || serde_json::from_slice::<EventBody<K>>(line).map(|body| body.object);
-    let event = match head.kind.as_str() {
+    let event = match &*json_text::text(line, "/type") {
         "ADDED" | "MODIFIED" => decode().map(Event::Applied),
         "DELETED" => decode().map(Event::Deleted),
         "BOOKMARK" => return WatchLine::Bookmark { version },
-        "ERROR" if head.object.code == Some(410) => return WatchLine::Expired,
-        "ERROR" => {
-            let message = head.object.message.unwrap_or_default();
-            return WatchLine::Failed(format!("the watch ended with an error: {message}"));
+        "ERROR" if json_text::at(line, "/object/code") == Some(b"410") => {
+            return WatchLine::Expired;
         }
+        "ERROR" => {
+            let message = json_text::text(line, "/object/message");
+            return WatchLine::Failed(format!("the watch ended with an error: {message:?}"));
+        }
+        "" => return WatchLine::Failed("cannot decode a watch event: it has no type".to_owned()),
         other => return WatchLine::Failed(format!("unknown watch event type {other:?}")),
     };
     match event {
         Ok(event) => WatchLine::Event { event, version },
+        // A line that was cut off must not advance the version.
+        Err(cause) if serde_json::from_slice::<IgnoredAny>(line).is_err() => {
+            WatchLine::Failed(format!("cannot decode a watch event: {cause}"))
+        }
         Err(cause) => WatchLine::Unreadable {
             version,
             cause: cause.to_string(),

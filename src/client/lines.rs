@@ -71,9 +71,7 @@ impl Lines {
     }
 
     fn take_line(&mut self) -> Option<Bytes> {
-        let found = self.buffer[self.searched..]
-            .iter()
-            .position(|byte| *byte == b'\n');
+        let found = memchr::memchr(b'\n', &self.buffer[self.searched..]);
         let Some(offset) = found else {
             self.searched = self.buffer.len();
             return None;

@@ -85,6 +85,9 @@ impl FieldSelector {
     /// nearly every watch.
     pub fn matches_json(&self, json: &[u8]) -> bool {
         self.terms.iter().all(|term| {
+            if term.value != term.zero && !json_text::may_have_value(json, &term.value) {
+                return !term.equal;
+            }
             let is_set = |value: &&[u8]| *value != b"\"\"";
             let mut pointers = term.pointer.split('|');
             let holds = match pointers.find_map(|at| json_text::at(json, at).filter(is_set)) {

@@ -33,6 +33,25 @@ pub fn string(value: &[u8]) -> Option<Cow<'_, str>> {
     }
 }
 
+/// Splits text that begins inside a string at the string's end, and drops the quote.
+pub fn until_quote(json: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut at = 0;
+    loop {
+        at += memchr::memchr2(b'"', b'\\', json.get(at..)?)?;
+        if json[at] == b'"' {
+            return Some((&json[..at], &json[at + 1..]));
+        }
+        at += 2;
+    }
+}
+
+/// Whether any value may be `text`. Ten times as fast as finding a value, and `false` is certain.
+pub fn may_have_value(json: &[u8], text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let has = |part: &[u8]| memchr::memmem::find(json, part).is_some();
+    !text.bytes().all(is_plain) || has(text.as_bytes()) || has(b"\\u")
+}
+
 /// All text from the value of a field on.
 fn from_field<'j>(object: &'j [u8], name: &str) -> Option<&'j [u8]> {
     let mut rest = after(object, b'{')?;
@@ -75,14 +94,7 @@ fn value(json: &[u8]) -> Option<&[u8]> {
 
 /// The position after the string that begins at `start`.
 fn string_end(json: &[u8], start: usize) -> Option<usize> {
-    let mut at = start + 1;
-    loop {
-        match *json.get(at)? {
-            b'"' => return Some(at + 1),
-            b'\\' => at += 2,
-            _ => at += 1,
-        }
-    }
+    Some(start + 2 + until_quote(json.get(start + 1..)?)?.0.len())
 }
 
 /// The position after the object or list with which the text begins.
@@ -134,6 +146,13 @@ mod tests {
         }
     }
 
+    #[test]
+    fn rules_out_only_values_that_are_absent() {
+        assert!(!may_have_value(br#"{"nodeName":"pi-1"}"#, "pi-2"));
+        assert!(may_have_value(br#"{"nodeName":"pi-\u0032"}"#, "pi-2"));
+        assert!(may_have_value(br#"{"path":"a\/b"}"#, "a/b"));
+    }
+
     proptest! {
         #[test]
         fn finds_what_a_decoder_finds(document in document()) {
@@ -146,6 +165,7 @@ mod tests {
                     prop_assert_eq!(decoded.as_ref(), expected, "{}", pointer);
                     let content = found.and_then(string);
                     prop_assert_eq!(content.as_deref(), expected.and_then(Value::as_str));
+                    prop_assert!(content.is_none_or(|content| may_have_value(text.as_bytes(), &content)));
                     prop_assert_eq!(crate::json_fields::at(&document, pointer), expected);
                 }
             }

@@ -65,6 +65,9 @@ fn refused_joins_and_removed_nodes_leave_nothing_behind() {
         "--role=agent".to_owned(),
     ];
 
+    lab.nodes[1].options = [&join[..], &["--seed=seed.json".to_owned()]].concat();
+    run(&mut lab.nodes[1].up_command()).must_fail_with("--seed creates a cluster");
+
     // The name is taken, so the join is refused. The token's single use is still there for the next attempt.
     lab.nodes[1].name.clone_from(&server);
     lab.nodes[1].options.clone_from(&join);
