@@ -1,8 +1,8 @@
 //! A large cluster of real nodes on one machine: `cargo bench --bench scale -- [NODES [PODS]]` (as root).
 //!
-//! The default is 200 nodes with 5,000 pods. Each node is a process in a network namespace,
-//! and each pod a real container that sleeps. The pods are deployed and replaced, then a third of the nodes is cut off and
-//! brought back. Run it with two sizes to see what grows faster than the cluster.
+//! The default is 200 nodes with 5,000 pods. Each node is a process in namespaces of its own, and each pod a real
+//! container that sleeps. The pods are deployed and replaced, then a third of the nodes is cut off and brought back.
+//! Run it with two sizes to see what grows faster than the cluster.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../tests/common/busybox.rs"]
@@ -26,6 +26,7 @@ const DEPLOYMENTS: usize = 10;
 const JOINING: usize = 8;
 /// Longest wait for any state.
 const PATIENCE: Duration = Duration::from_mins(30);
+const IMAGE: &str = "127.0.0.1:1/sleep:1";
 const IDLE_WATCHED: Duration = Duration::from_secs(30);
 
 struct Cluster {
@@ -43,7 +44,13 @@ fn main() {
     let nodes = sizes.next().unwrap_or(200);
     let pods = sizes.next().unwrap_or(nodes * 25);
     assert!((2 * SERVERS..=250).contains(&nodes), "6 to 250 nodes");
-    let lab = Lab::cluster(SERVERS, 0);
+    let images = tempfile::tempdir().unwrap();
+    busybox::write_archive_named(&images.path().join("sleep.tar"), IMAGE, "", 0);
+    let mut lab = Lab::new();
+    // All nodes have the image, as from their cards. `benches/images.rs` measures how nodes pass images on.
+    lab.options = vec![format!("--image-dir={}", images.path().display())];
+    lab.start_first_server();
+    lab.join_nodes(SERVERS, 0);
     let mut cluster = Cluster {
         leader: lab.await_voters(0, SERVERS),
         lab,
@@ -158,6 +165,7 @@ impl Cluster {
         let token = self.lab.token(&[]);
         for number in SERVERS..nodes {
             self.lab.add_node();
+            self.lab.nodes[number].has_own_mounts = true;
             self.lab.join(number, number % SERVERS, &token, "agent");
             if number % JOINING == 0 {
                 self.lab.await_ready(number);
@@ -166,19 +174,12 @@ impl Cluster {
         self.await_state("all nodes", |cluster| cluster.ready_nodes() == nodes);
     }
 
-    /// Creates or changes the Deployments. One server gets the image, and the nodes pass it on.
+    /// Creates or changes the Deployments.
     fn roll_out(&self, version: usize) {
-        let (first, directory) = (&self.lab.nodes[0], tempfile::tempdir().unwrap());
-        let (archive, image) = (directory.path().join("image.tar"), "127.0.0.1:1/sleep:1");
-        busybox::write_archive_named(&archive, image, "", 0);
-        let archive = archive.to_string_lossy();
-        first
-            .coracle(&["image", "import", &archive, "--node", &first.name])
-            .must();
         let objects = (0..DEPLOYMENTS).flat_map(|number| {
             let name = format!("app-{number}");
             let pod = json!({"terminationGracePeriodSeconds": 0, "containers": [
-                {"name": "main", "image": image, "command": ["sleep", format!("{version}000000")]}]});
+                {"name": "main", "image": IMAGE, "command": ["sleep", format!("{version}000000")]}]});
             [
                 json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
                     "spec": {"replicas": self.pods_each, "selector": {"matchLabels": {"app": name}},
@@ -188,7 +189,8 @@ impl Cluster {
             ]
         });
         let items: Vec<_> = objects.collect();
-        first.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string());
+        self.lab.nodes[0]
+            .apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string());
         self.await_state("the rollout", Cluster::is_rolled_out);
     }
 

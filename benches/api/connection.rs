@@ -111,6 +111,12 @@ impl Connection {
         self.0.send_request(request).await.unwrap()
     }
 
+    pub async fn get(&mut self, path: &str) -> serde_json::Value {
+        let response = self.try_send(Method::GET, path, String::new()).await;
+        let body = response.into_body().collect().await.unwrap();
+        serde_json::from_slice(&body.to_bytes()).unwrap()
+    }
+
     /// Sends a request that must succeed, and reads the whole response.
     pub async fn send(&mut self, method: Method, path: &str, body: String) {
         let response = self.try_send(method, path, body).await;

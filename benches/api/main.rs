@@ -1,10 +1,12 @@
 //! The API of one node beside its peers, in turns: `cargo bench --bench api` (as root).
 //!
 //! Peers are upstream's control plane, if `kube-apiserver` and `etcd` are installed, and the binary that
-//! `CORACLE_PEER_BIN` names. `cargo bench --bench api -- reads` runs one part: `writes`, `reads`, `watches`, `idle`,
-//! `ten-thousand`.
+//! `CORACLE_PEER_BIN` names. `cargo bench --bench api -- reads` runs one part: `writes`, `reads`, `watches`, `pods`,
+//! `idle`, `ten-thousand`.
 #![allow(clippy::unwrap_used)]
 
+#[path = "../../tests/common/busybox.rs"]
+mod busybox;
 #[path = "../../tests/common/mod.rs"]
 mod common;
 mod connection;
@@ -12,6 +14,7 @@ mod footprint;
 #[path = "../gauge/mod.rs"]
 mod gauge;
 mod objects;
+mod pods;
 mod requests;
 mod server;
 mod upstream;
@@ -32,18 +35,19 @@ fn main() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build().unwrap();
     let mut rows = Rows::default();
-    for part in ["writes", "reads", "watches", "idle", "ten-thousand"] {
+    for part in ["writes", "reads", "watches", "pods", "idle", "ten-thousand"] {
         if !selected.is_empty() && !selected.iter().any(|word| word == part) {
             continue;
         }
+        let mut servers = Server::start_all(&runtime);
         runtime.block_on(async {
-            let servers = &Server::start_all().await;
             match part {
-                "writes" => requests::writes(servers, &mut rows).await,
-                "reads" => requests::reads(servers, &mut rows).await,
-                "watches" => watches::run(servers, &mut rows).await,
-                "idle" => footprint::idle(servers, &mut rows).await,
-                _ => footprint::ten_thousand(servers, &mut rows).await,
+                "writes" => requests::writes(&servers, &mut rows).await,
+                "reads" => requests::reads(&servers, &mut rows).await,
+                "watches" => watches::run(&servers, &mut rows).await,
+                "pods" => pods::run(&mut servers, &mut rows).await,
+                "idle" => footprint::idle(&servers, &mut rows).await,
+                _ => footprint::ten_thousand(&servers, &mut rows).await,
             }
         });
     }

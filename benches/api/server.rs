@@ -4,7 +4,7 @@ use crate::common::{TestNode, files_below};
 use crate::connection::Endpoint;
 use crate::upstream::Upstream;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 pub struct Server {
     pub name: &'static str,
@@ -18,12 +18,14 @@ enum Processes {
 }
 
 impl Server {
-    pub async fn start_all() -> Vec<Server> {
+    /// Nodes are started and dropped outside of `runtime`, because they use one of their own.
+    pub fn start_all(runtime: &tokio::runtime::Runtime) -> Vec<Server> {
         let mut servers = vec![Server::coracle("Coracle", None)];
         if let Some(binary) = std::env::var_os("CORACLE_PEER_BIN") {
             servers.push(Server::coracle("the other binary", Some(binary.into())));
         }
-        if let Some((upstream, endpoint)) = Upstream::start(&servers[0].endpoint).await {
+        let upstream = runtime.block_on(Upstream::start(&servers[0].endpoint));
+        if let Some((upstream, endpoint)) = upstream {
             servers.push(Server {
                 name: "upstream",
                 endpoint,
@@ -41,6 +43,18 @@ impl Server {
             name,
             endpoint: Endpoint::from_kubeconfig(&node.kubeconfig(), node.port),
             processes: Processes::Coracle(Box::new(node)),
+        }
+    }
+
+    /// Makes the server run pods of the image in `archive`. Returns whether it can.
+    pub fn prepare_pods(&mut self, archive: &Path) -> bool {
+        match &mut self.processes {
+            Processes::Coracle(node) => {
+                node.coracle(&["image", "import", &archive.to_string_lossy()])
+                    .must();
+                true
+            }
+            Processes::Upstream(upstream) => upstream.start_node(archive),
         }
     }
 

@@ -1,11 +1,12 @@
-//! Upstream's control plane with its default settings: etcd, API server, controller manager and scheduler.
+//! Upstream's control plane with its default settings: etcd, API server, controller manager and scheduler; for pods
+//! also a node.
 
 use crate::common::WAIT_TIMEOUT;
 use crate::connection::Endpoint;
 use http::Method;
 use serde_json::json;
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -21,24 +22,35 @@ pub struct Upstream {
     processes: Vec<Child>,
 }
 
-fn is_installed(program: &str) -> bool {
-    Command::new(program).arg("--version").output().is_ok()
+/// Debian's packages `containerd` and `containernetworking-plugins` have all but the kubelet.
+const NODE_PROGRAMS: [&str; 3] = ["kubelet", "containerd", "/usr/lib/cni/ptp"];
+
+fn are_installed(programs: &[&str]) -> bool {
+    let is_missing = |program: &&&str| Command::new(program).arg("--version").output().is_err();
+    let missing = programs.iter().find(is_missing);
+    if let Some(missing) = missing {
+        eprintln!("{missing} is not on this machine; upstream's figures are NOT RUN");
+    }
+    missing.is_none()
+}
+
+fn free_ports<const COUNT: usize>() -> [u16; COUNT] {
+    [(); COUNT]
+        .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
+        .map(|listener| listener.local_addr().unwrap().port())
 }
 
 impl Upstream {
     /// Starts it so that it accepts the client certificate of `admin`. `None`: it is not installed.
     pub async fn start(admin: &Endpoint) -> Option<(Upstream, Endpoint)> {
-        if let Some(missing) = PROGRAMS.into_iter().find(|one| !is_installed(one)) {
-            eprintln!("{missing} is not on this machine; upstream's figures are NOT RUN");
+        if !are_installed(&PROGRAMS) {
             return None;
         }
         let mut upstream = Upstream {
             directory: tempfile::tempdir().unwrap(),
             processes: Vec::new(),
         };
-        let [port, client, peer] = [(); 3]
-            .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
-            .map(|listener| listener.local_addr().unwrap().port());
+        let [port, client, peer] = free_ports();
         let [client, peer] = [client, peer].map(|port| format!("http://127.0.0.1:{port}"));
         let serving = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let endpoint = Endpoint {
@@ -82,6 +94,20 @@ impl Upstream {
         )
         .await;
         Some((upstream, endpoint))
+    }
+
+    /// Starts a node that has the image in `archive`. Returns whether it is installed.
+    pub fn start_node(&mut self, archive: &Path) -> bool {
+        if !are_installed(&NODE_PROGRAMS) {
+            return false;
+        }
+        let script = self.directory.path().join("node.sh");
+        std::fs::write(script, include_str!("upstream_node.sh")).unwrap();
+        let (archive, image, [port]) = (archive.display(), crate::busybox::IMAGE, free_ports());
+        self.spawn(&format!(
+            "unshare --mount --pid --kill-child --mount-proc sh node.sh {archive} {image} {port}"
+        ));
+        true
     }
 
     fn spawn(&mut self, line: &str) {

@@ -17,6 +17,15 @@ const RENEWAL: Duration = Duration::from_secs(10);
 /// The node label that binds pods to simulated nodes.
 pub const LABEL: &str = "bench.coracle.io/simulated";
 
+/// An administrator's client for the API of a real node.
+pub async fn client(node: &crate::common::TestNode) -> kube::Client {
+    let kubeconfig = kube::config::Kubeconfig::read_from(node.kubeconfig()).expect("kubeconfig");
+    let config = kube::Config::from_custom_kubeconfig(kubeconfig, &Default::default())
+        .await
+        .expect("config");
+    kube::Client::try_from(config).expect("client")
+}
+
 /// The running simulated nodes; they stop when it is dropped.
 pub struct Fleet {
     _tasks: JoinSet<()>,

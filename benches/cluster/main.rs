@@ -11,7 +11,7 @@ mod gauge;
 mod objects;
 
 use common::TestNode;
-use fleet::Fleet;
+use fleet::{Fleet, client};
 use futures::{StreamExt, TryStreamExt};
 use gauge::{Rows, mib, seconds};
 use k8s_openapi::api::apps::v1::Deployment;
@@ -79,14 +79,6 @@ const PARTS: [(&str, Part); 3] = [
     ("ten-thousand", ten_thousand),
     ("idle", idle),
 ];
-
-async fn client(node: &TestNode) -> kube::Client {
-    let kubeconfig = kube::config::Kubeconfig::read_from(node.kubeconfig()).expect("kubeconfig");
-    let config = kube::Config::from_custom_kubeconfig(kubeconfig, &Default::default())
-        .await
-        .expect("config");
-    kube::Client::try_from(config).expect("client")
-}
 
 /// Waits until the node's process uses less than 2 % of a core in three successive seconds.
 async fn await_idle(pid: u32) {

@@ -47,14 +47,20 @@ pub fn cpu_ticks(pid: u32) -> u64 {
 
 /// The same for one thread: `/proc/self/task/<thread>/stat`.
 pub fn cpu_ticks_at(path: &str) -> u64 {
+    sum_of_times(path, 2)
+}
+
+/// The same for a process and its children that have ended.
+pub fn cpu_ticks_with_children(pid: u32) -> u64 {
+    sum_of_times(&format!("/proc/{pid}/stat"), 4)
+}
+
+/// The sum of the first of `utime`, `stime`, `cutime` and `cstime` (proc_pid_stat(5)).
+fn sum_of_times(path: &str, count: usize) -> u64 {
     let stat = std::fs::read_to_string(path).unwrap_or_default();
     let after_name = stat.rsplit(')').next().unwrap_or_default();
-    after_name
-        .split_whitespace()
-        .skip(11)
-        .take(2)
-        .filter_map(|ticks| ticks.parse::<u64>().ok())
-        .sum()
+    let times = after_name.split_whitespace().skip(11).take(count);
+    times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum()
 }
 
 /// The same for the whole machine.

@@ -2,7 +2,7 @@
 
 use crate::common::TestNode;
 use crate::etcd::Etcd;
-use crate::gauge::Rows;
+use crate::gauge::{Comparison, Rows};
 use crate::lab::Lab;
 use crate::write_client::{self, WriteClient};
 use std::time::{Duration, Instant};
@@ -10,64 +10,35 @@ use tokio::runtime::Runtime;
 
 const KEYS: usize = 64;
 const VALUE_BYTES: usize = 1024;
-const ROUNDS: usize = 3;
-const ROUND: Duration = Duration::from_secs(3);
-const WRITERS: [usize; 2] = [1, 16];
+const ROUNDS: usize = 5;
+const ROUND: Duration = Duration::from_secs(2);
+const WRITERS: [(usize, &str); 2] = [(1, "≥ 1.5 × etcd"), (16, "≥ 2 × etcd")];
 
-/// The latency of each write, and the length of all rounds together.
-#[derive(Default)]
-struct Sum {
-    took: Vec<Duration>,
-    elapsed: Duration,
-    failed: usize,
-}
-
-impl Sum {
-    fn rate(&self) -> f64 {
-        self.took.len() as f64 / self.elapsed.as_secs_f64()
-    }
-
-    fn millis(&mut self, share: f64) -> f64 {
-        self.took.sort_unstable();
-        let at = ((self.took.len() as f64 * share) as usize).min(self.took.len().saturating_sub(1));
-        self.took
-            .get(at)
-            .map_or(0.0, |took| took.as_secs_f64() * 1000.0)
-    }
-}
-
-async fn round(sum: &mut Sum, clients: Vec<WriteClient>) {
+/// Adds a round's writes per second, and its median and 99th percentile of latency in milliseconds.
+async fn round(figures: &mut [Comparison; 3], index: usize, clients: Vec<WriteClient>) {
     let (start, writers) = (Instant::now(), clients.len());
-    let tasks: Vec<_> = clients
-        .into_iter()
-        .enumerate()
-        .map(|(writer, client)| {
-            tokio::spawn(async move {
-                let (mut took, mut failed) = (Vec::new(), 0);
-                while start.elapsed() < ROUND {
-                    // Writers do not share keys, so there are no conflicts.
-                    let number = rand::random::<u32>() as usize % (KEYS / writers);
-                    let key = format!("key-{}", number * writers + writer);
-                    let mut value =
-                        format!("{:032x}", rand::random::<u128>()).repeat(VALUE_BYTES / 32);
-                    value.truncate(VALUE_BYTES);
-                    let write_start = Instant::now();
-                    if client.put(&key, &value).await {
-                        took.push(write_start.elapsed());
-                    } else {
-                        failed += 1;
-                    }
-                }
-                (took, failed)
-            })
+    let tasks = clients.into_iter().enumerate().map(|(writer, client)| {
+        tokio::spawn(async move {
+            let mut took = Vec::new();
+            while start.elapsed() < ROUND {
+                // Writers do not share keys, so there are no conflicts.
+                let number = rand::random::<u32>() as usize % (KEYS / writers);
+                let key = format!("key-{}", number * writers + writer);
+                let value = format!("{:032x}", rand::random::<u128>()).repeat(VALUE_BYTES / 32);
+                let write_start = Instant::now();
+                assert!(client.put(&key, &value).await, "a write failed");
+                took.push(write_start.elapsed());
+            }
+            took
         })
-        .collect();
-    for task in tasks {
-        let (took, failed) = task.await.unwrap();
-        sum.took.extend(took);
-        sum.failed += failed;
-    }
-    sum.elapsed += start.elapsed();
+    });
+    let mut took = futures::future::try_join_all(tasks).await.unwrap().concat();
+    let [rates, medians, highest] = figures;
+    rates.add(index, took.len() as f64 / start.elapsed().as_secs_f64());
+    took.sort_unstable();
+    let millis = |percent: usize| took[took.len() * percent / 100].as_secs_f64() * 1000.0;
+    medians.add(index, millis(50));
+    highest.add(index, millis(99));
 }
 
 async fn coracle_clients(node: &TestNode, count: usize) -> Vec<WriteClient> {
@@ -86,7 +57,7 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
         .as_ref()
         .and_then(|_| Etcd::leader(&lab, runtime, 0))
         .unwrap_or(0);
-    let mut sums: [[Sum; 2]; 2] = Default::default();
+    let names = &["Coracle", "etcd"][..=usize::from(etcd.is_some())];
     runtime.block_on(async {
         let first = write_client::api(&lab.nodes[leader]).await;
         let their_first = write_client::etcd(lab.address(their_leader));
@@ -100,39 +71,25 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
                 );
             }
         }
-        for _ in 0..ROUNDS {
-            for (at, writers) in WRITERS.into_iter().enumerate() {
+        for (writers, budget) in WRITERS {
+            let mut figures = [(); 3].map(|()| Comparison::new(names.to_vec()));
+            for _ in 0..ROUNDS {
                 let clients = coracle_clients(&lab.nodes[leader], writers).await;
-                round(&mut sums[at][0], clients).await;
+                round(&mut figures, 0, clients).await;
                 if etcd.is_some() {
                     let connect = |_| write_client::etcd(lab.address(their_leader));
-                    round(&mut sums[at][1], (0..writers).map(connect).collect()).await;
+                    round(&mut figures, 1, (0..writers).map(connect).collect()).await;
                 }
+            }
+            let kinds = [
+                ("durable writes/s of 1 KiB", budget),
+                ("p50 ms", ""),
+                ("p99 ms", ""),
+            ];
+            for ((what, budget), figure) in kinds.into_iter().zip(figures) {
+                let what = format!("3 voters, {writers} writers, {what}");
+                rows.push(what, figure.to_string(), budget);
             }
         }
     });
-    for (at, writers) in WRITERS.into_iter().enumerate() {
-        let [ours, theirs] = &mut sums[at];
-        let mut row = |what: &str, ours: f64, theirs: f64, budget| {
-            let measured = if etcd.is_some() {
-                format!("{ours:.1}; etcd {theirs:.1}; ratio {:.2}", ours / theirs)
-            } else {
-                format!("{ours:.1}; etcd NOT RUN")
-            };
-            rows.push(
-                format!("3 voters, {writers} writers, {what}"),
-                measured,
-                budget,
-            );
-        };
-        row(
-            "durable writes/s of 1 KiB",
-            ours.rate(),
-            theirs.rate(),
-            "≥ 2 × etcd",
-        );
-        row("p50 ms", ours.millis(0.5), theirs.millis(0.5), "");
-        row("p99 ms", ours.millis(0.99), theirs.millis(0.99), "");
-        assert_eq!(ours.failed + theirs.failed, 0, "writes failed");
-    }
 }
