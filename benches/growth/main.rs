@@ -1,0 +1,69 @@
+//! Each operation at its usual size and at ten times that: `cargo bench --bench growth` (as root).
+//!
+//! Time and memory should grow at most tenfold. Each size has a new node. `cargo bench --bench growth -- services` runs one
+//! part: `objects`, `services`.
+#![allow(clippy::unwrap_used)]
+
+#[path = "../../tests/common/mod.rs"]
+mod common;
+#[path = "../cluster/fleet.rs"]
+#[allow(dead_code)]
+mod fleet;
+#[path = "../gauge/mod.rs"]
+mod gauge;
+mod meter;
+#[path = "../cluster/objects.rs"]
+#[allow(dead_code)]
+mod objects;
+mod operations;
+
+use gauge::Rows;
+use meter::{Cost, Meter};
+
+const FACTOR: usize = 10;
+
+type Part = fn(&mut Meter, usize);
+
+/// Name, usual size, its unit, and the operations.
+const PARTS: [(&str, usize, &str, Part); 2] = [
+    ("objects", 5000, "ConfigMaps", operations::config_maps),
+    ("services", 1000, "Services", operations::services),
+];
+
+fn main() {
+    if !common::is_root() {
+        return println!("benches/growth needs root: it starts a whole node. NOT RUN.");
+    }
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let arguments = std::env::args().skip(1);
+    let selected: Vec<String> = arguments.filter(|word| !word.starts_with("--")).collect();
+    let mut rows = Rows::default();
+    for (name, size, unit, part) in PARTS {
+        if !selected.is_empty() && !selected.iter().any(|word| word == name) {
+            continue;
+        }
+        let [small, large] = [size, size * FACTOR].map(|size| {
+            let mut meter = Meter::start();
+            part(&mut meter, size);
+            meter.costs
+        });
+        for (small, large) in small.iter().zip(&large) {
+            let what = format!("{size} / {} {unit}: {}", size * FACTOR, small.what);
+            rows.push(what, compare(small, large), "≤ 10 ×");
+        }
+    }
+    rows.print();
+}
+
+fn compare(small: &Cost, large: &Cost) -> String {
+    let both = |figure: fn(&Cost) -> f64, unit: &str| {
+        let (small, large) = (figure(small), figure(large));
+        format!("{small:.2} / {large:.2} {unit} ({:.1} ×)", large / small)
+    };
+    format!(
+        "{}; CPU time {}; highest RSS {}",
+        both(|cost| cost.seconds, "s"),
+        both(|cost| cost.cpu_seconds, "s"),
+        both(|cost| cost.peak_bytes as f64 / f64::from(1 << 20), "MiB"),
+    )
+}
