@@ -1,19 +1,22 @@
 //! Deletes the objects in a namespace, kind by kind, and counts what is left.
 
 use crate::cluster_state::ownership_graph::Resource;
-use coracle_client::{Client, ClientError, DeleteParams, object_path};
+use coracle_client::{Client, ClientError, DeleteParams, encode_segment, object_path};
 use coracle_object::json_fields::{list, present, text};
+use futures::stream::{self, StreamExt};
 use http::Method;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Objects of a kind handled per round; the next round handles the rest.
-const ROUND_ITEMS: usize = 500;
+/// Objects in memory at a time.
+const PAGE_ITEMS: usize = 200;
+/// Deletions that share a flush of the disk.
+const CONCURRENT_DELETIONS: usize = 16;
 /// Maximum number of failures to report.
 const FAILURES_MAX: usize = 5;
 
 /// What is left after a round of deletions.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct RemainingContents {
     /// `pods.` or `deployments.apps`, and the number of objects.
     pub kinds: BTreeMap<String, usize>,
@@ -76,23 +79,61 @@ async fn delete_kind(
         None,
         None,
     );
-    let limited = format!("{path}?limit={ROUND_ITEMS}");
-    let all = client.send_value(Method::GET, &limited, None).await?;
+    // What is left is counted anew when the list begins again.
+    let (before, mut token, mut has_deleted) = (left.clone(), String::new(), false);
+    loop {
+        let encoded = encode_segment(&token);
+        let page = format!("{path}?limit={PAGE_ITEMS}&continue={encoded}");
+        let page = match client.send_value(Method::GET, &page, None).await {
+            // The deletions have pushed the list's revision out of the history.
+            Err(error) if error.code() == Some(410) && has_deleted => {
+                (*left, token, has_deleted) = (before.clone(), String::new(), false);
+                continue;
+            }
+            page => page?,
+        };
+        has_deleted |= delete_page(client, resource, &path, list(&page, "/items"), left).await;
+        text(&page, "/metadata/continue").clone_into(&mut token);
+        if token.is_empty() {
+            return Ok(());
+        }
+    }
+}
+
+/// Returns whether the API accepted any deletion.
+async fn delete_page(
+    client: &Client,
+    resource: &Resource,
+    path: &str,
+    objects: &[Value],
+    left: &mut RemainingContents,
+) -> bool {
     // Default options: pods get their own grace period.
-    let options = DeleteParams::default().to_value();
-    for object in list(&all, "/items") {
+    let options = &DeleteParams::default().to_value();
+    let mut deletions = Vec::new();
+    for object in objects {
         if present(object, "/metadata/deletionTimestamp") {
             left.count(resource, object);
             continue;
         }
-        let path = format!("{path}/{}", text(object, "/metadata/name"));
-        let content = Some(("application/json", &options));
-        match client.send_value(Method::DELETE, &path, content).await {
-            // It was deleted immediately.
-            Ok(answer) if answer["kind"] == "Status" => {}
+        deletions.push(async move {
+            let path = format!("{path}/{}", text(object, "/metadata/name"));
+            let content = Some(("application/json", options));
+            (
+                object,
+                client.send_value(Method::DELETE, &path, content).await,
+            )
+        });
+    }
+    let mut answers = stream::iter(deletions).buffered(CONCURRENT_DELETIONS);
+    let mut has_deleted = false;
+    while let Some((object, answer)) = answers.next().await {
+        has_deleted |= answer.is_ok();
+        match answer {
             Ok(answer) if present(&answer, "/metadata/deletionTimestamp") => {
                 left.count(resource, &answer);
             }
+            // It was deleted immediately.
             Ok(_) => {}
             Err(error) if error.is_not_found() => {}
             Err(error) => {
@@ -101,9 +142,5 @@ async fn delete_kind(
             }
         }
     }
-    if !text(&all, "/metadata/continue").is_empty() {
-        // The list was truncated, so at least one more object exists.
-        left.count(resource, &Value::Null);
-    }
-    Ok(())
+    has_deleted
 }
