@@ -49,7 +49,7 @@ fn aggregated_rules(role: &ClusterRole, state: &ClusterState) -> Option<Vec<Poli
     let selectors = selectors(role)?;
     let mut rules: Vec<PolicyRule> = Vec::new();
     for other in state.cluster_roles.iter() {
-        let labels = super::owner_references::labels(&other.metadata);
+        let labels = super::cluster_state::labels(&other.metadata);
         if other.metadata.name == role.metadata.name
             || !selectors.iter().any(|selector| selector.matches(labels))
         {

@@ -83,9 +83,8 @@ pub fn claim<O: Watched>(
     owner: &O,
     selector: &LabelSelector,
 ) -> owner_references::Claim<ControllerRevision> {
-    let namespace = owner.metadata().namespace.as_deref().unwrap_or_default();
-    let mut claim =
-        owner_references::claim(owner, selector, state.revisions.in_namespace(namespace));
+    let candidates = owner_references::candidates(&state.revisions, owner.metadata(), selector);
+    let mut claim = owner_references::claim(owner, selector, candidates);
     claim.owned.sort_by(|a, b| order(a).cmp(&order(b)));
     claim
 }

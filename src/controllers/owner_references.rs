@@ -3,12 +3,11 @@
 //! <https://kubernetes.io/docs/concepts/overview/working-with-objects/owners-dependents/>
 
 use super::action::{Action, Target};
-use super::cluster_state::{ClusterState, PodView, Watched, controller};
+use super::cluster_state::{ClusterState, PodView, Table, Watched, controller, labels};
 use coracle_object::selector::LabelSelector;
 use k8s_openapi::Resource;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{self as meta, ObjectMeta, OwnerReference};
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The owner reference for objects that `owner` controls. They block its foreground deletion.
@@ -37,7 +36,7 @@ pub struct Claim<T> {
     pub actions: Vec<Action>,
 }
 
-/// Claims objects for an owner. `candidates`: objects in the owner's namespace, and those it owns.
+/// Claims objects for an owner. See [`candidates`].
 pub fn claim<'a, O, T>(
     owner: &O,
     selector: &LabelSelector,
@@ -75,19 +74,32 @@ where
     claim
 }
 
-/// `claim` for pods in the owner's namespace.
+/// The objects that an owner may have to claim or release: those that it selects, by name, and others that it owns.
+pub fn candidates<'a, T: Watched>(
+    table: &'a Table<T>,
+    owner: &'a ObjectMeta,
+    selector: &'a LabelSelector,
+) -> impl Iterator<Item = &'a Arc<T>> {
+    let namespace = owner.namespace.as_deref().unwrap_or_default();
+    let owned = table.owned_by(owner.uid.as_deref().unwrap_or_default());
+    let strayed = owned.filter(|object| {
+        let its = object.metadata();
+        its.namespace == owner.namespace && !selector.matches(labels(its))
+    });
+    table.selected(namespace, selector).chain(strayed)
+}
+
+/// `claim` for pods.
 pub fn claim_pods<O: Watched>(
     state: &ClusterState,
     owner: &O,
     selector: &LabelSelector,
 ) -> Claim<PodView> {
-    let namespace = owner.metadata().namespace.as_deref().unwrap_or_default();
-    claim(owner, selector, state.pods.in_namespace(namespace))
-}
-
-pub fn labels(meta: &ObjectMeta) -> &BTreeMap<String, String> {
-    static NONE: BTreeMap<String, String> = BTreeMap::new();
-    meta.labels.as_ref().unwrap_or(&NONE)
+    claim(
+        owner,
+        selector,
+        candidates(&state.pods, owner.metadata(), selector),
+    )
 }
 
 fn adopt<O: Watched, T: Watched>(owner: &ObjectMeta, its: &ObjectMeta) -> Action {

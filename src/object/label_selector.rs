@@ -164,6 +164,16 @@ impl LabelSelector {
         self.requirements.is_empty()
     }
 
+    /// The labels, with their values, that every matching object has.
+    pub fn required_labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.requirements.iter().filter_map(|one| match &one.test {
+            Condition::In(values) if values.len() == 1 => {
+                Some((one.key.as_str(), values.first()?.as_str()))
+            }
+            _ => None,
+        })
+    }
+
     pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
         self.matches_with(|key| labels.get(key).map(String::as_str))
     }

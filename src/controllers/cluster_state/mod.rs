@@ -2,16 +2,18 @@
 //!
 //! It is updated by watches (`change_feed`) and by the results of the controllers' own writes, so that each decision
 //! sees the effects of the previous one. Invariants: an object is never replaced by an older version; nothing here
-//! writes, waits or sends requests. To save memory, only the necessary fields of pods are kept, and pod templates are
-//! stored as text (`packed_template`).
+//! writes, waits or sends requests. To save memory, only the necessary fields of pods are kept, and Deployments
+//! and pod templates are stored as text (`packed_deployment`, `packed_replica_set`).
 
 mod change_feed;
 mod condition;
 pub mod custom_metrics;
 pub mod custom_scale;
 pub mod heartbeats;
+mod index;
 pub mod ownership_graph;
-mod packed_template;
+mod packed_deployment;
+mod packed_replica_set;
 mod pod;
 pub mod pod_usage;
 mod small_map;
@@ -19,9 +21,10 @@ mod table;
 
 pub use change_feed::{ChangeFeed, Stream};
 pub use condition::Condition;
-pub use packed_template::PackedTemplate;
+pub use packed_deployment::PackedDeployment;
+pub use packed_replica_set::PackedReplicaSet;
 pub use pod::{ContainerStatusView, ContainerView, PodView, TerminatedView};
-pub use table::{Diff, Key, Table, Watched, controller, key};
+pub use table::{Diff, Key, Table, Watched, controller, key, labels};
 
 use coracle_client::informer::{Event, Scope};
 use coracle_object::selector::FieldSelector;
@@ -168,8 +171,8 @@ cluster_state! {
     classes Class storage::StorageClass, Scope::default();
     attachments Attachment storage::VolumeAttachment, Scope::default();
     drivers Driver storage::CSIDriver, Scope::default();
-    deployments Deployment PackedTemplate<apps::Deployment>, Scope::default();
-    replica_sets ReplicaSet PackedTemplate<apps::ReplicaSet>, Scope::default();
+    deployments Deployment PackedDeployment, Scope::default();
+    replica_sets ReplicaSet PackedReplicaSet, Scope::default();
     replication_controllers ReplicationController core::ReplicationController, Scope::default();
     daemon_sets DaemonSet apps::DaemonSet, Scope::default();
     stateful_sets StatefulSet apps::StatefulSet, Scope::default();
@@ -241,7 +244,7 @@ impl ClusterState {
             }
             assert!(
                 state.apply_written(&object).is_some(),
-                "not apply_writtent: {object}"
+                "not a watched object: {object}"
             );
         }
         state

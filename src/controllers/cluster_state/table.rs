@@ -4,10 +4,12 @@
 //! resourceVersion, because all kinds share one revision counter
 //! (<https://kubernetes.io/docs/reference/using-api/api-concepts/#resource-versions>).
 
+use super::index::Index;
 use coracle_client::informer::Event;
+use coracle_object::selector::LabelSelector;
 use k8s_openapi::Metadata;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Namespace and name. The namespace is empty for cluster-scoped kinds.
@@ -28,8 +30,10 @@ pub struct Diff<T> {
 #[derive(Debug)]
 pub struct Table<T> {
     objects: BTreeMap<Key, Arc<T>>,
-    /// Keys by the uid of their controller.
-    owned: BTreeMap<String, BTreeSet<Key>>,
+    /// By the uid of the controller.
+    owned: Index<T>,
+    /// By namespace, label and its value.
+    labelled: Index<T>,
     /// The latest revision received from the watch.
     watch_revision: u64,
     known: bool,
@@ -39,7 +43,8 @@ impl<T> Default for Table<T> {
     fn default() -> Table<T> {
         Table {
             objects: BTreeMap::new(),
-            owned: BTreeMap::new(),
+            owned: Index::default(),
+            labelled: Index::default(),
             watch_revision: 0,
             known: false,
         }
@@ -51,6 +56,15 @@ pub fn key(meta: &ObjectMeta) -> Key {
         meta.namespace.clone().unwrap_or_default(),
         meta.name.clone().unwrap_or_default(),
     )
+}
+
+fn namespace_of(meta: &ObjectMeta) -> &str {
+    meta.namespace.as_deref().unwrap_or_default()
+}
+
+pub fn labels(meta: &ObjectMeta) -> &BTreeMap<String, String> {
+    static NONE: BTreeMap<String, String> = BTreeMap::new();
+    meta.labels.as_ref().unwrap_or(&NONE)
 }
 
 /// Frees the spare capacity of decoded lists.
@@ -103,9 +117,46 @@ impl<T: Watched> Table<T> {
     }
 
     /// Objects whose controller has this uid, by name.
-    pub fn owned_by<'a>(&'a self, uid: &str) -> impl Iterator<Item = &'a Arc<T>> {
-        let keys = self.owned.get(uid).into_iter().flatten();
-        keys.filter_map(|key| self.objects.get(key))
+    pub fn owned_by<'a>(&'a self, uid: &'a str) -> impl Iterator<Item = &'a Arc<T>> {
+        let found = self.owned.find(uid);
+        found.filter(move |object| {
+            controller(object.metadata()).is_some_and(|owner| owner.uid == uid)
+        })
+    }
+
+    /// Objects in a namespace that have all these labels, by name. Reads only those with the rarest label.
+    pub fn with_labels<'a>(
+        &'a self,
+        namespace: &'a str,
+        labels: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> impl Iterator<Item = &'a Arc<T>> {
+        let labels: Vec<_> = labels.into_iter().collect();
+        let find =
+            |(label, value): (&'a str, &'a str)| self.labelled.find((namespace, label, value));
+        let rarest = labels.iter().copied().map(find).reduce(shorter);
+        let all = rarest.is_none().then(|| self.in_namespace(namespace));
+        let found = rarest
+            .into_iter()
+            .flatten()
+            .chain(all.into_iter().flatten());
+        found.filter(move |object| {
+            let meta = object.metadata();
+            let value = |label| Some(meta.labels.as_ref()?.get(label)?.as_str());
+            namespace_of(meta) == namespace
+                && labels
+                    .iter()
+                    .all(|(label, wanted)| value(*label) == Some(wanted))
+        })
+    }
+
+    /// Objects in a namespace that match the selector, by name.
+    pub fn selected<'a>(
+        &'a self,
+        namespace: &'a str,
+        selector: &'a LabelSelector,
+    ) -> impl Iterator<Item = &'a Arc<T>> {
+        let found = self.with_labels(namespace, selector.required_labels());
+        found.filter(|object| selector.matches(labels(object.metadata())))
     }
 
     /// Applies a watch event.
@@ -160,13 +211,10 @@ impl<T: Watched> Table<T> {
             return None;
         }
         if let Some(old) = &old {
-            self.remove_from_owner(&key, old.metadata());
-        }
-        if let Some(owner) = controller(object.metadata()) {
-            let keys = self.owned.entry(owner.uid.clone()).or_default();
-            keys.insert(key.clone());
+            self.unindex(old);
         }
         let new = Arc::new(object);
+        self.index(&new);
         self.objects.insert(key, new.clone());
         Some(Diff {
             old,
@@ -180,23 +228,43 @@ impl<T: Watched> Table<T> {
             return None;
         }
         let old = self.objects.remove(key)?;
-        self.remove_from_owner(key, old.metadata());
+        self.unindex(&old);
         Some(Diff {
             old: Some(old),
             new: None,
         })
     }
 
-    fn remove_from_owner(&mut self, key: &Key, meta: &ObjectMeta) {
-        let Some(owner) = controller(meta) else {
-            return;
-        };
-        if let Some(keys) = self.owned.get_mut(&owner.uid) {
-            keys.remove(key);
-            if keys.is_empty() {
-                self.owned.remove(&owner.uid);
-            }
+    fn index(&mut self, object: &Arc<T>) {
+        let meta = object.metadata();
+        if let Some(owner) = controller(meta) {
+            self.owned.insert(&owner.uid, object);
         }
+        for (label, value) in labels(meta) {
+            self.labelled
+                .insert((namespace_of(meta), label, value), object);
+        }
+    }
+
+    fn unindex(&mut self, object: &Arc<T>) {
+        let meta = object.metadata();
+        if let Some(owner) = controller(meta) {
+            self.owned.remove(&owner.uid, object);
+        }
+        for (label, value) in labels(meta) {
+            self.labelled
+                .remove((namespace_of(meta), label, value), object);
+        }
+    }
+}
+
+/// The iterator with fewer items, found in the time of that one.
+fn shorter<I: Iterator + Clone>(first: I, second: I) -> I {
+    let mut rest = second.clone();
+    if first.clone().all(|_| rest.next().is_some()) {
+        first
+    } else {
+        second
     }
 }
 

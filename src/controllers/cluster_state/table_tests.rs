@@ -78,3 +78,38 @@ fn objects_are_found_by_owner() {
     assert_eq!(table.in_namespace("a").count(), 1);
     assert_eq!(table.in_namespace("b").count(), 0);
 }
+
+#[test]
+fn labels_find_the_current_objects_of_their_namespace() {
+    let labelled = |namespace: &str, name: &str, version: u64, app: &str| {
+        let mut object = map(name, version, None);
+        object.metadata.namespace = Some(namespace.to_owned());
+        object.metadata.labels = serde_json::from_value(json!({"app": app, "all": "1"})).unwrap();
+        object
+    };
+    let mut table = Table::default();
+    table.apply(Event::Restarted(vec![
+        labelled("a", "z", 1, "x"),
+        labelled("a", "moves", 2, "x"),
+        labelled("a", "goes", 3, "x"),
+        labelled("b", "z", 4, "x"),
+        labelled("a", "b", 5, "x"),
+    ]));
+    table.apply(Event::Applied(labelled("a", "moves", 6, "y")));
+    table.apply(Event::Deleted(labelled("a", "goes", 7, "x")));
+    table.apply(Event::Applied(labelled("a", "z", 8, "x")));
+    for (selector, expected) in [
+        ("all=1,app=x", &[5, 8][..]),
+        ("app=y", &[6]),
+        ("all=1,app!=x", &[6]),
+        ("app in (x,y)", &[5, 6, 8]),
+        ("", &[5, 6, 8]),
+        ("app=x,other=1", &[]),
+    ] {
+        let parsed = LabelSelector::parse(selector).unwrap();
+        let found = table
+            .selected("a", &parsed)
+            .map(|one| revision(&one.metadata));
+        assert_eq!(found.collect::<Vec<_>>(), expected, "{selector}");
+    }
+}

@@ -14,7 +14,7 @@ mod status;
 mod tests;
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{Change, ClusterState, Key, controller, key};
+use super::cluster_state::{self, Change, ClusterState, Key, controller, key};
 use super::controller_revisions::{self, LABEL, NewestRevision};
 use super::owner_references;
 use super::runner::Controller;
@@ -80,7 +80,7 @@ impl Controller for DaemonSets {
 /// Whether nothing changed that matters to DaemonSets. Heartbeats do not.
 fn is_unchanged(old: &Node, new: &Node) -> bool {
     let taints = |node: &Node| node.spec.as_ref().and_then(|s| s.taints.clone());
-    owner_references::labels(&old.metadata) == owner_references::labels(&new.metadata)
+    cluster_state::labels(&old.metadata) == cluster_state::labels(&new.metadata)
         && taints(old) == taints(new)
 }
 
@@ -89,7 +89,7 @@ fn possible_owners(state: &ClusterState, object: &ObjectMeta) -> Vec<Key> {
     let sets = state.daemon_sets.in_namespace(namespace);
     sets.filter(|set| {
         owner_references::selector(&set.spec.selector)
-            .is_some_and(|s| !s.is_empty() && s.matches(owner_references::labels(object)))
+            .is_some_and(|s| !s.is_empty() && s.matches(cluster_state::labels(object)))
     })
     .map(|set| key(&set.metadata))
     .collect()
@@ -132,7 +132,7 @@ fn reconcile(state: &ClusterState, set: &Arc<DaemonSet>, now: Timestamp) -> Plan
             }]);
         }
     };
-    let hash = owner_references::labels(&newest.metadata).get(LABEL);
+    let hash = cluster_state::labels(&newest.metadata).get(LABEL);
     let hash = hash.map(String::as_str).unwrap_or_default();
     let nodes = nodes::daemon_nodes(state, set, &owned.owned);
     let mut plan = Plan::default();
@@ -168,7 +168,7 @@ fn delete_unused_revisions(
     newest: &Arc<ControllerRevision>,
 ) -> Vec<Action> {
     let is_live = |revision: &ControllerRevision| {
-        let hash = owner_references::labels(&revision.metadata).get(LABEL);
+        let hash = cluster_state::labels(&revision.metadata).get(LABEL);
         hash.is_some_and(|hash| {
             nodes
                 .pods()

@@ -1,7 +1,6 @@
 //! Decides which nodes need a pod of a DaemonSet, and maps its pods to nodes.
 
-use crate::cluster_state::{ClusterState, PodView};
-use crate::owner_references;
+use crate::cluster_state::{self, ClusterState, PodView};
 use coracle_object::node_selector;
 use coracle_object::taint::is_tolerated;
 use k8s_openapi::api::apps::v1::DaemonSet;
@@ -102,7 +101,7 @@ fn order(pod: &PodView) -> (Reverse<bool>, Option<jiff::Timestamp>, &str) {
 /// Whether the node should run a pod, and whether an existing pod may continue (upstream's `nodeShouldRunDaemonPod`).
 fn should_run_on(spec: &PodSpec, tolerations: &[Toleration], node: &Node) -> (bool, bool) {
     let name = node.metadata.name.as_deref().unwrap_or_default();
-    let labels = owner_references::labels(&node.metadata);
+    let labels = cluster_state::labels(&node.metadata);
     let named = spec.node_name.as_deref().unwrap_or_default();
     let selected = spec.node_selector.iter().flatten();
     let mut selected = selected.into_iter();

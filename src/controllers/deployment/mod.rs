@@ -22,7 +22,7 @@ pub use replica_sets::int_or_percent;
 pub use template::hash;
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{Change, ClusterState, Key, controller, key};
+use super::cluster_state::{self, Change, ClusterState, Key, controller, key};
 use super::owner_references;
 use super::runner::Controller;
 use coracle_client::recorder::Kind;
@@ -82,10 +82,10 @@ fn possible_owners(state: &ClusterState, set: &ReplicaSet) -> Vec<Key> {
     let namespace = set.metadata.namespace.as_deref().unwrap_or_default();
     let all = state.deployments.in_namespace(namespace);
     all.filter(|deployment| {
-        owner_references::selector(&deployment.spec.selector)
-            .is_some_and(|s| !s.is_empty() && s.matches(owner_references::labels(&set.metadata)))
+        owner_references::selector(&deployment.selector())
+            .is_some_and(|s| !s.is_empty() && s.matches(cluster_state::labels(&set.metadata)))
     })
-    .map(|deployment| key(&deployment.metadata))
+    .map(|deployment| key(&deployment.identity))
     .collect()
 }
 
@@ -97,12 +97,8 @@ fn reconcile(state: &ClusterState, deployment: &Deployment, now: Timestamp) -> P
     if spec.selector == LabelSelector::default() || selector.is_empty() {
         return reject_empty_selector(deployment);
     }
-    let namespace = deployment.metadata.namespace.as_deref().unwrap_or_default();
-    let claim = owner_references::claim(
-        deployment,
-        &selector,
-        state.replica_sets.in_namespace(namespace),
-    );
+    let sets = owner_references::candidates(&state.replica_sets, &deployment.metadata, &selector);
+    let claim = owner_references::claim(deployment, &selector, sets);
     if !claim.actions.is_empty() {
         return Plan::of(claim.actions);
     }

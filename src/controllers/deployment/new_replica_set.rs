@@ -4,7 +4,7 @@ use super::conditions::{self, Conditions};
 use super::replica_sets::{PlannedReplicaSet, RolloutLimits, scaling_event};
 use super::{revisions, template};
 use crate::action::{Action, ERROR, Target};
-use crate::cluster_state::{ClusterState, PackedTemplate};
+use crate::cluster_state::{ClusterState, PackedReplicaSet};
 use crate::owner_references;
 use coracle_client::recorder::Kind;
 use jiff::Timestamp;
@@ -56,7 +56,7 @@ pub fn new_replica_set(
     let theirs = meta.annotations.clone().unwrap_or_default();
     revisions::annotate(&mut annotations, &theirs, revisions::next(old));
     annotations.extend(shape.annotations());
-    NewReplicaSet::Create(PlannedReplicaSet::new(Arc::new(PackedTemplate::of(
+    NewReplicaSet::Create(PlannedReplicaSet::new(Arc::new(PackedReplicaSet::from(
         ReplicaSet {
             metadata: ObjectMeta {
                 name: Some(name),

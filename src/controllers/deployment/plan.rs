@@ -5,7 +5,7 @@ use super::new_replica_set::{self, NewReplicaSet};
 use super::replica_sets::{PlannedReplicaSet, ReplicaSets, RolloutLimits};
 use super::{revisions, rolling, scaling, status, template};
 use crate::action::{Action, Plan, Target};
-use crate::cluster_state::{ClusterState, PackedTemplate};
+use crate::cluster_state::{ClusterState, PackedReplicaSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use serde_json::json;
@@ -28,7 +28,7 @@ pub fn plan(
     state: &ClusterState,
     deployment: &Deployment,
     spec: &DeploymentSpec,
-    owned: Vec<Arc<PackedTemplate<ReplicaSet>>>,
+    owned: Vec<Arc<PackedReplicaSet>>,
     now: Timestamp,
 ) -> Plan {
     let status = deployment.status.clone().unwrap_or_default();
@@ -95,10 +95,7 @@ pub fn plan(
 
 /// Splits the ReplicaSets into the one for the current template and the others. If several match the template, which an
 /// update of Coracle can cause, the oldest is used.
-fn split_by_template(
-    owned: Vec<Arc<PackedTemplate<ReplicaSet>>>,
-    spec: &DeploymentSpec,
-) -> ReplicaSets {
+fn split_by_template(owned: Vec<Arc<PackedReplicaSet>>, spec: &DeploymentSpec) -> ReplicaSets {
     let mut old: Vec<PlannedReplicaSet> = owned.into_iter().map(PlannedReplicaSet::new).collect();
     old.sort_by_key(PlannedReplicaSet::age);
     let found = old

@@ -1,7 +1,7 @@
 //! The ReplicaSets of a Deployment while a plan is made: current objects and desired sizes.
 
 use crate::action::{Action, Target};
-use crate::cluster_state::PackedTemplate;
+use crate::cluster_state::PackedReplicaSet;
 use coracle_client::recorder::Kind;
 use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -16,7 +16,7 @@ pub const MAX: &str = "deployment.kubernetes.io/max-replicas";
 /// One ReplicaSet.
 #[derive(Debug, Clone)]
 pub struct PlannedReplicaSet {
-    pub object: Arc<PackedTemplate<ReplicaSet>>,
+    pub object: Arc<PackedReplicaSet>,
     /// The desired size.
     pub size: i32,
     pub annotations: BTreeMap<String, String>,
@@ -24,7 +24,7 @@ pub struct PlannedReplicaSet {
 }
 
 impl PlannedReplicaSet {
-    pub fn new(object: Arc<PackedTemplate<ReplicaSet>>) -> PlannedReplicaSet {
+    pub fn new(object: Arc<PackedReplicaSet>) -> PlannedReplicaSet {
         let spec = &object.spec;
         PlannedReplicaSet {
             size: spec.replicas.unwrap_or(1),

@@ -1,7 +1,6 @@
 //! The hash in a ReplicaSet's name, and comparison of pod templates without that hash.
 
-use crate::cluster_state::PackedTemplate;
-use k8s_openapi::api::apps::v1::ReplicaSet;
+use crate::cluster_state::PackedReplicaSet;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::json;
 
@@ -30,7 +29,7 @@ pub fn hash<T: serde::Serialize>(template: &T, collisions: Option<i32>) -> Strin
 }
 
 /// Whether the ReplicaSet has this template, ignoring the hash label.
-pub fn has_template(set: &PackedTemplate<ReplicaSet>, template: &PodTemplateSpec) -> bool {
+pub fn has_template(set: &PackedReplicaSet, template: &PodTemplateSpec) -> bool {
     let Some(its) = &set.spec.template else {
         return false;
     };

@@ -4,7 +4,7 @@
 use super::replica_sets::{PlannedReplicaSet, ReplicaSets, RolloutLimits};
 use super::*;
 use crate::action::Action;
-use crate::cluster_state::PackedTemplate;
+use crate::cluster_state::PackedDeployment;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -344,7 +344,7 @@ fn a_name_collision_changes_the_hash() {
         ..Deployment::default()
     };
     // As the controller keeps it.
-    let template = PackedTemplate::of(template).unpack().spec.template;
+    let template = PackedDeployment::from(template).unpack().spec.template;
     let name = format!("web-{}", template::hash(&template, None));
     let other = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": {"namespace": "a", "name": name, "uid": "x"},
         "spec": {"replicas": 0, "selector": {"matchLabels": {"app": "other"}},

@@ -103,12 +103,10 @@ fn sync_budget(state: &ClusterState, budget: &PodDisruptionBudget, now: Timestam
     let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
     let selector = budget.spec.as_ref().and_then(|s| s.selector.as_ref());
     let selector = selector.and_then(owner_references::selector);
-    let pods: Vec<Arc<PodView>> = state
-        .pods
-        .in_namespace(namespace)
-        .filter(|pod| selector.as_ref().is_some_and(|s| s.matches(pod.labels())))
-        .cloned()
-        .collect();
+    let pods = selector
+        .iter()
+        .flat_map(|selector| state.pods.selected(namespace, selector));
+    let pods: Vec<Arc<PodView>> = pods.cloned().collect();
     let was = budget.status.clone().unwrap_or_default();
     let mut is = was.clone();
     is.observed_generation = budget.metadata.generation;

@@ -88,7 +88,7 @@ fn owner_replicas(
         }
         ("apps", "Deployment") => {
             let one = state.deployments.get(&key)?;
-            (&one.metadata.uid, one.spec.replicas)
+            (&one.identity.uid, one.replicas)
         }
         ("apps", "ReplicaSet") => {
             let one = state.replica_sets.get(&key)?;
@@ -106,7 +106,7 @@ fn owner_replicas(
 /// The namespace of an owner whose number of replicas has changed.
 pub fn namespace_of_scale_change(change: &Change) -> Option<String> {
     match change {
-        Change::Deployment(diff) => namespace_if_scaled(diff, |d| d.spec.replicas),
+        Change::Deployment(diff) => namespace_if_scaled(diff, |d| d.replicas),
         Change::ReplicaSet(diff) => namespace_if_scaled(diff, |d| d.spec.replicas),
         Change::ReplicationController(diff) => {
             namespace_if_scaled(diff, |d| d.spec.as_ref().and_then(|s| s.replicas))

@@ -62,13 +62,11 @@ pub fn existing_slices(
     manager: &str,
     uid: &str,
 ) -> Vec<Arc<EndpointSlice>> {
-    let slices = state.slices.in_namespace(namespace);
+    let slices = state
+        .slices
+        .with_labels(namespace, [(SERVICE_NAME, name), (MANAGED_BY, manager)]);
     let ours = |slice: &&Arc<EndpointSlice>| {
-        let labels = owner_references::labels(&slice.metadata);
-        let is = |label: &str, value: &str| labels.get(label).is_some_and(|v| v == value);
-        is(MANAGED_BY, manager)
-            && is(SERVICE_NAME, name)
-            && slice.metadata.deletion_timestamp.is_none()
+        slice.metadata.deletion_timestamp.is_none()
             && controller(&slice.metadata).is_none_or(|owner| owner.uid == uid)
     };
     slices.filter(ours).cloned().collect()

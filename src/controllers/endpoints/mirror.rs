@@ -5,8 +5,7 @@ use super::distribute::{Group, SliceOwner, delete, distribute, existing_slices};
 use super::slices::service_of_slice;
 use super::{Labels, is_ending, with_owner_check};
 use crate::action::{Plan, Target};
-use crate::cluster_state::{Change, ClusterState, Key};
-use crate::owner_references;
+use crate::cluster_state::{self, Change, ClusterState, Key};
 use crate::runner::Controller;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints};
@@ -58,7 +57,7 @@ impl Controller for EndpointsMirror {
 }
 
 fn is_mirrored(state: &ClusterState, key: &Key, endpoints: &Endpoints) -> bool {
-    let skip = owner_references::labels(&endpoints.metadata).get(SKIP_LABEL);
+    let skip = cluster_state::labels(&endpoints.metadata).get(SKIP_LABEL);
     let annotations = endpoints.metadata.annotations.as_ref();
     let is_lock = annotations.is_some_and(|all| all.contains_key(LEADER_ANNOTATION));
     let free = |service: &std::sync::Arc<k8s_openapi::api::core::v1::Service>| {
@@ -87,7 +86,7 @@ fn mirror_endpoints(state: &ClusterState, endpoints: &Endpoints) -> Plan {
             }
         }
     }
-    let labels = owner_references::labels(&endpoints.metadata).clone();
+    let labels = cluster_state::labels(&endpoints.metadata).clone();
     let mut slot =
         SliceOwner::new::<Endpoints>(&endpoints.metadata, labels, MANAGER, ENDPOINTS_MAX);
     let annotations = endpoints.metadata.annotations.iter().flatten();

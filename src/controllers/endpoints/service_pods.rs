@@ -47,11 +47,14 @@ pub fn pods<'a>(
     ending: bool,
 ) -> impl Iterator<Item = (&'a Arc<PodView>, &'a str)> {
     let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
-    let pods = state.pods.in_namespace(namespace);
-    pods.filter(move |pod| {
-        selects(service, pod) && !pod.is_finished() && (ending || !pod.is_terminating())
-    })
-    .filter_map(move |pod| Some((pod, address(pod, family)?)))
+    let pods = selector(service).into_iter().flat_map(move |labels| {
+        let labels = labels
+            .iter()
+            .map(|(label, value)| (label.as_str(), value.as_str()));
+        state.pods.with_labels(namespace, labels)
+    });
+    pods.filter(move |pod| !pod.is_finished() && (ending || !pod.is_terminating()))
+        .filter_map(move |pod| Some((pod, address(pod, family)?)))
 }
 
 /// The pod's address in a family.

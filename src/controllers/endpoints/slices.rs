@@ -3,8 +3,7 @@
 use super::distribute::{Group, SliceOwner, distribute};
 use super::{HEADLESS, MANAGED_BY, SERVICE_NAME, is_ending, service_pods, with_owner_check};
 use crate::action::{Plan, Target};
-use crate::cluster_state::{Change, ClusterState, Diff, Key, PodView, key};
-use crate::owner_references;
+use crate::cluster_state::{self, Change, ClusterState, Diff, Key, PodView, key};
 use crate::runner::Controller;
 use coracle_object::topology::ZONE;
 use jiff::Timestamp;
@@ -64,7 +63,7 @@ impl Controller for EndpointSlices {
 pub fn service_of_slice(diff: &Diff<EndpointSlice>, manager: &str) -> Vec<Key> {
     let mut keys = Vec::new();
     for slice in [&diff.old, &diff.new].into_iter().flatten() {
-        let labels = owner_references::labels(&slice.metadata);
+        let labels = cluster_state::labels(&slice.metadata);
         if labels.get(MANAGED_BY).is_some_and(|by| by == manager)
             && let Some(name) = labels.get(SERVICE_NAME)
         {
@@ -100,7 +99,7 @@ fn sync_service(state: &ClusterState, service: &Service) -> Plan {
             }
         }
     }
-    let mut labels = owner_references::labels(&service.metadata).clone();
+    let mut labels = cluster_state::labels(&service.metadata).clone();
     labels.remove(HEADLESS);
     if service_pods::is_headless(spec) {
         labels.insert(HEADLESS.to_owned(), String::new());

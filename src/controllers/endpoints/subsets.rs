@@ -5,8 +5,7 @@ use super::slices::pod_debounce;
 use super::truncate::{OVER_CAPACITY, truncate};
 use super::{HEADLESS, is_ending, labels_patch, service_pods, with_owner_check};
 use crate::action::{Action, Plan, Target};
-use crate::cluster_state::{Change, ClusterState, Key};
-use crate::owner_references;
+use crate::cluster_state::{self, Change, ClusterState, Key};
 use crate::runner::Controller;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
@@ -61,7 +60,7 @@ impl Controller for ServiceEndpoints {
 }
 
 fn is_ours(endpoints: &Endpoints) -> bool {
-    let labels = owner_references::labels(&endpoints.metadata);
+    let labels = cluster_state::labels(&endpoints.metadata);
     labels.get(MANAGED_BY).is_some_and(|by| by == MANAGER)
 }
 
@@ -92,7 +91,7 @@ fn sync_service(state: &ClusterState, service: &Service, key: &Key) -> Plan {
     };
     let mut subsets = subsets(state, service);
     let is_truncated = truncate(&mut subsets);
-    let mut labels = owner_references::labels(&service.metadata).clone();
+    let mut labels = cluster_state::labels(&service.metadata).clone();
     labels.remove(HEADLESS);
     if service_pods::is_headless(spec) {
         labels.insert(HEADLESS.to_owned(), String::new());

@@ -47,11 +47,8 @@ pub fn replicas(
     if custom.any(|metric| !known.contains_key(&metric)) {
         return None;
     }
-    let pods = state.pods.in_namespace(namespace);
-    let pods: Vec<Arc<PodView>> = pods
-        .filter(|pod| scale.selector.matches(pod.labels()))
-        .cloned()
-        .collect();
+    let pods = state.pods.selected(namespace, &scale.selector);
+    let pods: Vec<Arc<PodView>> = pods.cloned().collect();
     let mut found = MetricsResult::default();
     let mut invalid: Vec<(String, String)> = Vec::new();
     let evaluation = Evaluation {

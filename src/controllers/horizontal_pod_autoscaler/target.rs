@@ -64,7 +64,7 @@ fn find_built_in(
     match (group, reference.kind.as_str()) {
         ("apps", "Deployment") => {
             let one = state.deployments.get(&key);
-            let one = one.ok_or_else(|| missing("deployments.apps"))?;
+            let one = one.ok_or_else(|| missing("deployments.apps"))?.unpack();
             let pods = one.status.as_ref().and_then(|status| status.replicas);
             let replicas = (one.spec.replicas, pods);
             scale::<Deployment>(&one.metadata, replicas, &one.spec.selector)

@@ -57,10 +57,9 @@ pub fn is_eligible(node: &Node) -> bool {
 /// Names of nodes with endpoints that accept new connections.
 fn with_endpoints(state: &ClusterState, service: &Service) -> BTreeSet<String> {
     let (namespace, name) = key(&service.metadata);
-    let slices = state.slices.in_namespace(&namespace).filter(|slice| {
-        let labels = slice.metadata.labels.as_ref();
-        labels.and_then(|labels| labels.get(SERVICE_NAME)) == Some(&name)
-    });
+    let slices = state
+        .slices
+        .with_labels(&namespace, [(SERVICE_NAME, name.as_str())]);
     let endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
     let ready = endpoints.filter(|one| {
         let conditions = one.conditions.as_ref();

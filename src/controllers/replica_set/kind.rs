@@ -1,6 +1,6 @@
 //! The differences between ReplicaSet and ReplicationController.
 
-use crate::cluster_state::{Change, ClusterState, Key, PackedTemplate, Table, Watched};
+use crate::cluster_state::{Change, ClusterState, Key, PackedReplicaSet, Table, Watched};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::Resource;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetSpec, ReplicaSetStatus};
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use std::borrow::Cow;
 
 /// The controllers for the two kinds.
-pub type ReplicaSets = super::ReplicaController<PackedTemplate<ReplicaSet>>;
+pub type ReplicaSets = super::ReplicaController<PackedReplicaSet>;
 pub type ReplicationControllers = super::ReplicaController<ReplicationController>;
 
 /// A kind that keeps a number of pods running.
@@ -28,11 +28,11 @@ pub trait ReplicaKind: Watched + Resource<Scope = NamespaceResourceScope> {
     fn to_replica_set(&self) -> ReplicaSet;
 }
 
-impl ReplicaKind for PackedTemplate<ReplicaSet> {
+impl ReplicaKind for PackedReplicaSet {
     const CONTROLLER: &'static str = "replicaset-controller";
     const COUNTS_TERMINATING: bool = true;
 
-    fn table(world: &ClusterState) -> &Table<PackedTemplate<ReplicaSet>> {
+    fn table(world: &ClusterState) -> &Table<PackedReplicaSet> {
         &world.replica_sets
     }
 

@@ -79,8 +79,7 @@ fn reconcile<K: ReplicaKind>(state: &ClusterState, object: &Arc<K>, now: Timesta
     let Some(selector) = owner_references::selector(&spec.selector) else {
         return Plan::default();
     };
-    let namespace = set.metadata.namespace.as_deref().unwrap_or_default();
-    let candidates = state.pods.in_namespace(namespace);
+    let candidates = owner_references::candidates(&state.pods, &set.metadata, &selector);
     let claim = owner_references::claim(
         object.as_ref(),
         &selector,

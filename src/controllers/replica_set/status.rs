@@ -2,7 +2,7 @@
 
 use crate::action::{Action, ERROR, Plan, Target};
 use crate::cluster_state::PodView;
-use crate::owner_references::labels;
+use crate::cluster_state::labels;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

@@ -15,7 +15,7 @@ mod status;
 mod tests;
 
 use super::action::Plan;
-use super::cluster_state::{Change, ClusterState, Key, PodView, controller, key};
+use super::cluster_state::{self, Change, ClusterState, Key, PodView, controller, key};
 use super::controller_revisions;
 use super::owner_references;
 use super::runner::Controller;
@@ -79,7 +79,7 @@ fn possible_owners(state: &ClusterState, revision: &ObjectMeta) -> Vec<Key> {
     let sets = state.stateful_sets.in_namespace(namespace);
     sets.filter(|set| {
         owner_references::selector(&set.spec.selector)
-            .is_some_and(|s| !s.is_empty() && s.matches(owner_references::labels(revision)))
+            .is_some_and(|s| !s.is_empty() && s.matches(cluster_state::labels(revision)))
     })
     .map(|set| key(&set.metadata))
     .collect()
@@ -108,9 +108,8 @@ fn reconcile(state: &ClusterState, set: &Arc<StatefulSet>, now: Timestamp) -> Pl
         return Plan::default();
     };
     let name = set.metadata.name.as_deref().unwrap_or_default();
-    let namespace = set.metadata.namespace.as_deref().unwrap_or_default();
     let is_member = |pod: &Arc<PodView>| identity::ordinal(name, &pod.metadata).is_some();
-    let candidates = state.pods.in_namespace(namespace);
+    let candidates = owner_references::candidates(&state.pods, &set.metadata, &selector);
     let members = candidates.filter(|pod| is_member(pod));
     let pods = owner_references::claim(set.as_ref(), &selector, members);
     let history = controller_revisions::claim(state, set.as_ref(), &selector);

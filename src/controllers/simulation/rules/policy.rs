@@ -72,7 +72,7 @@ pub fn scaled(state: &ClusterState) -> Vec<String> {
             "Deployment" => state
                 .deployments
                 .get(&target)
-                .map(|d| (d.spec.replicas, d.spec.selector.clone())),
+                .map(|d| (d.replicas, d.selector())),
             _ => state
                 .stateful_sets
                 .get(&target)

@@ -1,0 +1,101 @@
+//! A Deployment as JSON text, a third of its decoded size: each of its maps takes half a KiB, and each absent field its
+//! full space. It is only decoded to be reconciled or scaled.
+
+use super::packed_replica_set::{pack, unpack};
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(from = "Deployment")]
+pub struct PackedDeployment {
+    /// Only what a table needs: namespace, name, uid, resourceVersion and owners.
+    pub identity: ObjectMeta,
+    pub replicas: Option<i32>,
+    selector: Box<str>,
+    pods: Option<Box<str>>,
+    /// The Deployment without its `PodSpec`.
+    rest: Box<str>,
+}
+
+/// The API's types can always be serialized.
+fn text(value: &impl Serialize) -> Box<str> {
+    // A copy of the exact size: shrinking a buffer leaves gaps in the heap.
+    Box::from(serde_json::to_string(value).unwrap_or_default().as_str())
+}
+
+impl From<Deployment> for PackedDeployment {
+    fn from(mut deployment: Deployment) -> PackedDeployment {
+        let pods = deployment.spec.template.spec.take();
+        PackedDeployment {
+            replicas: deployment.spec.replicas,
+            selector: text(&deployment.spec.selector),
+            pods: pods.as_ref().map(pack),
+            rest: text(&deployment),
+            identity: ObjectMeta {
+                namespace: deployment.metadata.namespace,
+                name: deployment.metadata.name,
+                uid: deployment.metadata.uid,
+                resource_version: deployment.metadata.resource_version,
+                owner_references: deployment.metadata.owner_references,
+                ..ObjectMeta::default()
+            },
+        }
+    }
+}
+
+impl PackedDeployment {
+    /// The complete object.
+    pub fn unpack(&self) -> Deployment {
+        let mut deployment: Deployment = serde_json::from_str(&self.rest).unwrap_or_default();
+        deployment.spec.template.spec = unpack(self.pods.as_deref());
+        deployment
+    }
+
+    pub fn selector(&self) -> LabelSelector {
+        serde_json::from_str(&self.selector).unwrap_or_default()
+    }
+}
+
+impl Resource for PackedDeployment {
+    const API_VERSION: &'static str = Deployment::API_VERSION;
+    const GROUP: &'static str = Deployment::GROUP;
+    const KIND: &'static str = Deployment::KIND;
+    const VERSION: &'static str = Deployment::VERSION;
+    const URL_PATH_SEGMENT: &'static str = Deployment::URL_PATH_SEGMENT;
+    type Scope = NamespaceResourceScope;
+}
+
+impl Metadata for PackedDeployment {
+    type Ty = ObjectMeta;
+
+    fn metadata(&self) -> &ObjectMeta {
+        &self.identity
+    }
+
+    fn metadata_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.identity
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn unpacking_restores_the_object() {
+        let deployment: Deployment = serde_json::from_value(json!({
+            "metadata": {"name": "d", "generation": 3, "creationTimestamp": "2026-01-02T03:04:05Z", "annotations": {"a": "\"b"}},
+            "spec": {"replicas": 2, "selector": {"matchLabels": {"a": "b"}}, "strategy": {"rollingUpdate": {"maxSurge": "25%"}},
+                "template": {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "resources": {}}]}}},
+            "status": {"replicas": 1, "conditions": [{"type": "Available", "status": "True"}]}}))
+        .unwrap();
+        let packed = PackedDeployment::from(deployment.clone());
+        assert_eq!(packed.unpack(), deployment);
+        assert_eq!(packed.selector(), deployment.spec.selector);
+        assert_eq!(packed.replicas, Some(2));
+    }
+}
