@@ -14,6 +14,10 @@ use tokio_util::sync::CancellationToken;
 /// Changes within this time become one view, such as a Service and its slices, or the pods of a rollout.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 
+/// Time between two views, for each Service. Each view is built and read as a whole, so without this pause a stream of
+/// changes would cost more the more Services there are.
+const PAUSE_PER_SERVICE: Duration = Duration::from_micros(30);
+
 const SERVICES: &str = "/api/v1/services";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
 
@@ -22,6 +26,7 @@ pub async fn sync(client: Client, views: watch::Sender<Arc<View>>, stop: Cancell
     let mut slices = informer_at(&client, SLICES.to_owned(), Scope::default());
     let mut gathered = ViewBuilder::default();
     let mut due: Option<Instant> = None;
+    let mut earliest = Instant::now();
     loop {
         let is_due = async {
             match due {
@@ -36,6 +41,7 @@ pub async fn sync(client: Client, views: watch::Sender<Arc<View>>, stop: Cancell
             () = is_due => {
                 due = None;
                 if let Some(view) = gathered.view() {
+                    earliest = Instant::now() + PAUSE_PER_SERVICE * view.services().len() as u32;
                     views.send_replace(Arc::new(view));
                 }
                 continue;
@@ -43,6 +49,6 @@ pub async fn sync(client: Client, views: watch::Sender<Arc<View>>, stop: Cancell
             Some(event) = services.next() => gathered.service(event),
             Some(event) = slices.next() => gathered.slice(event),
         }
-        due = due.or_else(|| Some(Instant::now() + BATCH_DELAY));
+        due = due.or_else(|| Some(earliest.max(Instant::now() + BATCH_DELAY)));
     }
 }

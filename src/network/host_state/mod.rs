@@ -22,10 +22,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Delay between the first event and the check. A pod's start and end cause several events, `nft flush ruleset` many.
 const CHECK_DELAY: Duration = Duration::from_secs(1);
+/// Our own large transactions overflow the socket for events, and then the whole table has to be listed. That gets one
+/// part in this many of the time.
+const LISTING_SHARE: u32 = 10;
+/// Longest delay of a check for that reason.
+const LISTING_PAUSE_MAX: Duration = Duration::from_secs(20);
 /// Pause after a socket error, in case it repeats.
 const ERROR_PAUSE: Duration = Duration::from_secs(10);
 /// File of the recorded resources. It is beside the leases on tmpfs, because a reboot removes the resources too.
@@ -206,17 +212,25 @@ impl Network {
         };
         // Covers changes from before the sockets were open.
         let mut change = RulesChange::Unknown;
+        let mut next_listing = Instant::now();
         loop {
-            let settled = tokio::time::sleep(CHECK_DELAY);
-            tokio::pin!(settled);
+            let settled = Instant::now() + CHECK_DELAY;
             loop {
+                let due = match change {
+                    RulesChange::Unknown => settled.max(next_listing),
+                    _ => settled,
+                };
                 tokio::select! {
-                    () = &mut settled => break,
+                    () = tokio::time::sleep_until(due) => break,
                     more = next_event(&routes, &rules, &mut foreign, &self.config.table, others) => change = change.max(more),
                 }
             }
+            let began = Instant::now();
             if let Err(error) = self.restore_changed(change).await {
                 tracing::warn!("cannot check the host's network: {error}");
+            }
+            if change == RulesChange::Unknown {
+                next_listing = began + LISTING_PAUSE_MAX.min(began.elapsed() * LISTING_SHARE);
             }
             change = next_event(&routes, &rules, &mut foreign, &self.config.table, others).await;
         }

@@ -56,10 +56,11 @@ pub fn chains(config: &ProxyConfig) -> Vec<Chain> {
             "{header} daddr != {} fib daddr type local meta l4proto . th dport vmap @svc-nodes{digit}",
             family.loopback()
         ));
-        if let (Some(pods), Some(gateway)) = (config.pods(family), config.gateway(family)) {
+        if let Some(gateway) = config.gateway(family) {
             // Replies of other nodes' pods only return through the overlay if the source is this node's address on the
             // pod network.
-            leaving.push(format!("{header} daddr {pods} snat {header} to {gateway}"));
+            let rule = |pods| format!("{header} daddr {pods} snat {header} to {gateway}");
+            leaving.extend(config.pods(family).map(rule));
         }
         if let Some(services) = config.services(family) {
             // Addresses without a Service are rejected at once instead of timing out.

@@ -2,6 +2,8 @@
 //!
 //! NAT chains only see the first packet of a connection. The kernel handles the others the same way, even after a
 //! change here.
+//!
+//! Rules avoid sets and maps in braces: the kernel searches all sets of the table for each one that it adds or lists.
 
 use super::names::ServicePort;
 use super::targets::{Scope, Target, targets};
@@ -12,6 +14,10 @@ use coracle_object::ip_family::IpFamily;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
+
+/// Up to this many endpoints get a rule each. More share a map, which a packet passes faster and `nft` reads with less
+/// memory.
+const ENDPOINT_RULES_MAX: usize = 4;
 
 /// Chains and sets of a Service, by name.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -63,9 +69,13 @@ impl Chains {
         }
         let mut rules = Vec::new();
         // Answers have to return through this node, so clients outside the pod network are masqueraded.
-        if let Some(pods) = config.pods(family) {
+        let outside = config
+            .pods(family)
+            .map(|pods| format!("{header} saddr != {pods} "));
+        let outside: String = outside.collect();
+        if !outside.is_empty() {
             rules.push(format!(
-                "{header} saddr != {pods} meta mark set meta mark | {MASQUERADE:#x}"
+                "{outside}meta mark set meta mark | {MASQUERADE:#x}"
             ));
         }
         choose(service_port, &everywhere, &mut rules);
@@ -78,7 +88,7 @@ impl Chains {
         if service.external_local {
             let all = service_port.cluster_chain();
             let mut rules = vec![format!("fib saddr type local goto {all}")];
-            if let Some(pods) = config.pods(family) {
+            for pods in config.pods(family) {
                 rules.push(format!("{header} saddr {pods} goto {all}"));
             }
             // Load balancers take a missing answer for "no endpoints here".
@@ -137,8 +147,15 @@ fn choose(service_port: ServicePort, targets: &[Target], rules: &mut Vec<String>
         let choices =
             numbered(&|(address, _)| format!("goto {}", service_port.endpoint_chain(*address)));
         rules.push(format!("numgen random mod {count} vmap {{ {choices} }}"));
-    } else if let [only] = targets {
-        rules.push(dnat_rule(service_port, *only));
+    } else if count <= ENDPOINT_RULES_MAX {
+        // Each rule takes its share of the connections that the earlier ones left.
+        for (remaining, target) in (1..=count).rev().zip(targets) {
+            let dnat = dnat_rule(service_port, *target);
+            rules.push(match remaining {
+                1 => dnat,
+                _ => format!("numgen random mod {remaining} == 0 {dnat}"),
+            });
+        }
     } else {
         let ways = numbered(&|(address, port)| format!("{address} . {port}"));
         rules.push(format!(

@@ -70,16 +70,9 @@ impl ProxyConfig {
         all.find(|address| IpFamily::of(*address) == family)
     }
 
-    /// The pod networks of a family in nftables syntax.
-    fn pods(&self, family: IpFamily) -> Option<String> {
+    fn pods(&self, family: IpFamily) -> impl Iterator<Item = &IpNet> {
         let ranges = self.pods.iter();
-        let ranges = ranges.filter(|range| IpFamily::of(range.addr()) == family);
-        let ranges: Vec<String> = ranges.map(ToString::to_string).collect();
-        match &ranges[..] {
-            [] => None,
-            [only] => Some(only.clone()),
-            all => Some(format!("{{ {} }}", all.join(", "))),
-        }
+        ranges.filter(move |range| IpFamily::of(range.addr()) == family)
     }
 
     fn services(&self, family: IpFamily) -> Option<IpNet> {

@@ -74,11 +74,33 @@ fn balances_randomly_between_endpoints() {
         [
             "add chain svc-all4-n/web/80/tcp",
             "add rule svc-all4-n/web/80/tcp ip saddr != 10.42.0.0/16 meta mark set meta mark | 0x4000",
-            "add rule svc-all4-n/web/80/tcp meta l4proto tcp dnat ip to numgen random mod 2 map \
-             { 0 : 10.42.0.5 . 8080, 1 : 10.42.1.5 . 8080 }",
+            "add rule svc-all4-n/web/80/tcp numgen random mod 2 == 0 meta l4proto tcp dnat ip to 10.42.0.5:8080",
+            "add rule svc-all4-n/web/80/tcp meta l4proto tcp dnat ip to 10.42.1.5:8080",
             "add element svc-ways4 { 10.43.0.9 . tcp . 80 : goto svc-all4-n/web/80/tcp }",
         ]
     );
+}
+
+#[test]
+fn only_many_endpoints_need_a_map_of_their_own() {
+    let mut config = config();
+    config.pods.push("10.9.0.0/24".parse().unwrap());
+    let endpoints = [
+        "10.42.0.1",
+        "10.42.0.2",
+        "10.42.0.3",
+        "10.42.0.4",
+        "10.42.0.5",
+    ]
+    .map(|address| (address, "here", "rs"));
+    let rules_with_braces = |count: usize| {
+        let spec = json!({"type": "NodePort", "clusterIP": "10.43.0.9", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]});
+        let view = View::new([service(spec, &endpoints[..count])]);
+        let script = update(&View::default(), &view, &config).unwrap();
+        let rules = script.lines().filter(|line| line.starts_with("add rule"));
+        rules.filter(|rule| rule.contains('{')).count()
+    };
+    assert_eq!([1, 4, 5].map(rules_with_braces), [0, 0, 2]);
 }
 
 #[test]
