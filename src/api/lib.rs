@@ -52,6 +52,7 @@ mod object_versions;
 pub mod openapi;
 mod options;
 pub mod outbound;
+mod patch_body;
 mod pod_cidrs;
 mod proxy;
 mod query;

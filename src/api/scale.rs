@@ -3,8 +3,9 @@
 
 use super::admission::AdmissionRequest;
 use super::kinds::{Kind, SCALE, Subresource, scale_of, set_replicas};
+use super::patch_body::{apply_patch, patch_type};
 use super::status::{ApiError, ApiResult};
-use super::update::{apply_patch, check_revision, patch_type};
+use super::update::check_revision;
 use super::{Api, Call, apply, body, decode_stored, form, managed_fields, metadata};
 use axum::body::Body;
 use bytes::Bytes;
