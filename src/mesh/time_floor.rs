@@ -9,7 +9,7 @@
 //! authenticated handshakes. It never falls. The owner persists the values from [`TimeFloor::watch`].
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::watch;
 
 /// Seconds since 1970.
@@ -65,6 +65,14 @@ impl TimeFloor {
     /// The current floor: the true time is this or later.
     pub fn now(&self) -> UnixSeconds {
         self.mark.borrow().at(Instant::now())
+    }
+
+    /// The floor, or the system clock if that is later and credible. It may be ahead of the true time, so nothing is
+    /// refused by it. New certificates count from it, because other programs check them against their own clocks.
+    pub fn best_known(&self) -> UnixSeconds {
+        let clock = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
+        let credible = Some(clock).filter(|clock| *clock <= CREDIBLE_SECONDS_MAX);
+        self.now().max(credible.unwrap_or(0))
     }
 
     /// Raises the floor to a trusted source's time. Returns whether it rose.

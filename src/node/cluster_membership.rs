@@ -184,7 +184,7 @@ fn create_cluster(
         name: config.node_name.clone(),
         server: true,
     };
-    let certificate = authority.sign_request(&identity.request()?, &subject, time.now())?;
+    let certificate = authority.sign_request(&identity.request()?, &subject, time.best_known())?;
     identity.install(&certificate, &authority.trusted_pem())?;
     let cluster_config = ClusterConfig {
         role: Role::Server,

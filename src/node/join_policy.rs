@@ -71,7 +71,7 @@ impl JoinPolicy {
             // A witness votes and receives the log, so it counts as a server.
             server: role != Role::Agent,
         };
-        let now = self.mesh.time().now();
+        let now = self.mesh.time().best_known();
         let certificate_pem = self
             .authority
             .sign_request(&claim.ask.request, &subject, now)

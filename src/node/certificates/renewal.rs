@@ -82,7 +82,7 @@ pub fn serve(router: Router, mesh: &Mesh, authority: Arc<Authority>) -> Router {
     let trusted = authority.clone();
     router
         .on(move |from: Peer, message: RenewCertificate| {
-            let renewed = renew(&authority, &from, &message.request, time.now());
+            let renewed = renew(&authority, &from, &message.request, time.best_known());
             async move { renewed }
         })
         .on(move |_, _: TrustedAuthoritiesHash| {
@@ -179,7 +179,11 @@ async fn renew_if_due(
             }
             let request = identity.request()?;
             RenewedCertificate {
-                certificate_pem: authority.sign_request(&request, subject, mesh.time().now())?,
+                certificate_pem: authority.sign_request(
+                    &request,
+                    subject,
+                    mesh.time().best_known(),
+                )?,
                 trusted_pem: trusted_now,
             }
         }

@@ -11,7 +11,6 @@ use crate::node::join_policy::KEY_ANNOTATION;
 use crate::node::replica::references;
 use crate::object::join_token::{self, JoinToken};
 use crate::raft::{MemberError, MemberStatus, MembershipControl};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Secret};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -74,7 +73,7 @@ impl NodeRemover {
         }
         let secrets = self.exposed_secrets(&name, role).await?;
         let node = RemovedNode {
-            removed_at: self.now(),
+            removed_at: self.removals.mesh.time().best_known(),
             name: name.clone(),
             role,
             key,
@@ -141,12 +140,6 @@ impl NodeRemover {
             node.metadata.name.clone()
         });
         name.map(|name| (name, Role::Agent))
-    }
-
-    /// The best known time: this board's clock may be years behind.
-    fn now(&self) -> u64 {
-        let clock = u64::try_from(Timestamp::now().as_second()).unwrap_or(0);
-        clock.max(self.removals.mesh.time().now())
     }
 
     /// Completes interrupted removals: nodes missing in the cluster's list, and listed nodes that are still members.
