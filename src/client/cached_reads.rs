@@ -5,11 +5,12 @@ use super::{ClientError, Transport};
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, Uri};
+use std::sync::Arc;
 
 /// Adds `resourceVersion=0` to reads that specify no version.
-pub struct CachedReads<D>(pub D);
+pub struct CachedReads(pub Arc<dyn Transport>);
 
-impl<D: Transport> Transport for CachedReads<D> {
+impl Transport for CachedReads {
     fn call(
         &self,
         mut request: Request<Body>,

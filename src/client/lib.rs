@@ -4,7 +4,7 @@
 //! It does not depend on the API server's types. Bodies and lines of watches have size limits (`body`, `lines`).
 
 pub mod cache;
-pub mod cached_reads;
+mod cached_reads;
 pub mod https;
 pub mod informer;
 pub mod kubeconfig;
@@ -140,6 +140,13 @@ impl Client {
             accept: "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
             ..self
         }
+    }
+
+    /// Lets a server answer reads without asking the leader. The answers may be old.
+    #[must_use]
+    pub fn with_cached_reads(self) -> Client {
+        let transport = Arc::new(cached_reads::CachedReads(self.transport));
+        Client { transport, ..self }
     }
 
     /// Sends any request; a response of 400 and above becomes [`ClientError::Status`].

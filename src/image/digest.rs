@@ -1,7 +1,8 @@
-//! SHA-256 digests: parsing, and computing them while data is streamed.
+//! SHA-256 digests: parsing, and computing them while data is streamed. They use ring, whose assembly is several times
+//! as fast as portable code on processors without SHA instructions, such as those of the Pi 3 and 4.
 
 use super::ImageError;
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 use std::fmt;
 use std::io::{self, Read};
 
@@ -33,13 +34,13 @@ impl Digest {
     }
 
     pub fn of(bytes: &[u8]) -> Digest {
-        Digest::finish(Sha256::new_with_prefix(bytes))
+        Digest::from_hash(ring::digest::digest(&SHA256, bytes))
     }
 
-    pub fn finish(hasher: Sha256) -> Digest {
+    fn from_hash(hash: ring::digest::Digest) -> Digest {
         use fmt::Write as _;
         let mut hex = String::with_capacity(64);
-        for byte in hasher.finalize() {
+        for byte in hash.as_ref() {
             let _ = write!(hex, "{byte:02x}");
         }
         Digest { hex }
@@ -72,7 +73,7 @@ impl fmt::Display for Digest {
 /// A reader that hashes and counts the bytes read.
 pub(super) struct HashingReader<R> {
     inner: R,
-    hasher: Sha256,
+    hasher: Context,
     bytes: u64,
 }
 
@@ -80,7 +81,7 @@ impl<R: Read> HashingReader<R> {
     pub fn new(inner: R) -> HashingReader<R> {
         HashingReader {
             inner,
-            hasher: Sha256::new(),
+            hasher: Context::new(&SHA256),
             bytes: 0,
         }
     }
@@ -94,7 +95,7 @@ impl<R: Read> HashingReader<R> {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
         }
-        Ok((Digest::finish(self.hasher), self.bytes))
+        Ok((Digest::from_hash(self.hasher.finish()), self.bytes))
     }
 }
 

@@ -176,6 +176,8 @@ pub async fn run(
 ) {
     let mut is_first = true;
     let mut has_failed = false;
+    // Periodic checks rarely find a change, so they do not bother the leader (as upstream's first attempt).
+    let (cached, mut is_periodic) = (client.clone().with_cached_reads(), false);
     let mut sensors = Sensors::find(Path::new("/"));
     loop {
         let sync = async {
@@ -188,7 +190,8 @@ pub async fn run(
                 plugins: sources.device_plugins.amounts(),
             };
             let images = sources.images.list();
-            let node = sync_node(&client, &fixed, is_first, &state, &images).await?;
+            let client = if is_periodic { &cached } else { &client };
+            let node = sync_node(client, &fixed, is_first, &state, &images).await?;
             csi.in_use_reported(state.volumes_in_use);
             Ok::<Node, ClientError>(node)
         };
@@ -216,11 +219,11 @@ pub async fn run(
                 RETRY
             }
         };
-        tokio::select! {
+        is_periodic = tokio::select! {
             () = stop.cancelled() => return,
-            () = csi.node_changed.notified() => {}
-            () = tokio::time::sleep(wait) => {}
-        }
+            () = csi.node_changed.notified() => false,
+            () = tokio::time::sleep(wait) => !has_failed,
+        };
     }
 }
 

@@ -22,6 +22,8 @@ const EVENTS: AddWatchFlags = AddWatchFlags::IN_CLOSE_WRITE
     .union(AddWatchFlags::IN_MOVE_SELF);
 /// Polling interval if the kernel allows no more watches (`fs.inotify.max_user_instances`).
 const POLL_INTERVAL: Duration = Duration::from_mins(1);
+/// Each pod that starts or ends changes the mount table, which grows with the pods. It is read at most this often.
+const MOUNTS_PAUSE: Duration = Duration::from_secs(1);
 
 struct InotifyFd(Inotify);
 
@@ -88,6 +90,7 @@ impl Watch {
                 if now != self.directories {
                     return;
                 }
+                tokio::time::sleep(MOUNTS_PAUSE).await;
             }
         };
         tokio::select! {

@@ -22,7 +22,6 @@ use crate::api::server::Interface;
 use crate::api::{self, Api, User};
 use crate::backup;
 use crate::client::Client;
-use crate::client::cached_reads::CachedReads;
 use crate::ingress;
 use crate::manifests;
 use crate::mesh::identity::{Authority, NodeSubject};
@@ -79,7 +78,7 @@ impl Node {
                 token_keys: token_keys.clone(),
                 root_certificates_pem: Arc::new(move || trusted.trusted_pem()),
                 sign: Arc::new(move |request, grant| {
-                    signing.sign_approved(request, grant, time.now())
+                    signing.sign_approved(request, grant, time.best_known())
                 }),
                 front_proxy: Arc::new(move || front_proxy.front_proxy(own_id)),
                 address: SocketAddr::new(config.advertise, port),
@@ -178,7 +177,7 @@ impl Node {
         let takes_ingress = config.ingress.is_some().to_string();
         annotations.insert(ingress::ANNOTATION.to_owned(), takes_ingress);
         // The kubelet reads this server's own state, so pods start without a quorum.
-        let own_state = Client::new(CachedReads(api.in_process_transport(node)));
+        let own_state = Client::new(api.in_process_transport(node)).with_cached_reads();
         let own_state = own_state.with_agent("kubelet");
         self.run(
             "dialling absent nodes",

@@ -214,8 +214,13 @@ impl Core {
 
     /// The voters of each active configuration.
     pub fn configs(&self) -> Vec<BTreeSet<NodeId>> {
-        let membership = self.server_metrics().membership_config;
-        membership.membership().get_joint_config().clone()
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow();
+        metrics
+            .membership_config
+            .membership()
+            .get_joint_config()
+            .clone()
     }
 
     /// All voters besides this member.

@@ -2,7 +2,6 @@
 
 use crate::cli::connect::{ClientArgs, Session};
 use crate::client::Client;
-use crate::client::cached_reads::CachedReads;
 use crate::client::https::HttpsTransport;
 use crate::client::kubeconfig::{self, Sources};
 use crate::node::replica;
@@ -40,6 +39,6 @@ fn own_store(args: &ClientArgs) -> Result<(Client, Option<Vec<u8>>), anyhow::Err
         ..Sources::default()
     };
     let endpoint = kubeconfig::load(&sources, None)?;
-    let client = Client::new(CachedReads(HttpsTransport::new(&endpoint)?));
+    let client = Client::new(HttpsTransport::new(&endpoint)?).with_cached_reads();
     Ok((client, endpoint.certificate_authority))
 }
