@@ -23,6 +23,8 @@ pub struct MemberActivity {
 #[derive(Debug, Default)]
 struct State {
     heard: BTreeMap<NodeId, Instant>,
+    /// When members last forwarded a write or a read.
+    forwarded: BTreeMap<NodeId, Instant>,
     leader: Option<(Vote<NodeId>, Instant)>,
     handed_over: Option<Vote<NodeId>>,
     /// Votes and candidacies that are being decided.
@@ -63,6 +65,19 @@ impl MemberActivity {
         if state.heard.len() < MEMBERS_MAX || state.heard.contains_key(&from) {
             state.heard.insert(from, Instant::now());
         }
+    }
+
+    /// Records that `from` forwarded a client's write or read.
+    pub fn record_forwarded(&self, from: NodeId) {
+        let mut state = self.state();
+        if state.forwarded.len() < MEMBERS_MAX || state.forwarded.contains_key(&from) {
+            state.forwarded.insert(from, Instant::now());
+        }
+    }
+
+    pub fn has_forwarded_within(&self, member: NodeId, time: Duration) -> bool {
+        let last = self.state().forwarded.get(&member).copied();
+        last.is_some_and(|at| at.elapsed() <= time)
     }
 
     /// Records a heartbeat of the leader with `vote`.

@@ -79,6 +79,9 @@ fn is_from_candidate(vote: &Vote<NodeId>, from: NodeId) -> bool {
 impl Inner {
     async fn respond(&self, from: NodeId, request: Request) -> Answer {
         let core = &self.core;
+        if matches!(request, Request::Write(_) | Request::ReadPoint) {
+            core.peers.activity.record_forwarded(from);
+        }
         match request {
             Request::Append(rpc) if is_from_candidate(&rpc.vote, from) => {
                 self.append(from, rpc).await

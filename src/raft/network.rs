@@ -28,6 +28,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Timeout of a vote: two flushes of a slow card.
 const VOTE_DEADLINE: Duration = Duration::from_secs(2);
+/// How long the news of a commit waits for the next entries, which carry it too.
+const COMMIT_DELAY: Duration = Duration::from_millis(1);
+/// A member that has forwarded a write or a read this recently gets the news at once, because its clients wait for it.
+const WAITING_WITHIN: Duration = Duration::from_secs(1);
 /// First and longest delay between attempts to reach an absent peer.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(400));
 
@@ -47,6 +51,8 @@ pub struct PeerNetwork {
     ahead: Arc<ReplicationProgress>,
     entries: Option<PendingAppend>,
     send_heartbeat: Option<PendingAppend>,
+    /// The newest commit in any of openraft's requests.
+    committed: Option<LogId<NodeId>>,
     /// The request sent instead of appends while this leader has no quorum.
     reachability_check: Option<AbortOnDropHandle<Result<Answer, PeerError>>>,
 }
@@ -83,6 +89,7 @@ impl RaftNetworkFactory<Types> for Network {
             ahead: Arc::clone(&self.ahead),
             entries: None,
             send_heartbeat: None,
+            committed: None,
             reachability_check: None,
         }
     }
@@ -109,6 +116,21 @@ impl PeerNetwork {
         let answer = (&mut beat.task).await;
         self.send_heartbeat = None;
         Ok(answer.map_err(|_| Failed::Ended)??)
+    }
+
+    /// openraft sends a heartbeat after each commit, which doubles the messages for a stream of writes. Returns whether
+    /// this one can be left out, because new entries follow at once. Its answer would be known: the member has confirmed
+    /// the same position, and leases rely on messages of their own ([`leader_lease`](super::leader_lease)).
+    async fn do_entries_follow(&self, rpc: &AppendEntriesRequest<Types>) -> bool {
+        if self
+            .links
+            .activity
+            .has_forwarded_within(self.to, WAITING_WITHIN)
+        {
+            return false;
+        }
+        let sent = self.ahead.sent_after(self.to, rpc.vote, rpc.prev_log_id);
+        tokio::time::timeout(COMMIT_DELAY, sent).await.is_ok()
     }
 
     /// Replaces an append when the leader has no contact with a quorum: a request that does not claim leadership. Any
@@ -172,6 +194,10 @@ impl RaftNetwork<Types> for PeerNetwork {
         }
         let last = rpc.entries.last().map(|entry| entry.log_id);
         let vote = rpc.vote;
+        let is_news = std::mem::replace(&mut self.committed, rpc.leader_commit) < rpc.leader_commit;
+        if last.is_none() && is_news && self.do_entries_follow(&rpc).await {
+            return Ok(AppendEntriesResponse::Success);
+        }
         let answered = if last.is_some() {
             let answered = self.send(rpc).await;
             match &answered {

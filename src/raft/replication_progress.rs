@@ -15,10 +15,14 @@ use openraft::raft::AppendEntriesRequest;
 use openraft::{Entry, LogId, Vote};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
 
 /// Followers known to have all entries of this member while it is the leader.
 #[derive(Debug, Default)]
-pub struct ReplicationProgress(Mutex<BTreeMap<NodeId, FollowerProgress>>);
+pub struct ReplicationProgress {
+    members: Mutex<BTreeMap<NodeId, FollowerProgress>>,
+    has_sent: Notify,
+}
 
 #[derive(Debug)]
 struct FollowerProgress {
@@ -33,7 +37,7 @@ struct FollowerProgress {
 impl ReplicationProgress {
     fn members(&self) -> MutexGuard<'_, BTreeMap<NodeId, FollowerProgress>> {
         // Safe after a panic: each change is a single insertion, removal or assignment.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that `member` has everything up to `last`, as it told the leader with `vote`.
@@ -81,6 +85,28 @@ impl ReplicationProgress {
                 leader_commit: committed,
             };
             one.sent = Some(PendingAppend::of(&one.links, *member, rpc));
+        }
+        self.has_sent.notify_waiters();
+    }
+
+    /// Resolves when entries are under way to `member`, which has confirmed everything up to `prev` before them.
+    pub async fn sent_after(
+        &self,
+        member: NodeId,
+        vote: Vote<NodeId>,
+        prev: Option<LogId<NodeId>>,
+    ) {
+        let is_it = |sent: &PendingAppend| (sent.vote, sent.prev) == (vote, prev);
+        loop {
+            let next = self.has_sent.notified();
+            if self
+                .members()
+                .get(&member)
+                .is_some_and(|one| one.sent.as_ref().is_some_and(is_it))
+            {
+                return;
+            }
+            next.await;
         }
     }
 

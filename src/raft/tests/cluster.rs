@@ -4,6 +4,7 @@ use super::net::{Cluster, create, eventually, has, put};
 use crate::Raft;
 use coracle_store::{Expect, TxnOutcome};
 use openraft::ServerState;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -22,6 +23,27 @@ async fn every_member_writes_and_reads() {
                 "{reader} reads {number}'s write"
             );
         }
+    }
+    cluster.close().await;
+}
+
+#[tokio::test]
+async fn a_stream_of_writes_costs_one_message_for_each_follower() {
+    const WRITES: usize = 200;
+    let cluster = Cluster::of(3).await;
+    let leader = cluster.leader().await;
+    let before = cluster.net.calls.load(Ordering::Relaxed);
+    for number in 0..WRITES {
+        create(&cluster[leader], &format!("a/{number}")).await;
+    }
+    let calls = cluster.net.calls.load(Ordering::Relaxed) - before;
+    assert!(calls < WRITES * 3, "{calls}");
+    for follower in cluster.others(leader) {
+        let last = format!("a/{}", WRITES - 1);
+        eventually("the last write", || {
+            has(&cluster[follower], &last).then_some(())
+        })
+        .await;
     }
     cluster.close().await;
 }

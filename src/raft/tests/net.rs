@@ -8,6 +8,7 @@ use coracle_profile::StoreProfile;
 use coracle_store::{Body, Expect, Key, Op, Txn, TxnOutcome};
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,8 @@ pub struct Net {
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     /// One-way delay of a message.
     pub delay: Mutex<Duration>,
+    /// Requests so far.
+    pub calls: AtomicUsize,
 }
 
 impl Net {
@@ -70,6 +73,7 @@ impl PeerTransport for TestTransport {
                 let why = "cut".to_owned();
                 return Err(PeerError::NotSent { to, why });
             };
+            net.calls.fetch_add(1, Ordering::Relaxed);
             let delay = *net.delay.lock().unwrap();
             tokio::time::sleep(delay).await;
             let answer = handler.handle(own, request).await;
