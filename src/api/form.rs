@@ -130,7 +130,7 @@ pub fn list(kind: &'static Kind, form: Form, metadata: Value, items: Vec<Bytes>)
     let mut head = discovery::list_head(kind);
     head["metadata"] = metadata;
     let mut writer = managed_fields::ItemWriter::default();
-    stream_list(&head, items, move |item, chunk| {
+    stream_list(&head, "items", items, move |item, chunk| {
         let converted = to_version(kind, item)?;
         let item = converted.as_deref().unwrap_or(item);
         if form == Form::Json {
@@ -142,16 +142,45 @@ pub fn list(kind: &'static Kind, form: Form, metadata: Value, items: Vec<Bytes>)
     })
 }
 
-/// A list that is written while it is sent. `head` has all its fields but the items, which `write` adds.
+/// A Table of stored objects. Only one is decoded at a time: 500 decoded pods would take 60 MiB.
+pub fn stream_table(
+    kind: &'static Kind,
+    items: Vec<Bytes>,
+    metadata: Value,
+    include: IncludeObject,
+) -> Response<Body> {
+    let mut head = table(kind, &[], metadata, include, true);
+    if let Some(head) = head.as_object_mut() {
+        head.shift_remove("rows");
+    }
+    stream_list(&head, "rows", items, move |item, chunk| {
+        match decode_stored(item) {
+            Ok(object) => {
+                let row = &table(kind, &[object], Value::Null, include, false)["rows"][0];
+                chunk.extend_from_slice(row.to_string().as_bytes());
+            }
+            // It must not hide the others.
+            Err(error) => tracing::error!(
+                "left an object out of a list, because it cannot be decoded: {}",
+                error.message
+            ),
+        }
+        Ok(())
+    })
+}
+
+/// A list that is written while it is sent. `head` has all its fields but `field`, to which `write` adds each item, or
+/// nothing.
 pub fn stream_list(
     head: &Value,
+    field: &str,
     items: Vec<Bytes>,
     mut write: impl FnMut(&[u8], &mut Vec<u8>) -> ApiResult<()> + Send + 'static,
 ) -> Response<Body> {
     let mut head = head.to_string();
     // The head is an object with at least one field; the items go before its closing brace.
     head.pop();
-    head.push_str(",\"items\":[");
+    head.extend([",\"", field, "\":["]);
     let bytes: usize = items.iter().map(Bytes::len).sum();
     let mut items = items.into_iter();
     let (mut next, mut is_first) = (Some(head.into_bytes()), true);
@@ -163,11 +192,18 @@ pub fn stream_list(
                 chunk.extend_from_slice(b"]}");
                 return Some(Ok(Bytes::from(chunk)));
             };
-            if !std::mem::take(&mut is_first) {
+            let end = chunk.len();
+            if !is_first {
                 chunk.push(b',');
             }
+            let start = chunk.len();
             if let Err(error) = write(&item, &mut chunk) {
                 return Some(Err(error.message));
+            }
+            if chunk.len() == start {
+                chunk.truncate(end);
+            } else {
+                is_first = false;
             }
         }
         next = Some(Vec::new());

@@ -3,17 +3,16 @@
 use super::custom_kinds::Converter;
 use super::freshness::Freshness;
 use super::negotiate::Form;
-use super::status::{ApiError, ApiResult, json_response};
-use super::{Api, Call, decode_stored, form, gzip, list_metadata, prefix};
+use super::status::{ApiError, ApiResult};
+use super::{Api, Call, form, list_metadata, prefix};
 use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use bytes::Bytes;
 use coracle_object::selector::{FieldSelector, LabelSelector};
 use coracle_store::{Key, ListOptions, Page, Revision, Store};
 use http::Response;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// A continue token: the start of the next page, and the revision of all pages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -188,33 +187,28 @@ impl Api {
                 ))
             }
             Form::Table => {
-                let objects: Vec<Value> = items.filter_map(|json| decode_or_log(&json)).collect();
                 let include = form::include_object(&call.query)?;
-                let table =
-                    form::table(call.requested_kind, &objects, metadata, include, true).to_string();
-                Ok(gzip::mark_by_size(table.len(), json_response(200, table)))
+                Ok(form::stream_table(
+                    call.requested_kind,
+                    items.collect(),
+                    metadata,
+                    include,
+                ))
             }
             Form::Metadata => {
                 let head = json!({"kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1", "metadata": metadata});
-                Ok(form::stream_list(&head, items.collect(), |item, chunk| {
-                    chunk.extend_from_slice(&form::partial(item)?);
-                    Ok(())
-                }))
+                Ok(form::stream_list(
+                    &head,
+                    "items",
+                    items.collect(),
+                    |item, chunk| {
+                        chunk.extend_from_slice(&form::partial(item)?);
+                        Ok(())
+                    },
+                ))
             }
         }
     }
-}
-
-/// Decodes an object. One that is broken is logged and left out, so that it does not hide the others.
-fn decode_or_log(json: &Bytes) -> Option<Value> {
-    let read = decode_stored(json);
-    if let Err(error) = &read {
-        tracing::error!(
-            "left an object out of a list, because it cannot be decoded: {}",
-            error.message
-        );
-    }
-    read.ok()
 }
 
 /// The revision that a first page must show. `Exact` requires the given one, and so does a limit without
