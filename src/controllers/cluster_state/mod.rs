@@ -39,12 +39,13 @@ use k8s_openapi::api::rbac::v1 as rbac;
 use k8s_openapi::api::storage::v1 as storage;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// One line per kind: field name, variant name, type, and the scope of its watch.
+/// One line per kind: field name, variant name, type, the scope of its watch, and its selector if that is searched.
 macro_rules! cluster_state {
-    ($($table:ident $variant:ident $kind:ty, $scope:expr;)*) => {
-        #[derive(Debug, Default)]
+    ($($table:ident $variant:ident $kind:ty, $scope:expr $(, $selector:expr)?;)*) => {
+        #[derive(Debug)]
         pub struct ClusterState {
             $(pub $table: Table<$kind>,)*
             /// Owners and dependents of all kinds.
@@ -53,6 +54,17 @@ macro_rules! cluster_state {
             pub usage: pod_usage::Usage,
             /// Heartbeats of the nodes.
             pub heartbeats: heartbeats::Heartbeats,
+        }
+
+        impl Default for ClusterState {
+            fn default() -> ClusterState {
+                ClusterState {
+                    $($table: Table::default()$(.with_selector($selector))?,)*
+                    graph: ownership_graph::Graph::default(),
+                    usage: pod_usage::Usage::default(),
+                    heartbeats: heartbeats::Heartbeats::default(),
+                }
+            }
         }
 
         /// A change of the cluster state, as controllers receive it.
@@ -94,8 +106,8 @@ macro_rules! cluster_state {
 
             /// The resourceVersion of every object, by kind.
             #[cfg(test)]
-            pub fn versions(&self) -> std::collections::BTreeMap<(&'static str, Key), Option<String>> {
-                let mut versions = std::collections::BTreeMap::new();
+            pub fn versions(&self) -> BTreeMap<(&'static str, Key), Option<String>> {
+                let mut versions = BTreeMap::new();
                 $(for object in self.$table.iter() {
                     let meta = k8s_openapi::Metadata::metadata(object.as_ref());
                     versions.insert((stringify!($table), key(meta)), meta.resource_version.clone());
@@ -179,13 +191,21 @@ cluster_state! {
     revisions Revision apps::ControllerRevision, Scope::default();
     jobs Job batch::Job, Scope::default();
     cron_jobs CronJob batch::CronJob, Scope::default();
-    services Service core::Service, Scope::default();
+    services Service core::Service, Scope::default(), service_selector;
     endpoints Endpoints core::Endpoints, Scope::default();
     slices Slice discovery::EndpointSlice, Scope::default();
     disruption_budgets DisruptionBudget policy::PodDisruptionBudget, Scope::default();
     autoscalers Autoscaler autoscaling::HorizontalPodAutoscaler, Scope::default();
     quotas Quota core::ResourceQuota, Scope::default();
     token_secrets TokenSecret core::Secret, field_scope(super::token_secret::SELECTOR);
+}
+
+/// The Service's pod selector. `None`: it has none, or is an ExternalName Service, so that somebody else manages its
+/// endpoints.
+pub fn service_selector(service: &core::Service) -> Option<&BTreeMap<String, String>> {
+    let spec = service.spec.as_ref()?;
+    let selector = spec.selector.as_ref().filter(|labels| !labels.is_empty())?;
+    (spec.type_.as_deref() != Some("ExternalName")).then_some(selector)
 }
 
 /// Whether the watch with this scope includes the object. Other objects must not be added, because no event would ever

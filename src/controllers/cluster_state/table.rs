@@ -26,6 +26,9 @@ pub struct Diff<T> {
     pub new: Option<Arc<T>>,
 }
 
+/// The labels by which an object selects others.
+type Selector<T> = fn(&T) -> Option<&BTreeMap<String, String>>;
+
 /// Bounded by the number of objects in the store.
 #[derive(Debug)]
 pub struct Table<T> {
@@ -34,6 +37,9 @@ pub struct Table<T> {
     owned: Index<T>,
     /// By namespace, label and its value.
     labelled: Index<T>,
+    /// By namespace and one label of the object's selector, with its value.
+    selecting: Index<T>,
+    selector: Selector<T>,
     /// The latest revision received from the watch.
     watch_revision: u64,
     known: bool,
@@ -45,6 +51,8 @@ impl<T> Default for Table<T> {
             objects: BTreeMap::new(),
             owned: Index::default(),
             labelled: Index::default(),
+            selecting: Index::default(),
+            selector: |_| None,
             watch_revision: 0,
             known: false,
         }
@@ -90,6 +98,11 @@ pub fn controller(meta: &ObjectMeta) -> Option<&OwnerReference> {
 }
 
 impl<T: Watched> Table<T> {
+    /// An empty table that can answer [`Table::selecting`].
+    pub fn with_selector(self, selector: Selector<T>) -> Table<T> {
+        Table { selector, ..self }
+    }
+
     /// Whether all objects have been listed.
     pub fn is_synced(&self) -> bool {
         self.known
@@ -157,6 +170,19 @@ impl<T: Watched> Table<T> {
     ) -> impl Iterator<Item = &'a Arc<T>> {
         let found = self.with_labels(namespace, selector.required_labels());
         found.filter(|object| selector.matches(labels(object.metadata())))
+    }
+
+    /// Objects whose selector matches the object with this metadata.
+    pub fn selecting<'a>(&'a self, other: &'a ObjectMeta) -> impl Iterator<Item = &'a Arc<T>> {
+        let (namespace, labels) = (namespace_of(other), labels(other));
+        let found = labels
+            .iter()
+            .flat_map(move |(label, value)| self.selecting.find((namespace, label, value)));
+        found.filter(move |object| {
+            let mut required = (self.selector)(object).into_iter().flatten();
+            namespace_of(object.metadata()) == namespace
+                && required.all(|(label, value)| labels.get(label) == Some(value))
+        })
     }
 
     /// Applies a watch event.
@@ -244,6 +270,11 @@ impl<T: Watched> Table<T> {
             self.labelled
                 .insert((namespace_of(meta), label, value), object);
         }
+        let required = (self.selector)(object).into_iter().flatten();
+        let required = required.map(|(label, value)| (namespace_of(meta), label, value));
+        if let Some(rarest) = required.min_by_key(|label| self.selecting.find(*label).count()) {
+            self.selecting.insert(rarest, object);
+        }
     }
 
     fn unindex(&mut self, object: &Arc<T>) {
@@ -253,6 +284,10 @@ impl<T: Watched> Table<T> {
         }
         for (label, value) in labels(meta) {
             self.labelled
+                .remove((namespace_of(meta), label, value), object);
+        }
+        for (label, value) in (self.selector)(object).into_iter().flatten() {
+            self.selecting
                 .remove((namespace_of(meta), label, value), object);
         }
     }

@@ -113,3 +113,37 @@ fn labels_find_the_current_objects_of_their_namespace() {
         assert_eq!(found.collect::<Vec<_>>(), expected, "{selector}");
     }
 }
+
+#[test]
+fn selectors_are_found_by_the_labels_that_they_match() {
+    let selecting = |name: &str, version: u64, selector: serde_json::Value| ConfigMap {
+        data: serde_json::from_value(selector).unwrap(),
+        ..map(name, version, None)
+    };
+    let mut table = Table::<ConfigMap>::default().with_selector(|map| map.data.as_ref());
+    table.apply(Event::Restarted(vec![
+        selecting("both", 1, json!({"all": "1", "app": "x"})),
+        selecting("other", 2, json!({"all": "1", "app": "y"})),
+        selecting("changes", 3, json!({"app": "x"})),
+        selecting("none", 4, json!(null)),
+    ]));
+    table.apply(Event::Applied(selecting("changes", 5, json!({"all": "1"}))));
+    for (namespace, labels, expected) in [
+        (
+            "a",
+            json!({"all": "1", "app": "x", "more": "1"}),
+            &[1, 5][..],
+        ),
+        ("a", json!({"app": "x"}), &[]),
+        ("b", json!({"all": "1"}), &[]),
+    ] {
+        let pod =
+            serde_json::from_value(json!({"namespace": namespace, "labels": labels})).unwrap();
+        let mut found: Vec<u64> = table
+            .selecting(&pod)
+            .map(|one| revision(&one.metadata))
+            .collect();
+        found.sort_unstable();
+        assert_eq!(found, expected, "{namespace} {labels}");
+    }
+}

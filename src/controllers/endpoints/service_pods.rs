@@ -1,29 +1,16 @@
 //! Selects the pods of a Service and resolves their ports.
 
-use crate::cluster_state::{ClusterState, Diff, Key, PodView, key};
+use crate::cluster_state::{ClusterState, Diff, Key, PodView, key, service_selector};
 use k8s_openapi::api::core::v1::{
     ContainerPort, ObjectReference, Service, ServicePort, ServiceSpec,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The Service's pod selector. `None`: it has none, or is an ExternalName Service, so that somebody else manages its
-/// endpoints.
-pub fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
-    let spec = service.spec.as_ref()?;
-    let selector = spec.selector.as_ref().filter(|labels| !labels.is_empty())?;
-    (spec.type_.as_deref() != Some("ExternalName")).then_some(selector)
-}
-
 pub fn is_headless(spec: &ServiceSpec) -> bool {
     spec.cluster_ip.as_deref() == Some("None")
-}
-
-fn selects(service: &Service, pod: &PodView) -> bool {
-    let labels = pod.labels();
-    selector(service).is_some_and(|selector| selector.iter().all(|(k, v)| labels.get(k) == Some(v)))
 }
 
 /// IP families of the Service, primary one first.
@@ -47,12 +34,14 @@ pub fn pods<'a>(
     ending: bool,
 ) -> impl Iterator<Item = (&'a Arc<PodView>, &'a str)> {
     let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
-    let pods = selector(service).into_iter().flat_map(move |labels| {
-        let labels = labels
-            .iter()
-            .map(|(label, value)| (label.as_str(), value.as_str()));
-        state.pods.with_labels(namespace, labels)
-    });
+    let pods = service_selector(service)
+        .into_iter()
+        .flat_map(move |labels| {
+            let labels = labels
+                .iter()
+                .map(|(label, value)| (label.as_str(), value.as_str()));
+            state.pods.with_labels(namespace, labels)
+        });
     pods.filter(move |pod| !pod.is_finished() && (ending || !pod.is_terminating()))
         .filter_map(move |pod| Some((pod, address(pod, family)?)))
 }
@@ -107,16 +96,10 @@ pub fn services_for_pod(state: &ClusterState, diff: &Diff<PodView>) -> Vec<Key> 
     {
         return Vec::new();
     }
-    let Some(pod) = diff.latest() else {
-        return Vec::new();
-    };
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let pods = || [&diff.old, &diff.new].into_iter().flatten();
-    let services = state.services.in_namespace(namespace);
-    services
-        .filter(|service| pods().any(|pod| selects(service, pod)))
-        .map(|service| key(&service.metadata))
-        .collect()
+    let pods = [&diff.old, &diff.new].into_iter().flatten();
+    let services = pods.flat_map(|pod| state.services.selecting(&pod.metadata));
+    let keys: BTreeSet<Key> = services.map(|service| key(&service.metadata)).collect();
+    keys.into_iter().collect()
 }
 
 /// The fields of a pod that affect endpoints and can change.

@@ -80,7 +80,7 @@ fn zone(node: Option<&Node>) -> Option<String> {
 }
 
 fn sync_service(state: &ClusterState, service: &Service) -> Plan {
-    let (Some(spec), Some(_)) = (&service.spec, service_pods::selector(service)) else {
+    let (Some(spec), Some(_)) = (&service.spec, cluster_state::service_selector(service)) else {
         return Plan::default();
     };
     let mut groups: Vec<Group> = Vec::new();

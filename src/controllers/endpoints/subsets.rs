@@ -86,7 +86,7 @@ fn delete_without_service(state: &ClusterState, key: &Key) -> Plan {
 }
 
 fn sync_service(state: &ClusterState, service: &Service, key: &Key) -> Plan {
-    let (Some(spec), Some(_)) = (&service.spec, service_pods::selector(service)) else {
+    let (Some(spec), Some(_)) = (&service.spec, cluster_state::service_selector(service)) else {
         return Plan::default();
     };
     let mut subsets = subsets(state, service);

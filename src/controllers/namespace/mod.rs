@@ -59,8 +59,10 @@ impl Controller for Namespaces {
             // A terminating namespace waits for its last pod.
             Change::Pod(diff) if diff.new.is_none() => {
                 let namespace = diff.key().map(|(namespace, _)| (String::new(), namespace));
-                let ending =
-                    |key: &Key| state.namespaces.get(key).is_some_and(|n| is_terminating(n));
+                let ending = |key: &Key| {
+                    state.namespaces.get(key).is_some_and(|n| is_terminating(n))
+                        && state.pods.in_namespace(&key.1).next().is_none()
+                };
                 namespace.filter(ending).into_iter().collect()
             }
             _ => Vec::new(),

@@ -104,16 +104,18 @@ fn controllers() -> Runner {
     Runner::new(super::all(super::Settings::test()))
 }
 
+fn client_of(server: &StandaloneServer, name: &str, group: &str) -> Client {
+    Client::new(server.api.in_process_transport(User {
+        name: name.into(),
+        groups: vec![group.into()],
+        ..User::default()
+    }))
+}
+
 impl Simulation {
     async fn new() -> Simulation {
         let server = StandaloneServer::start(Arc::new(UnreachableNodes), 10_000).await;
-        let client = |name: &str, group: &str| {
-            Client::new(server.api.in_process_transport(User {
-                name: name.into(),
-                groups: vec![group.into()],
-                ..User::default()
-            }))
-        };
+        let client = |name: &str, group: &str| client_of(&server, name, group);
         let own = client("system:kube-controller-manager", "system:authenticated");
         let source = Source {
             component: "test",

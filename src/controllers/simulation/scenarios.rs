@@ -310,3 +310,38 @@ fn evicted_pods_stay_within_the_budget() {
         }
     });
 }
+
+#[tokio::test]
+async fn one_round_empties_a_namespace_with_more_objects_than_the_history_holds() {
+    const HELD: usize = 510;
+    const MAPS: &str = "/api/v1/namespaces/large/configmaps";
+    let server =
+        super::StandaloneServer::start(std::sync::Arc::new(super::UnreachableNodes), 100).await;
+    let client = super::client_of(&server, "admin", "system:masters");
+    let create = async |path: &str, object: serde_json::Value| {
+        let content = Some(("application/json", &object));
+        client
+            .send_value(Method::POST, path, content)
+            .await
+            .unwrap();
+    };
+    create("/api/v1/namespaces", json!({"metadata": {"name": "large"}})).await;
+    for number in 0..HELD + 250 {
+        let finalizers = Some(["example.com/hold"]).filter(|_| number < HELD);
+        create(
+            MAPS,
+            json!({"metadata": {"name": format!("map-{number:04}"), "finalizers": finalizers}}),
+        )
+        .await;
+    }
+    let ending = client.send_value(Method::DELETE, "/api/v1/namespaces/large", None);
+    let ending = serde_json::from_value(ending.await.unwrap()).unwrap();
+    let round = crate::namespace::delete_contents(&client, &ending, jiff::Timestamp::now());
+    let status = round.await.unwrap().written.unwrap()["status"].to_string();
+    assert!(
+        status.contains(&format!("configmaps. has {HELD} resource")),
+        "{status}"
+    );
+    let left = client.send_value(Method::GET, MAPS, None).await.unwrap();
+    assert_eq!(list(&left, "/items").len(), HELD);
+}
