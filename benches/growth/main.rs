@@ -1,9 +1,11 @@
 //! Each operation at its usual size and at ten times that: `cargo bench --bench growth` (as root).
 //!
 //! Time and memory should grow at most tenfold. Each size has a new node. `cargo bench --bench growth -- services` runs one
-//! part: `objects`, `services`.
+//! part: `objects`, `services`, `pods`, `image`, `logs`.
 #![allow(clippy::unwrap_used)]
 
+#[path = "../../tests/common/busybox.rs"]
+mod busybox;
 #[path = "../../tests/common/mod.rs"]
 mod common;
 #[path = "../cluster/fleet.rs"]
@@ -25,9 +27,12 @@ const FACTOR: usize = 10;
 type Part = fn(&mut Meter, usize);
 
 /// Name, usual size, its unit, and the operations.
-const PARTS: [(&str, usize, &str, Part); 2] = [
+const PARTS: [(&str, usize, &str, Part); 5] = [
     ("objects", 5000, "ConfigMaps", operations::config_maps),
     ("services", 1000, "Services", operations::services),
+    ("pods", 1000, "pods", operations::pods),
+    ("image", 100, "MB of image", operations::image),
+    ("logs", 10, "MB of log", operations::logs),
 ];
 
 fn main() {

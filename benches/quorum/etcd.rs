@@ -80,9 +80,9 @@ impl Etcd {
     /// The leader according to member `asked`.
     pub fn leader(lab: &Lab, runtime: &tokio::runtime::Runtime, asked: usize) -> Option<usize> {
         let request_status = |number: usize| {
-            let WriteClient::Etcd(client, base) = write_client::etcd(lab.address(number)) else {
-                return None;
-            };
+            let WriteClient {
+                http: client, base, ..
+            } = write_client::etcd(lab.address(number));
             let request = client
                 .post(format!("{base}/v3/maintenance/status"))
                 .body("{}");

@@ -62,7 +62,7 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
     let mut leader = lab.await_voters(0, 3);
     for number in 0..2 {
         let created = runtime.block_on(async {
-            let client = write_client::api(&lab.nodes[leader]).await;
+            let client = write_client::api(&lab.nodes[leader]);
             client.create(&format!("failover-{number}")).await
         });
         assert!(created);
@@ -72,7 +72,7 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
         let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
         let mut clients = Vec::new();
         for other in &others {
-            clients.push(runtime.block_on(write_client::api(&lab.nodes[*other])));
+            clients.push(write_client::api(&lab.nodes[*other]));
         }
         let node = &mut lab.nodes[leader];
         outages.push(runtime.block_on(outage(clients, || node.kill_hard())));

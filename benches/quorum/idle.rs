@@ -3,7 +3,6 @@
 use crate::fleet::Fleet;
 use crate::gauge::{self, Rows, mib};
 use crate::lab::Lab;
-use crate::write_client;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
@@ -127,7 +126,7 @@ pub fn heartbeats(runtime: &Runtime, rows: &mut Rows) {
     let lab = Lab::cluster(3, 0);
     let leader = lab.await_voters(0, 3);
     let _fleet = runtime.block_on(async {
-        let client = write_client::client(&lab.nodes[leader]).await;
+        let client = crate::fleet::client(&lab.nodes[leader]).await;
         Fleet::start(&client, AGENTS).await
     });
     await_idle(&lab);

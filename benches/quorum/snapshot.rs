@@ -44,7 +44,7 @@ async fn fill(client: WriteClient) {
 pub fn run(runtime: &Runtime, rows: &mut Rows) {
     let mut lab = Lab::cluster(1, 0);
     let (_, empty) = join(&mut lab);
-    runtime.block_on(async { fill(write_client::api(&lab.nodes[0]).await).await });
+    runtime.block_on(fill(write_client::api(&lab.nodes[0])));
     let leader = lab.nodes[0].pid();
     gauge::reset_peak(leader);
     let before = gauge::rss_bytes(leader);

@@ -6,87 +6,78 @@
 use crate::common::TestNode;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use kube::config::{KubeConfigOptions, Kubeconfig};
-use serde_json::json;
+use http::Method;
+use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 /// Longest wait for one answer.
 const ANSWER: Duration = Duration::from_secs(10);
 
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
+
 /// A connection for writes. Its methods return whether the write was acknowledged.
 #[derive(Clone)]
-pub enum WriteClient {
-    Api(kube::Client),
-    Etcd(reqwest::Client, String),
+pub struct WriteClient {
+    pub http: reqwest::Client,
+    /// The server's URL.
+    pub base: String,
+    pub is_etcd: bool,
 }
 
 pub fn etcd(address: Ipv4Addr) -> WriteClient {
-    let client = reqwest::Client::builder().timeout(ANSWER).build().unwrap();
-    WriteClient::Etcd(client, format!("http://{address}:2379"))
+    WriteClient {
+        http: reqwest::Client::builder().timeout(ANSWER).build().unwrap(),
+        base: format!("http://{address}:2379"),
+        is_etcd: true,
+    }
 }
 
-pub async fn client(node: &TestNode) -> kube::Client {
-    let file = Kubeconfig::read_from(node.kubeconfig()).unwrap();
-    let options = KubeConfigOptions::default();
-    let mut config = kube::Config::from_custom_kubeconfig(file, &options)
-        .await
-        .unwrap();
-    config.read_timeout = Some(ANSWER);
-    config.default_retry = false;
-    kube::Client::try_from(config).unwrap()
-}
-
-pub async fn api(node: &TestNode) -> WriteClient {
-    WriteClient::Api(client(node).await)
+pub fn api(node: &TestNode) -> WriteClient {
+    let config = std::fs::read_to_string(node.kubeconfig()).unwrap();
+    let config: Value = serde_saphyr::from_str(&config).unwrap();
+    let text = |pointer: &str| config.pointer(pointer).and_then(Value::as_str).unwrap();
+    let pem = |pointer: &str| BASE64_STANDARD.decode(text(pointer)).unwrap();
+    let authorities = pem("/clusters/0/cluster/certificate-authority-data");
+    let identity =
+        ["certificate", "key"].map(|part| pem(&format!("/users/0/user/client-{part}-data")));
+    let http = reqwest::Client::builder()
+        .tls_certs_only(reqwest::Certificate::from_pem_bundle(&authorities).unwrap())
+        .identity(reqwest::Identity::from_pem(&identity.concat()).unwrap());
+    WriteClient {
+        http: http.timeout(ANSWER).build().unwrap(),
+        base: text("/clusters/0/cluster/server").to_owned(),
+        is_etcd: false,
+    }
 }
 
 impl WriteClient {
     /// Creates the key that [`WriteClient::put`] overwrites.
     pub async fn create(&self, key: &str) -> bool {
-        match self {
-            WriteClient::Api(client) => {
-                let body =
-                    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": key}});
-                let path = "/api/v1/namespaces/default/configmaps";
-                send(client, http::Method::POST, path, &body).await
-            }
-            WriteClient::Etcd(..) => self.put(key, "").await,
+        if self.is_etcd {
+            return self.put(key, "").await;
         }
+        let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": key}});
+        self.send(Method::POST, CONFIG_MAPS, &body).await
     }
 
     pub async fn put(&self, key: &str, value: &str) -> bool {
-        match self {
-            WriteClient::Api(client) => {
-                let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": key},
-                    "data": {"value": value}});
-                let path = format!("/api/v1/namespaces/default/configmaps/{key}");
-                send(client, http::Method::PUT, &path, &body).await
-            }
-            WriteClient::Etcd(client, base) => {
-                let body = json!({"key": BASE64_STANDARD.encode(key), "value": BASE64_STANDARD.encode(value)});
-                let sent = client.post(format!("{base}/v3/kv/put")).json(&body).send();
-                match sent.await {
-                    // The connection can only be reused once the answer is read.
-                    Ok(answer) => answer.status().is_success() && answer.bytes().await.is_ok(),
-                    Err(_) => false,
-                }
-            }
+        if self.is_etcd {
+            let body =
+                json!({"key": BASE64_STANDARD.encode(key), "value": BASE64_STANDARD.encode(value)});
+            return self.send(Method::POST, "/v3/kv/put", &body).await;
+        }
+        let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": key}, "data": {"value": value}});
+        self.send(Method::PUT, &format!("{CONFIG_MAPS}/{key}"), &body)
+            .await
+    }
+
+    async fn send(&self, method: Method, path: &str, body: &Value) -> bool {
+        let request = self.http.request(method, format!("{}{path}", self.base));
+        match request.json(body).send().await {
+            // The connection can only be reused once the answer is read.
+            Ok(answer) => answer.status().is_success() && answer.bytes().await.is_ok(),
+            Err(_) => false,
         }
     }
-}
-
-async fn send(
-    client: &kube::Client,
-    method: http::Method,
-    path: &str,
-    body: &serde_json::Value,
-) -> bool {
-    let request = http::Request::builder()
-        .method(method)
-        .uri(path)
-        .header(http::header::CONTENT_TYPE, "application/json")
-        .body(body.to_string().into_bytes())
-        .unwrap();
-    client.request_text(request).await.is_ok()
 }

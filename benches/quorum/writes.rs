@@ -1,8 +1,7 @@
 //! Durable writes per second and their latency on a quorum of three, in alternation with etcd.
 
-use crate::common::TestNode;
 use crate::etcd::Etcd;
-use crate::gauge::{Comparison, Rows};
+use crate::gauge::{self, Comparison, Rows};
 use crate::lab::Lab;
 use crate::write_client::{self, WriteClient};
 use std::time::{Duration, Instant};
@@ -14,9 +13,10 @@ const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(2);
 const WRITERS: [(usize, &str); 2] = [(1, "≥ 1.5 × etcd"), (16, "≥ 2 × etcd")];
 
-/// Adds a round's writes per second, and its median and 99th percentile of latency in milliseconds.
-async fn round(figures: &mut [Comparison; 3], index: usize, clients: Vec<WriteClient>) {
+/// Adds a round's writes per second, its median and 99th percentile of latency, and the machine's CPU time per write.
+async fn round(figures: &mut [Comparison; 4], index: usize, clients: Vec<WriteClient>) {
     let (start, writers) = (Instant::now(), clients.len());
+    let ticks = gauge::machine_ticks();
     let tasks = clients.into_iter().enumerate().map(|(writer, client)| {
         tokio::spawn(async move {
             let mut took = Vec::new();
@@ -33,20 +33,16 @@ async fn round(figures: &mut [Comparison; 3], index: usize, clients: Vec<WriteCl
         })
     });
     let mut took = futures::future::try_join_all(tasks).await.unwrap().concat();
-    let [rates, medians, highest] = figures;
+    let [rates, medians, highest, cpu] = figures;
+    cpu.add(
+        index,
+        (gauge::machine_ticks() - ticks) as f64 * 10.0 / took.len() as f64,
+    );
     rates.add(index, took.len() as f64 / start.elapsed().as_secs_f64());
     took.sort_unstable();
     let millis = |percent: usize| took[took.len() * percent / 100].as_secs_f64() * 1000.0;
     medians.add(index, millis(50));
     highest.add(index, millis(99));
-}
-
-async fn coracle_clients(node: &TestNode, count: usize) -> Vec<WriteClient> {
-    let mut clients = Vec::new();
-    for _ in 0..count {
-        clients.push(write_client::api(node).await);
-    }
-    clients
 }
 
 pub fn run(runtime: &Runtime, rows: &mut Rows) {
@@ -59,7 +55,7 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
         .unwrap_or(0);
     let names = &["Coracle", "etcd"][..=usize::from(etcd.is_some())];
     runtime.block_on(async {
-        let first = write_client::api(&lab.nodes[leader]).await;
+        let first = write_client::api(&lab.nodes[leader]);
         let their_first = write_client::etcd(lab.address(their_leader));
         for key in 0..KEYS {
             let key = format!("key-{key}");
@@ -72,10 +68,10 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
             }
         }
         for (writers, budget) in WRITERS {
-            let mut figures = [(); 3].map(|()| Comparison::new(names.to_vec()));
+            let mut figures = [(); 4].map(|()| Comparison::new(names.to_vec()));
             for _ in 0..ROUNDS {
-                let clients = coracle_clients(&lab.nodes[leader], writers).await;
-                round(&mut figures, 0, clients).await;
+                let connect = |_| write_client::api(&lab.nodes[leader]);
+                round(&mut figures, 0, (0..writers).map(connect).collect()).await;
                 if etcd.is_some() {
                     let connect = |_| write_client::etcd(lab.address(their_leader));
                     round(&mut figures, 1, (0..writers).map(connect).collect()).await;
@@ -85,6 +81,7 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
                 ("durable writes/s of 1 KiB", budget),
                 ("p50 ms", ""),
                 ("p99 ms", ""),
+                ("CPU ms of the machine per write", ""),
             ];
             for ((what, budget), figure) in kinds.into_iter().zip(figures) {
                 let what = format!("3 voters, {writers} writers, {what}");

@@ -1,21 +1,25 @@
 //! A large cluster of real nodes on one machine: `cargo bench --bench scale -- [NODES [PODS]]` (as root).
 //!
 //! The default is 200 nodes with 5,000 pods. Each node is a process in namespaces of its own, and each pod a real
-//! container that sleeps. The pods are deployed and replaced, then a third of the nodes is cut off and brought back.
-//! Run it with two sizes to see what grows faster than the cluster.
+//! container that sleeps. The pods are deployed and replaced, one Deployment after the other. Then a third of the nodes
+//! is cut off and brought back. Run it with two sizes to see what grows faster than the cluster.
 #![allow(clippy::unwrap_used)]
 
-#[path = "../tests/common/busybox.rs"]
+#[path = "../../tests/common/busybox.rs"]
 mod busybox;
-#[path = "../tests/common/mod.rs"]
+#[path = "../../tests/common/mod.rs"]
 mod common;
+mod echo;
+#[path = "../gauge/mod.rs"]
 mod gauge;
-#[path = "../tests/cluster/lab.rs"]
+#[path = "../../tests/cluster/lab.rs"]
 #[allow(dead_code)]
 mod lab;
+mod priority;
 
 use gauge::{Rows, mib, seconds};
 use lab::Lab;
+use priority::Priority;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -31,6 +35,8 @@ const IDLE_WATCHED: Duration = Duration::from_secs(30);
 
 struct Cluster {
     lab: Lab,
+    /// Dropped after the nodes have ended.
+    _priority: Priority,
     leader: usize,
     pods_each: usize,
     rows: Rows,
@@ -53,6 +59,7 @@ fn main() {
     lab.join_nodes(SERVERS, 0);
     let mut cluster = Cluster {
         leader: lab.await_voters(0, SERVERS),
+        _priority: Priority::of(lab.nodes.iter().map(common::TestNode::pid)),
         lab,
         pods_each: pods / DEPLOYMENTS,
         rows: Rows::default(),
@@ -112,11 +119,17 @@ impl Cluster {
 
     fn idle(&mut self, what: &str) {
         std::thread::sleep(IDLE_WATCHED);
-        let before = self.ticks();
+        let pid = self.lab.nodes[self.leader].pid();
+        let (before, packets) = (self.ticks(), echo::received_packets(pid));
         std::thread::sleep(IDLE_WATCHED);
+        let rate = (echo::received_packets(pid) - packets) as f64 / IDLE_WATCHED.as_secs_f64();
         let (leader, agent) = self.cpu_since(&before);
         let [leader, agent] = [leader, agent].map(|used| used * 100.0 / IDLE_WATCHED.as_secs_f64());
-        let shares = format!("leader {leader:.2} % of a core, an agent {agent:.2} %");
+        let echo = echo::cpu_percent(&self.lab, self.leader, rate);
+        let shares = format!(
+            "leader {leader:.2} % of a core, an agent {agent:.2} %; an echo of the leader's {rate:.0} packets a second {echo:.2} %, ratio {:.1}",
+            leader / echo
+        );
         self.rows.push(
             format!("idle {what}: CPU"),
             shares,
@@ -158,7 +171,7 @@ impl Cluster {
             let generation = line.split(' ').next().unwrap_or_default();
             **line == format!("{generation} {generation} {all} {all} {all}")
         };
-        lines.iter().filter(is_done).count() == DEPLOYMENTS
+        !lines.is_empty() && lines.iter().filter(is_done).count() == lines.len()
     }
 
     fn join(&mut self, nodes: usize) {
@@ -176,22 +189,22 @@ impl Cluster {
 
     /// Creates or changes the Deployments.
     fn roll_out(&self, version: usize) {
-        let objects = (0..DEPLOYMENTS).flat_map(|number| {
+        for number in 0..DEPLOYMENTS {
             let name = format!("app-{number}");
             let pod = json!({"terminationGracePeriodSeconds": 0, "containers": [
                 {"name": "main", "image": IMAGE, "command": ["sleep", format!("{version}000000")]}]});
-            [
+            let items = [
                 json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
                     "spec": {"replicas": self.pods_each, "selector": {"matchLabels": {"app": name}},
                         "template": {"metadata": {"labels": {"app": name}}, "spec": pod}}}),
                 json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
                     "spec": {"selector": {"app": name}, "ports": [{"port": 80}]}}),
-            ]
-        });
-        let items: Vec<_> = objects.collect();
-        self.lab.nodes[0]
-            .apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string());
-        self.await_state("the rollout", Cluster::is_rolled_out);
+            ];
+            let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
+            self.lab.nodes[0].apply(&list.to_string());
+            self.await_state("the rollout", Cluster::is_rolled_out);
+            eprintln!("{name} has version {version}");
+        }
     }
 
     fn set_link(&self, node: usize, state: &str) {
