@@ -27,11 +27,14 @@ async fn every_member_writes_and_reads() {
     cluster.close().await;
 }
 
-#[tokio::test]
+// In virtual time, so that a busy machine does not delay the next write.
+#[tokio::test(start_paused = true)]
 async fn a_stream_of_writes_costs_one_message_for_each_follower() {
     const WRITES: usize = 200;
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
+    // Members read when they join, and for a while get all news at once.
+    tokio::time::sleep(Duration::from_secs(2)).await;
     let before = cluster.net.calls.load(Ordering::Relaxed);
     for number in 0..WRITES {
         create(&cluster[leader], &format!("a/{number}")).await;
