@@ -3,23 +3,15 @@
 use super::Replica;
 use super::request::ReplicatedCollection;
 use super::rows::Lookup;
-use super::transport::{TransportState, key_of, remove_unreferenced};
+use super::transport::{TransportState, remove_unreferenced};
 use crate::client::object_versions::ObjectVersion;
 use crate::client::{Lines, object_path};
+use crate::object::json_text;
 use crate::store::Key;
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http::Request;
-use serde::Deserialize;
-use serde_json::Value;
 use std::sync::Arc;
-
-#[derive(Deserialize)]
-struct WatchEvent {
-    #[serde(rename = "type")]
-    kind: String,
-    object: Value,
-}
 
 /// Returns the same body. Each line is stored before it is passed on, so that the client never acts on something the
 /// replica lacks.
@@ -86,26 +78,27 @@ async fn refresh(shared: &Arc<TransportState>, line: &[u8]) {
 }
 
 fn version_of(json: &[u8]) -> Option<String> {
-    let object: Value = serde_json::from_slice(json).ok()?;
-    object["metadata"]["resourceVersion"]
-        .as_str()
-        .map(str::to_owned)
+    let version = json_text::at(json, "/metadata/resourceVersion")?;
+    Some(json_text::string(version)?.into_owned())
 }
 
+/// Stores the text as it came: every agent gets every change of an EndpointSlice, so decoding it would add up.
 async fn note(replica: &Replica, of: ReplicatedCollection, line: &Bytes) {
-    // Bookmarks and errors contain no objects.
-    let Ok(WatchEvent { kind, object }) = serde_json::from_slice(line) else {
+    let Some(object) = json_text::field(line, "object") else {
         return;
     };
-    let Some(key) = key_of(of, &object) else {
+    let [namespace, name] =
+        ["/metadata/namespace", "/metadata/name"].map(|at| json_text::text(object, at));
+    // Bookmarks and errors have no name.
+    if name.is_empty() {
         return;
-    };
-    match kind.as_str() {
-        "ADDED" | "MODIFIED" => {
-            replica
-                .store(key, Some(Bytes::from(object.to_string())))
-                .await;
-        }
+    }
+    let key = of.key(
+        Some(&*namespace).filter(|namespace| !namespace.is_empty()),
+        &name,
+    );
+    match &*json_text::text(line, "/type") {
+        "ADDED" | "MODIFIED" => replica.store(key, Some(line.slice_ref(object))).await,
         "DELETED" => {
             replica.update(move |rows| rows.remove(&key)).await;
             if of == ReplicatedCollection::Pods {
