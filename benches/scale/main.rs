@@ -1,8 +1,8 @@
 //! A large cluster of real nodes on one machine: `cargo bench --bench scale -- [NODES [PODS]]` (as root).
 //!
 //! The default is 200 nodes with 5,000 pods. Each node is a process in namespaces of its own, and each pod a real
-//! container that sleeps. The pods are deployed and replaced, one Deployment after the other. Then a third of the nodes
-//! is cut off and brought back. Run it with two sizes to see what grows faster than the cluster.
+//! container that sleeps. The pods are deployed and replaced, get Services, and some are replaced again. Then a third of
+//! the nodes is cut off and brought back. Run it with two sizes to see what grows faster than the cluster.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../../tests/common/busybox.rs"]
@@ -24,7 +24,6 @@ use serde_json::json;
 use std::time::{Duration, Instant};
 
 const SERVERS: usize = 3;
-/// Each has a Service.
 const DEPLOYMENTS: usize = 10;
 /// Agents that join at the same time.
 const JOINING: usize = 8;
@@ -69,9 +68,18 @@ fn main() {
     });
     cluster.idle("without pods");
     if cluster.pods_each > 0 {
-        cluster.phase(&format!("{pods} pods start"), |cluster| cluster.roll_out(1));
+        cluster.phase(&format!("{pods} pods start"), |cluster| {
+            cluster.roll_out(DEPLOYMENTS, 1);
+        });
+        cluster.phase("all pods are replaced", |cluster| {
+            cluster.roll_out(DEPLOYMENTS, 2);
+        });
+        // Each change of a Service's endpoints is work for every node, and here all nodes share the processor.
+        cluster.phase("each Deployment gets a Service", |cluster| cluster.expose());
         cluster.idle("with pods");
-        cluster.phase("all pods are replaced", |cluster| cluster.roll_out(2));
+        cluster.phase("the pods behind one Service are replaced", |cluster| {
+            cluster.roll_out(1, 3);
+        });
     }
     let lost = nodes - nodes / 3..nodes;
     cluster.phase(
@@ -187,24 +195,37 @@ impl Cluster {
         self.await_state("all nodes", |cluster| cluster.ready_nodes() == nodes);
     }
 
-    /// Creates or changes the Deployments.
-    fn roll_out(&self, version: usize) {
-        for number in 0..DEPLOYMENTS {
+    /// Creates or changes the first `count` Deployments, one after the other.
+    fn roll_out(&self, count: usize, version: usize) {
+        for number in 0..count {
             let name = format!("app-{number}");
             let pod = json!({"terminationGracePeriodSeconds": 0, "containers": [
                 {"name": "main", "image": IMAGE, "command": ["sleep", format!("{version}000000")]}]});
-            let items = [
-                json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
-                    "spec": {"replicas": self.pods_each, "selector": {"matchLabels": {"app": name}},
-                        "template": {"metadata": {"labels": {"app": name}}, "spec": pod}}}),
-                json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
-                    "spec": {"selector": {"app": name}, "ports": [{"port": 80}]}}),
-            ];
-            let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
-            self.lab.nodes[0].apply(&list.to_string());
+            let deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
+                "spec": {"replicas": self.pods_each, "selector": {"matchLabels": {"app": name}},
+                    "template": {"metadata": {"labels": {"app": name}}, "spec": pod}}});
+            self.lab.nodes[0].apply(&deployment.to_string());
             self.await_state("the rollout", Cluster::is_rolled_out);
             eprintln!("{name} has version {version}");
         }
+    }
+
+    /// Creates the Services, and waits until the last node has rules for all.
+    fn expose(&self) {
+        for number in 0..DEPLOYMENTS {
+            let name = format!("app-{number}");
+            let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
+                "spec": {"selector": {"app": name}, "ports": [{"port": 80}]}});
+            self.lab.nodes[0].apply(&service.to_string());
+        }
+        self.await_state("the rules", |cluster| {
+            let mut nft = cluster.lab.command_in(cluster.lab.nodes.len() - 1, "nft");
+            let rules = common::run(nft.args(["list", "ruleset"])).stdout;
+            rules
+                .matches(&format!("numgen random mod {} ", cluster.pods_each))
+                .count()
+                == DEPLOYMENTS
+        });
     }
 
     fn set_link(&self, node: usize, state: &str) {

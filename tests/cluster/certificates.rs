@@ -58,6 +58,11 @@ fn the_certificate_authority_is_rotated_without_downtime() {
     let mut lab = Lab::cluster(2, 1);
     let addresses: Vec<String> = (0..4).map(|node| lab.address(node).to_string()).collect();
     await_current(&lab.nodes[0], 3, 1);
+    // Programs with a right clock accept the certificates for a year, also if this machine's is not marked synchronised.
+    let soon = (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(360 * 24)).to_string();
+    for line in certs(&lab.nodes[0]) {
+        assert!(line[3] > soon, "{line:?}");
+    }
     let first = authorities(&lab.nodes[0]);
     let directory = tempfile::tempdir().unwrap();
     let old = directory.path().join("old.kubeconfig");
