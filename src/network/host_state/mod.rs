@@ -20,7 +20,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -63,6 +63,21 @@ pub struct RecordedResources {
 
 fn record_path(config: &NetworkConfig) -> PathBuf {
     config.leases_dir.join(RECORD_FILE)
+}
+
+/// Replaces the record, if it differs from the `current` text.
+fn write_record(path: PathBuf, current: impl FnOnce() -> Vec<u8>) -> Result<(), NetworkError> {
+    /// Writers share the temporary file, and the last one must have the newest text.
+    static WRITING: Mutex<()> = Mutex::new(());
+    let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let text = current();
+    if std::fs::read(&path).is_ok_and(|present| present == text) {
+        return Ok(());
+    }
+    let fresh = path.with_extension("new");
+    std::fs::write(&fresh, text)
+        .and_then(|()| std::fs::rename(&fresh, &path))
+        .map_err(|cause| NetworkError::Leases { path, cause })
 }
 
 /// Recorded resources of this configuration. Empty if no node ran since the last boot.
@@ -171,22 +186,16 @@ impl Network {
 
     /// Records the resources of all owners, if they changed.
     pub(super) fn record_resources(&self) -> Result<(), NetworkError> {
-        let parts = self.registered_owners();
-        let of_part = |part: &dyn HostStateOwner| RecordedResources {
-            part: part.name().to_owned(),
-            traces: part.resources(),
-        };
-        let mut all = vec![of_part(self)];
-        all.extend(parts.iter().map(|part| of_part(&**part)));
-        let text = serde_json::to_vec(&all).unwrap_or_default();
-        let path = record_path(&self.config);
-        if std::fs::read(&path).is_ok_and(|present| present == text) {
-            return Ok(());
-        }
-        let fresh = path.with_extension("new");
-        std::fs::write(&fresh, text)
-            .and_then(|()| std::fs::rename(&fresh, &path))
-            .map_err(|cause| NetworkError::Leases { path, cause })
+        write_record(record_path(&self.config), || {
+            let parts = self.registered_owners();
+            let of_part = |part: &dyn HostStateOwner| RecordedResources {
+                part: part.name().to_owned(),
+                traces: part.resources(),
+            };
+            let mut all = vec![of_part(self)];
+            all.extend(parts.iter().map(|part| of_part(&**part)));
+            serde_json::to_vec(&all).unwrap_or_default()
+        })
     }
 
     /// Restores resources that other programs remove or change, until `stop`.
@@ -307,5 +316,23 @@ async fn next_event(
                 tokio::time::sleep(ERROR_PAUSE).await;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn owners_may_record_at_the_same_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let write =
+            |number: u8| write_record(dir.path().join(RECORD_FILE), || vec![number]).unwrap();
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| (0..100).for_each(write));
+            }
+        });
     }
 }
