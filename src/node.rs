@@ -15,6 +15,7 @@ pub mod cluster_seed;
 pub mod cluster_upgrade;
 mod dns;
 pub mod host_record;
+mod http_message;
 mod image_archives;
 mod ingress;
 mod join_policy;

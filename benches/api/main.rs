@@ -2,7 +2,7 @@
 //!
 //! Peers are upstream's control plane, if `kube-apiserver` and `etcd` are installed, and the binary that
 //! `CORACLE_PEER_BIN` names. `cargo bench --bench api -- reads` runs one part: `writes`, `reads`, `watches`, `pods`,
-//! `idle`, `ten-thousand`.
+//! `idle`, `definitions`, `ten-thousand`, `size`.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../../tests/common/busybox.rs"]
@@ -23,6 +23,17 @@ mod watches;
 use gauge::Rows;
 use server::Server;
 
+const PARTS: [&str; 8] = [
+    "writes",
+    "reads",
+    "watches",
+    "pods",
+    "idle",
+    "definitions",
+    "ten-thousand",
+    "size",
+];
+
 fn main() {
     if !common::is_root() {
         println!("benches/api needs root: it starts a whole node. NOT RUN.");
@@ -35,7 +46,7 @@ fn main() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build().unwrap();
     let mut rows = Rows::default();
-    for part in ["writes", "reads", "watches", "pods", "idle", "ten-thousand"] {
+    for part in PARTS {
         if !selected.is_empty() && !selected.iter().any(|word| word == part) {
             continue;
         }
@@ -47,6 +58,8 @@ fn main() {
                 "watches" => watches::run(&servers, &mut rows).await,
                 "pods" => pods::run(&mut servers, &mut rows).await,
                 "idle" => footprint::idle(&servers, &mut rows).await,
+                "definitions" => footprint::definitions(&servers, &mut rows).await,
+                "size" => footprint::programs(&servers, &mut rows),
                 _ => footprint::ten_thousand(&servers, &mut rows).await,
             }
         });

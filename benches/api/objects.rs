@@ -2,9 +2,11 @@
 
 use crate::connection::Endpoint;
 use http::Method;
+use serde_json::{Map, json};
 
 pub const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 pub const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
+pub const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 /// Clients that fill a server.
 const WRITERS: usize = 16;
 
@@ -25,6 +27,27 @@ pub fn deployment(name: &str) -> String {
         "env":[{{"name":"MODE","value":"fast"}},{{"name":"LOG","value":"info"}}],"resources":{{"requests":{{"cpu":"50m","memory":"32Mi"}}}},
         "readinessProbe":{{"httpGet":{{"path":"/ready","port":"web"}}}}}}]}}}}}}}}"#
     )
+}
+
+/// A definition with 400 fields and 85 KB. Most of it is descriptions, as in those of operators.
+pub fn definition(number: usize) -> String {
+    let fields = |count: usize, schema: &dyn Fn(usize) -> serde_json::Value| {
+        let named = (0..count).map(|field| (format!("field{field}"), schema(field)));
+        json!({"type": "object", "properties": named.collect::<Map<_, _>>()})
+    };
+    let spec = fields(40, &|group| {
+        fields(9, &|field| {
+            let text = format!("Field {field} of group {group} of kind {number}. ").repeat(6);
+            json!({"type": "string", "description": text})
+        })
+    });
+    let schema = json!({"type": "object", "properties": {"spec": spec}});
+    json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": format!("kind{number}s.bench.example")},
+        "spec": {"group": "bench.example", "scope": "Namespaced",
+            "names": {"plural": format!("kind{number}s"), "kind": format!("Kind{number}")},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}}]}})
+    .to_string()
 }
 
 /// Creates the objects `object(0)` to `object(count - 1)` in `collection`.

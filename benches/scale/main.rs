@@ -154,6 +154,15 @@ impl Cluster {
         let began = Instant::now();
         while !condition(self) {
             let log = || common::tail(&self.lab.nodes[self.leader].log(), 30);
+            for node in &self.lab.nodes {
+                let log = || common::tail(&node.log(), 30);
+                assert!(
+                    gauge::rss_bytes(node.pid()) > 0,
+                    "{} has ended:\n{}",
+                    node.name,
+                    log()
+                );
+            }
             assert!(began.elapsed() < PATIENCE, "waiting for {what}:\n{}", log());
             std::thread::sleep(Duration::from_secs(1));
         }

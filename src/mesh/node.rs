@@ -27,7 +27,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 /// How long opening a stream may take, dialling included.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -401,13 +401,22 @@ impl Mesh {
             });
         }
         let started = Instant::now();
-        let sent = AtomicBool::new(false);
+        let is_decided = Arc::new(AtomicBool::new(false));
         let used = Mutex::new(None);
         let attempt = async {
             let link = self.shared.reach(to, service).await?;
             *used.lock().unwrap_or_else(PoisonError::into_inner) = Some(link.clone());
             let left = deadline.saturating_sub(started.elapsed());
-            let answer = connection::call(&link, service, request, left, bytes_max, &sent).await;
+            let (over, is_decided) = (link.clone(), is_decided.clone());
+            // On QUIC's thread, the request and the end of its stream leave in one packet.
+            let calling = self.shared.thread.handle().spawn(async move {
+                connection::call(&over, service, request, left, bytes_max, &is_decided).await
+            });
+            let answer = AbortOnDropHandle::new(calling).await;
+            let answer = answer.unwrap_or_else(|error| {
+                let cause = error.to_string();
+                Err(CallError::Lost { to, service, cause })
+            });
             if answer.is_ok() {
                 link.record_answer();
             }
@@ -416,7 +425,7 @@ impl Mesh {
         if let Ok(outcome) = timeout(deadline, attempt).await {
             return outcome;
         }
-        if !sent.load(Ordering::Relaxed) {
+        if !is_decided.swap(true, Ordering::Relaxed) {
             return Err(self.shared.unreachable(to));
         }
         let used = used.lock().unwrap_or_else(PoisonError::into_inner).take();

@@ -3,20 +3,28 @@
 //! The forwarding server has authenticated the user and passes on the identity. It is trusted: servers hold the keys to
 //! impersonate anyone.
 
+use super::http_message::{HttpRequest, HttpResponse};
 use super::raft_transport::servers_only;
 use super::tunnel;
 use crate::api::{Api, LeaderRoute, LeaderTransport, User};
 use crate::client::https::ConnectionUse;
-use crate::mesh::{Duplex, Handler, Mesh, Peer, PeerId, Purpose, Refusal, Service};
+use crate::mesh::rpc::{self, Router};
+use crate::mesh::{
+    CallError, Duplex, Handler, Mesh, Peer, PeerId, Purpose, Reason, Refusal, Service,
+};
 use crate::raft::MembershipControl;
 use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use http::{HeaderValue, Request, Response, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use std::time::Duration;
 
 /// The header with the authenticated user.
 const USER: &str = "coracle-user";
+/// Time for the update of a Lease, after which upstream's holders give up too (`renewDeadline`).
+const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct LeaderClient {
     pub control: MembershipControl,
@@ -41,24 +49,52 @@ impl LeaderTransport for LeaderClient {
             return LeaderRoute::Unknown;
         };
         request.headers_mut().insert(USER, said);
-        let mesh = self.mesh.clone();
-        // May come from any client of this server when its disk is full.
-        let purpose = match ConnectionUse::of(request.uri()) {
-            ConnectionUse::Watch => Purpose::User,
-            ConnectionUse::Requests => Purpose::Request,
+        let (mesh, leader) = (self.mesh.clone(), PeerId(leader));
+        let forwarding = async move {
+            let response = if is_lease_update(&request) && HttpRequest::can_carry(&request) {
+                send_as_call(&mesh, leader, request).await
+            } else {
+                send_on_stream(&mesh, leader, request).await
+            };
+            response.unwrap_or_else(|error| unavailable(&error))
         };
-        LeaderRoute::Forwarded(
-            async move {
-                match mesh.open(PeerId(leader), Service::Leases, purpose).await {
-                    Ok(stream) => tunnel::send_request(stream, request)
-                        .await
-                        .unwrap_or_else(|error| unavailable(&error)),
-                    Err(error) => unavailable(&error),
-                }
-            }
-            .boxed(),
-        )
+        LeaderRoute::Forwarded(forwarding.boxed())
     }
+}
+
+/// Most requests of an idle cluster are these.
+fn is_lease_update(request: &Request<Body>) -> bool {
+    let path = request.uri().path();
+    request.method() == Method::PUT && path.starts_with("/apis/coordination.k8s.io/")
+}
+
+async fn send_as_call(
+    mesh: &Mesh,
+    leader: PeerId,
+    request: Request<Body>,
+) -> anyhow::Result<Response<Body>> {
+    let request = HttpRequest::read(request).await?;
+    match rpc::call(mesh, leader, Service::Leases, &request, LEASE_TIMEOUT).await {
+        // A leader of an older version.
+        Err(CallError::Refused { refusal, .. }) if refusal.reason == Reason::Unsupported => {
+            send_on_stream(mesh, leader, request.to_http()?).await
+        }
+        response => Ok(response?.into_http()?),
+    }
+}
+
+async fn send_on_stream(
+    mesh: &Mesh,
+    leader: PeerId,
+    request: Request<Body>,
+) -> anyhow::Result<Response<Body>> {
+    // May come from any client of this server when its disk is full.
+    let purpose = match ConnectionUse::of(request.uri()) {
+        ConnectionUse::Watch => Purpose::User,
+        ConnectionUse::Requests => Purpose::Request,
+    };
+    let stream = mesh.open(leader, Service::Leases, purpose).await?;
+    Ok(tunnel::send_request(stream, request).await?)
 }
 
 fn unavailable(error: &dyn std::fmt::Display) -> Response<Body> {
@@ -68,35 +104,68 @@ fn unavailable(error: &dyn std::fmt::Display) -> Response<Body> {
 
 /// Answers requests from other servers while this one is the leader.
 pub struct LeaderHandler {
-    pub api: Api,
-    pub control: MembershipControl,
+    api: Api,
+    control: MembershipControl,
+    calls: Router,
+}
+
+impl LeaderHandler {
+    pub fn new(api: &Api, control: &MembershipControl) -> LeaderHandler {
+        let parts = (api.clone(), control.clone());
+        let calls = Router::new().on(move |_, request: HttpRequest| {
+            let (api, control) = parts.clone();
+            async move {
+                let request = request.to_http();
+                let request =
+                    request.map_err(|e| Refusal::new(Reason::Malformed, e.to_string()))?;
+                let response = HttpResponse::read(answer(&api, &control, request).await).await;
+                response.map_err(|e| Refusal::new(Reason::Failed, e.to_string()))
+            }
+        });
+        LeaderHandler {
+            api: api.clone(),
+            control: control.clone(),
+            calls,
+        }
+    }
 }
 
 impl Handler for LeaderHandler {
+    fn admit(&self, from: &Peer) -> Result<(), Refusal> {
+        servers_only(from)
+    }
+
+    fn call(&self, from: Peer, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
+        self.calls.call(from, &request)
+    }
+
     fn admit_stream(&self, from: &Peer) -> Result<(), Refusal> {
         servers_only(from)
     }
 
     fn stream(&self, _: Peer, stream: Duplex) -> BoxFuture<'_, ()> {
-        let handle = |mut request: Request<Body>| {
-            let (api, leads) = (self.api.clone(), self.control.status().leads);
-            async move {
-                // Never forward again: two servers that each take the other for the leader would loop.
-                if !leads {
-                    return unavailable(&"this server is no longer the leader");
-                }
-                let header = request.headers_mut().remove(USER);
-                let user = header
-                    .and_then(|said| STANDARD.decode(said.as_bytes()).ok())
-                    .and_then(|said| serde_json::from_slice::<User>(&said).ok());
-                if let Some(user) = user {
-                    return api.handle(Some(user), request).await;
-                }
-                let mut response = Response::new(Body::from("the request names no user"));
-                *response.status_mut() = StatusCode::BAD_REQUEST;
-                response
-            }
-        };
+        let handle = |request| answer(&self.api, &self.control, request);
         tunnel::serve_requests(stream, handle).boxed()
     }
+}
+
+async fn answer(
+    api: &Api,
+    control: &MembershipControl,
+    mut request: Request<Body>,
+) -> Response<Body> {
+    // Never forward again: two servers that each take the other for the leader would loop.
+    if !control.status().leads {
+        return unavailable(&"this server is no longer the leader");
+    }
+    let header = request.headers_mut().remove(USER);
+    let user = header
+        .and_then(|said| STANDARD.decode(said.as_bytes()).ok())
+        .and_then(|said| serde_json::from_slice::<User>(&said).ok());
+    if let Some(user) = user {
+        return api.handle(Some(user), request).await;
+    }
+    let mut response = Response::new(Body::from("the request names no user"));
+    *response.status_mut() = StatusCode::BAD_REQUEST;
+    response
 }

@@ -161,10 +161,7 @@ impl Node {
         }));
         mesh.serve(
             Service::Leases,
-            Arc::new(LeaderHandler {
-                api: api.clone(),
-                control: control.clone(),
-            }),
+            Arc::new(LeaderHandler::new(&api, &control)),
         );
         mesh.serve(Service::Kubelet, Arc::new(KubeletHandler(own.clone())));
         let node = User {

@@ -171,12 +171,18 @@ fn validate(txn: &Txn) -> Result<usize, WriteError> {
 #[derive(Debug)]
 pub struct Proposer {
     queue: mpsc::Receiver<PendingGroup>,
+    /// Writers in the last group.
+    last_writers: usize,
 }
 
 impl Proposer {
     pub fn new() -> (ProposalQueue, Proposer) {
         let (sender, queue) = mpsc::channel(WAITING_MAX);
-        (ProposalQueue { sender }, Proposer { queue })
+        let proposer = Proposer {
+            queue,
+            last_writers: 0,
+        };
+        (ProposalQueue { sender }, proposer)
     }
 
     /// Runs until `stop`; writers that still wait then get `Closed`.
@@ -189,6 +195,7 @@ impl Proposer {
             };
             let Some(first) = first else { break };
             let group = self.gather(first).await;
+            self.last_writers = group.len();
             self.propose(&core, group, &stop).await;
         }
         self.queue.close();
@@ -201,6 +208,10 @@ impl Proposer {
     async fn gather(&mut self, first: PendingGroup) -> Vec<PendingGroup> {
         let (mut bytes, mut txns) = (first.bytes, first.txns.len());
         let mut group = vec![first];
+        if self.last_writers <= 1 && self.queue.is_empty() {
+            // A single writer has nobody to wait for.
+            return group;
+        }
         let is_open = |bytes, txns| txns < GROUP_TXNS_MAX && bytes < GROUP_BYTES;
         // Writers that were just answered are about to send their next transaction, so let them run first, for as long as
         // that brings more.

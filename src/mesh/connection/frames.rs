@@ -2,6 +2,7 @@
 
 use crate::wire::{HEADER_BYTES, Header, Kind, WireError};
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt;
 use quinn::{ReadError, ReadExactError, RecvStream, SendStream, WriteError};
 
 /// Why reading a stream failed.
@@ -44,6 +45,12 @@ pub async fn read_message(stream: &mut RecvStream, length: usize) -> Result<Byte
         message.extend_from_slice(&chunk.bytes);
     }
     Ok(message.freeze())
+}
+
+/// Reads the end of the stream if it has arrived. For a stream that is dropped before its end, quinn sends STOP_SENDING,
+/// which costs a packet and its acknowledgement.
+pub fn read_end(stream: &mut RecvStream) {
+    let _ = stream.read_chunk(1, true).now_or_never();
 }
 
 /// Writes a header and its message; the stream stays open.

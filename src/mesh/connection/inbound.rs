@@ -1,6 +1,6 @@
 //! Serves the streams that a peer opens.
 
-use super::frames::{FrameError, read_head, read_message, write_answer, write_message};
+use super::frames::{FrameError, read_end, read_head, read_message, write_answer, write_message};
 use super::outbound::CALL_PRIORITY;
 use super::{Duplex, ExtraWindowPermit, PeerConnection, StreamGuard};
 use crate::relay;
@@ -128,6 +128,7 @@ async fn call(
             None
         };
         let request = read_message(&mut stream.receive, bytes).await.ok()?;
+        read_end(&mut stream.receive);
         Some(served.handler.call(link.peer.clone(), request).await)
     };
     // Resolves when the caller cancels: it stops the stream of the answer.
@@ -138,7 +139,8 @@ async fn call(
     };
     match outcome {
         Ok(Some(Ok(answer))) if answer.len() <= shared.limits.message_bytes_max => {
-            let _ = write_answer(&mut stream.send, Kind::Answer, answer).await;
+            // On QUIC's thread, the answer and the end of its stream leave in one packet.
+            shared.thread.handle().spawn(stream.answer(answer));
         }
         Ok(Some(Ok(answer))) => {
             let message = format!("an answer has {} bytes", answer.len());
@@ -182,6 +184,10 @@ fn close_for_violation(shared: &Arc<MeshState>, link: &Arc<PeerConnection>, erro
 }
 
 impl Incoming {
+    async fn answer(mut self, answer: Bytes) {
+        let _ = write_answer(&mut self.send, Kind::Answer, answer).await;
+    }
+
     /// The message after the header; `None` if the peer aborted.
     pub async fn message(&mut self, length: usize) -> Option<Bytes> {
         read_message(&mut self.receive, length).await.ok()

@@ -1,6 +1,6 @@
 //! Opens streams to a peer.
 
-use super::frames::{FrameError, read_head, read_message, write_message};
+use super::frames::{FrameError, read_end, read_head, read_message, write_message};
 use super::{Duplex, PeerConnection, Purpose, StreamGuard};
 use crate::error::CallError;
 use crate::service::Service;
@@ -48,14 +48,15 @@ impl Drop for Exchange {
     }
 }
 
-/// Sends one request and returns the answer. Sets `sent` as soon as the peer may act on it.
+/// Sends one request and returns the answer. Sets `is_decided` as soon as the peer may act on the request, and sends
+/// nothing if the caller has set it first.
 pub async fn call(
     link: &Arc<PeerConnection>,
     service: Service,
     request: Bytes,
     left: Duration,
     answer_bytes_max: usize,
-    sent: &AtomicBool,
+    is_decided: &AtomicBool,
 ) -> Result<Bytes, CallError> {
     let _permit = link
         .calls(service)
@@ -72,7 +73,9 @@ pub async fn call(
     if let Some((send, _)) = &exchange.streams {
         let _ = send.set_priority(CALL_PRIORITY);
     }
-    sent.store(true, Ordering::Relaxed);
+    if is_decided.swap(true, Ordering::Relaxed) {
+        return Err(CallError::Stopped);
+    }
     let answer = send_and_receive(
         link,
         service,
@@ -172,6 +175,9 @@ async fn send_and_receive(
     let answer = read_message(receive, head.length as usize)
         .await
         .map_err(failed)?;
+    if ends {
+        read_end(receive);
+    }
     match head.kind {
         Kind::Answer => Ok(answer),
         Kind::Refused => Err(CallError::Refused {

@@ -36,6 +36,26 @@ async fn peers_call_each_other_and_stream() {
     two.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_takes_one_packet_each_way() {
+    const CALLS: u64 = 200;
+    let cluster = Cluster::new();
+    let (one, two) = (cluster.start("one"), cluster.start("two"));
+    connect(&one, &two).await;
+    let packets = || one.traffic().datagrams_received + two.traffic().datagrams_received;
+    let before = packets();
+    for _ in 0..CALLS {
+        say(&one, &two, "hi").await.unwrap();
+        // Unlike the calls of an idle node, these would otherwise carry what the last one has left.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    let packets = packets() - before;
+    // The rest: probes for the MTU, credit for streams, and acknowledgements on a busy machine.
+    assert!(packets < CALLS * 5 / 2, "{packets}");
+    one.stop().await;
+    two.stop().await;
+}
+
 #[tokio::test]
 async fn what_is_not_served_is_refused_with_a_reason() {
     let cluster = Cluster::new();

@@ -16,6 +16,7 @@
 //! - It does not decide about pods, and has no status that servers lack: the kubelet stores those
 //!   (`kubelet/unreported.rs`).
 
+mod buffered_engine;
 mod events;
 pub mod local;
 pub(super) mod references;

@@ -1,5 +1,6 @@
 //! Stores objects as rows of a storage engine: writes only changes, and encrypts Secrets.
 
+use super::buffered_engine::BufferedEngine;
 use crate::store::disk::Disk;
 use crate::store::encrypted_engine::EncryptedEngine;
 use crate::store::engine::{Batch, Engine, EngineError};
@@ -42,8 +43,8 @@ impl Rows {
             .mode(0o700)
             .create(directory)?;
         let disk: Arc<dyn Disk> = Arc::new(StdDisk);
-        let sled = Arc::new(SledEngine::open(&directory.join("rows"), CACHE_BYTES)?);
-        let engine = EncryptedEngine::open(sled, &disk, directory)?;
+        let sled = SledEngine::open(&directory.join("rows"), CACHE_BYTES)?;
+        let engine = EncryptedEngine::open(Arc::new(BufferedEngine::new(sled)), &disk, directory)?;
         let rows = Rows {
             engine,
             count: AtomicUsize::new(0),
@@ -192,6 +193,22 @@ mod tests {
         assert!(!rows.retain("secrets/", kept).unwrap());
         assert!(rows.remove(&key("pods/a/web")).unwrap());
         assert!(!rows.remove(&key("pods/a/web")).unwrap());
+    }
+
+    #[test]
+    fn changes_reach_the_disk_together() {
+        let dir = tempfile::tempdir().unwrap();
+        let rows = Rows::open(dir.path()).unwrap();
+        rows.flush().unwrap();
+        let on_disk = || std::fs::read(dir.path().join("rows/db")).unwrap();
+        let before = on_disk();
+        for version in 0..5 {
+            let json = Bytes::from(version.to_string());
+            rows.put(&[(key("pods/a/web"), Some(json))]).unwrap();
+        }
+        assert!(on_disk() == before, "written before the flush");
+        rows.flush().unwrap();
+        assert!(on_disk() != before, "not written");
     }
 
     #[test]
