@@ -15,6 +15,10 @@ const WRITERS: [(usize, &str); 2] = [(1, "≥ 1.5 × etcd"), (16, "≥ 2 × etcd
 
 /// Adds a round's writes per second, its median and 99th percentile of latency, and the machine's CPU time per write.
 async fn round(figures: &mut [Comparison; 4], index: usize, clients: Vec<WriteClient>) {
+    for client in &clients {
+        // Connects before the time runs.
+        assert!(client.put("key-0", "").await, "a write failed");
+    }
     let (start, writers) = (Instant::now(), clients.len());
     let ticks = gauge::machine_ticks();
     let tasks = clients.into_iter().enumerate().map(|(writer, client)| {

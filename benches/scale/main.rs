@@ -2,7 +2,8 @@
 //!
 //! The default is 200 nodes with 5,000 pods. Each node is a process in namespaces of its own, and each pod a real
 //! container that sleeps. The pods are deployed and replaced, get Services, and some are replaced again. Then a third of
-//! the nodes is cut off and brought back. Run it with two sizes to see what grows faster than the cluster.
+//! the nodes is cut off and brought back. Run it with two sizes to see what grows faster than the cluster. The default
+//! needs more than two cores and 24 GiB: `docs/benchmarks.md`.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../../tests/common/busybox.rs"]
@@ -19,6 +20,8 @@ mod priority;
 
 use gauge::{Rows, mib, seconds};
 use lab::Lab;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use priority::Priority;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -97,6 +100,27 @@ fn main() {
         });
     });
     cluster.rows.print();
+}
+
+impl Drop for Cluster {
+    /// Ends all pods before any link is removed: for each link the kernel visits the sysfs of each running pod.
+    fn drop(&mut self) {
+        self.lab
+            .nodes
+            .iter_mut()
+            .for_each(common::TestNode::kill_hard);
+        let roots: Vec<_> = (self.lab.nodes.iter())
+            .map(|node| format!("/{}/", node.cgroup_root()))
+            .collect();
+        for process in std::fs::read_dir("/proc").unwrap().flatten() {
+            let groups = std::fs::read_to_string(process.path().join("cgroup")).unwrap_or_default();
+            if roots.iter().any(|root| groups.contains(root))
+                && let Ok(pid) = process.file_name().to_string_lossy().parse()
+            {
+                let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+            }
+        }
+    }
 }
 
 impl Cluster {

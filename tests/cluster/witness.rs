@@ -290,6 +290,9 @@ fn a_witness_votes_in_place_of_a_dead_server() {
     await_role(&lab, &name, "learner (witness)");
     lab.nodes[2].kill_hard();
     await_role(&lab, &name, "voter (witness)");
+    // It is listed from the start of the joint configuration, which still needs both servers. A later write commits that.
+    let map = ["create", "configmap", "one-is-gone"];
+    lab.nodes[0].kubectl(&map).must();
     // With the witness voting, a second server may fail.
     lab.nodes[1].kill_hard();
     let map = ["create", "configmap", "two-are-gone"];
