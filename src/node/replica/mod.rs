@@ -12,7 +12,7 @@
 //!   watch.
 //! - Pods are removed only when a server says so, and other objects with the last pod that refers to them.
 //! - Secrets and tokens are encrypted.
-//! - Changes are written to disk in batches. An unreadable replica is set aside, because it is only a copy.
+//! - Updates are written to disk in batches. An unreadable replica is set aside, because it is only a copy.
 //! - It does not decide about pods, and has no status that servers lack: the kubelet stores those
 //!   (`kubelet/unreported.rs`).
 

@@ -84,7 +84,7 @@ impl Rows {
 
     /// Stores objects; `None` marks one as missing. Returns whether anything changed.
     pub fn put(&self, objects: &[(Key, Option<Bytes>)]) -> Result<bool, EngineError> {
-        let mut batch = Batch::default();
+        let (mut batch, mut has_new) = (Batch::default(), false);
         for (key, json) in objects {
             let row = object_key(&key.0);
             let json = json.as_deref().unwrap_or_default();
@@ -97,9 +97,14 @@ impl Rows {
                 tracing::debug!(key = key.0, "not stored: the replica is full");
                 continue;
             }
+            has_new |= present.is_none_or(|present| present.is_empty());
             batch.put(row, json.to_vec());
         }
-        self.write(batch)
+        if has_new {
+            self.write(batch)
+        } else {
+            self.write_later(batch)
+        }
     }
 
     /// Removes all objects below `prefix` unless `kept` returns true. Returns whether anything changed.
@@ -140,7 +145,16 @@ impl Rows {
         self.write(batch)
     }
 
+    /// New and removed objects are durable at once, because they decide which pods start without a server.
     fn write(&self, batch: Batch) -> Result<bool, EngineError> {
+        let has_changed = self.write_later(batch)?;
+        if has_changed {
+            self.flush()?;
+        }
+        Ok(has_changed)
+    }
+
+    fn write_later(&self, batch: Batch) -> Result<bool, EngineError> {
         if batch.rows.is_empty() {
             return Ok(false);
         }
@@ -196,12 +210,15 @@ mod tests {
     }
 
     #[test]
-    fn changes_reach_the_disk_together() {
+    fn new_objects_reach_the_disk_at_once_and_updates_together() {
         let dir = tempfile::tempdir().unwrap();
         let rows = Rows::open(dir.path()).unwrap();
-        rows.flush().unwrap();
         let on_disk = || std::fs::read(dir.path().join("rows/db")).unwrap();
+        let empty = on_disk();
+        let first = Some(Bytes::from_static(b"new"));
+        rows.put(&[(key("pods/a/web"), first)]).unwrap();
         let before = on_disk();
+        assert!(before != empty, "a new object is not written at once");
         for version in 0..5 {
             let json = Bytes::from(version.to_string());
             rows.put(&[(key("pods/a/web"), Some(json))]).unwrap();
