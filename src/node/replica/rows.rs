@@ -84,7 +84,7 @@ impl Rows {
 
     /// Stores objects; `None` marks one as missing. Returns whether anything changed.
     pub fn put(&self, objects: &[(Key, Option<Bytes>)]) -> Result<bool, EngineError> {
-        let (mut batch, mut has_new) = (Batch::default(), false);
+        let (mut batch, mut is_urgent) = (Batch::default(), false);
         for (key, json) in objects {
             let row = object_key(&key.0);
             let json = json.as_deref().unwrap_or_default();
@@ -97,10 +97,10 @@ impl Rows {
                 tracing::debug!(key = key.0, "not stored: the replica is full");
                 continue;
             }
-            has_new |= present.is_none_or(|present| present.is_empty());
+            is_urgent |= json.is_empty() || present.is_none_or(|present| present.is_empty());
             batch.put(row, json.to_vec());
         }
-        if has_new {
+        if is_urgent {
             self.write(batch)
         } else {
             self.write_later(batch)
@@ -225,7 +225,10 @@ mod tests {
         }
         assert!(on_disk() == before, "written before the flush");
         rows.flush().unwrap();
-        assert!(on_disk() != before, "not written");
+        let updated = on_disk();
+        assert!(updated != before, "not written");
+        rows.put(&[(key("pods/a/web"), None)]).unwrap();
+        assert!(on_disk() != updated, "its absence is not written at once");
     }
 
     #[test]
