@@ -154,7 +154,7 @@ impl Api {
         dry_run: bool,
     ) -> ApiResult<Bytes> {
         let within = text(&object, "/metadata/namespace").to_owned();
-        let _guard = if self.has_quotas(kind, &within)? {
+        let quota_lock = if self.has_quotas(kind, &within)? {
             Some(self.inner.namespace_locks.lock(&within).await)
         } else {
             None
@@ -187,10 +187,14 @@ impl Api {
                 &Value::Null,
                 &attempt,
             )?);
-            ops.extend(self.charge_new(kind, &attempt)?);
+            if quota_lock.is_some() {
+                ops.extend(self.charge_new(kind, &attempt)?);
+            }
             let encoded = self.encode(kind, &attempt).await?;
+            // This also loads the key's page from the disk, which would otherwise hold up all writes when this one is applied.
+            let exists = self.inner.store.get(&object_key)?.is_some();
             if dry_run {
-                if self.inner.store.get(&object_key)?.is_some() {
+                if exists {
                     return Err(ApiError::already_exists(kind, &name));
                 }
                 return Ok(without_revision(&attempt));

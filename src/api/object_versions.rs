@@ -1,8 +1,8 @@
 //! `/coracle/object-versions`: streams the versions of all ConfigMaps and Secrets that a node's pods reference.
 //!
 //! Upstream's kubelet opens a watch for each object; several hundred streams per node would be too many for a small
-//! server. A node sees the same objects here as in requests by name (`node_limits`). Each change costs every connected
-//! node a lookup of its key; only the node's own pods are decoded.
+//! server. A node sees the same objects here as in requests by name (`node_limits`). Each change of a ConfigMap or
+//! Secret costs every connected node a lookup of its key; of the pods it sees only its own.
 
 use super::node_limits::{PODS, PodIndex, bound_node, node_of, referenced_objects};
 use super::status::{ApiError, ApiResult, json_response};
@@ -29,12 +29,12 @@ impl Api {
             .and_then(node_of)
             .ok_or_else(|| ApiError::forbidden("only node agents may read object versions"))?;
         let seconds = rand::rng().random_range(SECONDS_MIN..SECONDS_MIN * 2);
-        let (mentioned, watch, first) = References::read(&self.inner.pod_index, node)?;
+        let (mentioned, watches, first) = References::read(&self.inner.pod_index, node)?;
         let api = self.clone();
         let answer = VersionStream {
             store: self.inner.store.clone(),
             references: mentioned,
-            watch,
+            watches,
             lines: first,
             ends: Instant::now() + Duration::from_secs(seconds),
             outdated: async move { api.wait_until_outdated().await }.boxed(),
@@ -47,10 +47,13 @@ impl Api {
     }
 }
 
+/// Of the node's pods, of ConfigMaps and of Secrets. Their order does not matter: a new reference reads the newest version.
+type Watches = [Watch; 3];
+
 struct VersionStream {
     store: Store,
     references: References,
-    watch: Watch,
+    watches: Watches,
     /// Lines that were not sent yet.
     lines: Vec<u8>,
     ends: Instant,
@@ -62,22 +65,23 @@ impl VersionStream {
     /// Lines that are sent together. `None` ends the stream.
     async fn next(&mut self) -> Option<Bytes> {
         while self.lines.is_empty() {
+            let [pods, config_maps, secrets] = &mut self.watches;
             let change = tokio::select! {
-                change = self.watch.next() => change,
+                change = pods.next() => change,
+                change = config_maps.next() => change,
+                change = secrets.next() => change,
                 () = tokio::time::sleep_until(self.ends) => return None,
                 () = &mut self.outdated => return None,
             };
             // If the history was compacted, the node reconnects and gets everything again.
-            let mut change = change.ok()??;
-            loop {
+            let mut next = Some(change.ok()??);
+            while let Some(change) = next {
                 self.references
                     .apply_change(&self.store, &change, &mut self.lines)
                     .ok()?;
-                match self.watch.poll() {
-                    Ok(Some(next)) => change = next,
-                    Ok(None) => break,
-                    Err(_) => return None,
-                }
+                let mut watches = self.watches.iter_mut();
+                let waiting = watches.find_map(|watch| watch.poll().transpose());
+                next = waiting.transpose().ok()?;
             }
         }
         Some(std::mem::take(&mut self.lines).into())
@@ -99,8 +103,8 @@ struct ReferencedObject {
 }
 
 impl References {
-    /// The current references, a watch of later changes, and the first lines.
-    fn read(pods: &PodIndex, node: &str) -> Result<(References, Watch, Vec<u8>), StoreError> {
+    /// The current references, watches of later changes, and the first lines.
+    fn read(pods: &PodIndex, node: &str) -> Result<(References, Watches, Vec<u8>), StoreError> {
         let store = &pods.store;
         let mut mentioned = References {
             node: node.to_owned(),
@@ -108,13 +112,18 @@ impl References {
             objects: BTreeMap::new(),
         };
         // Started before the pods are read, so that no change in between is missed.
-        let watch = store.watch("", store.revision())?;
+        let from = store.revision();
+        let watches = [
+            pods.watch(node, PODS, from)?,
+            store.watch("configmaps/", from)?,
+            store.watch("secrets/", from)?,
+        ];
         let mut lines = Vec::new();
         for pod in pods.pods_of(node, PODS)? {
             let pod = pod?;
             mentioned.update_pod(store, &pod.key, Some(&pod.json), &mut lines)?;
         }
-        Ok((mentioned, watch, lines))
+        Ok((mentioned, watches, lines))
     }
 
     fn apply_change(

@@ -3,6 +3,7 @@
 use super::custom_kinds::Converter;
 use super::freshness::Freshness;
 use super::negotiate::Form;
+use super::node_limits::{NODE_NAME, PODS};
 use super::status::{ApiError, ApiResult};
 use super::{Api, Call, form, list_metadata, prefix};
 use axum::body::Body;
@@ -85,6 +86,12 @@ impl Selectors {
         }
     }
 
+    /// The node that the selectors require, if `prefix` is that of pods.
+    pub(super) fn node(&self, prefix: &str) -> Option<&str> {
+        let node = self.fields.required(NODE_NAME);
+        node.filter(|node| !node.is_empty() && prefix.starts_with(PODS))
+    }
+
     /// Whether the selectors match a stored object.
     pub(super) fn match_json(&self, json: &[u8]) -> bool {
         self.labels.matches_json(json) && self.fields.matches_json(json)
@@ -146,7 +153,7 @@ impl Api {
         let converter = needs_conversion(call.form()?, &selectors)
             .then(|| self.converter(call.kind))
             .flatten();
-        let page = collect(&self.inner.store, options, &selectors, converter.as_ref());
+        let page = self.select(options, &selectors, converter.as_ref());
         let mut page = page.await.map_err(|error| {
             let Some(Key(start)) = start.filter(|_| error.code == 410) else {
                 return error;
@@ -160,6 +167,26 @@ impl Api {
             page.remaining = None;
         }
         Ok(page)
+    }
+
+    /// Like [`collect`], but reads only a node's own pods if it can: all nodes ask for theirs after an outage.
+    pub(super) async fn select(
+        &self,
+        options: ListOptions,
+        selectors: &Selectors,
+        converter: Option<&Converter<'_>>,
+    ) -> ApiResult<Page> {
+        if let Some(node) = selectors.node(&options.prefix)
+            && (options.at, &options.after) == (None, &None)
+            && let Some(mut page) = self.inner.pod_index.list(node, &options.prefix)?
+        {
+            page.items.retain(|pod| selectors.match_json(&pod.json));
+            let limit = options.limit.unwrap_or(usize::MAX);
+            page.more = page.items.len() > limit;
+            page.items.truncate(limit);
+            return Ok(page);
+        }
+        collect(&self.inner.store, options, selectors, converter).await
     }
 
     /// Writes a list in the form that the client asked for.

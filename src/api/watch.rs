@@ -5,7 +5,7 @@ use super::custom_kinds::DefinitionWatch;
 use super::kinds::Kind;
 use super::lease_cache::{self, RenewalWatch};
 use super::negotiate::Form;
-use super::read::{Selectors, collect, needs_conversion};
+use super::read::{Selectors, needs_conversion};
 use super::status::{ApiError, ApiResult, json_response};
 use super::table::IncludeObject;
 use super::watch_events::{EventId, line, value_line};
@@ -111,7 +111,7 @@ impl Api {
                 let converter = needs_conversion(form, &selectors)
                     .then(|| self.converter(call.kind))
                     .flatten();
-                let page = collect(store, options, &selectors, converter.as_ref()).await?;
+                let page = self.select(options, &selectors, converter.as_ref()).await?;
                 (page.revision, page.items)
             }
         };
@@ -125,6 +125,10 @@ impl Api {
             .into_iter()
             .map(|stored| soft.with_renewal(call.kind, stored))
             .collect();
+        let watch = match selectors.node(&prefix) {
+            Some(node) => self.inner.pod_index.watch(node, &prefix, from)?,
+            None => store.watch(&prefix, from)?,
+        };
         let stream = WatchStream {
             kind: call.requested_kind,
             selectors,
@@ -132,7 +136,7 @@ impl Api {
             include: form::include_object(&call.query)?,
             headers_sent: false,
             bookmarks,
-            watch: store.watch(&prefix, from)?,
+            watch,
             ready: VecDeque::new(),
             initial: initial.into_iter(),
             initial_end: (initial_events && bookmarks).then_some(from),

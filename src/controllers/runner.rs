@@ -17,6 +17,7 @@ use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::FuturesUnordered;
 use jiff::Timestamp;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -35,6 +36,10 @@ pub trait Controller: Send + Sync {
     fn debounce(&self, _: &ClusterState, _: &Change) -> Duration {
         Duration::ZERO
     }
+    /// How long to leave the object alone after this plan has succeeded, however it changes meanwhile.
+    fn pause_after(&self, _: &ClusterState, _: &Key, _: &Plan) -> Duration {
+        Duration::ZERO
+    }
     /// The actions needed for this object; empty if it is as desired.
     fn reconcile(&self, state: &ClusterState, key: &Key, now: Timestamp) -> Plan;
 }
@@ -47,6 +52,8 @@ pub struct Runner {
     pub cluster_state: ClusterState,
     controllers: Vec<Box<dyn Controller>>,
     queue: WorkQueue<WorkKey>,
+    /// Keys that are not reconciled before a time. They are in the queue until then.
+    paused: BTreeMap<WorkKey, Instant>,
     metrics: Arc<QueueMetrics>,
 }
 
@@ -57,6 +64,7 @@ impl Runner {
             cluster_state: ClusterState::default(),
             controllers,
             queue: WorkQueue::default(),
+            paused: BTreeMap::new(),
         }
     }
 
@@ -84,6 +92,11 @@ impl Runner {
                 continue;
             };
             self.metrics.taken(controller.name(), waited);
+            if self.paused.get(&key).is_some_and(|until| *until > now) {
+                self.done(&key);
+                continue;
+            }
+            self.paused.remove(&key);
             let plan = controller.reconcile(&self.cluster_state, &key.1, clock);
             if let Some(wait) = plan.requeue_after
                 && self.queue.add_at(key.clone(), now + wait)
@@ -91,6 +104,10 @@ impl Runner {
                 self.metrics.added(controller.name());
             }
             if !plan.actions.is_empty() {
+                let pause = controller.pause_after(&self.cluster_state, &key.1, &plan);
+                if !pause.is_zero() {
+                    self.paused.insert(key.clone(), now + pause);
+                }
                 return NextPlan::Execute(key, plan);
             }
             self.queue.done(&key);
@@ -125,11 +142,21 @@ impl Runner {
                 self.retry_later(key, now);
             }
             None if outcome.outdated => self.retry_later(key, now),
-            None => self.queue.done(key),
+            None => self.done(key),
         }
     }
 
+    fn done(&mut self, key: &WorkKey) {
+        if let Some(until) = self.paused.get(key)
+            && self.queue.add_at(key.clone(), *until)
+        {
+            self.metrics.added(self.name(key.0));
+        }
+        self.queue.done(key);
+    }
+
     fn retry_later(&mut self, key: &WorkKey, now: Instant) {
+        self.paused.remove(key);
         self.queue.retry_later(key, now);
         self.metrics.retried(self.name(key.0));
     }

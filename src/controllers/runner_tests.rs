@@ -15,16 +15,20 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A controller that always wants the same write for every namespace.
-struct AlwaysFailing;
+/// A controller that always wants the same write for every namespace, and pauses after it.
+struct AlwaysWriting;
 
-impl Controller for AlwaysFailing {
+impl Controller for AlwaysWriting {
     fn name(&self) -> &'static str {
         "stubborn"
     }
 
     fn affected_keys(&self, _: &ClusterState, _: &Change) -> Vec<Key> {
         vec![("a".into(), "one".into())]
+    }
+
+    fn pause_after(&self, _: &ClusterState, _: &Key, _: &Plan) -> Duration {
+        Duration::from_secs(5)
     }
 
     fn reconcile(&self, _: &ClusterState, key: &Key, _: Timestamp) -> Plan {
@@ -34,9 +38,26 @@ impl Controller for AlwaysFailing {
 }
 
 #[test]
+fn changes_during_a_pause_are_reconciled_at_its_end() {
+    let (mut runner, start) = (Runner::new(vec![Box::new(AlwaysWriting)]), Instant::now());
+    let reconciled = (0..12).filter(|second| {
+        let now = start + Duration::from_secs(*second);
+        if *second < 8 {
+            runner.on_changes([Change::ObjectCount(Arc::from("a"))], now);
+        }
+        let NextPlan::Execute(key, _) = runner.next_plan(now, Timestamp::UNIX_EPOCH) else {
+            return false;
+        };
+        runner.finish(&key, Outcome::default(), now);
+        true
+    });
+    assert_eq!(reconciled.collect::<Vec<_>>(), [0, 5, 10]);
+}
+
+#[test]
 fn failing_plans_back_off() {
     for outdated in [false, true] {
-        let mut runner = Runner::new(vec![Box::new(AlwaysFailing)]);
+        let mut runner = Runner::new(vec![Box::new(AlwaysWriting)]);
         let mut now = Instant::now();
         let end = now + Duration::from_hours(1);
         runner.on_changes([Change::ObjectCount(Arc::from("a"))], now);

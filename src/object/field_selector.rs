@@ -103,9 +103,14 @@ impl FieldSelector {
 
     /// The name that the selector requires, if any: a list can then be served as a get.
     pub fn name(&self) -> Option<&str> {
+        self.required(COMMON_FIELDS[0].1)
+    }
+
+    /// The value that the selector requires at a JSON pointer, if any.
+    pub fn required(&self, pointer: &str) -> Option<&str> {
         self.terms
             .iter()
-            .find(|term| term.equal && term.pointer == COMMON_FIELDS[0].1)
+            .find(|term| term.equal && term.pointer == pointer)
             .map(|term| term.value.as_str())
     }
 }

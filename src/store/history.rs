@@ -1,7 +1,7 @@
 //! The history: the newest changes in memory, bounded, shared by all watches and by lists at older revisions.
 
 use super::rows::Row;
-use super::subscriptions::{Subscription, Subscriptions};
+use super::subscriptions::{FieldValue, Subscription, Subscriptions};
 use super::{Change, Revision, StoreError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -56,8 +56,7 @@ impl History {
         for past in changes {
             debug_assert!(past.change.revision > self.revision);
             self.bytes += weight(&past.change);
-            self.subscriptions
-                .record_change(&past.change.key, self.end());
+            self.subscriptions.record_change(&past.change, self.end());
             self.changes.push_back(past);
         }
     }
@@ -68,7 +67,7 @@ impl History {
         let mut changed: Vec<Arc<Subscription>> = Vec::new();
         for subscription in self
             .staged()
-            .flat_map(|change| self.subscriptions.of(&change.key))
+            .flat_map(|change| self.subscriptions.of(change))
         {
             if !changed
                 .iter()
@@ -94,28 +93,27 @@ impl History {
     }
 
     /// Sequence number after the newest change.
-    fn end(&self) -> u64 {
+    pub fn end(&self) -> u64 {
         self.first + self.changes.len() as u64
     }
 
-    pub fn subscribe(&mut self, prefix: &str) -> Arc<Subscription> {
-        self.subscriptions.subscribe(prefix, self.first..self.end())
+    pub fn subscribe(&mut self, prefix: &str, field: Option<FieldValue<'_>>) -> Arc<Subscription> {
+        self.subscriptions
+            .subscribe(prefix, field, self.first..self.end())
     }
 
     pub fn wake_all(&self) {
         self.subscriptions.all().for_each(|one| one.wake());
     }
 
-    /// Moves a watch's sequence number past changes that are known to be of other resources. `None`: changes of its own
+    /// Moves a watch's sequence number past changes that are known to be of other objects. `None`: changes of its own
     /// were dropped.
     pub fn skip_others(&self, subscription: &Subscription, from: u64) -> Option<u64> {
         if subscription.has_lost_changes_from(from) {
-            None
-        } else if subscription.has_changes_from(from) {
-            Some(from.max(self.first))
-        } else {
-            Some(self.end())
+            return None;
         }
+        let next = subscription.next_change(from.max(self.first));
+        Some(next.unwrap_or_else(|| self.end()))
     }
 
     /// Drops the history up to and including `revision`; the current revision always stays available.
@@ -143,7 +141,7 @@ impl History {
                 break;
             }
             self.bytes -= weight(&past.change);
-            self.subscriptions.record_drop(&past.change.key, self.first);
+            self.subscriptions.record_drop(&past.change, self.first);
             self.changes.pop_front();
             self.first += 1;
         }

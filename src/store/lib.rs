@@ -42,6 +42,7 @@ pub use scan::Scan;
 pub use sled_engine::SledEngine;
 pub use small_disk::SmallDisk;
 pub use std_disk::StdDisk;
+pub use subscriptions::FieldValue;
 pub use watch::Watch;
 
 use bytes::Bytes;
@@ -256,7 +257,18 @@ impl Store {
 
     /// All changes after `from` to keys with `prefix`, oldest first, followed by new ones.
     pub fn watch(&self, prefix: &str, from: Revision) -> Result<Watch, StoreError> {
-        Watch::start(&self.shared, prefix, from)
+        Watch::start(&self.shared, prefix, None, from)
+    }
+
+    /// The same for objects that have a value before or after their change. Changes of others do not wake or end the
+    /// watch, but it may yield some.
+    pub fn watch_by_field(
+        &self,
+        prefix: &str,
+        field: FieldValue<'_>,
+        from: Revision,
+    ) -> Result<Watch, StoreError> {
+        Watch::start(&self.shared, prefix, Some(field), from)
     }
 
     /// Drops the history up to `revision`; later watches and lists at or before it return `Compacted`. The current

@@ -11,6 +11,7 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// Segment size of sled's log. The default of 512 KiB suits servers; smaller segments are rewritten in smaller steps,
@@ -19,6 +20,9 @@ const SEGMENT_BYTES: usize = 256 * 1024;
 
 /// Accesses to a shard of sled's cache that trigger its eviction: 64 queued ones, and one more.
 const ACCESSES_TO_EVICT: usize = 65;
+
+/// Evictions after a batch that are worth a thread: they take half a millisecond or more.
+const BACKGROUND_EVICTIONS_MIN: usize = 16;
 
 /// Preallocated space after the end of sled's file: votes must be stored even on a full disk, and sled does not recover
 /// from disk errors.
@@ -47,6 +51,8 @@ pub struct SledEngine {
     /// Locked while a batch is written or synced.
     synced: Mutex<SyncState>,
     resident: CacheEstimate,
+    /// Evicts the pages of the last large batch.
+    evicting: Mutex<Option<JoinHandle<()>>>,
 }
 
 /// What is on stable storage.
@@ -88,6 +94,7 @@ impl SledEngine {
                 length: 0,
             }),
             resident: CacheEstimate::new(cache_bytes),
+            evicting: Mutex::new(None),
         };
         engine.reserve(&mut engine.synced())?;
         Ok(engine)
@@ -123,16 +130,55 @@ impl SledEngine {
     /// Records an access to a row, and triggers sled's eviction when its cache is too large.
     fn accessed(&self, key: &[u8], access: Access) -> Result<(), EngineError> {
         if self.resident.record_access(key, access) {
-            for _ in 0..ACCESSES_TO_EVICT {
-                self.db.get(key)?;
-            }
+            evict(&self.db, &[key])?;
         }
         Ok(())
+    }
+
+    /// Evicts beside the writes that waited for a batch: for many rows that takes longer than the batch itself.
+    fn evict_after_batch(&self, keys: Vec<sled::IVec>) -> Result<(), EngineError> {
+        if keys.len() >= BACKGROUND_EVICTIONS_MIN {
+            let (db, keys) = (self.db.clone(), keys.clone());
+            let thread = std::thread::Builder::new().name("sled-evict".to_owned());
+            // The next read or write meets the same error.
+            if let Ok(thread) = thread.spawn(move || drop(evict(&db, &keys))) {
+                *self.evicting() = Some(thread);
+                return Ok(());
+            }
+        }
+        evict(&self.db, &keys)
+    }
+
+    fn finish_evicting(&self) {
+        let thread = self.evicting().take();
+        if let Some(thread) = thread {
+            let _ = thread.join();
+        }
+    }
+
+    fn evicting(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
+        self.evicting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn synced(&self) -> MutexGuard<'_, SyncState> {
         self.synced.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+impl Drop for SledEngine {
+    fn drop(&mut self) {
+        self.finish_evicting();
+    }
+}
+
+/// Makes sled check the size of the cache shards that hold these rows.
+fn evict(db: &sled::Db, keys: &[impl AsRef<[u8]>]) -> Result<(), EngineError> {
+    for key in keys {
+        for _ in 0..ACCESSES_TO_EVICT {
+            db.get(key)?;
+        }
+    }
+    Ok(())
 }
 
 impl Engine for SledEngine {
@@ -169,6 +215,8 @@ impl Engine for SledEngine {
                 None => rows.remove(key),
             }
         }
+        // So the pages of at most one batch are above the cache's limit.
+        self.finish_evicting();
         {
             let mut synced = self.synced();
             // sled reuses the segments of old pages as soon as sync_file_range(2) has returned for the new ones, but
@@ -178,13 +226,13 @@ impl Engine for SledEngine {
             synced.all = false;
             self.db.apply_batch(rows)?;
         }
-        for (key, bytes) in keys {
-            self.accessed(&key, Access::Single(bytes))?;
-        }
-        Ok(())
+        keys.retain(|(key, bytes)| self.resident.record_access(key, Access::Single(*bytes)));
+        self.evict_after_batch(keys.into_iter().map(|(key, _)| key).collect())
     }
 
     fn flush(&self) -> Result<(), EngineError> {
+        // Otherwise it might write pages after this.
+        self.finish_evicting();
         self.sync(&mut self.synced())
     }
 

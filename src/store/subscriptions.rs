@@ -1,24 +1,41 @@
-//! Groups watches by resource, so that a change wakes only the watches of its own resource.
+//! Groups watches by resource, and by a field within it, so that a change wakes only the watches that it concerns.
 
-use super::Key;
-use std::collections::HashMap;
+use super::Change;
+use coracle_object::json_text;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::watch;
 
-/// What the watches of one resource share. Positions are sequence numbers of the history, and change under its lock.
+/// The objects of a resource that have a certain text in a field, such as the pods of a node.
+#[derive(Debug, Clone, Copy)]
+pub struct FieldValue<'v> {
+    /// A JSON pointer. Each pointer that is watched makes the resource's changes a little slower.
+    pub pointer: &'static str,
+    pub value: &'v str,
+}
+
+/// What the watches of the same objects share. Positions are sequence numbers of the history, and change under its lock.
 #[derive(Debug)]
 pub struct Subscription {
-    /// No change of the resource is at or after this position.
-    changed_until: AtomicU64,
-    /// No change of the resource at or after this position was dropped.
+    /// The history's end when this was created. Any change before it may concern the objects.
+    start: u64,
+    /// The positions of the objects' changes since `start` that the history has, in order.
+    changes: Mutex<VecDeque<u64>>,
+    /// No change of the objects at or after this position was dropped.
     dropped_until: AtomicU64,
     wake: watch::Sender<()>,
 }
 
 impl Subscription {
-    pub fn has_changes_from(&self, position: u64) -> bool {
-        position < self.changed_until.load(Ordering::Relaxed)
+    /// The first position at or after `position` whose change may concern the objects.
+    pub fn next_change(&self, position: u64) -> Option<u64> {
+        if position < self.start {
+            return Some(position);
+        }
+        let changes = self.changes();
+        let earlier = changes.partition_point(|change| *change < position);
+        changes.get(earlier).copied()
     }
 
     pub fn has_lost_changes_from(&self, position: u64) -> bool {
@@ -32,11 +49,37 @@ impl Subscription {
     pub fn wake(&self) {
         self.wake.send_replace(());
     }
+
+    fn drop_until(&self, position: u64) {
+        self.dropped_until.store(position, Ordering::Relaxed);
+        let mut changes = self.changes();
+        while changes.front().is_some_and(|change| *change < position) {
+            changes.pop_front();
+        }
+    }
+
+    fn changes(&self) -> MutexGuard<'_, VecDeque<u64>> {
+        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
-/// The resources that have watches. The empty name stands for all resources.
+type ByName = HashMap<String, Weak<Subscription>>;
+
+/// The objects that have watches.
 #[derive(Debug, Default)]
-pub struct Subscriptions(HashMap<String, Weak<Subscription>>);
+pub struct Subscriptions {
+    /// The empty name stands for all resources.
+    resources: ByName,
+    indexes: Vec<Index>,
+}
+
+/// The watched values of one field of a resource.
+#[derive(Debug)]
+struct Index {
+    resource: String,
+    pointer: &'static str,
+    values: ByName,
+}
 
 /// The resource of a key or of all keys with a prefix; empty if they may have several.
 fn resource(key: &str) -> &str {
@@ -45,47 +88,86 @@ fn resource(key: &str) -> &str {
 
 impl Subscriptions {
     /// The subscription for keys with `prefix`. `history`: the positions of the changes that the history has now.
-    pub fn subscribe(&mut self, prefix: &str, history: std::ops::Range<u64>) -> Arc<Subscription> {
-        let name = resource(prefix);
-        if let Some(known) = self.0.get(name).and_then(Weak::upgrade) {
+    pub fn subscribe(
+        &mut self,
+        prefix: &str,
+        field: Option<FieldValue<'_>>,
+        history: std::ops::Range<u64>,
+    ) -> Arc<Subscription> {
+        let (by_name, name) = match (resource(prefix), field) {
+            (resource @ "", _) | (resource, None) => (&mut self.resources, resource),
+            (resource, Some(field)) => (self.index(resource, field.pointer), field.value),
+        };
+        if let Some(known) = by_name.get(name).and_then(Weak::upgrade) {
             return known;
         }
-        self.0.retain(|_, other| other.strong_count() > 0);
+        by_name.retain(|_, other| other.strong_count() > 0);
         let new = Arc::new(Subscription {
-            changed_until: history.end.into(),
+            start: history.end,
+            changes: Mutex::default(),
             dropped_until: history.start.into(),
             wake: watch::Sender::new(()),
         });
-        self.0.insert(name.to_owned(), Arc::downgrade(&new));
+        by_name.insert(name.to_owned(), Arc::downgrade(&new));
         new
     }
 
-    /// The subscriptions that include `key`.
-    pub fn of(&self, key: &Key) -> impl Iterator<Item = Arc<Subscription>> {
-        let names = [resource(&key.0), ""].into_iter();
-        names.filter_map(|name| self.0.get(name)?.upgrade())
+    fn index(&mut self, resource: &str, pointer: &'static str) -> &mut ByName {
+        let is_it = |index: &Index| index.resource == resource && index.pointer == pointer;
+        let at = self.indexes.iter().position(is_it).unwrap_or_else(|| {
+            self.indexes.push(Index {
+                resource: resource.to_owned(),
+                pointer,
+                values: ByName::new(),
+            });
+            self.indexes.len() - 1
+        });
+        &mut self.indexes[at].values
+    }
+
+    /// The subscriptions that include the object before or after a change.
+    pub fn of<'a>(&'a self, change: &'a Change) -> impl Iterator<Item = Arc<Subscription>> + 'a {
+        let name = resource(&change.key.0);
+        let whole = [name, ""].map(|name| self.resources.get(name));
+        let indexes = self.indexes.iter();
+        let parts = indexes
+            .filter(move |index| index.resource == name)
+            .flat_map(|index| {
+                let [before, after] = [&change.before, &change.after]
+                    .map(|json| Some(json_text::text(json.as_ref()?, index.pointer)));
+                let before = before.filter(|before| Some(before) != after.as_ref());
+                [before, after].map(|value| index.values.get(&*value?))
+            });
+        whole
+            .into_iter()
+            .chain(parts)
+            .filter_map(|one| one?.upgrade())
     }
 
     pub fn all(&self) -> impl Iterator<Item = Arc<Subscription>> {
-        self.0.values().filter_map(Weak::upgrade)
+        let parts = self.indexes.iter().flat_map(|index| index.values.values());
+        self.resources
+            .values()
+            .chain(parts)
+            .filter_map(Weak::upgrade)
     }
 
-    pub fn record_change(&self, key: &Key, position: u64) {
-        for one in self.of(key) {
-            one.changed_until.store(position + 1, Ordering::Relaxed);
+    pub fn record_change(&self, change: &Change, position: u64) {
+        for one in self.of(change) {
+            one.changes().push_back(position);
         }
     }
 
-    pub fn record_drop(&self, key: &Key, position: u64) {
-        for one in self.of(key) {
-            one.dropped_until.store(position + 1, Ordering::Relaxed);
+    pub fn record_drop(&self, change: &Change, position: u64) {
+        for one in self.of(change) {
+            one.drop_until(position + 1);
         }
     }
 
     /// Records that unknown changes before `position` are missing.
     pub fn record_gap(&self, position: u64) {
         for one in self.all() {
-            one.dropped_until.store(position, Ordering::Relaxed);
+            one.drop_until(position);
         }
     }
 }

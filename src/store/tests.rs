@@ -193,8 +193,8 @@ fn a_watch_that_falls_behind_is_told() {
     );
 }
 
-#[test]
-fn changes_of_other_resources_neither_wake_a_watch_nor_end_it() {
+/// Whether `change` wakes a watch that waits.
+fn is_woken(watch: &mut Watch, change: impl FnOnce()) -> bool {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::task::{Context, Wake, Waker};
     struct Woken(AtomicBool);
@@ -203,6 +203,17 @@ fn changes_of_other_resources_neither_wake_a_watch_nor_end_it() {
             self.0.store(true, Ordering::SeqCst);
         }
     }
+    let woken = Arc::new(Woken(false.into()));
+    let waker = Waker::from(woken.clone());
+    let mut next = std::pin::pin!(watch.next());
+    let polled = next.as_mut().poll(&mut Context::from_waker(&waker));
+    assert!(polled.is_pending());
+    change();
+    woken.0.load(Ordering::SeqCst)
+}
+
+#[test]
+fn changes_of_other_resources_neither_wake_a_watch_nor_end_it() {
     let (applier, _) = Applier::open(Arc::new(Memory::default()), 2, 1 << 20).unwrap();
     let create = |key: String| {
         let (json, revision_at, expect) = (Bytes::new(), 0, Expect::Absent);
@@ -211,19 +222,10 @@ fn changes_of_other_resources_neither_wake_a_watch_nor_end_it() {
         applier.apply(&[Txn { ops }], b"").unwrap();
     };
     let mut watch = applier.store().watch("pods/a/", Revision(0)).unwrap();
-    let woken = Arc::new(Woken(false.into()));
-    let waker = Waker::from(woken.clone());
-    let mut next = Box::pin(watch.next());
-    assert!(
-        next.as_mut()
-            .poll(&mut Context::from_waker(&waker))
-            .is_pending()
-    );
-    (0..5).for_each(|n| create(format!("secrets/a/{n}")));
-    assert!(!woken.0.load(Ordering::SeqCst));
-    create("pods/a/web".into());
-    assert!(woken.0.load(Ordering::SeqCst));
-    drop(next);
+    assert!(!is_woken(&mut watch, || {
+        (0..5).for_each(|n| create(format!("secrets/a/{n}")));
+    }));
+    assert!(is_woken(&mut watch, || create("pods/a/web".into())));
     assert_eq!(watch.poll().unwrap().unwrap().revision, Revision(6));
     (5..10).for_each(|n| create(format!("secrets/a/{n}")));
     assert_eq!(
@@ -233,4 +235,84 @@ fn changes_of_other_resources_neither_wake_a_watch_nor_end_it() {
     create("pods/a/missed".into());
     (10..15).for_each(|n| create(format!("secrets/a/{n}")));
     assert!(matches!(watch.poll(), Err(StoreError::Compacted { .. })));
+}
+
+/// Puts a pod on a node, or deletes it. Returns the node that it had.
+fn place_pod(applier: &Applier, pod: u8, node: Option<u8>) -> Option<u8> {
+    let key = Key(format!("pods/a/{pod}"));
+    let stored = applier.store().get(&key).unwrap();
+    let expect = (stored.as_ref()).map_or(Expect::Absent, |old| Expect::Revision(old.revision));
+    let op = match node {
+        None => Op::Delete { key, expect },
+        Some(node) => {
+            let json = Bytes::from(format!(r#"{{"node":"{node}","revision":""}}"#));
+            let revision_at = json.len() as u32 - 2;
+            let body = Body { json, revision_at };
+            Op::Put { key, body, expect }
+        }
+    };
+    applier.apply(&[Txn { ops: vec![op] }], b"").unwrap();
+    stored.map(|old| old.json[9] - b'0')
+}
+
+const ON_NODE_0: FieldValue<'static> = FieldValue {
+    pointer: "/node",
+    value: "0",
+};
+
+#[test]
+fn pods_of_other_nodes_neither_wake_a_watch_nor_end_it() {
+    let (applier, _) = Applier::open(Arc::new(Memory::default()), 2, 1 << 20).unwrap();
+    let watch = applier
+        .store()
+        .watch_by_field("pods/", ON_NODE_0, Revision(0));
+    let mut watch = watch.unwrap();
+    let steps = [1, 1, 1, 1, 0, 0, 1, 1].map(Some).into_iter();
+    let woken = steps.chain([Some(0), None]).map(|node| {
+        let is_woken = is_woken(&mut watch, || {
+            place_pod(&applier, 0, node);
+        });
+        assert_eq!(watch.poll().unwrap().is_some(), is_woken);
+        u8::from(is_woken)
+    });
+    assert_eq!(woken.collect::<Vec<_>>(), [0, 0, 0, 0, 1, 1, 1, 0, 1, 1]);
+    for pod in 0..5 {
+        place_pod(&applier, pod, Some(1));
+    }
+    assert_eq!(
+        (watch.poll().unwrap(), watch.progress()),
+        (None, Revision(15))
+    );
+}
+
+proptest! {
+    #[test]
+    fn a_watch_by_field_gets_each_of_its_changes_or_ends(
+        steps in prop::collection::vec((0..4u8, prop::option::of(0..3u8), prop::bool::weighted(0.2)), 4..60),
+        started_after in 0..4usize,
+    ) {
+        let (applier, _) = Applier::open(Arc::new(Memory::default()), 6, 1 << 20).unwrap();
+        let (store, mut watch, mut expected) = (applier.store(), None, Vec::new());
+        for (number, (pod, node, reads)) in steps.into_iter().enumerate() {
+            if number == started_after {
+                watch = Some(store.watch_by_field("pods/", ON_NODE_0, Revision(0)).unwrap());
+            }
+            if [place_pod(&applier, pod, node), node].contains(&Some(0)) {
+                expected.push(store.revision());
+            }
+            let Some(watch) = watch.as_mut().filter(|_| reads) else { continue };
+            loop {
+                match watch.poll() {
+                    Ok(Some(change)) => expected.retain(|revision| *revision != change.revision),
+                    Ok(None) => break,
+                    Err(error) => {
+                        let is_lost = |revision: &Revision| revision.0 + 6 <= store.revision().0;
+                        prop_assert!(expected.iter().any(is_lost), "{error}");
+                        return Ok(());
+                    }
+                }
+            }
+            prop_assert_eq!(&expected, &[]);
+        }
+    }
 }

@@ -1,13 +1,13 @@
 //! Watches: each is a cursor into the shared history, without a copy of its own.
 
 use super::history::History;
-use super::subscriptions::Subscription;
+use super::subscriptions::{FieldValue, Subscription};
 use super::{Change, Revision, StoreError, StoreState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::watch;
 
-/// A running watch. It ends with `Compacted` when the history drops a change of its resource that it has not seen.
+/// A running watch. It ends with `Compacted` when the history drops a change of its objects that it has not seen.
 #[derive(Debug)]
 pub struct Watch {
     shared: Arc<StoreState>,
@@ -23,10 +23,11 @@ impl Watch {
     pub(super) fn start(
         shared: &Arc<StoreState>,
         prefix: &str,
+        field: Option<FieldValue<'_>>,
         from: Revision,
     ) -> Result<Watch, StoreError> {
         let mut window = shared.window();
-        let (cursor, subscription) = (window.seek(from)?, window.subscribe(prefix));
+        let (cursor, subscription) = (window.seek(from)?, window.subscribe(prefix, field));
         Ok(Watch {
             shared: Arc::clone(shared),
             changes: subscription.receiver(),
@@ -56,6 +57,13 @@ impl Watch {
     /// watch is polled.
     pub fn progress(&self) -> Revision {
         self.progress
+    }
+
+    /// Whether the watch has certainly seen all changes of its objects. Rows can be read just before their change is
+    /// published, so such changes count too.
+    pub fn is_unchanged(&self) -> bool {
+        let window = self.shared.window();
+        window.skip_others(&self.subscription, self.cursor) == Some(window.end())
     }
 
     /// The next change if there is one; never waits.

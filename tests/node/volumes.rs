@@ -15,6 +15,7 @@ pub const TESTS: &[(&str, fn())] = &[
         "projected_files_have_modes_and_owners",
         projected_files_have_modes_and_owners,
     ),
+    ("a_volume_replaces_sysfs", a_volume_replaces_sysfs),
     ("fs_group_owns_volumes", fs_group_owns_volumes),
     ("invalid_volumes_are_refused", invalid_volumes_are_refused),
 ];
@@ -65,6 +66,18 @@ pub fn wait_inside(node: &TestNode, space: &str, name: &str, command: &str, expe
         "{command}: wanted {expected:?}, last saw {last:?}\n{}",
         crate::common::tail(&node.log(), 40)
     );
+}
+
+fn a_volume_replaces_sysfs() {
+    let node = namespace("vol-sys");
+    let manifest = pod(
+        "sys",
+        "Never",
+        "busybox grep -c ' /sys' /proc/mounts; ls /sys",
+        "  volumes: [{name: sys, emptyDir: {}}]",
+        "    volumeMounts: [{name: sys, mountPath: /sys}]",
+    );
+    assert_eq!(output(&node, "vol-sys", "sys", &manifest).trim(), "1");
 }
 
 fn empty_dirs_of_both_media() {

@@ -8,7 +8,7 @@ mod pod_index;
 mod references;
 mod volume_secrets;
 
-pub(super) use pod_index::{PODS, PodIndex, bound_node};
+pub(super) use pod_index::{NODE_NAME, PODS, PodIndex, bound_node};
 pub(super) use references::{first_reference, referenced_objects};
 
 use super::User;

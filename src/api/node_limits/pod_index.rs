@@ -1,11 +1,12 @@
 //! The pods of each node, so that a check of a node's request does not read all pods of the cluster.
 
 use coracle_object::json_text;
-use coracle_store::{Key, Store, StoreError, Stored, Watch};
+use coracle_store::{FieldValue, Key, Page, Revision, Store, StoreError, Stored, Watch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
 pub const PODS: &str = "pods/";
+pub const NODE_NAME: &str = "/spec/nodeName";
 /// Pods read at a time.
 const CHUNK_ROWS: usize = 200;
 
@@ -47,11 +48,33 @@ impl PodIndex {
             .into_iter()
             .filter_map(|key| self.store.get(&key).transpose()))
     }
+
+    /// The same pods as a list of the current revision. `None`: one of them changed while they were read.
+    pub fn list(&self, node: &str, prefix: &str) -> Result<Option<Page>, StoreError> {
+        let revision = self.store.revision();
+        let changes = self.watch(node, prefix, revision)?;
+        let items = self.pods_of(node, prefix)?.collect::<Result<_, _>>()?;
+        Ok(changes.is_unchanged().then_some(Page {
+            items,
+            revision,
+            more: false,
+            remaining: None,
+        }))
+    }
+
+    /// The changes of the same pods, and perhaps of others.
+    pub fn watch(&self, node: &str, prefix: &str, from: Revision) -> Result<Watch, StoreError> {
+        let field = FieldValue {
+            pointer: NODE_NAME,
+            value: node,
+        };
+        self.store.watch_by_field(prefix, field, from)
+    }
 }
 
 /// The node that a stored pod is bound to.
 pub fn bound_node(pod: &[u8]) -> Option<std::borrow::Cow<'_, str>> {
-    json_text::string(json_text::at(pod, "/spec/nodeName")?)
+    json_text::string(json_text::at(pod, NODE_NAME)?)
 }
 
 impl WatchedPods {

@@ -146,6 +146,36 @@ async fn watches_of_leases_include_renewals_with_rising_versions() {
     );
 }
 
+#[tokio::test]
+async fn a_list_of_one_node_s_pods_has_pages_and_other_selectors() {
+    let server = server().await;
+    for (name, node) in [
+        ("a", "one"),
+        ("b", "two"),
+        ("c", "one"),
+        ("d", "one"),
+        ("e", "one"),
+    ] {
+        let pod = pod(name, node, &[]);
+        server.request_ok(&format!("POST {PODS}"), pod).await;
+    }
+    let query = "/api/v1/pods?limit=2&fieldSelector=spec.nodeName%3Done,metadata.name!%3Dc";
+    let names = |list: &Value| -> Vec<Value> {
+        let items = list["items"].as_array().unwrap().iter();
+        items.map(|pod| pod["metadata"]["name"].clone()).collect()
+    };
+    let (_, first) = server.get(query).await;
+    assert_eq!(names(&first), ["a", "d"]);
+    let later = pod("f", "one", &[]);
+    server.request_ok(&format!("POST {PODS}"), later).await;
+    let token = first["metadata"]["continue"].as_str().unwrap();
+    let (_, second) = server.get(&format!("{query}&continue={token}")).await;
+    assert_eq!(names(&second), ["e"]);
+    let watch = format!("{query}&watch=1&resourceVersion={}", version(&first));
+    let events = server.watch(&watch, 1).await;
+    assert_eq!(events[0].1["metadata"]["name"], "f");
+}
+
 async fn next_event(lines: &mut Lines) -> Value {
     let line = tokio::time::timeout(Duration::from_mins(1), lines.next()).await;
     serde_json::from_slice(&line.unwrap().unwrap().unwrap()).unwrap()

@@ -6,6 +6,7 @@
 
 mod distribute;
 mod mirror;
+mod pacing;
 mod service_pods;
 mod slices;
 mod subsets;

@@ -1,7 +1,9 @@
 //! EndpointSlices for Services with a selector.
 
 use super::distribute::{Group, SliceOwner, distribute};
-use super::{HEADLESS, MANAGED_BY, SERVICE_NAME, is_ending, service_pods, with_owner_check};
+use super::{
+    HEADLESS, MANAGED_BY, SERVICE_NAME, is_ending, pacing, service_pods, with_owner_check,
+};
 use crate::action::{Plan, Target};
 use crate::cluster_state::{self, Change, ClusterState, Diff, Key, PodView, key};
 use crate::runner::Controller;
@@ -15,15 +17,7 @@ use std::time::Duration;
 
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 /// Maximum number of endpoints in a slice (upstream's default).
-const ENDPOINTS_MAX: usize = 100;
-/// Delay for changes, so that pods that change together are written together.
-const DEBOUNCE_MIN: Duration = Duration::from_millis(50);
-/// Each write of a slice is sent to every node, so larger clusters wait longer: a second with 200 nodes.
-const DEBOUNCE_PER_NODE: Duration = Duration::from_millis(5);
-
-pub fn pod_debounce(state: &ClusterState) -> Duration {
-    DEBOUNCE_MIN.max(DEBOUNCE_PER_NODE * state.nodes.count() as u32)
-}
+pub const ENDPOINTS_MAX: usize = 100;
 
 pub struct EndpointSlices;
 
@@ -46,9 +40,13 @@ impl Controller for EndpointSlices {
 
     fn debounce(&self, state: &ClusterState, change: &Change) -> Duration {
         match change {
-            Change::Pod(_) => pod_debounce(state),
+            Change::Pod(_) => pacing::pod_debounce(state),
             _ => Duration::ZERO,
         }
+    }
+
+    fn pause_after(&self, state: &ClusterState, key: &Key, plan: &Plan) -> Duration {
+        pacing::pause_after(state, key, plan)
     }
 
     fn reconcile(&self, state: &ClusterState, key: &Key, _: Timestamp) -> Plan {

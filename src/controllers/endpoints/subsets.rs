@@ -1,9 +1,8 @@
 //! Endpoints for Services with a selector: all addresses in one object, for clients that do not support slices.
 
 use super::mirror::LEADER_ANNOTATION;
-use super::slices::pod_debounce;
 use super::truncate::{OVER_CAPACITY, truncate};
-use super::{HEADLESS, is_ending, labels_patch, service_pods, with_owner_check};
+use super::{HEADLESS, is_ending, labels_patch, pacing, service_pods, with_owner_check};
 use crate::action::{Action, Plan, Target};
 use crate::cluster_state::{self, Change, ClusterState, Key};
 use crate::runner::Controller;
@@ -45,9 +44,13 @@ impl Controller for ServiceEndpoints {
 
     fn debounce(&self, state: &ClusterState, change: &Change) -> Duration {
         match change {
-            Change::Pod(_) => pod_debounce(state),
+            Change::Pod(_) => pacing::pod_debounce(state),
             _ => Duration::ZERO,
         }
+    }
+
+    fn pause_after(&self, state: &ClusterState, key: &Key, plan: &Plan) -> Duration {
+        pacing::pause_after(state, key, plan)
     }
 
     fn reconcile(&self, state: &ClusterState, key: &Key, _: Timestamp) -> Plan {

@@ -328,3 +328,24 @@ fn ready_endpoints_have_topology_hints() {
         ("patch", &Value::Null)
     );
 }
+
+#[test]
+fn the_pause_after_a_write_grows_with_what_nodes_receive() {
+    for (nodes, pods, milliseconds) in
+        [(3, 50, 0), (50, 20, 0), (50, 100, 1250), (250, 600, 10_000)]
+    {
+        let node =
+            |n| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": format!("n{n}")}});
+        let address = |n| format!("10.42.{}.{}", n / 200, n % 200 + 2);
+        let pod = |n| pod(&format!("p{n}"), &address(n), true, &json!({}));
+        let objects = (0..nodes).map(node).chain((0..pods).map(pod));
+        let objects: Vec<Value> = objects.chain([service(&json!({}))]).collect();
+        let (state, key) = (ClusterState::of(&objects), ("a".into(), "s".into()));
+        let pause = EndpointSlices.pause_after(&state, &key, &plan(&EndpointSlices, &objects));
+        assert_eq!(
+            pause.as_millis(),
+            milliseconds,
+            "{nodes} nodes, {pods} pods"
+        );
+    }
+}

@@ -235,6 +235,14 @@ fn mounts(container: &ContainerSpec, pod: &PodContext<'_>) -> Vec<Value> {
         let (hierarchies, cgroup) = (&pod.legacy_hierarchies, pod.cgroup);
         list.extend(legacy_cgroups::mounts(hierarchies, cgroup, !privileged));
     }
+    // A volume there would hide them. Each sysfs makes it slower for the kernel to remove any link.
+    let is_sys = |mount: &Mount| mount.target == Path::new("/sys");
+    if pod.bind_mounts.iter().any(is_sys) {
+        list.retain(|mount| {
+            let target = mount["destination"].as_str().unwrap_or_default();
+            !Path::new(target).starts_with("/sys")
+        });
+    }
     list.extend(pod.bind_mounts.iter().map(bind_mount));
     list
 }
