@@ -1,11 +1,14 @@
 //! Time to start a container, run `true` and remove it, in alternation with runc.
 #![allow(clippy::unwrap_used)]
 
+mod gauge;
+
 use coracle::image::RootFs;
 use coracle::runtime::{
     ContainerSpec, Resources, RunId, Runtime, RuntimeConfig, RuntimeEvent, SandboxSpec, Security,
     remove_all,
 };
+use gauge::{Comparison, Rows};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -54,7 +57,7 @@ async fn measure(directory: &Path, config: RuntimeConfig) {
         first_user: None,
     };
     let pid = runtime.create_sandbox(&sandbox).await.unwrap().pid;
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let mut times = Comparison::new(vec!["Coracle", "runc"]);
     for attempt in 0..ROUNDS {
         let spec = spec(directory, &lower, attempt);
         let run = RunId {
@@ -68,7 +71,7 @@ async fn measure(directory: &Path, config: RuntimeConfig) {
             RuntimeEvent::ContainerExited { .. }
         ) {}
         runtime.remove_container("bench", &run).await.unwrap();
-        ours.push(begin.elapsed());
+        times.add(0, ms(begin.elapsed()));
         let begin = Instant::now();
         let runc = Command::new("runc")
             .args(["run", "--bundle"])
@@ -78,40 +81,19 @@ async fn measure(directory: &Path, config: RuntimeConfig) {
             .stdout(Stdio::null())
             .status();
         if runc.is_ok_and(|status| status.success()) {
-            theirs.push(begin.elapsed());
+            times.add(1, ms(begin.elapsed()));
         }
     }
-    let (ours, theirs) = (median(ours), median(theirs));
-    println!(
-        "start, run `true`, remove; median of {ROUNDS}: coracle {:.1} ms",
-        ms(ours)
-    );
-    if theirs.is_zero() {
-        println!("runc: not on this machine, or it does not run here");
-    } else {
-        println!(
-            "runc {:.1} ms; coracle/runc {:.2}",
-            ms(theirs),
-            ms(ours) / ms(theirs)
-        );
-    }
-    let memory = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap();
-    for line in memory
-        .lines()
-        .filter(|l| l.starts_with("Rss") || l.starts_with("Private_Dirty"))
-    {
-        println!("idle shim {line}");
-    }
+    let mut rows = Rows::default();
+    rows.push("start, run `true`, remove, ms", times.to_string(), "");
+    let memory = gauge::mib(gauge::private_bytes(pid as u32));
+    rows.push("private memory of the idle shim", memory, "≤ 0.5 MiB");
+    rows.print();
     runtime.remove_sandbox("bench").await.unwrap();
 }
 
 fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1_000.0
-}
-
-fn median(mut times: Vec<Duration>) -> Duration {
-    times.sort();
-    times.get(times.len() / 2).copied().unwrap_or_default()
 }
 
 /// A bundle as `runc spec` writes it, with our program.

@@ -10,6 +10,7 @@ mod gauge;
 
 use coracle::network::catalog::{Catalog, ServiceEndpoints, View};
 use coracle::network::dns::{Forwarder, Resolvers, Server, Sockets, Zone, serve};
+use gauge::{Comparison, Rows};
 use serde_json::json;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::process::{Command, Stdio};
@@ -22,6 +23,7 @@ const QUESTIONS: usize = 200_000;
 /// Queries in flight.
 const IN_FLIGHT: usize = 32;
 const BUDGET: &str = "≥ 20,000/s";
+const ROUNDS: usize = 3;
 /// The kernel counts CPU time in hundredths of a second.
 const TICKS: f64 = 100.0;
 
@@ -105,10 +107,11 @@ fn start_upstream() -> Ipv4Addr {
     address
 }
 
-fn measure_coracle(rows: &mut gauge::Rows) {
+/// Adds a round of answers for Services, and of cached ones.
+fn measure_coracle(upstream: Ipv4Addr, [services, cached]: &mut [Comparison; 2]) {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("resolv.conf");
-    std::fs::write(&file, format!("nameserver {}\n", start_upstream())).unwrap();
+    std::fs::write(&file, format!("nameserver {upstream}\n")).unwrap();
     let (sender, receiver) = std::sync::mpsc::channel();
     let stop = CancellationToken::new();
     let stopped = stop.clone();
@@ -139,18 +142,14 @@ fn measure_coracle(rows: &mut gauge::Rows) {
         |number| format!("web-{number}.shop.svc.cluster.local"),
         ticks,
     );
-    rows.push("answers/s, Services", format!("{rate:.0}"), BUDGET);
+    services.add(0, rate);
     let rate = measure(address, |number| format!("www-{number}.example"), ticks);
-    rows.push(
-        "answers/s, others from the cache",
-        format!("{rate:.0}"),
-        BUDGET,
-    );
+    cached.add(0, rate);
     stop.cancel();
     server.join().unwrap();
 }
 
-fn measure_dnsmasq(rows: &mut gauge::Rows) {
+fn measure_dnsmasq(services: &mut Comparison) {
     let directory = tempfile::tempdir().unwrap();
     let hosts = directory.path().join("hosts");
     let lines =
@@ -182,14 +181,21 @@ fn measure_dnsmasq(rows: &mut gauge::Rows) {
     let address = "127.53.53.55:10053".parse().unwrap();
     let name = |number| format!("web-{number}.shop.svc.cluster.local");
     let rate = measure(address, name, || gauge::cpu_ticks(pid));
-    rows.push("the same of dnsmasq", format!("{rate:.0}"), "");
+    services.add(1, rate);
     process.kill().unwrap();
     process.wait().unwrap();
 }
 
 fn main() {
-    let mut rows = gauge::Rows::default();
-    measure_coracle(&mut rows);
-    measure_dnsmasq(&mut rows);
+    let upstream = start_upstream();
+    let mut rates = [vec!["Coracle", "dnsmasq"], vec!["Coracle"]].map(Comparison::new);
+    for _ in 0..ROUNDS {
+        measure_coracle(upstream, &mut rates);
+        measure_dnsmasq(&mut rates[0]);
+    }
+    let mut rows = Rows::default();
+    for (what, rate) in ["Services", "others from the cache"].into_iter().zip(rates) {
+        rows.push(format!("answers/s, {what}"), rate.to_string(), BUDGET);
+    }
     rows.print();
 }

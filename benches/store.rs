@@ -7,12 +7,15 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod gauge;
+
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use coracle::profile::StoreProfile;
 use coracle::raft::Raft;
 use coracle::store::{Body, Expect, Key, Op, Txn, TxnOutcome};
+use gauge::{Comparison, Rows};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
@@ -26,30 +29,13 @@ use tokio::net::TcpStream;
 
 const KEYS: usize = 1000;
 const VALUE_BYTES: usize = 1024;
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(2);
 const WRITERS: [usize; 2] = [1, 16];
 
 fn main() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(run());
-}
-
-/// Writes, seconds and bytes of one store in all rounds.
-#[derive(Debug, Default, Clone, Copy)]
-struct Sum {
-    writes: u64,
-    seconds: f64,
-    bytes: u64,
-}
-
-impl Sum {
-    fn rate(self) -> f64 {
-        self.writes as f64 / self.seconds
-    }
-    fn bytes_per_write(self) -> f64 {
-        self.bytes as f64 / self.writes.max(1) as f64
-    }
 }
 
 async fn run() {
@@ -65,47 +51,26 @@ async fn run() {
     };
     let raft = Arc::new(Raft::open_single_node(&ours, &profile).await.unwrap());
     let etcd = Etcd::start(&dir.path().join("etcd")).await;
-    let mut sums = [[Sum::default(); 2]; 2];
-    for _ in 0..ROUNDS {
-        for (at, writers) in WRITERS.into_iter().enumerate() {
-            measure(&mut sums[at][0], std::process::id(), writers, || {
-                Coracle(Arc::clone(&raft))
-            })
-            .await;
+    let mut rows = Rows::default();
+    for writers in WRITERS {
+        let mut figures = [(); 2].map(|()| Comparison::new(vec!["Coracle", "etcd"]));
+        for _ in 0..ROUNDS {
+            let connections = (0..writers).map(|_| Coracle(Arc::clone(&raft))).collect();
+            measure(&mut figures, 0, std::process::id(), connections).await;
             if let Some(etcd) = &etcd {
                 let mut connections = Vec::new();
                 for _ in 0..writers {
                     connections.push(etcd.connect().await.unwrap());
                 }
-                measure(&mut sums[at][1], etcd.child.id(), writers, || {
-                    connections.pop().unwrap()
-                })
-                .await;
+                measure(&mut figures, 1, etcd.child.id(), connections).await;
             }
         }
+        let kinds = ["durable writes/s of 1 KiB", "bytes written per write"];
+        for (what, figure) in kinds.into_iter().zip(figures) {
+            rows.push(format!("{what}, {writers} writers"), figure.to_string(), "");
+        }
     }
-    println!("| {VALUE_BYTES} B values, {KEYS} keys | coracle | etcd | ratio |\n|---|---|---|---|");
-    for (at, writers) in WRITERS.into_iter().enumerate() {
-        let [ours, theirs] = sums[at];
-        let row = |what: &str, ours: f64, theirs: f64| {
-            if etcd.is_some() {
-                println!(
-                    "| {what}, writers: {writers} | {ours:.0} | {theirs:.0} | {:.2} |",
-                    ours / theirs
-                );
-            } else {
-                println!(
-                    "| {what}, writers: {writers} | {ours:.0} | etcd: not on this machine | |"
-                );
-            }
-        };
-        row("durable writes/s", ours.rate(), theirs.rate());
-        row(
-            "bytes written per write",
-            ours.bytes_per_write(),
-            theirs.bytes_per_write(),
-        );
-    }
+    rows.print();
     println!(
         "store on disk: {} KiB",
         raft.size_on_disk().unwrap_or(0) / 1024
@@ -120,18 +85,19 @@ trait Writer: Send + 'static {
     fn put(&mut self, key: usize, value: &str) -> impl Future<Output = ()> + Send;
 }
 
-async fn measure<D: Writer>(
-    sum: &mut Sum,
+/// Adds a round's writes per second and bytes per write.
+async fn measure(
+    [rates, costs]: &mut [Comparison; 2],
+    index: usize,
     pid: u32,
-    writers: usize,
-    mut connection: impl FnMut() -> D,
+    connections: Vec<impl Writer>,
 ) {
-    let writes = Arc::new(AtomicU64::new(0));
-    let bytes = written(pid);
+    let (writes, writers) = (Arc::new(AtomicU64::new(0)), connections.len());
+    let bytes = gauge::written_bytes(pid);
     let start = Instant::now();
-    let tasks: Vec<_> = (0..writers)
-        .map(|writer| {
-            let (mut door, writes) = (connection(), Arc::clone(&writes));
+    let tasks: Vec<_> = (connections.into_iter().enumerate())
+        .map(|(writer, mut connection)| {
+            let writes = Arc::clone(&writes);
             tokio::spawn(async move {
                 while start.elapsed() < ROUND {
                     // Writers do not share keys, so there are no conflicts.
@@ -139,7 +105,7 @@ async fn measure<D: Writer>(
                     let mut value =
                         format!("{:032x}", rand::random::<u128>()).repeat(VALUE_BYTES / 32);
                     value.truncate(VALUE_BYTES);
-                    door.put(key, &value).await;
+                    connection.put(key, &value).await;
                     writes.fetch_add(1, Ordering::Relaxed);
                 }
             })
@@ -148,17 +114,9 @@ async fn measure<D: Writer>(
     for task in tasks {
         task.await.unwrap();
     }
-    sum.seconds += start.elapsed().as_secs_f64();
-    sum.writes += writes.load(Ordering::Relaxed);
-    sum.bytes += written(pid) - bytes;
-}
-
-fn written(pid: u32) -> u64 {
-    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap();
-    let line = io
-        .lines()
-        .find_map(|line| line.strip_prefix("write_bytes: "));
-    line.unwrap().parse().unwrap()
+    let writes = writes.load(Ordering::Relaxed) as f64;
+    rates.add(index, writes / start.elapsed().as_secs_f64());
+    costs.add(index, (gauge::written_bytes(pid) - bytes) as f64 / writes);
 }
 
 struct Coracle(Arc<Raft>);

@@ -112,7 +112,7 @@ impl Rows {
 }
 
 /// One figure of Coracle and its peers, measured in rounds. Shows the medians, and Coracle's ratio to each peer: the
-/// median of the rounds' ratios, with the lowest and the highest.
+/// median of the rounds' ratios, with the lowest and the highest. A peer without rounds is shown as not run.
 pub struct Comparison {
     /// Coracle first.
     names: Vec<&'static str>,
@@ -147,6 +147,10 @@ impl std::fmt::Display for Comparison {
         let own = &self.rounds[0];
         write!(f, "{}", median(own))?;
         for (name, rounds) in self.names.iter().zip(&self.rounds).skip(1) {
+            if rounds.is_empty() {
+                write!(f, "; {name} NOT RUN")?;
+                continue;
+            }
             let [lowest, ratio, highest] = spread(own.iter().zip(rounds).map(|(a, b)| a / b));
             write!(f, "; {name} {}, ratio {ratio:.2}", median(rounds))?;
             if rounds.len() > 1 {

@@ -43,7 +43,7 @@ impl Figures {
     }
 }
 
-pub fn median(mut all: Vec<f64>) -> f64 {
+fn median(mut all: Vec<f64>) -> f64 {
     all.sort_by(f64::total_cmp);
     all[all.len() / 2]
 }

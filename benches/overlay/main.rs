@@ -22,7 +22,7 @@ mod paths;
 mod pod;
 mod wireguard;
 
-use gauge::{Rows, mib};
+use gauge::{Comparison, Rows, mib};
 use load::{Figures, measure};
 use paths::Path;
 
@@ -103,14 +103,15 @@ fn budgets(measured: &[Measured]) -> Rows {
         let Some((path, ours)) = find(name) else {
             continue;
         };
-        let ratio = find(peer).map_or(format!("{peer} NOT RUN"), |(_, theirs)| {
-            let pairs = ours.iter().zip(theirs);
-            let ratios = pairs.map(|(ours, theirs)| ours.tcp_gbits / theirs.tcp_gbits);
-            format!("{:.2} × {peer}", load::median(ratios.collect()))
-        });
-        let gbits = Figures::median(ours).tcp_gbits;
-        let measured = format!("{gbits:.2} Gbit/s, {ratio}");
-        rows.push(format!("{}: TCP, 1 stream", path.title), measured, budget);
+        let theirs = find(peer).map_or(&[][..], |(_, rounds)| rounds);
+        let mut rates = Comparison::new(vec![name, peer]);
+        for (index, rounds) in [&ours[..], theirs].into_iter().enumerate() {
+            for round in rounds {
+                rates.add(index, round.tcp_gbits);
+            }
+        }
+        let what = format!("{}: TCP, 1 stream, Gbit/s", path.title);
+        rows.push(what, rates.to_string(), budget);
     }
     rows
 }

@@ -2,7 +2,7 @@
 
 use crate::common::eventually;
 use crate::etcd::Etcd;
-use crate::gauge::{Rows, millis};
+use crate::gauge::{Comparison, Rows};
 use crate::lab::Lab;
 use crate::write_client::{self, WriteClient};
 use std::sync::{Arc, OnceLock};
@@ -47,16 +47,6 @@ async fn outage(connections: Vec<WriteClient>, kill: impl FnOnce()) -> Duration 
     receiver.recv().await.unwrap() - at
 }
 
-fn row(rows: &mut Rows, who: &str, mut outages: Vec<Duration>, budget: &'static str) {
-    outages.sort_unstable();
-    let (middle, most) = (outages[outages.len() / 2], outages[outages.len() - 1]);
-    rows.push(
-        format!("leader killed to next acknowledged write, {who}, {ROUNDS} rounds"),
-        format!("p50 {}, max {}", millis(middle), millis(most)),
-        budget,
-    );
-}
-
 pub fn run(runtime: &Runtime, rows: &mut Rows) {
     let mut lab = Lab::cluster(3, 0);
     let mut leader = lab.await_voters(0, 3);
@@ -80,16 +70,25 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
         lab.await_ready(leader);
         leader = lab.await_voters(others[0], 3);
     }
-    row(rows, "coracle", outages, "≤ 1500 ms");
+    let mut times = Comparison::new(vec!["Coracle", "etcd"]);
+    for (index, outages) in [outages, etcd_outages(&lab, runtime)].iter().enumerate() {
+        for outage in outages {
+            times.add(index, outage.as_secs_f64() * 1000.0);
+        }
+    }
+    let what = "leader killed to next acknowledged write, ms";
+    rows.push(what, times.to_string(), "≤ 1500");
+}
 
-    let Some(mut etcd) = Etcd::start(&lab, runtime) else {
-        return;
+fn etcd_outages(lab: &Lab, runtime: &Runtime) -> Vec<Duration> {
+    let Some(mut etcd) = Etcd::start(lab, runtime) else {
+        return Vec::new();
     };
     let mut outages = Vec::new();
     for _ in 0..ROUNDS {
         let mut found = None;
         assert!(eventually(|| {
-            found = (0..3).find_map(|member| Etcd::leader(&lab, runtime, member));
+            found = (0..3).find_map(|member| Etcd::leader(lab, runtime, member));
             found.is_some()
         }));
         let leader = found.unwrap();
@@ -99,10 +98,10 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
             .collect();
         let watched = doors[0].clone();
         outages.push(runtime.block_on(outage(doors, || etcd.kill(leader))));
-        etcd.begin(&lab, leader);
+        etcd.begin(lab, leader);
         let back = write_client::etcd(lab.address(leader));
         assert!(eventually(|| runtime.block_on(back.create("back"))));
         assert!(runtime.block_on(watched.create("back")));
     }
-    row(rows, "etcd", outages, "");
+    outages
 }

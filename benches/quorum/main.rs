@@ -5,6 +5,7 @@
 //! `cargo bench --bench quorum -- writes` runs one: `writes`, `failover`, `memory`, `idle`, `snapshot`, `heartbeats`.
 #![allow(clippy::unwrap_used)]
 
+mod bare;
 #[path = "../../tests/common/mod.rs"]
 mod common;
 mod etcd;

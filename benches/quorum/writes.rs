@@ -1,5 +1,6 @@
-//! Durable writes per second and their latency on a quorum of three, in alternation with etcd.
+//! Durable writes per second and their latency on a quorum of three, in turns with etcd and the bare minimum.
 
+use crate::bare;
 use crate::etcd::Etcd;
 use crate::gauge::{self, Comparison, Rows};
 use crate::lab::Lab;
@@ -57,7 +58,8 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
         .as_ref()
         .and_then(|_| Etcd::leader(&lab, runtime, 0))
         .unwrap_or(0);
-    let names = &["Coracle", "etcd"][..=usize::from(etcd.is_some())];
+    bare::start(&lab);
+    let names = &["Coracle", "bare quorum", "etcd"][..=1 + usize::from(etcd.is_some())];
     runtime.block_on(async {
         let first = write_client::api(&lab.nodes[leader]);
         let their_first = write_client::etcd(lab.address(their_leader));
@@ -76,9 +78,11 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
             for _ in 0..ROUNDS {
                 let connect = |_| write_client::api(&lab.nodes[leader]);
                 round(&mut figures, 0, (0..writers).map(connect).collect()).await;
+                let connect = |_| bare::client(&lab);
+                round(&mut figures, 1, (0..writers).map(connect).collect()).await;
                 if etcd.is_some() {
                     let connect = |_| write_client::etcd(lab.address(their_leader));
-                    round(&mut figures, 1, (0..writers).map(connect).collect()).await;
+                    round(&mut figures, 2, (0..writers).map(connect).collect()).await;
                 }
             }
             let kinds = [

@@ -2,8 +2,8 @@
 //!
 //! The default is 200 nodes with 5,000 pods. Each node is a process in namespaces of its own, and each pod a real
 //! container that sleeps. The pods are deployed and replaced, get Services, and some are replaced again. Then a third of
-//! the nodes is cut off and brought back. Run it with two sizes to see what grows faster than the cluster. The default
-//! needs more than two cores and 24 GiB: `docs/benchmarks.md`.
+//! the nodes is cut off and brought back. Run it with two sizes to see what grows faster than the cluster. `docs/benchmarks.md`
+//! says how long it takes.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../../tests/common/busybox.rs"]
@@ -31,14 +31,17 @@ const DEPLOYMENTS: usize = 10;
 /// Agents that join at the same time.
 const JOINING: usize = 8;
 /// Longest wait for any state.
-const PATIENCE: Duration = Duration::from_mins(30);
+const PATIENCE: Duration = Duration::from_mins(10);
 const IMAGE: &str = "127.0.0.1:1/sleep:1";
+/// An agent sees neither the mounts and log links of other nodes, nor two hierarchies of cgroup v1 whose cost grows with the
+/// square of a machine's pods: each memory cgroup has counters for each file system, and each change of a cpuset visits all.
+const AGENT_MOUNTS: &str = "umount -lq /run/netns /sys/fs/cgroup/memory /sys/fs/cgroup/cpuset; mount -t tmpfs logs /var/log";
 const IDLE_WATCHED: Duration = Duration::from_secs(30);
 
 struct Cluster {
     lab: Lab,
     /// Dropped after the nodes have ended.
-    _priority: Priority,
+    priority: Priority,
     leader: usize,
     pods_each: usize,
     rows: Rows,
@@ -61,7 +64,7 @@ fn main() {
     lab.join_nodes(SERVERS, 0);
     let mut cluster = Cluster {
         leader: lab.await_voters(0, SERVERS),
-        _priority: Priority::of(lab.nodes.iter().map(common::TestNode::pid)),
+        priority: Priority::of(lab.nodes.iter().map(common::TestNode::pid)),
         lab,
         pods_each: pods / DEPLOYMENTS,
         rows: Rows::default(),
@@ -219,8 +222,9 @@ impl Cluster {
         let token = self.lab.token(&[]);
         for number in SERVERS..nodes {
             self.lab.add_node();
-            self.lab.nodes[number].has_own_mounts = true;
+            self.lab.nodes[number].own_mounts = Some(AGENT_MOUNTS);
             self.lab.join(number, number % SERVERS, &token, "agent");
+            self.priority.remove(self.lab.nodes[number].pid());
             if number % JOINING == 0 {
                 self.lab.await_ready(number);
             }
@@ -232,8 +236,10 @@ impl Cluster {
     fn roll_out(&self, count: usize, version: usize) {
         for number in 0..count {
             let name = format!("app-{number}");
-            let pod = json!({"terminationGracePeriodSeconds": 0, "containers": [
-                {"name": "main", "image": IMAGE, "command": ["sleep", format!("{version}000000")]}]});
+            // The volume takes the place of a sysfs. For each link that it removes, the kernel visits every sysfs of the machine.
+            let pod = json!({"terminationGracePeriodSeconds": 0, "volumes": [{"name": "sys", "emptyDir": {}}], "containers": [
+                {"name": "main", "image": IMAGE, "command": ["sleep", format!("{version}000000")],
+                    "volumeMounts": [{"name": "sys", "mountPath": "/sys"}]}]});
             let deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
                 "spec": {"replicas": self.pods_each, "selector": {"matchLabels": {"app": name}},
                     "template": {"metadata": {"labels": {"app": name}}, "spec": pod}}});

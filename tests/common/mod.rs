@@ -49,8 +49,8 @@ pub struct TestNode {
     pub binary: Option<PathBuf>,
     /// Start it as a witness.
     pub witness: bool,
-    /// Start it in a mount namespace of its own, so that it does not see the mounts and log links of other nodes.
-    pub has_own_mounts: bool,
+    /// Start it in a mount namespace of its own, after this shell command.
+    pub own_mounts: Option<&'static str>,
 }
 
 impl TestNode {
@@ -91,7 +91,7 @@ impl TestNode {
             network_namespace: None,
             binary: None,
             witness: false,
-            has_own_mounts: false,
+            own_mounts: None,
         }
     }
 
@@ -247,9 +247,9 @@ impl TestNode {
     pub fn up_command(&self) -> Command {
         // Users start it with nohup. Containers must not inherit the ignored SIGHUP.
         let mut command = self.command_in_namespace("nohup");
-        if self.has_own_mounts {
-            let script = "umount -l /run/netns; mount -t tmpfs logs /var/log && exec \"$@\"";
-            command.args(["unshare", "--mount", "sh", "-c", script, "sh"]);
+        if let Some(mounts) = self.own_mounts {
+            let script = format!("{mounts} && exec \"$@\"");
+            command.args(["unshare", "--mount", "sh", "-c", &script, "sh"]);
         }
         let under_test = program();
         let program = self.binary.as_ref().unwrap_or(&under_test);
