@@ -26,7 +26,7 @@ pub enum Access {
     InOrder(usize),
     /// It may load a page for itself. But when the same rows are read again and again, sled's own checks do the eviction.
     Single(usize),
-    /// A lookup that found nothing. The row's first write still counts.
+    /// A lookup that found nothing before this row. Further lookups in that gap load no page, but a write still counts.
     Missing,
 }
 

@@ -135,6 +135,11 @@ impl SledEngine {
         Ok(())
     }
 
+    /// The row after a key, which is mostly in the same page.
+    fn key_after(&self, key: &[u8]) -> Result<Option<sled::IVec>, EngineError> {
+        Ok(self.db.get_gt(key)?.map(|(key, _)| key))
+    }
+
     /// Evicts beside the writes that waited for a batch: for many rows that takes longer than the batch itself.
     fn evict_after_batch(&self, keys: Vec<sled::IVec>) -> Result<(), EngineError> {
         if keys.len() >= BACKGROUND_EVICTIONS_MIN {
@@ -184,12 +189,14 @@ fn evict(db: &sled::Db, keys: &[impl AsRef<[u8]>]) -> Result<(), EngineError> {
 impl Engine for SledEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let value = self.db.get(key)?.map(Bytes::from_owner);
-        self.accessed(
-            key,
-            value
-                .as_ref()
-                .map_or(Access::Missing, |value| Access::Single(value.len())),
-        )?;
+        if let Some(value) = &value {
+            self.accessed(key, Access::Single(value.len()))?;
+        } else {
+            let next = self.key_after(key)?.unwrap_or_default();
+            if self.resident.record_access(&next, Access::Missing) {
+                evict(&self.db, &[key])?;
+            }
+        }
         Ok(value)
     }
 
@@ -226,8 +233,23 @@ impl Engine for SledEngine {
             synced.all = false;
             self.db.apply_batch(rows)?;
         }
-        keys.retain(|(key, bytes)| self.resident.record_access(key, Access::Single(*bytes)));
-        self.evict_after_batch(keys.into_iter().map(|(key, _)| key).collect())
+        let (mut evicted, mut next) = (Vec::new(), None);
+        for (key, bytes) in keys {
+            let access = if next.as_ref() == Some(&key) {
+                Access::InOrder(key.len() + bytes)
+            } else {
+                Access::Single(bytes)
+            };
+            next = if bytes > 0 {
+                self.key_after(&key)?
+            } else {
+                None
+            };
+            if self.resident.record_access(&key, access) {
+                evicted.push(key);
+            }
+        }
+        self.evict_after_batch(evicted)
     }
 
     fn flush(&self) -> Result<(), EngineError> {
