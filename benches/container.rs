@@ -86,8 +86,8 @@ async fn measure(directory: &Path, config: RuntimeConfig) {
     }
     let mut rows = Rows::default();
     rows.push("start, run `true`, remove, ms", times.to_string(), "");
-    let memory = gauge::mib(gauge::private_bytes(pid as u32));
-    rows.push("private memory of the idle shim", memory, "≤ 0.5 MiB");
+    let memory = gauge::mib(gauge::anonymous_bytes(pid as u32));
+    rows.push("the idle shim's memory not from files", memory, "");
     rows.print();
     runtime.remove_sandbox("bench").await.unwrap();
 }

@@ -85,13 +85,11 @@ fn main() {
     rows.push((
         "CPU, idle, 10 pods".into(),
         format!("{:.2} % of one core", ticks as f64 / watched.as_secs_f64()),
-        "≤ 0.5 %",
+        "≤ 0.3 %",
     ));
     node.kubectl(&["delete", "pods", "--all", "--grace-period=1"])
         .must();
     fifty(&node, &mut rows);
-    let binary = std::fs::metadata(common::program()).map_or(0, |file| file.len());
-    rows.push(("size of this binary".into(), mib(binary), "≤ 16 MiB"));
 
     println!("| what | measured | budget |\n|---|---|---|");
     for (what, measured, budget) in rows {

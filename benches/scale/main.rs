@@ -2,8 +2,8 @@
 //!
 //! The default is 200 nodes with 5,000 pods. Each node is a process in namespaces of its own, and each pod a real
 //! container that sleeps. The pods are deployed and replaced, get Services, and some are replaced again. Then a third of
-//! the nodes is cut off and brought back. Run it with two sizes to see what grows faster than the cluster. `docs/benchmarks.md`
-//! says how long it takes.
+//! the nodes is cut off and brought back. Run it with two sizes to see what grows faster than the cluster. The default
+//! takes half an hour on two cores, and up to 15 GiB.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../../tests/common/busybox.rs"]
