@@ -145,7 +145,7 @@ impl SledEngine {
         if keys.len() >= BACKGROUND_EVICTIONS_MIN {
             let (db, keys) = (self.db.clone(), keys.clone());
             let thread = std::thread::Builder::new().name("sled-evict".to_owned());
-            // The next read or write meets the same error.
+            // An error is dropped here, because sled reports it again at the next read or write.
             if let Ok(thread) = thread.spawn(move || drop(evict(&db, &keys))) {
                 *self.evicting() = Some(thread);
                 return Ok(());
@@ -222,7 +222,7 @@ impl Engine for SledEngine {
                 None => rows.remove(key),
             }
         }
-        // So the pages of at most one batch are above the cache's limit.
+        // Wait for the last eviction, so that the cache exceeds its limit by at most one batch.
         self.finish_evicting();
         {
             let mut synced = self.synced();
@@ -253,7 +253,7 @@ impl Engine for SledEngine {
     }
 
     fn flush(&self) -> Result<(), EngineError> {
-        // Otherwise it might write pages after this.
+        // An eviction may write pages, so it has to end before the sync.
         self.finish_evicting();
         self.sync(&mut self.synced())
     }

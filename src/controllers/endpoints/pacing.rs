@@ -1,5 +1,5 @@
-//! Spaces the writes of a Service's endpoints. Each one is sent to every node, so when many pods change, a write for each would
-//! take longer to deliver than the next takes to come.
+//! Limits how often a Service's endpoints are written. Every node receives each write of a slice, so the servers would fall
+//! behind when many pods change. The older Endpoints object gets the pause of one slice.
 
 use super::service_pods;
 use super::slices::ENDPOINTS_MAX;

@@ -235,7 +235,7 @@ fn mounts(container: &ContainerSpec, pod: &PodContext<'_>) -> Vec<Value> {
         let (hierarchies, cgroup) = (&pod.legacy_hierarchies, pod.cgroup);
         list.extend(legacy_cgroups::mounts(hierarchies, cgroup, !privileged));
     }
-    // A volume there would hide them. Each sysfs makes it slower for the kernel to remove any link.
+    // A volume at /sys hides the default mounts there, so leave them out: each sysfs slows down the removal of any link.
     let is_sys = |mount: &Mount| mount.target == Path::new("/sys");
     if pod.bind_mounts.iter().any(is_sys) {
         list.retain(|mount| {
