@@ -212,7 +212,7 @@ fn make(directory: &Path) -> Result<(), BackupError> {
 }
 
 fn remove(directory: &Path) -> Result<(), BackupError> {
-    match std::fs::remove_dir_all(directory) {
+    match coracle_host::remove_dir_all(directory) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(BackupError::file(directory)(e)),
         _ => Ok(()),
     }

@@ -37,7 +37,7 @@ impl PrivateTempDir {
 impl Drop for PrivateTempDir {
     fn drop(&mut self) {
         // There is nothing more to do if the removal fails.
-        let _ = std::fs::remove_dir_all(&self.path);
+        let _ = coracle_host::remove_dir_all(&self.path);
     }
 }
 

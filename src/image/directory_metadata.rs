@@ -62,7 +62,7 @@ pub(super) fn make_layer(
     let unfinished = dir.with_extension("new");
     let made = || -> io::Result<()> {
         if unfinished.exists() {
-            fs::remove_dir_all(&unfinished)?;
+            coracle_host::remove_dir_all(&unfinished)?;
         }
         fs::create_dir_all(&unfinished)?;
         fs::set_permissions(&unfinished, fs::Permissions::from_mode(0o755))?;

@@ -83,7 +83,7 @@ impl TempDir {
 
 impl Drop for TempDir {
     fn drop(&mut self) {
-        match fs::remove_dir_all(&self.path) {
+        match coracle_host::remove_dir_all(&self.path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 // The next start removes it.
                 tracing::warn!(path = %self.path.display(), %error, "cannot remove a temporary directory; the next start tries again");

@@ -469,7 +469,7 @@ pub(super) fn list_directory(dir: &Path) -> Result<Vec<PathBuf>, ImageError> {
 fn remove_contents(dir: &Path) -> Result<(), ImageError> {
     for path in list_directory(dir)? {
         let removed = if path.is_dir() && !path.is_symlink() {
-            fs::remove_dir_all(&path)
+            coracle_host::remove_dir_all(&path)
         } else {
             fs::remove_file(&path)
         };

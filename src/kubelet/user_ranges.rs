@@ -93,7 +93,7 @@ mod tests {
         assert_eq!(first_host_id(&dirs, "a").unwrap(), 65536);
         assert_eq!(first_host_id(&dirs, "b").unwrap(), 131_072);
         assert_eq!(first_host_id(&dirs, "a").unwrap(), 65536);
-        fs::remove_dir_all(dirs.pod("a")).unwrap();
+        coracle_host::remove_dir_all(dirs.pod("a")).unwrap();
         assert_eq!(first_host_id(&dirs, "c").unwrap(), 65536);
         fs::write(dirs.pod("c").join(FILE), "7").unwrap();
         let error = first_host_id(&dirs, "c").unwrap_err().to_string();

@@ -184,7 +184,7 @@ mod tests {
         std::fs::write(folder.join("a.yaml"), "x").unwrap();
         watch.changed().await;
         assert!(watch.set(all()));
-        std::fs::remove_dir_all(&folder).unwrap();
+        coracle_host::remove_dir_all(&folder).unwrap();
         std::fs::create_dir(&folder).unwrap();
         watch.changed().await;
         assert!(!watch.set(all()));

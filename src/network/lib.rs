@@ -388,9 +388,11 @@ impl Network {
         }
         steps.into_iter().collect::<Result<(), _>>()?;
         if has_leases {
-            std::fs::remove_dir_all(&config.leases_dir).map_err(|cause| NetworkError::Leases {
-                path: config.leases_dir.clone(),
-                cause,
+            coracle_host::remove_dir_all(&config.leases_dir).map_err(|cause| {
+                NetworkError::Leases {
+                    path: config.leases_dir.clone(),
+                    cause,
+                }
             })?;
         }
         Ok(())

@@ -395,7 +395,7 @@ pub fn remove_all(config: &RuntimeConfig) -> Result<(), RuntimeError> {
         .kill_all(root, &mut || {})
         .and_then(|()| layout.remove(root))
         .map_err(|e| error_while(format!("removing cgroup {root}"), e))?;
-    match fs::remove_dir_all(&config.run_dir) {
+    match coracle_host::remove_dir_all(&config.run_dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error_while(
             format!("removing {}", config.run_dir.display()),
             error,
@@ -485,7 +485,7 @@ fn kill_shim_processes(layout: &Layout, cgroup_root: &str, path: &Path) -> bool 
 /// Removes the processes, cgroup and files of a pod without a running shim.
 fn remove_dead_pod(layout: &Layout, path: &Path) -> Result<(), RuntimeError> {
     let Ok(bytes) = fs::read(path.join(CONFIG_FILE)) else {
-        let _ = fs::remove_dir_all(path);
+        let _ = coracle_host::remove_dir_all(path);
         return Ok(());
     };
     if let Ok(config) = postcard::from_bytes::<ShimConfig>(&bytes) {
@@ -498,5 +498,6 @@ fn remove_dead_pod(layout: &Layout, path: &Path) -> Result<(), RuntimeError> {
         layout.remove_empty_parents(&pod);
         layout.remove_empty_parents(&format!("{}/{}", config.cgroup_root, super::shim::CGROUP));
     }
-    fs::remove_dir_all(path).map_err(|e| error_while(format!("removing {}", path.display()), e))
+    coracle_host::remove_dir_all(path)
+        .map_err(|e| error_while(format!("removing {}", path.display()), e))
 }

@@ -219,7 +219,7 @@ fn install() -> Result<PathBuf, String> {
     }
     let describe = |error: std::io::Error| format!("{}: {error}", directory.display());
     if directory.exists() {
-        std::fs::remove_dir_all(&directory).map_err(describe)?;
+        coracle_host::remove_dir_all(&directory).map_err(describe)?;
     }
     std::fs::create_dir_all(&directory).map_err(describe)?;
     let installed = run(Command::new("sh")

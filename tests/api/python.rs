@@ -58,7 +58,7 @@ fn install() -> Result<PathBuf, String> {
     }
     let describe = |error: std::io::Error| format!("{}: {error}", directory.display());
     if directory.exists() {
-        std::fs::remove_dir_all(&directory).map_err(describe)?;
+        coracle_host::remove_dir_all(&directory).map_err(describe)?;
     }
     must(Command::new("python3").args(["-m", "venv"]).arg(&directory))?;
     must(Command::new(&python).args([

@@ -25,7 +25,7 @@ pub fn power_off(node: &TestNode) {
     for point in points.filter(|p| own.iter().any(|dir| Path::new(p).starts_with(dir))) {
         nix::mount::umount2(point, nix::mount::MntFlags::MNT_DETACH).expect("unmounted");
     }
-    std::fs::remove_dir_all(node.run_dir()).expect("run directory");
+    coracle_host::remove_dir_all(node.run_dir()).expect("run directory");
     for root in cgroup_roots(node) {
         assert!(
             eventually(|| remove_cgroups(&root)),

@@ -74,7 +74,7 @@ async fn a_layer_that_vanished_is_noticed_and_fetched_again_alone() {
     let hex = image.layers[1].strip_prefix("sha256:").unwrap();
     let directory = store.dir.path().join("layers").join(hex);
     let damages: [&dyn Fn(); 3] = [
-        &|| std::fs::remove_dir_all(&directory).unwrap(),
+        &|| coracle_host::remove_dir_all(&directory).unwrap(),
         &|| std::fs::remove_file(directory.join("fs/half")).unwrap(),
         &|| std::fs::remove_file(directory.join("bytes")).unwrap(),
     ];
@@ -92,7 +92,7 @@ async fn a_layer_that_vanished_is_noticed_and_fetched_again_alone() {
         assert_eq!(std::fs::read(directory.join("fs/lost")).unwrap(), b"2");
     }
     // At the next start an image without all its layers is removed, with its other layer.
-    std::fs::remove_dir_all(&directory).unwrap();
+    coracle_host::remove_dir_all(&directory).unwrap();
     store.reopen();
     assert!(store.images.find(&name).unwrap().is_none());
     assert!(store.leftovers().is_empty(), "{:?}", store.leftovers());

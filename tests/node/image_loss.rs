@@ -47,7 +47,7 @@ fn under_a_running_and_a_restarting_pod() {
     for entry in std::fs::read_dir(&layers).expect("layers").flatten() {
         let mark = entry.path().join("fs/etc/mark");
         if std::fs::read_to_string(&mark).is_ok_and(|text| text.contains("gone while it is used")) {
-            std::fs::remove_dir_all(entry.path().join("fs")).expect("removed");
+            coracle_host::remove_dir_all(entry.path().join("fs")).expect("removed");
             lost += 1;
         }
     }

@@ -375,7 +375,7 @@ fn a_damaged_image_is_reported_and_pulled_again() {
     for entry in std::fs::read_dir(&layers).expect("layers").flatten() {
         let mark = entry.path().join("fs/etc/mark");
         if std::fs::read_to_string(&mark).is_ok_and(|text| text.contains("soon lost")) {
-            std::fs::remove_dir_all(entry.path().join("fs")).expect("removed");
+            coracle_host::remove_dir_all(entry.path().join("fs")).expect("removed");
             lost += 1;
         }
     }

@@ -162,7 +162,8 @@ struct Mounted(std::path::PathBuf);
 impl Drop for Mounted {
     fn drop(&mut self) {
         let _ = std::process::Command::new("umount").arg(&self.0).status();
-        let _ = std::fs::remove_dir_all(self.0.parent().expect("a directory below the node's"));
+        let _ =
+            coracle_host::remove_dir_all(self.0.parent().expect("a directory below the node's"));
     }
 }
 

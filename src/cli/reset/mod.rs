@@ -247,7 +247,7 @@ fn remove_directory(directory: &Path, report: &mut Report) {
             let path = entry?.path();
             let directory = path.symlink_metadata()?.is_dir();
             if directory {
-                std::fs::remove_dir_all(&path)
+                coracle_host::remove_dir_all(&path)
             } else {
                 std::fs::remove_file(&path)
             }

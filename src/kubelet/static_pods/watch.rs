@@ -110,7 +110,7 @@ mod tests {
         assert!(watch.notifier.is_some());
         std::fs::rename(watched.join("a.yaml"), watched.join("b.yaml")).unwrap();
         watch.changed().await;
-        std::fs::remove_dir_all(&watched).unwrap();
+        coracle_host::remove_dir_all(&watched).unwrap();
         while watch.notifier.is_some() {
             watch.changed().await;
         }

@@ -63,7 +63,7 @@ pub fn write(
         }
         if let Some(old) = old {
             let old = dir.join(old);
-            fs::remove_dir_all(&old).map_err(disk("remove", &old))?;
+            coracle_host::remove_dir_all(&old).map_err(disk("remove", &old))?;
         }
     }
     Ok(!same)
@@ -136,7 +136,7 @@ fn remove_leftovers(dir: &Path, current: Option<&Path>) -> Result<(), VolumeErro
         let ours = name.to_string_lossy().starts_with("..");
         let is_content = entry.file_type().is_ok_and(|kind| kind.is_dir());
         if ours && is_content && current != Some(Path::new(&name)) {
-            fs::remove_dir_all(entry.path()).map_err(disk("remove", &entry.path()))?;
+            coracle_host::remove_dir_all(entry.path()).map_err(disk("remove", &entry.path()))?;
         }
     }
     Ok(())

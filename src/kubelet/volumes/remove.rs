@@ -57,7 +57,7 @@ pub fn remove_left(path: &Path) -> Result<(), VolumeError> {
 
 /// Removes a directory if it exists.
 pub fn remove_dir(dir: &Path) -> Result<(), VolumeError> {
-    match fs::remove_dir_all(dir) {
+    match coracle_host::remove_dir_all(dir) {
         Err(cause) if cause.kind() != io::ErrorKind::NotFound => Err(disk("remove", dir)(cause)),
         _ => Ok(()),
     }

@@ -77,7 +77,7 @@ impl Replica {
                 "cannot read the replica of the objects that this node's pods need; starting a new one and keeping the old one as {}: {error}",
                 aside.display()
             );
-            let _ = std::fs::remove_dir_all(&aside);
+            let _ = coracle_host::remove_dir_all(&aside);
             std::fs::rename(directory, &aside)?;
             Rows::open(directory)
         })?;

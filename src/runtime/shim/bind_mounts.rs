@@ -105,7 +105,7 @@ fn image_volumes(
     let directory = container.root_fs.upper.with_file_name("volumes");
     // An interrupted start may have left the directory.
     if !container.volumes.is_empty() && directory.exists() {
-        fs::remove_dir_all(&directory)
+        coracle_host::remove_dir_all(&directory)
             .map_err(|e| format!("removing {}: {e}", directory.display()))?;
     }
     let mut mounts: Vec<Mount> = Vec::new();

@@ -43,7 +43,8 @@ impl Server {
         let cgroup = container.cgroup.clone();
         let _ = umount2(&container.merged, MntFlags::MNT_DETACH);
         for kind in ["containers", "bundles"] {
-            let _ = fs::remove_dir_all(self.directory.join(kind).join(&container.status.id));
+            let _ =
+                coracle_host::remove_dir_all(self.directory.join(kind).join(&container.status.id));
         }
         self.layout
             .kill_all(&cgroup, &mut || {
@@ -121,7 +122,7 @@ impl Server {
             self.config.cgroup_root,
             crate::shim::CGROUP
         ));
-        fs::remove_dir_all(&self.directory)
+        coracle_host::remove_dir_all(&self.directory)
             .map_err(|e| format!("removing {}: {e}", self.directory.display()))
     }
 }
