@@ -1,4 +1,5 @@
-//! Reads fields of JSON objects by pointer. A missing field, or one of another type, reads as empty.
+//! Reads fields of JSON objects by pointer, and writes them without a panic. A missing field, or one of another type,
+//! reads as empty.
 
 use serde_json::{Map, Value};
 use std::borrow::Cow;
@@ -83,6 +84,52 @@ pub fn present(object: &Value, pointer: &str) -> bool {
     at(object, pointer).is_some_and(|value| !value.is_null())
 }
 
+/// The names that lead to a field: `"spec"` or `["spec", "replicas"]`.
+pub trait FieldPath {
+    fn find_or_insert(self, object: &mut Value) -> &mut Value;
+}
+
+impl FieldPath for &str {
+    fn find_or_insert(self, object: &mut Value) -> &mut Value {
+        if !object.is_object() {
+            *object = Value::Object(Map::new());
+        }
+        match object {
+            Value::Object(fields) => fields.entry(self).or_insert(Value::Null),
+            other => other,
+        }
+    }
+}
+
+impl FieldPath for &String {
+    fn find_or_insert(self, object: &mut Value) -> &mut Value {
+        self.as_str().find_or_insert(object)
+    }
+}
+
+impl<const N: usize> FieldPath for [&str; N] {
+    fn find_or_insert(self, object: &mut Value) -> &mut Value {
+        (self.into_iter()).fold(object, |value, name| name.find_or_insert(value))
+    }
+}
+
+/// Replaces `value["a"]["b"] = …`, which panics if a level is neither an object nor null. Here such a level becomes an
+/// object.
+pub trait FieldsMut {
+    /// The field, which is null if it was missing.
+    fn field_mut(&mut self, path: impl FieldPath) -> &mut Value;
+
+    fn set(&mut self, path: impl FieldPath, value: impl Into<Value>) {
+        *self.field_mut(path) = value.into();
+    }
+}
+
+impl FieldsMut for Value {
+    fn field_mut(&mut self, path: impl FieldPath) -> &mut Value {
+        path.find_or_insert(self)
+    }
+}
+
 /// Whether arrays and objects are nested more than `levels` deep. Stops at that depth.
 pub fn exceeds_depth(value: &Value, levels: usize) -> bool {
     let inner = |left| move |value: &Value| exceeds_depth(value, left);
@@ -91,5 +138,26 @@ pub fn exceeds_depth(value: &Value, levels: usize) -> bool {
         (Value::Array(items), Some(left)) => items.iter().any(inner(left)),
         (Value::Object(fields), Some(left)) => fields.values().any(inner(left)),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_field_can_be_set_below_any_value() {
+        for level in [
+            json!(null),
+            json!(1),
+            json!("text"),
+            json!([1]),
+            json!({"b": 0}),
+        ] {
+            let mut object = json!({"a": level, "kept": true});
+            object.set(["a", "b"], 1);
+            assert_eq!(object, json!({"a": {"b": 1}, "kept": true}));
+        }
     }
 }
