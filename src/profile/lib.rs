@@ -3,8 +3,10 @@
 //! `firmware-profiles/` has one TOML file per board, compiled in. The board is detected by `/proc/device-tree/model`;
 //! `--profile` overrides that. A test checks the limits of every file.
 
+mod budgets;
 mod detect;
 
+pub use budgets::Budgets;
 pub use detect::{ProfileError, all, detect, named, source};
 
 use serde::Deserialize;
@@ -36,6 +38,8 @@ pub struct Profile {
     pub pod_pids_max: i64,
     /// Sizes of the store and the watch history.
     pub store: StoreProfile,
+    /// Memory for what grows with users' input.
+    pub budgets: Budgets,
     /// Thread counts.
     pub threads: ThreadProfile,
     /// Container log rotation.
