@@ -11,7 +11,7 @@ enum OpenContainer {
 
 /// The path of the field just before `end`: `items[3].spec.nodeName`. It contains no values, which may be secret.
 pub fn field_path(json: &[u8], end: usize) -> String {
-    let json = &json[..end.min(json.len())];
+    let json = json.get(..end).unwrap_or(json);
     let mut open: Vec<OpenContainer> = Vec::new();
     let mut text = String::new();
     let mut at = 0;
@@ -20,10 +20,12 @@ pub fn field_path(json: &[u8], end: usize) -> String {
             b'"' => {
                 let begin = at + 1;
                 at = begin;
-                while json.get(at).is_some_and(|byte| *byte != b'"') {
-                    at += if json[at] == b'\\' { 2 } else { 1 };
+                while let Some(byte) = json.get(at).filter(|byte| **byte != b'"') {
+                    at += if *byte == b'\\' { 2 } else { 1 };
                 }
-                text = String::from_utf8_lossy(&json[begin..at.min(json.len())]).into_owned();
+                // A string that is cut off names no field.
+                text =
+                    String::from_utf8_lossy(json.get(begin..at).unwrap_or_default()).into_owned();
             }
             b':' => {
                 if let Some(OpenContainer::Object(key)) = open.last_mut() {

@@ -71,7 +71,7 @@ impl Lines {
     }
 
     fn take_line(&mut self) -> Option<Bytes> {
-        let found = memchr::memchr(b'\n', &self.buffer[self.searched..]);
+        let found = memchr::memchr(b'\n', self.buffer.get(self.searched..)?);
         let Some(offset) = found else {
             self.searched = self.buffer.len();
             return None;

@@ -3,6 +3,7 @@
 use super::{Client, ClientError, body, path};
 use axum::body::Body;
 use bytes::Bytes;
+use coracle_object::json_fields::FieldsMut;
 use http::{Method, Request, header};
 use k8s_openapi::Resource;
 use serde::de::DeserializeOwned;
@@ -59,13 +60,13 @@ impl DeleteParams {
     pub fn to_value(&self) -> serde_json::Value {
         let mut options = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
         if let Some(seconds) = self.grace_period_seconds {
-            options["gracePeriodSeconds"] = json!(seconds);
+            options.set("gracePeriodSeconds", json!(seconds));
         }
         if let Some(uid) = &self.precondition_uid {
-            options["preconditions"]["uid"] = json!(uid);
+            options.set(["preconditions", "uid"], json!(uid));
         }
         if let Some(version) = &self.precondition_resource_version {
-            options["preconditions"]["resourceVersion"] = json!(version);
+            options.set(["preconditions", "resourceVersion"], json!(version));
         }
         options
     }
@@ -311,7 +312,7 @@ impl Client {
             "target": {"apiVersion": "v1", "kind": "Node", "name": node},
         });
         if let Some(uid) = uid {
-            binding["metadata"]["uid"] = json!(uid);
+            binding.set(["metadata", "uid"], json!(uid));
         }
         let uri = path::object_path(
             "",

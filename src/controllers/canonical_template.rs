@@ -1,6 +1,7 @@
 //! Pod templates in the API's canonical form. An older version stored them as their authors wrote them, so a template
 //! that is stored anew may differ in text, but not in meaning, from the one that its pods came from.
 
+use coracle_object::json_fields::FieldsMut;
 use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec};
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ pub fn canonical_template(template: &PodTemplateSpec) -> Value {
         coracle_schema::normalize(of, &mut template);
     }
     // The old name of the field always has the same value.
-    if let Some(spec) = template["spec"].as_object_mut() {
+    if let Some(spec) = template.field_mut("spec").as_object_mut() {
         let name = spec
             .get("serviceAccountName")
             .or(spec.get("serviceAccount"));
@@ -29,7 +30,7 @@ pub fn canonical_spec(spec: &PodSpec) -> Value {
         metadata: None,
         spec: Some(spec.clone()),
     };
-    canonical_template(&template)["spec"].take()
+    canonical_template(&template).field_mut("spec").take()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use super::action::{Action, Target};
 use super::canonical_template::canonical_template;
 use super::cluster_state::{ClusterState, Watched, controller};
 use super::owner_references;
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::selector::LabelSelector;
 use k8s_openapi::Resource;
 use k8s_openapi::api::apps::v1::ControllerRevision;
@@ -45,14 +46,15 @@ pub enum NewestRevision {
 /// it byte by byte with their own, so keys are sorted, and empty structs that Go writes are included.
 pub fn data(template: &PodTemplateSpec) -> Value {
     let mut template = canonical_template(template);
-    template["$patch"] = "replace".into();
-    template["metadata"]["creationTimestamp"] = Value::Null;
-    let volumes = template["spec"]
+    template.set("$patch", "replace");
+    template.set(["metadata", "creationTimestamp"], Value::Null);
+    let volumes = template
+        .field_mut("spec")
         .get_mut("volumes")
         .and_then(Value::as_array_mut);
     for volume in volumes.into_iter().flatten() {
         if let Some(claim) = volume.pointer_mut("/ephemeral/volumeClaimTemplate") {
-            claim["metadata"]["creationTimestamp"] = Value::Null;
+            claim.set(["metadata", "creationTimestamp"], Value::Null);
         }
     }
     let mut patch = json!({"spec": {"template": template}});
@@ -63,7 +65,7 @@ pub fn data(template: &PodTemplateSpec) -> Value {
 /// The same without empty structs. Hashes use this older form, so that they do not change.
 fn hash_data(template: &PodTemplateSpec) -> Value {
     let mut template = json!(template);
-    template["$patch"] = "replace".into();
+    template.set("$patch", "replace");
     json!({"spec": {"template": template}})
 }
 

@@ -5,6 +5,8 @@ use super::cluster_state::PodView;
 use super::storage;
 use coracle_client::recorder::Recorder;
 use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType, object_path};
+use coracle_object::json_fields::FieldsMut;
+use coracle_object::json_fields::text;
 use futures::future::{BoxFuture, FutureExt, join_all};
 use http::Method;
 use k8s_openapi::api::core::v1::Namespace;
@@ -154,9 +156,7 @@ async fn execute_with_follow_up(
         None if outcome.outdated => Vec::new(),
         None => {
             let name = match outcome.effects.last() {
-                Some(WriteEffect::Updated(object)) => {
-                    object["metadata"]["name"].as_str().unwrap_or_default()
-                }
+                Some(WriteEffect::Updated(object)) => text(&object, "/metadata/name"),
                 Some(WriteEffect::Deleted(target)) => &target.name,
                 Some(WriteEffect::ScalingRecorded(_)) | None => "",
             };
@@ -238,10 +238,10 @@ async fn check_presence(client: &Client, target: &Target, present: bool) -> Outc
         .await
     {
         Ok(object) => {
-            let same = target.uid.is_empty() || object["metadata"]["uid"] == target.uid.as_str();
+            let same = target.uid.is_empty() || text(&object, "/metadata/uid") == target.uid;
             // A terminating object counts as absent when the plan needs it to exist, and as present when the plan needs
             // it gone.
-            same && (!present || object["metadata"]["deletionTimestamp"].is_null())
+            same && (!present || text(&object, "/metadata/deletionTimestamp").is_empty())
         }
         Err(error) if is_object_not_found(&error, target) => false,
         // Other errors prove nothing: a server that does not serve the kind answers 404 too.
@@ -304,8 +304,8 @@ async fn write(client: &Client, action: Action) -> Outcome {
     let json = "application/json";
     let (target, result) = match action {
         Action::Create { target, mut object } => {
-            object["apiVersion"] = target.api_version.as_ref().into();
-            object["kind"] = target.kind.as_ref().into();
+            object.set("apiVersion", target.api_version.as_ref());
+            object.set("kind", target.kind.as_ref());
             let collection = Target {
                 name: String::new(),
                 ..target.clone()
@@ -321,10 +321,10 @@ async fn write(client: &Client, action: Action) -> Outcome {
             mut patch,
         } => {
             if let Some(version) = resource_version {
-                patch["metadata"]["resourceVersion"] = version.into();
+                patch.set(["metadata", "resourceVersion"], version);
             }
             if !target.uid.is_empty() {
-                patch["metadata"]["uid"] = target.uid.as_str().into();
+                patch.set(["metadata", "uid"], target.uid.as_str());
             }
             let content = Some((PatchType::Merge.content_type(), &patch));
             let path = path(&target, part);
@@ -340,7 +340,7 @@ async fn write(client: &Client, action: Action) -> Outcome {
             let mut patch = json!({
                 "metadata": {"uid": target.uid, "resourceVersion": resource_version}, "status": status,
             });
-            patch["status"]["$patch"] = "replace".into();
+            patch.set(["status", "$patch"], "replace");
             let content = Some((PatchType::StrategicMerge.content_type(), &patch));
             let path = path(&target, Some("status"));
             let result = client.send_value(Method::PATCH, &path, content);
@@ -359,7 +359,7 @@ async fn write(client: &Client, action: Action) -> Outcome {
             };
             let mut options = params.to_value();
             if let Some(policy) = propagation {
-                options["propagationPolicy"] = policy.into();
+                options.set("propagationPolicy", policy);
             }
             let path = path(&target, None);
             let result = client.send_value(Method::DELETE, &path, Some((json, &options)));
@@ -378,7 +378,7 @@ async fn write(client: &Client, action: Action) -> Outcome {
     };
     match result {
         // Only a deletion returns a Status.
-        Ok(answer) if answer["kind"] == "Status" => Outcome {
+        Ok(answer) if text(&answer, "/kind") == "Status" => Outcome {
             effects: vec![WriteEffect::Deleted(target)],
             ..Outcome::default()
         },

@@ -6,6 +6,7 @@ use super::action::{Action, Plan, Target};
 use super::cluster_state::{Change, ClusterState, Key, PodView, key};
 use super::node::disruption_condition;
 use super::runner::Controller;
+use coracle_object::json_fields::FieldsMut;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PodCondition};
 use serde_json::json;
@@ -113,7 +114,7 @@ fn terminate(pod: &PodView, why: Option<PodCondition>) -> Vec<Action> {
     if !pod.is_finished() {
         let mut status = json!({"phase": "Failed"});
         if let Some(conditions) = why.and_then(|why| pod.with_condition(why)) {
-            status["conditions"] = json!(conditions);
+            status.set("conditions", json!(conditions));
         }
         actions.push(Action::Patch {
             target: target.clone(),

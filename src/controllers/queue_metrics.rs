@@ -47,8 +47,9 @@ impl QueueMetrics {
             counts.depth = counts.depth.saturating_sub(1);
             let seconds = waited.as_secs_f64();
             counts.waited_seconds += seconds;
-            match BUCKETS.iter().position(|bound| seconds <= *bound) {
-                Some(bucket) => counts.waits[bucket] += 1,
+            let mut buckets = BUCKETS.iter().zip(&mut counts.waits);
+            match buckets.find(|(bound, _)| seconds <= **bound) {
+                Some((_, waits)) => *waits += 1,
                 None => counts.longer_waits += 1,
             }
         });

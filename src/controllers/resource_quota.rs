@@ -176,7 +176,7 @@ fn count(state: &ClusterState, quota: &ResourceQuota, now: Timestamp) -> Plan {
     plan.actions.push(Action::SetStatus {
         target: Target::of::<ResourceQuota>(&quota.metadata),
         resource_version: quota.metadata.resource_version.clone(),
-        status: json!({"hard": as_value["spec"]["hard"], "used": quota::to_json(&used)}),
+        status: json!({"hard": as_value.pointer("/spec/hard"), "used": quota::to_json(&used)}),
     });
     plan
 }

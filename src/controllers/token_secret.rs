@@ -11,6 +11,7 @@ use super::runner::Controller;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_client::{Client, ClientError};
+use coracle_object::json_fields::FieldsMut;
 use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
@@ -101,11 +102,14 @@ impl Controller for TokenSecrets {
             ("namespace", &key.0),
         ] {
             if holds(field) != text.as_bytes() {
-                patch["data"][field] = STANDARD.encode(text).into();
+                patch.set(["data", field], STANDARD.encode(text));
             }
         }
         if account_uid.is_empty() {
-            patch["metadata"]["annotations"][ACCOUNT_UID_ANNOTATION] = json!(account.metadata.uid);
+            patch.set(
+                ["metadata", "annotations", ACCOUNT_UID_ANNOTATION],
+                json!(account.metadata.uid),
+            );
         }
         let resource_version = secret.metadata.resource_version.clone();
         if holds("token").is_empty() {
@@ -152,7 +156,7 @@ pub async fn request_token(
     let token = answer.status.and_then(|status| status.token);
     let token = token
         .ok_or_else(|| ClientError::Decode("the TokenRequest response has no token".to_owned()))?;
-    patch["data"]["token"] = STANDARD.encode(token).into();
+    patch.set(["data", "token"], STANDARD.encode(token));
     Ok(())
 }
 

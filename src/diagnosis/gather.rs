@@ -209,7 +209,10 @@ pub fn references(pod: &Value) -> Vec<Reference> {
                 (ReferenceKind::ConfigMap, "configMapKeyRef"),
                 (ReferenceKind::Secret, "secretKeyRef"),
             ] {
-                let source = &variable["valueFrom"][field];
+                let Some(source) = variable.get("valueFrom").and_then(|from| from.get(field))
+                else {
+                    continue;
+                };
                 let key = vec![text(source, "/key").to_owned()];
                 add(
                     kind,

@@ -109,8 +109,11 @@ fn contains_word(message: &str, word: &str) -> bool {
     let digit = |c: Option<char>| c.is_some_and(|c| c.is_ascii_digit());
     let is_code = word.bytes().all(|byte| byte.is_ascii_digit());
     message.match_indices(word).any(|(at, _)| {
-        let (before, after) = (&message[..at], &message[at + word.len()..]);
-        !is_code || !digit(before.chars().next_back()) && !digit(after.chars().next())
+        let before = message.get(..at).and_then(|text| text.chars().next_back());
+        let after = message
+            .get(at + word.len()..)
+            .and_then(|text| text.chars().next());
+        !is_code || !digit(before) && !digit(after)
     })
 }
 

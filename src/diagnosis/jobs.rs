@@ -56,7 +56,10 @@ fn failed_job(case: &ObjectFacts, failed: &Value) -> Cause {
         "BackoffLimitExceeded" => format!(
             "it has failed: {} pods failed, more than its backoffLimit of {} allows",
             integer(&case.object, "/status/failed"),
-            case.object["spec"]["backoffLimit"].as_i64().unwrap_or(6)
+            case.object
+                .pointer("/spec/backoffLimit")
+                .and_then(Value::as_i64)
+                .unwrap_or(6)
         ),
         "DeadlineExceeded" => format!(
             "it has failed: it ran longer than its activeDeadlineSeconds of {}",
@@ -89,7 +92,10 @@ pub fn cron_job(case: &ObjectFacts) -> Vec<Cause> {
                 ))),
         );
     }
-    let zone = case.object["spec"]["timeZone"].as_str();
+    let zone = case
+        .object
+        .pointer("/spec/timeZone")
+        .and_then(Value::as_str);
     if let Err(problem) = Cron::parse(text(&case.object, "/spec/schedule"), zone) {
         causes.push(
             Cause::new("its schedule is invalid, so it never runs")
@@ -106,12 +112,14 @@ pub fn cron_job(case: &ObjectFacts) -> Vec<Cause> {
         })
         .map(|job| text(job, "/metadata/name"))
         .collect();
-    if !running.is_empty() && text(&case.object, "/spec/concurrencyPolicy") == "Forbid" {
+    if let Some(first) = running.first()
+        && text(&case.object, "/spec/concurrencyPolicy") == "Forbid"
+    {
         let job = running.join(", ");
         causes.push(
             Cause::new(format!("its job {job} still runs, and concurrencyPolicy Forbid keeps the next one from starting"))
                 .mend("find out why that job does not finish, or allow several at once (concurrencyPolicy Allow or Replace)")
-                .command(case.command(&format!("why job/{}", running[0]))),
+                .command(case.command(&format!("why job/{first}"))),
         );
     }
     let missed = case.event(&["MissSchedule", "TooManyMissedTimes", "FailedNeedsStart"]);
@@ -157,7 +165,10 @@ pub fn newest_job(jobs: &[Value]) -> Option<&Value> {
 
 /// When a CronJob last ran and when it runs next.
 pub fn notes(case: &ObjectFacts) -> Vec<String> {
-    let zone = case.object["spec"]["timeZone"].as_str();
+    let zone = case
+        .object
+        .pointer("/spec/timeZone")
+        .and_then(Value::as_str);
     let schedule = text(&case.object, "/spec/schedule");
     let Ok(cron) =
         Cron::parse_with_default_zone(schedule, zone, &local_time_zone::host_time_zone())

@@ -21,7 +21,7 @@ pub fn namespace(case: &ObjectFacts) -> Vec<Cause> {
         .iter()
         .filter(|(_, finalizers)| !finalizers.is_empty())
         .collect();
-    if !held.is_empty() {
+    if let Some((first, _)) = held.first() {
         let mut cause = Cause::new(format!(
             "{} of its objects wait for their finalizers",
             held.len()
@@ -29,7 +29,7 @@ pub fn namespace(case: &ObjectFacts) -> Vec<Cause> {
         for (object, finalizers) in held.iter().take(NAMED_MAX) {
             cause = cause.because(format!("{object} waits for {}", finalizers.join(", ")));
         }
-        let example = held[0].0.replacen(" \"", "/", 1).replace('"', "");
+        let example = first.replacen(" \"", "/", 1).replace('"', "");
         causes.push(
             cause
                 .said(text(case.condition("NamespaceFinalizersRemaining"), "/message"))
@@ -73,7 +73,7 @@ pub fn namespace(case: &ObjectFacts) -> Vec<Cause> {
         .collect();
     if causes.is_empty() && !others.is_empty() {
         let more = others.len().saturating_sub(NAMED_MAX);
-        let names = others[..others.len() - more].join(", ");
+        let names = others.get(..NAMED_MAX).unwrap_or(&others).join(", ");
         let more = if more > 0 {
             format!(" and {more} more")
         } else {

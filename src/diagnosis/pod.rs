@@ -140,7 +140,7 @@ fn containers(facts: &PodFacts) -> Vec<Cause> {
         .iter()
         .position(|part| matches!(part.role, Role::Init | Role::Sidecar) && !init_done(part));
     let due: Vec<&Container> = match blocked {
-        Some(first) => parts[..=first].iter().collect(),
+        Some(first) => parts.iter().take(first + 1).collect(),
         None => parts
             .iter()
             .filter(|part| part.role != Role::Debug)

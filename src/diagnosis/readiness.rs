@@ -119,12 +119,12 @@ fn describe_probe(probe: &Value) -> String {
     } else if present(probe, "/tcpSocket") {
         format!(
             "connects to its TCP port {}",
-            scalar(&probe["tcpSocket"]["port"])
+            scalar(probe.pointer("/tcpSocket/port").unwrap_or(&Value::Null))
         )
     } else {
         format!(
             "calls its gRPC health service on port {}",
-            scalar(&probe["grpc"]["port"])
+            scalar(probe.pointer("/grpc/port").unwrap_or(&Value::Null))
         )
     };
     format!(

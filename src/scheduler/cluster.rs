@@ -80,8 +80,10 @@ impl Cluster {
             hash: seeded_hash(0, name),
             ..NodeState::default()
         };
-        let number = if let Some(free) = self.free.pop() {
-            self.nodes[free] = state;
+        let number = if let Some(free) = self.free.pop()
+            && let Some(place) = self.nodes.get_mut(free)
+        {
+            *place = state;
             free
         } else {
             self.nodes.push(state);
@@ -103,19 +105,18 @@ impl Cluster {
     /// Adds or updates a node. Returns its previous state.
     pub fn set_node(&mut self, info: Arc<NodeInfo>) -> Option<Arc<NodeInfo>> {
         let number = self.node_index_or_insert(&info.name);
-        let before = self.nodes[number].info.take();
+        let before = self.nodes.get_mut(number)?.info.replace(Arc::clone(&info));
         self.count_images(before.as_deref(), -1);
         self.count_images(Some(&info), 1);
         let moved = before.as_ref().is_none_or(|b| b.zone() != info.zone());
         self.is_ordered &= !moved;
         self.counts.set_node(number, Some(Arc::clone(&info.labels)));
-        self.nodes[number].info = Some(info);
         before
     }
 
     pub fn remove_node(&mut self, name: &str) -> Option<Arc<NodeInfo>> {
         let number = self.node_index(name)?;
-        let before = self.nodes[number].info.take();
+        let before = self.nodes.get_mut(number)?.info.take();
         self.count_images(before.as_deref(), -1);
         self.is_ordered = false;
         self.counts.set_node(number, None);

@@ -40,7 +40,9 @@ fn shift(list: &mut Vec<u32>, at: usize, by: i64) {
     if list.len() <= at {
         list.resize(at + 1, 0);
     }
-    list[at] = u32::try_from((i64::from(list[at]) + by).max(0)).unwrap_or(u32::MAX);
+    if let Some(count) = list.get_mut(at) {
+        *count = u32::try_from((i64::from(*count) + by).max(0)).unwrap_or(u32::MAX);
+    }
 }
 
 #[cfg(test)]

@@ -104,7 +104,7 @@ fn find_candidates(
     }
     let enough = (nodes.len() * CANDIDATES_PERCENT / 100).max(CANDIDATES_MIN);
     let begin = usize::try_from(scene.seed % nodes.len() as u64).unwrap_or(0);
-    for number in nodes[begin..].iter().chain(&nodes[..begin]) {
+    for number in nodes.iter().cycle().skip(begin).take(nodes.len()) {
         match select_victims(scene, tracked, *number) {
             Ok(candidate) => found.push(candidate),
             Err(why) => {

@@ -3,6 +3,7 @@
 use super::pod_and_node_info::{PodInfo, PodKey};
 use coracle_client::recorder::{event_name, unique_time_ns};
 use coracle_client::{Client, ClientError, DeleteParams, PatchType};
+use coracle_object::json_fields::FieldsMut;
 use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, Pod};
@@ -21,7 +22,7 @@ pub fn condition(message: &str, nominated: Option<Value>, now: &str) -> Value {
         "message": message, "lastTransitionTime": now
     }]}});
     if let Some(node) = nominated {
-        patch["status"]["nominatedNodeName"] = node;
+        patch.set(["status", "nominatedNodeName"], node);
     }
     patch
 }
@@ -38,17 +39,14 @@ fn disruption_condition(now: &str) -> Value {
 
 /// An event about `pod`. The time comes from [`name_time`].
 pub fn event(pod: &PodInfo, kind: &str, reason: &str, message: &str, time_ns: u64) -> Value {
-    let mut end = message.len().min(MESSAGE_BYTES_MAX);
-    while !message.is_char_boundary(end) {
-        end -= 1;
-    }
+    let message = message.get(..message.floor_char_boundary(MESSAGE_BYTES_MAX));
     let time = Timestamp::from_nanosecond(time_ns.into()).unwrap_or_default();
     let time = whole_seconds(time);
     json!({
         "metadata": {"name": event_name(&pod.name, time_ns), "namespace": pod.namespace},
         "involvedObject": {"apiVersion": "v1", "kind": "Pod", "namespace": pod.namespace,
             "name": pod.name, "uid": pod.uid},
-        "type": kind, "reason": reason, "message": &message[..end], "count": 1,
+        "type": kind, "reason": reason, "message": message, "count": 1,
         "firstTimestamp": time, "lastTimestamp": time,
         "source": {"component": "default-scheduler"},
         "reportingComponent": "default-scheduler", "reportingInstance": ""

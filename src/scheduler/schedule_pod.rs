@@ -130,11 +130,8 @@ fn find_feasible_nodes(
     let order = scene.cluster.ordered();
     let (count, limit) = (order.len(), nodes_to_find(order.len()));
     let begin = *scene.start % count;
-    let rotated: Vec<usize> = order[begin..]
-        .iter()
-        .chain(&order[..begin])
-        .copied()
-        .collect();
+    let mut rotated = order.to_vec();
+    rotated.rotate_left(begin);
     let ours = tracked.pod.nominated.as_deref();
     let ours = ours.and_then(|name| scene.cluster.node_index(name));
 

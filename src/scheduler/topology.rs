@@ -66,18 +66,24 @@ impl Topology {
         if self.of_node.len() <= node {
             self.of_node.resize(node + 1, UNLABELLED);
         }
-        self.of_node[node] = now;
+        if let Some(domain) = self.of_node.get_mut(node) {
+            *domain = now;
+        }
         (before, now)
     }
 
     fn domain_or_insert(&mut self, value: &str) -> usize {
         self.nodes += 1;
-        if let Some(existing) = self.numbers.get(value) {
-            self.domains[*existing].1 += 1;
+        if let Some(existing) = self.numbers.get(value)
+            && let Some((_, nodes)) = self.domains.get_mut(*existing)
+        {
+            *nodes += 1;
             return *existing;
         }
-        let number = if let Some(free) = self.free.pop() {
-            self.domains[free] = (value.to_owned(), 1);
+        let number = if let Some(free) = self.free.pop()
+            && let Some(domain) = self.domains.get_mut(free)
+        {
+            *domain = (value.to_owned(), 1);
             free
         } else {
             self.domains.push((value.to_owned(), 1));

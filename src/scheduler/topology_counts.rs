@@ -415,7 +415,9 @@ impl TopologyCounts {
                 }
             }
         }
-        self.node_labels[node] = labels;
+        if let Some(known) = self.node_labels.get_mut(node) {
+            *known = labels;
+        }
     }
 
     /// Sets the namespace's labels. `None`: it was deleted. Returns whether anything changed.

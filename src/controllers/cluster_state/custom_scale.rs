@@ -45,7 +45,8 @@ pub type CustomScales = BTreeMap<Reference, Result<CustomScale, String>>;
 pub async fn fetch(client: &Client, autoscalers: &Value) -> CustomScales {
     let mut references = BTreeSet::new();
     for autoscaler in list(autoscalers, "/items") {
-        let target = |field: &str| text(&autoscaler["spec"]["scaleTargetRef"], field).to_owned();
+        let target =
+            |field: &str| text(autoscaler, &format!("/spec/scaleTargetRef{field}")).to_owned();
         let reference = Reference {
             namespace: text(autoscaler, "/metadata/namespace").to_owned(),
             api_version: target("/apiVersion"),

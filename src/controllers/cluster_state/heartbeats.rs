@@ -9,6 +9,7 @@ use super::change_feed::Stream;
 use super::pod::PodView;
 use super::table::{Key, Table};
 use coracle_client::{Client, ClientError, object_path};
+use coracle_object::json_fields;
 use futures::StreamExt;
 use http::Method;
 use k8s_openapi::api::core::v1::Node;
@@ -192,13 +193,13 @@ async fn leases(client: &Client) -> Result<BTreeMap<String, String>, ClientError
         None,
     );
     let list = client.send_value(Method::GET, &path, None).await?;
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let items = list["items"].as_array().into_iter().flatten();
-    Ok(items
+    let text = |lease: &Value, pointer| json_fields::text(lease, pointer).to_owned();
+    Ok(json_fields::list(&list, "/items")
+        .iter()
         .map(|lease| {
             (
-                text(&lease["metadata"]["name"]),
-                text(&lease["spec"]["renewTime"]),
+                text(lease, "/metadata/name"),
+                text(lease, "/spec/renewTime"),
             )
         })
         .collect())

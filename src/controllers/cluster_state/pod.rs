@@ -358,8 +358,7 @@ impl PodView {
     pub fn with_condition(&self, mut condition: PodCondition) -> Option<Vec<PodCondition>> {
         let all = self.status.conditions.iter();
         let mut conditions: Vec<PodCondition> = all.map(Condition::to_pod_condition).collect();
-        let at = conditions.iter().position(|c| c.type_ == condition.type_);
-        match at.map(|at| &mut conditions[at]) {
+        match conditions.iter_mut().find(|c| c.type_ == condition.type_) {
             Some(old) => {
                 if old.status == condition.status {
                     (condition.last_transition_time).clone_from(&old.last_transition_time);

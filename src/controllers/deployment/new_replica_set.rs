@@ -7,6 +7,7 @@ use crate::action::{Action, ERROR, Target};
 use crate::cluster_state::{ClusterState, PackedReplicaSet};
 use crate::owner_references;
 use coracle_client::recorder::Kind;
+use coracle_object::json_fields::FieldsMut;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -86,7 +87,7 @@ pub fn actions(
     now: Timestamp,
 ) -> Vec<Action> {
     let mut object = json!(set.object.unpack());
-    object["spec"]["replicas"] = set.size.into();
+    object.set(["spec", "replicas"], set.size);
     if let Some(fields) = object.as_object_mut() {
         fields.remove("status");
     }

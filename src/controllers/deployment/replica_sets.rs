@@ -3,6 +3,7 @@
 use crate::action::{Action, Target};
 use crate::cluster_state::PackedReplicaSet;
 use coracle_client::recorder::Kind;
+use coracle_object::json_fields::FieldsMut;
 use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -79,16 +80,16 @@ impl PlannedReplicaSet {
         let before = PlannedReplicaSet::new(self.object.clone());
         let mut patch = json!({});
         if before.size != self.size {
-            patch["spec"]["replicas"] = self.size.into();
+            patch.set(["spec", "replicas"], self.size);
         }
         if before.min_ready_seconds != self.min_ready_seconds {
-            patch["spec"]["minReadySeconds"] = self.min_ready_seconds.into();
+            patch.set(["spec", "minReadySeconds"], self.min_ready_seconds);
         }
         let is_new =
             |(key, value): &(&String, &String)| before.annotations.get(*key) != Some(value);
         let annotations: Vec<_> = self.annotations.iter().filter(is_new).collect();
         for (key, value) in annotations {
-            patch["metadata"]["annotations"][key] = value.as_str().into();
+            patch.set(["metadata", "annotations", key], value.as_str());
         }
         if patch.as_object().is_none_or(serde_json::Map::is_empty) || self.is_ending() {
             return Vec::new();

@@ -5,6 +5,7 @@ use super::{Labels, MANAGED_BY, SERVICE_NAME, labels_patch};
 use crate::action::{Action, Target};
 use crate::cluster_state::{ClusterState, controller};
 use crate::owner_references;
+use coracle_object::json_fields::FieldsMut;
 use k8s_openapi::Resource;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -191,19 +192,19 @@ fn change(slot: &SliceOwner, bin: &PlannedSlice) -> Option<Action> {
     let meta = &bin.slice.metadata;
     let mut patch = json!({});
     if bin.is_changed() {
-        patch["endpoints"] = json!(bin.endpoints);
+        patch.set("endpoints", json!(bin.endpoints));
     }
     if let Some(labels) = labels_patch(meta.labels.as_ref(), &slot.labels) {
-        patch["metadata"]["labels"] = labels;
+        patch.set(["metadata", "labels"], labels);
     }
     if let Some(annotations) = labels_patch(meta.annotations.as_ref(), &slot.annotations) {
-        patch["metadata"]["annotations"] = annotations;
+        patch.set(["metadata", "annotations"], annotations);
     }
     if controller(meta).is_none() {
         let mut owners = meta.owner_references.clone().unwrap_or_default();
         owners.retain(|owner| owner.uid != slot.owner.uid);
         owners.push(slot.owner.clone());
-        patch["metadata"]["ownerReferences"] = json!(owners);
+        patch.set(["metadata", "ownerReferences"], json!(owners));
     }
     (patch != Value::Object(serde_json::Map::new())).then(|| Action::Patch {
         target: Target::of::<EndpointSlice>(meta),

@@ -6,6 +6,7 @@ use super::{HEADLESS, is_ending, labels_patch, pacing, service_pods, with_owner_
 use crate::action::{Action, Plan, Target};
 use crate::cluster_state::{self, Change, ClusterState, Key};
 use crate::runner::Controller;
+use coracle_object::json_fields::FieldsMut;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Service,
@@ -104,10 +105,10 @@ fn sync_service(state: &ClusterState, service: &Service, key: &Key) -> Plan {
         let annotations = is_truncated.then(|| json!({OVER_CAPACITY: "truncated"}));
         let mut object = json!({"metadata": {"namespace": key.0, "name": key.1, "labels": labels}});
         if let Some(annotations) = annotations {
-            object["metadata"]["annotations"] = annotations;
+            object.set(["metadata", "annotations"], annotations);
         }
         if !subsets.is_empty() {
-            object["subsets"] = json!(subsets);
+            object.set("subsets", json!(subsets));
         }
         let create = Action::Create {
             target: Target::named::<Endpoints>(&key.0, &key.1),
@@ -121,20 +122,23 @@ fn sync_service(state: &ClusterState, service: &Service, key: &Key) -> Plan {
     }
     let mut patch = json!({});
     if there.subsets.as_deref().unwrap_or_default() != subsets {
-        patch["subsets"] = if subsets.is_empty() {
-            Value::Null
-        } else {
-            json!(subsets)
-        };
+        patch.set(
+            "subsets",
+            if subsets.is_empty() {
+                Value::Null
+            } else {
+                json!(subsets)
+            },
+        );
     }
     if let Some(labels) = labels_patch(there.metadata.labels.as_ref(), &labels) {
-        patch["metadata"]["labels"] = labels;
+        patch.set(["metadata", "labels"], labels);
     }
     let annotations = there.metadata.annotations.as_ref();
     let says = annotations.and_then(|a| a.get(OVER_CAPACITY)).is_some();
     if says != is_truncated {
         let value = is_truncated.then_some("truncated");
-        patch["metadata"]["annotations"] = json!({OVER_CAPACITY: value});
+        patch.set(["metadata", "annotations"], json!({OVER_CAPACITY: value}));
     }
     if patch == json!({}) {
         return Plan::default();
@@ -161,7 +165,10 @@ fn subsets(state: &ClusterState, service: &Service) -> Vec<EndpointSubset> {
     let publish = spec.publish_not_ready_addresses.unwrap_or(false);
     let mut by_port: BTreeMap<Port, Addresses> = BTreeMap::new();
     // Endpoints support the primary family only.
-    let family = service_pods::families(service)[0];
+    let family = service_pods::families(service)
+        .first()
+        .copied()
+        .unwrap_or("IPv4");
     for (pod, ip) in service_pods::pods(state, service, family, publish) {
         let address = EndpointAddress {
             ip: ip.to_owned(),

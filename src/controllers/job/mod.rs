@@ -31,6 +31,7 @@ use super::cluster_state::{Change, ClusterState, Key, PodView, controller, key};
 use super::owner_references::{self, Claim};
 use super::runner::Controller;
 use coracle_client::recorder::Kind;
+use coracle_object::json_fields::FieldsMut;
 use jiff::Timestamp;
 use job_state::JobState;
 use k8s_openapi::Resource;
@@ -180,14 +181,16 @@ fn update_finalizer(state: &ClusterState, job: &Job, action: &mut Action) {
         return;
     };
     let uid = job.metadata.uid.as_deref().unwrap_or_default();
-    let owners = patch["metadata"]["ownerReferences"].as_array();
+    let owners = patch
+        .pointer("/metadata/ownerReferences")
+        .and_then(|owners| owners.as_array());
     let is_adopted = owners.is_some_and(|all| all.iter().any(|o| o["uid"] == uid));
     let mut finalizers = pod.metadata.finalizers.clone().unwrap_or_default();
     finalizers.retain(|finalizer| finalizer != pods::FINALIZER);
     if is_adopted {
         finalizers.push(pods::FINALIZER.to_owned());
     }
-    patch["metadata"]["finalizers"] = json!(finalizers);
+    patch.set(["metadata", "finalizers"], json!(finalizers));
 }
 
 fn write_status(job: &Job, next: &status::NextStatus<'_>, actions: &mut Vec<Action>) {

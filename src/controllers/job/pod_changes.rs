@@ -95,7 +95,8 @@ fn surplus_pods<'a>(view: &JobState<'a>, least: usize) -> Vec<&'a PodView> {
         }
     }
     let is_wrong = |pod: &&PodView| {
-        pods::valid_index(&view.spec, pod).is_none_or(|index| best[&index] != pods::uid(pod))
+        pods::valid_index(&view.spec, pod)
+            .is_none_or(|index| best.get(&index) != Some(&pods::uid(pod)))
     };
     let (mut surplus, right): (Vec<_>, Vec<_>) = order.into_iter().partition(is_wrong);
     let more = least.saturating_sub(surplus.len());

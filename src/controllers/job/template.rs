@@ -84,11 +84,9 @@ fn add_index(template: &mut PodTemplateSpec, job_name: &str, index: i32) -> Stri
         add_index_variable(container);
     }
     let end = format!("-{index}-");
-    let mut cut = job_name.len().min(BASE_BYTES_MAX.saturating_sub(end.len()));
-    while !job_name.is_char_boundary(cut) {
-        cut -= 1;
-    }
-    format!("{}{end}", &job_name[..cut])
+    let mut base = job_name.to_owned();
+    base.truncate(base.floor_char_boundary(BASE_BYTES_MAX.saturating_sub(end.len())));
+    base + &end
 }
 
 fn add_index_variable(container: &mut Container) {

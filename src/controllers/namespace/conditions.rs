@@ -90,9 +90,9 @@ pub fn status(namespace: &Namespace, left: &RemainingContents, now: Timestamp) -
             Some((reason, message)) => ("True", reason, message),
             None => ("False", reason, message.to_owned()),
         };
-        let at = new.iter().position(|condition| condition.type_ == kind);
-        let unchanged = at
-            .map(|at| &new[at])
+        let before = new.iter_mut().find(|condition| condition.type_ == kind);
+        let unchanged = before
+            .as_ref()
             .filter(|condition| condition.status == status);
         let condition = NamespaceCondition {
             type_: kind.to_owned(),
@@ -104,8 +104,8 @@ pub fn status(namespace: &Namespace, left: &RemainingContents, now: Timestamp) -
                 None => Some(clock::to_time(now)),
             },
         };
-        match at {
-            Some(at) => new[at] = condition,
+        match before {
+            Some(before) => *before = condition,
             None => new.push(condition),
         }
     }

@@ -18,6 +18,7 @@ use super::discovery;
 use super::runner::Controller;
 use contents::RemainingContents;
 use coracle_client::{Client, ClientError};
+use coracle_object::json_fields::FieldsMut;
 use http::Method;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;
@@ -153,8 +154,8 @@ async fn remove_finalizer(
         list.retain(|f| f != FINALIZER);
     }
     let mut body = json!(free);
-    body["apiVersion"] = json!("v1");
-    body["kind"] = json!("Namespace");
+    body.set("apiVersion", json!("v1"));
+    body.set("kind", json!("Namespace"));
     let path = format!("/api/v1/namespaces/{name}/finalize");
     let content = Some(("application/json", &body));
     match client.send_value(Method::PUT, &path, content).await {

@@ -5,6 +5,8 @@ use crate::action::{Action, Target};
 use crate::clock;
 use crate::cluster_state::{ClusterState, Key};
 use coracle_client::recorder::Kind;
+use coracle_object::json_fields::FieldsMut;
+use coracle_object::json_fields::text;
 use coracle_object::storage::{
     BIND_COMPLETED, BOUND_BY_CONTROLLER, CLAIM_FINALIZER, DEFAULT_CLASS, NO_PROVISIONER,
     PROVISIONED_BY, SELECTED_NODE, STORAGE_PROVISIONER, STORAGE_PROVISIONER_BETA, VOLUME_FINALIZER,
@@ -151,7 +153,10 @@ fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim, now: Timestamp
             "namespace": claim.metadata.namespace, "name": claim.metadata.name, "uid": claim.metadata.uid,
         }}});
         if spec.claim_ref.is_none() {
-            patch["metadata"] = json!({"annotations": {BOUND_BY_CONTROLLER: "yes"}});
+            patch.set(
+                "metadata",
+                json!({"annotations": {BOUND_BY_CONTROLLER: "yes"}}),
+            );
         }
         steps.push(patch_volume(volume, patch));
     }
@@ -162,19 +167,19 @@ fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim, now: Timestamp
     if !claimed || !has_annotation(&claim.metadata, BIND_COMPLETED) {
         let mut annotations = json!({BIND_COMPLETED: "yes"});
         if !claimed {
-            annotations[BOUND_BY_CONTROLLER] = json!("yes");
+            annotations.set(BOUND_BY_CONTROLLER, json!("yes"));
         }
         let patch = json!({"metadata": {"annotations": annotations}, "spec": {"volumeName": name}});
         steps.push(patch_claim(claim, patch));
     }
     let mut desired = json!({"phase": "Bound", "accessModes": spec.access_modes});
     let now = json!(claim.status);
-    if now["phase"] != "Bound" || now["capacity"].is_null() {
+    if text(&now, "/phase") != "Bound" || now.get("capacity").is_none() {
         // Later the size changes only when a driver has grown the volume's file system too.
-        desired["capacity"] = json!(spec.capacity);
+        desired.set("capacity", json!(spec.capacity));
     }
     let mut fields = desired.as_object().into_iter().flatten();
-    if fields.any(|(field, value)| now[field] != *value) {
+    if fields.any(|(field, value)| now.get(field).unwrap_or(&Value::Null) != value) {
         steps.push(claim_status(claim, desired));
     }
     steps
