@@ -40,15 +40,19 @@ if [ ! -x "$tools/bin/cargo-zigbuild" ]; then
 fi
 export PATH="$tools/bin:$PATH"
 
-# The standard library is built too, which saves 3 of 19 MiB: rustup's has unwind tables, which a program that aborts on panic never uses, and
-# all other code would get them as well. build-std is unstable. Without link-self-contained=no the linker needs a crt1.o that only rustup's
-# library has. Flags are passed with --config, because $RUSTFLAGS would replace those in .cargo/config.toml.
+# The standard library is built too: optimised for size, and with unwind tables only for functions that can unwind. build-std is unstable.
+# Without link-self-contained=no the linker needs a crt1.o that only rustup's library has. Flags are passed with --config, because $RUSTFLAGS
+# would replace those in .cargo/config.toml.
 rustup component add rust-src 2>/dev/null || cross/rust-src.sh "$tools/rust-src"
 export RUSTC_BOOTSTRAP=1
 # Symbols are stripped at the end, because cross/sizes.sh and profilers read them. (A profile's `strip` is ignored for packages with settings of
 # their own.) LLVM's analysis of globals is disabled: it is updated for each inlined function, which takes long. On riscv64, link-time
 # optimisation without it gave exactly the same binary.
 flags="'-Cforce-unwind-tables=no', '-Clink-self-contained=no', '-Cstrip=none', '-Cllvm-args=-enable-global-analyses=false'"
+# A panic unwinds, so that it ends only one request or worker. One in a destructor aborts, which spares every drop a cleanup path.
+flags+=", '-Zpanic-in-drop=abort'"
+# A second pass finds repeated instructions in what the first one has left.
+[ "$build" != board ] || flags+=", '-Cllvm-args=-machine-outliner-reruns=1'"
 
 overrides=()
 case $arch in armv*)
@@ -71,7 +75,7 @@ CORACLE_COMMIT=$(git rev-parse HEAD 2>/dev/null || true)
 export CORACLE_BUILD CORACLE_COMMIT
 
 cargo zigbuild --locked --profile "$build" --features coracle-raft/witness "${programs[@]/#/--bin=}" --target "$target" \
-  -Zbuild-std=std,panic_abort -Zbuild-std-features=optimize_for_size \
+  -Zbuild-std=std,panic_unwind -Zbuild-std-features=optimize_for_size,panic-unwind \
   "${overrides[@]}" --config "target.$target.rustflags = [$flags]"
 sysroot=$(rustc --print sysroot)
 objcopy=("$sysroot"/lib/rustlib/*/bin/rust-objcopy)

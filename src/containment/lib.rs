@@ -1,0 +1,28 @@
+//! Keeps one part's trouble in that part.
+//!
+//! Code that handles outside data runs as a [`Work`]. A panic in it ends only that work; any other panic aborts the
+//! process, as do those of raft and the store. While a thread runs a work, the work's name is in a file in memory, so the
+//! next process learns what a stack overflow or the kernel's OOM killer interrupted. Work that has failed twice is set
+//! aside: its worker asks [`Work::is_set_aside`] and skips it.
+//!
+//! The state belongs to the process. Without [`install_panic_hook`], as in unit tests, nothing is caught.
+
+mod faults;
+mod history;
+mod notes;
+mod panics;
+pub mod planted;
+mod record_file;
+mod runaway;
+mod signals;
+mod work;
+
+#[cfg(test)]
+mod tests;
+
+pub use faults::{Cause, Fault, PAUSE, Report};
+pub use history::{open, report};
+pub use panics::{Panicked, install_panic_hook};
+pub use record_file::remove;
+pub use runaway::count_allocation;
+pub use work::{Kind, Work, current_part, inherit, inherit_blocking, object_version};

@@ -1,0 +1,67 @@
+//! Decides whether a panic ends a work or the process.
+
+use crate::faults::Cause;
+use crate::{history, notes, signals};
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, resume_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// After a panic in these sources the replicated state may be half changed.
+const FATAL_SOURCES: [&str; 4] = ["src/store/", "src/raft/", "/sled-", "/openraft-"];
+
+static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    static IS_CAUGHT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The work has ended with a panic, which is logged and counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Panicked;
+
+impl Panicked {
+    /// Passes it on to the enclosing work or task, without counting it again.
+    pub fn resume<T>(self) -> T {
+        resume_unwind(Box::new("a bug ended this work; `coracle status` shows it"))
+    }
+}
+
+/// From now on a panic inside a work ends that work, and any other aborts the process. Otherwise tokio would end the task
+/// in silence, and the node would run on without it.
+pub fn install_panic_hook() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print(panic);
+        if !IS_CAUGHT.get() || is_fatal(panic) {
+            signals::mark(Cause::Panic, notes::held_slot());
+            std::process::abort();
+        }
+        // The panic's text may hold a user's data, and only goes to the log.
+        let place = panic
+            .location()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        history::add(&notes::current(), Cause::CaughtPanic, &place);
+    }));
+    IS_INSTALLED.store(true, Ordering::Relaxed);
+}
+
+fn is_fatal(panic: &PanicHookInfo<'_>) -> bool {
+    let file = panic.location().map_or("", |place| place.file());
+    FATAL_SOURCES
+        .iter()
+        .any(|source| match source.strip_prefix('/') {
+            Some(_) => file.contains(source),
+            None => file.starts_with(source),
+        })
+}
+
+pub fn catch<T>(code: impl FnOnce() -> T) -> Result<T, Panicked> {
+    if !IS_INSTALLED.load(Ordering::Relaxed) {
+        return Ok(code());
+    }
+    let outer = IS_CAUGHT.replace(true);
+    let result = catch_unwind(AssertUnwindSafe(code));
+    IS_CAUGHT.set(outer);
+    result.map_err(|_| Panicked)
+}
