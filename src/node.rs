@@ -55,6 +55,8 @@ use crate::profile::Profile;
 use crate::raft::Raft;
 use anyhow::Context;
 use cluster_membership::{ClusterMembership, MembershipConfig};
+use coracle_containment::Work;
+use futures::future::BoxFuture;
 use host_record::HostRecord;
 use jiff::Timestamp;
 use pod_networks::PodNetworks;
@@ -224,6 +226,9 @@ impl Node {
             agent::check_options(&config)?;
         }
         make_directories(&[&config.data_dir, &config.run_dir])?;
+        if let Err(error) = coracle_containment::open(&config.run_dir) {
+            tracing::warn!(%error, "cannot record this node's work, so a crash loop cannot break itself");
+        }
         let membership = ClusterMembership::restore_or_join(&config.membership_config()).await?;
         config.overlay = Some(membership.cluster_config.overlay);
         let mut node = Node {
@@ -284,6 +289,16 @@ impl Node {
     }
 
     fn run(&mut self, name: &'static str, part: impl Future<Output = ()> + Send + 'static) {
+        let (stop, part) = (self.stop.clone(), Box::pin(part) as BoxFuture<'static, ()>);
+        self.run_unpaused(name, async move { Work::part(name, &stop, part).await });
+    }
+
+    /// For a part that is needed to get out of a crash loop.
+    fn run_unpaused(
+        &mut self,
+        name: &'static str,
+        part: impl Future<Output = ()> + Send + 'static,
+    ) {
         self.tasks.push((name, tokio::spawn(part)));
     }
 

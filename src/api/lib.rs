@@ -20,6 +20,7 @@ mod call;
 mod certificate_requests;
 mod cluster_ip;
 mod connect;
+mod contained;
 mod create;
 pub mod custom_kinds;
 mod delete;
@@ -309,7 +310,9 @@ impl Api {
         }
         let info = audit::RequestInfo::of(&request);
         let wants_gzip = gzip::is_wanted(&request);
-        let response = self.respond(user.as_ref(), request, Some(info)).await;
+        let response = self
+            .respond_contained(user.as_ref(), request, Some(info))
+            .await;
         if wants_gzip {
             gzip::compress_if_large(response)
         } else {
@@ -432,6 +435,13 @@ impl Api {
                 let query = Query::parse(request.uri().query())?;
                 let applies = body::media_type(request.headers()) == apply::MEDIA_TYPE;
                 options::check(request.method(), path.name.is_some(), applies, &query)?;
+            }
+            if let Some(name) = path
+                .name
+                .as_deref()
+                .filter(|_| request.method() == Method::PATCH)
+            {
+                coracle_containment::planted::fault("request", name);
             }
             return self.handle_resource(user, &path, request).await;
         }
@@ -566,7 +576,7 @@ impl Transport for InProcessTransport {
         request: Request<Body>,
     ) -> BoxFuture<'static, Result<Response<Body>, ClientError>> {
         let (api, user) = (self.api.clone(), self.user.clone());
-        Box::pin(async move { Ok(api.respond(Some(&user), request, None).await) })
+        Box::pin(async move { Ok(api.respond_contained(Some(&user), request, None).await) })
     }
 }
 

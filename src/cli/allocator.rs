@@ -4,6 +4,7 @@
 //! Allocators such as mimalloc are as fast, but hold several MiB.
 #![allow(unsafe_code)] // An allocator has no safe interface.
 
+use coracle_containment::count_allocation;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::ptr::{self, NonNull};
@@ -93,7 +94,7 @@ impl Cache {
         for class in 0..CLASSES {
             while let Some(block) = self.pop(class) {
                 // SAFETY: `System` allocated it with this layout.
-                unsafe { System.dealloc(block.as_ptr(), layout_of(class)) };
+                unsafe { Counted.dealloc(block.as_ptr(), layout_of(class)) };
             }
         }
     }
@@ -105,6 +106,36 @@ impl Drop for Cache {
     }
 }
 
+/// `System`, with a count that notices a thread that allocates without end.
+struct Counted;
+
+// SAFETY: every call is passed on unchanged.
+unsafe impl GlobalAlloc for Counted {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        count_allocation(layout.size() as isize);
+        unsafe { System.alloc(layout) }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        count_allocation(layout.size() as isize);
+        unsafe { System.alloc_zeroed(layout) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        count_allocation(-(layout.size() as isize));
+        unsafe { System.dealloc(block, layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        count_allocation(size as isize - layout.size() as isize);
+        unsafe { System.realloc(block, layout, size) }
+    }
+}
+
 pub struct CachingAllocator;
 
 // SAFETY: all blocks come from `System`. A small one has the layout of its class there, which covers every layout that
@@ -113,11 +144,11 @@ unsafe impl GlobalAlloc for CachingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let Some(class) = class_of(layout.size(), layout.align()) else {
-            return unsafe { System.alloc(layout) };
+            return unsafe { Counted.alloc(layout) };
         };
         match with_cache(|cache| cache.pop(class)).flatten() {
             Some(block) => block.as_ptr(),
-            None => unsafe { System.alloc(layout_of(class)) },
+            None => unsafe { Counted.alloc(layout_of(class)) },
         }
     }
 
@@ -125,23 +156,23 @@ unsafe impl GlobalAlloc for CachingAllocator {
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         let class = class_of(layout.size(), layout.align());
-        unsafe { System.alloc_zeroed(class.map_or(layout, layout_of)) }
+        unsafe { Counted.alloc_zeroed(class.map_or(layout, layout_of)) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         let Some(class) = class_of(layout.size(), layout.align()) else {
-            return unsafe { System.dealloc(block, layout) };
+            return unsafe { Counted.dealloc(block, layout) };
         };
         if with_cache(|cache| unsafe { cache.push(class, block) }).is_none() {
-            unsafe { System.dealloc(block, layout_of(class)) };
+            unsafe { Counted.dealloc(block, layout_of(class)) };
         }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let align = layout.align();
         match (class_of(layout.size(), align), class_of(size, align)) {
-            (None, None) => unsafe { System.realloc(block, layout, size) },
+            (None, None) => unsafe { Counted.realloc(block, layout, size) },
             (old, new) if old == new => block,
             _ => unsafe {
                 let moved = self.alloc(Layout::from_size_align_unchecked(size, align));

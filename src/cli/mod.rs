@@ -274,6 +274,7 @@ struct DoctorArgs {
 
 /// Parses the command line, runs the verb and prints its error.
 pub fn main() -> ExitCode {
+    coracle_containment::install_panic_hook();
     let mut arguments = std::env::args_os();
     let verb = arguments.nth(1);
     if verb.as_deref().is_some_and(upgrade::is_guard) {

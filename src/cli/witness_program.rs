@@ -41,6 +41,7 @@ struct VersionArgs {
 }
 
 pub fn main() -> ExitCode {
+    coracle_containment::install_panic_hook();
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     if let [verb, rest @ ..] = &arguments[..]
         && upgrade::is_guard(verb)

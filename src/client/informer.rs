@@ -3,13 +3,14 @@
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>
 
 use super::back_off::BackOff;
+use super::read_object::Reading;
+pub use super::read_object::Unreadable;
 use super::{Client, ClientError, Lines, ListParams, path, typed};
 use coracle_object::json_text;
 use futures::stream::BoxStream;
 use http::Method;
 use k8s_openapi::Resource;
-use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -63,6 +64,8 @@ pub struct Scope {
 
 /// A stream without end: errors are logged and retried with back-off. Dropping it ends the watch. Nothing is buffered:
 /// requests are only sent while the stream is polled.
+///
+/// It leaves out objects that are [`Unreadable`]; `coracle status` names them.
 pub fn informer<K>(client: &Client, scope: Scope) -> BoxStream<'static, Event<K>>
 where
     K: Resource + DeserializeOwned + Send + 'static,
@@ -80,18 +83,36 @@ pub fn informer_at<K>(
 where
     K: DeserializeOwned + Send + 'static,
 {
-    let state = Informer {
-        client: client.clone(),
-        collection,
-        scope,
-        version: None,
-        listed: false,
-        watch: None,
-        back_off: BackOff::default(),
-    };
+    let state = Informer::new(client, collection, scope);
     Box::pin(futures::stream::unfold(state, |mut state| async move {
-        let event = state.next().await;
+        let event = loop {
+            match state.next().await {
+                Event::Restarted(list) => {
+                    break Event::Restarted(list.into_iter().filter_map(Result::ok).collect());
+                }
+                Event::Applied(Ok(object)) => break Event::Applied(object),
+                Event::Applied(Err(_)) => {}
+                Event::Deleted(Ok(object)) => break Event::Deleted(object),
+                // The reader may have an earlier version of it, which a list removes.
+                Event::Deleted(Err(_)) => state.version = None,
+            }
+        };
         Some((event, state))
+    }))
+}
+
+/// Like [`informer`], for a reader that acts on the absence of an object.
+pub fn informer_with_unreadable<K>(
+    client: &Client,
+    scope: Scope,
+) -> BoxStream<'static, Event<Result<K, Unreadable>>>
+where
+    K: Resource + DeserializeOwned + Send + 'static,
+{
+    let collection = typed::resource_path::<K>(scope.namespace.as_deref(), None, None);
+    let state = Informer::new(client, collection, scope);
+    Box::pin(futures::stream::unfold(state, |mut state| async move {
+        Some((state.next().await, state))
     }))
 }
 
@@ -115,26 +136,15 @@ struct Watch {
     has_received: bool,
 }
 
-#[derive(Deserialize)]
-#[serde(bound = "K: DeserializeOwned")]
-struct EventBody<K> {
-    object: K,
-}
-
 /// A decoded line of a watch.
 #[derive(Debug)]
 enum WatchLine<K> {
     Event {
-        event: Event<K>,
+        event: Event<Result<K, Unreadable>>,
         version: Option<String>,
     },
     Bookmark {
         version: Option<String>,
-    },
-    /// An object that cannot be decoded; the last known version is kept.
-    Unreadable {
-        version: Option<String>,
-        cause: String,
     },
     /// The resourceVersion has expired: list again.
     Expired,
@@ -143,7 +153,19 @@ enum WatchLine<K> {
 }
 
 impl Informer {
-    async fn next<K: DeserializeOwned>(&mut self) -> Event<K> {
+    fn new(client: &Client, collection: String, scope: Scope) -> Informer {
+        Informer {
+            client: client.clone(),
+            collection,
+            scope,
+            version: None,
+            listed: false,
+            watch: None,
+            back_off: BackOff::default(),
+        }
+    }
+
+    async fn next<K: DeserializeOwned>(&mut self) -> Event<Result<K, Unreadable>> {
         loop {
             let failure = if self.version.is_none() {
                 match self.list().await {
@@ -179,16 +201,19 @@ impl Informer {
         }
     }
 
-    async fn list<K: DeserializeOwned>(&mut self) -> Result<Vec<K>, ClientError> {
+    async fn list<K: DeserializeOwned>(
+        &mut self,
+    ) -> Result<Vec<Result<K, Unreadable>>, ClientError> {
         let params = ListParams {
             label_selector: self.scope.label_selector.clone(),
             field_selector: self.scope.field_selector.clone(),
             limit: None,
             resource_version: (!self.listed).then(|| "0".to_owned()),
         };
+        let read = |json: &[u8]| Reading::of(&self.collection, json).decode(json);
         let (items, version) = self
             .client
-            .list_readable_at::<K>(&self.collection, &params)
+            .list_each_at(&self.collection, &params, read)
             .await?;
         self.watch = None;
         self.listed = true;
@@ -220,7 +245,9 @@ impl Informer {
     }
 
     /// Reads a line of the watch: returns an event, `None`, or an error after which to pause.
-    async fn read_line<K: DeserializeOwned>(&mut self) -> Result<Option<Event<K>>, String> {
+    async fn read_line<K: DeserializeOwned>(
+        &mut self,
+    ) -> Result<Option<Event<Result<K, Unreadable>>>, String> {
         let Some(watch) = &mut self.watch else {
             return Ok(None);
         };
@@ -241,22 +268,12 @@ impl Informer {
             }
             Some(Ok(line)) => {
                 watch.has_received = true;
-                match read::<K>(&line) {
+                match read::<K>(&self.collection, &line) {
                     WatchLine::Event { event, version } => {
                         self.advance(version);
                         Ok(Some(event))
                     }
                     WatchLine::Bookmark { version } => {
-                        self.advance(version);
-                        Ok(None)
-                    }
-                    WatchLine::Unreadable { version, cause } => {
-                        let collection = &self.collection;
-                        tracing::error!(
-                            collection,
-                            version,
-                            "cannot decode an object in a watch: {cause}"
-                        );
                         self.advance(version);
                         Ok(None)
                     }
@@ -284,13 +301,12 @@ impl Informer {
     }
 }
 
-fn read<K: DeserializeOwned>(line: &[u8]) -> WatchLine<K> {
+fn read<K: DeserializeOwned>(collection: &str, line: &[u8]) -> WatchLine<K> {
     let version = json_text::at(line, "/object/metadata/resourceVersion");
     let version = version.and_then(json_text::string).map(Cow::into_owned);
-    let decode = || serde_json::from_slice::<EventBody<K>>(line).map(|body| body.object);
     let event = match &*json_text::text(line, "/type") {
-        "ADDED" | "MODIFIED" => decode().map(Event::Applied),
-        "DELETED" => decode().map(Event::Deleted),
+        "ADDED" | "MODIFIED" => Event::Applied,
+        "DELETED" => Event::Deleted,
         "BOOKMARK" => return WatchLine::Bookmark { version },
         "ERROR" if json_text::at(line, "/object/code") == Some(b"410") => {
             return WatchLine::Expired;
@@ -302,17 +318,17 @@ fn read<K: DeserializeOwned>(line: &[u8]) -> WatchLine<K> {
         "" => return WatchLine::Failed("cannot decode a watch event: it has no type".to_owned()),
         other => return WatchLine::Failed(format!("unknown watch event type {other:?}")),
     };
-    match event {
-        Ok(event) => WatchLine::Event { event, version },
-        // A line that was cut off must not advance the version.
-        Err(cause) if serde_json::from_slice::<IgnoredAny>(line).is_err() => {
-            WatchLine::Failed(format!("cannot decode a watch event: {cause}"))
-        }
-        Err(cause) => WatchLine::Unreadable {
-            version,
-            cause: cause.to_string(),
-        },
+    // A line that was cut off must not advance the version.
+    let Some(json) = json_text::field(line, "object") else {
+        return WatchLine::Failed("cannot decode a watch event: it has no object".to_owned());
+    };
+    let reading = Reading::of(collection, json);
+    let event = event(reading.decode(json));
+    if matches!(event, Event::Deleted(Err(_))) {
+        reading.work.forget();
     }
+    reading.work.blame_what_follows();
+    WatchLine::Event { event, version }
 }
 
 #[cfg(test)]

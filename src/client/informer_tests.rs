@@ -84,6 +84,30 @@ async fn undecodable_objects_are_skipped() {
 }
 
 #[tokio::test]
+async fn an_undecodable_object_is_reported_and_not_absent() {
+    let script = ScriptedTransport::default();
+    let odd = item("odd", 3).replace("\"metadata\"", "\"data\":\"secret\",\"metadata\"");
+    let listed = list(&[odd, item("a", 1)], 7, "");
+    script.answers.lock().unwrap().push_back(listed);
+    let mut events = informer_with_unreadable::<ConfigMap>(&Client::new(script), Scope::default());
+    let Some(Event::Restarted(listed)) = events.next().await else {
+        panic!("no list")
+    };
+    let [Err(odd), Ok(_)] = &listed[..] else {
+        panic!("{listed:?}")
+    };
+    assert_eq!(odd.0.name.as_deref(), Some("odd"));
+    let faults = coracle_containment::report().faults;
+    let fault = faults
+        .iter()
+        .find(|one| one.subject == "/api/v1/namespaces/default/configmaps/odd");
+    assert_eq!(
+        fault.map(|one| (one.set_aside, &*one.message)),
+        Some((true, "at the field data"))
+    );
+}
+
+#[tokio::test]
 async fn pages_events_bookmarks_and_lost_history() {
     let script = ScriptedTransport::default();
     let watch = [

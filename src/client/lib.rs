@@ -20,12 +20,14 @@ mod connection_error;
 mod json_position;
 mod lines;
 mod path;
+mod read_object;
 mod token;
 mod typed;
 
 pub use body::{BODY_BYTES_MAX, read as read_body, read_value};
 pub use lines::Lines;
 pub use path::{encode as encode_segment, object_path};
+pub use read_object::version_of;
 pub use typed::{DeleteParams, ListParams, MANAGED_FIELDS, PatchType};
 
 use axum::body::Body;

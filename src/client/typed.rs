@@ -4,9 +4,11 @@ use super::{Client, ClientError, body, path};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_object::json_fields::FieldsMut;
+use coracle_object::json_text;
 use http::{Method, Request, header};
 use k8s_openapi::Resource;
 use serde::de::DeserializeOwned;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -81,22 +83,32 @@ struct Page<K> {
     items: Option<Vec<K>>,
 }
 
-type ReadPage<K> = fn(&[u8]) -> Result<Page<K>, ClientError>;
+type ReadPage<'a, K> = &'a (dyn Fn(&[u8]) -> Result<Page<K>, ClientError> + Sync);
 
-/// Skips objects that cannot be decoded, so that one of them does not stop a controller.
-fn read_page<K: DeserializeOwned>(bytes: &[u8]) -> Result<Page<K>, ClientError> {
-    let error = match body::decode(bytes) {
-        Ok(page) => return Ok(page),
-        Err(error) => error,
-    };
-    let Ok(page) = body::decode::<Page<serde_json::Value>>(bytes) else {
-        return Err(error);
-    };
-    tracing::error!(%error, "skipped objects in a list that cannot be decoded");
-    let items = page.items.unwrap_or_default().into_iter();
+/// Passes the text of each item to `read`, so that one that cannot be decoded does not hide the others.
+fn read_items<K>(bytes: &[u8], read: &dyn Fn(&[u8]) -> K) -> Result<Page<K>, ClientError> {
+    let page: Page<IgnoredAny> = body::decode(bytes)?;
+    let count = page.items.map_or(0, |items| items.len());
+    let mut items = Vec::with_capacity(count);
+    let mut rest = json_text::field(bytes, "items").unwrap_or_default();
+    // Each item follows a bracket or a comma.
+    while let Some((_, next)) = rest.trim_ascii_start().split_first()
+        && let Some(item) = json_text::at(next, "")
+    {
+        items.push(read(item));
+        rest = next
+            .trim_ascii_start()
+            .get(item.len()..)
+            .unwrap_or_default();
+    }
+    if items.len() != count {
+        return Err(ClientError::Decode(
+            "cannot find all items of the list".to_owned(),
+        ));
+    }
     Ok(Page {
         metadata: page.metadata,
-        items: Some(items.filter_map(|item| K::deserialize(item).ok()).collect()),
+        items: Some(items),
     })
 }
 
@@ -178,24 +190,26 @@ impl Client {
         collection: &str,
         params: &ListParams,
     ) -> Result<(Vec<K>, String), ClientError> {
-        self.list_with_retry(collection, params, body::decode).await
+        self.list_with_retry(collection, params, &body::decode)
+            .await
     }
 
-    /// The same, but skips objects that cannot be decoded. Do not use it where a missing object means that it was
-    /// deleted.
-    pub(super) async fn list_readable_at<K: DeserializeOwned>(
+    /// The same, with `read` for the text of each object.
+    pub(super) async fn list_each_at<K>(
         &self,
         collection: &str,
         params: &ListParams,
+        read: impl Fn(&[u8]) -> K + Sync,
     ) -> Result<(Vec<K>, String), ClientError> {
-        self.list_with_retry(collection, params, read_page).await
+        self.list_with_retry(collection, params, &|page| read_items(page, &read))
+            .await
     }
 
-    async fn list_with_retry<K: DeserializeOwned>(
+    async fn list_with_retry<K>(
         &self,
         collection: &str,
         params: &ListParams,
-        read: ReadPage<K>,
+        read: ReadPage<'_, K>,
     ) -> Result<(Vec<K>, String), ClientError> {
         match self.list_pages(collection, params, read).await {
             Err(error) if error.code() == Some(410) => {
@@ -205,11 +219,11 @@ impl Client {
         }
     }
 
-    async fn list_pages<K: DeserializeOwned>(
+    async fn list_pages<K>(
         &self,
         collection: &str,
         params: &ListParams,
-        read: ReadPage<K>,
+        read: ReadPage<'_, K>,
     ) -> Result<(Vec<K>, String), ClientError> {
         let mut items = Vec::new();
         let mut token: Option<String> = None;

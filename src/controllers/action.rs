@@ -170,6 +170,17 @@ impl Plan {
         }
     }
 
+    /// Only reports that the cached object cannot be unpacked.
+    pub fn undecodable(target: &Target, error: &serde_json::Error) -> Plan {
+        let message = format!("Not reconciled, because it cannot be decoded: {error}");
+        Plan::of(vec![Action::event(
+            target,
+            recorder::Kind::Warning,
+            "FailedDecode",
+            message,
+        )])
+    }
+
     /// Keeps the earlier of this and previous requests.
     pub fn requeue_in(&mut self, wait: Duration) {
         self.requeue_after = Some(self.requeue_after.map_or(wait, |before| before.min(wait)));

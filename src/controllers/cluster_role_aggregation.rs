@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#aggregated-clusterroles>
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{Change, ClusterState, Key, key};
+use super::cluster_state::{Change, ClusterState, Key, ObjectId, key};
 use super::runner::Controller;
 use coracle_object::selector::LabelSelector;
 use jiff::Timestamp;
@@ -14,6 +14,10 @@ pub struct AggregatedRoles;
 impl Controller for AggregatedRoles {
     fn name(&self) -> &'static str {
         "clusterrole-aggregation-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.cluster_roles.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

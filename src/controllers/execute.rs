@@ -156,7 +156,7 @@ async fn execute_with_follow_up(
         None if outcome.outdated => Vec::new(),
         None => {
             let name = match outcome.effects.last() {
-                Some(WriteEffect::Updated(object)) => text(&object, "/metadata/name"),
+                Some(WriteEffect::Updated(object)) => text(object, "/metadata/name"),
                 Some(WriteEffect::Deleted(target)) => &target.name,
                 Some(WriteEffect::ScalingRecorded(_)) | None => "",
             };

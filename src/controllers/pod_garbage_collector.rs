@@ -3,7 +3,7 @@
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection>
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{Change, ClusterState, Key, PodView, key};
+use super::cluster_state::{Change, ClusterState, Key, ObjectId, PodView, key};
 use super::node::disruption_condition;
 use super::runner::Controller;
 use coracle_object::json_fields::FieldsMut;
@@ -28,6 +28,10 @@ pub struct PodGarbageCollector;
 impl Controller for PodGarbageCollector {
     fn name(&self) -> &'static str {
         "pod-garbage-collector"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.pods.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

@@ -4,7 +4,9 @@
 
 use super::action::{Action, Plan, Target};
 use super::clock;
-use super::cluster_state::{Change, ClusterState, ContainerView, Diff, Key, PodView, key};
+use super::cluster_state::{
+    Change, ClusterState, ContainerView, Diff, Key, ObjectId, PodView, key,
+};
 use super::runner::Controller;
 use coracle_object::formatted_quantity::FormattedQuantity;
 use coracle_object::quota::{self, ResourceAmounts};
@@ -27,6 +29,10 @@ pub struct Quotas;
 impl Controller for Quotas {
     fn name(&self) -> &'static str {
         "resourcequota-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.quotas.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

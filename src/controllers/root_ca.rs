@@ -3,7 +3,7 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#root-ca-cert-publisher>
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{Change, ClusterState, Key};
+use super::cluster_state::{Change, ClusterState, Key, ObjectId};
 use super::runner::Controller;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -19,6 +19,10 @@ pub struct RootCaPublisher {
 impl Controller for RootCaPublisher {
     fn name(&self) -> &'static str {
         "root-ca-certificate-publisher-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.namespaces.identify(key)
     }
 
     fn affected_keys(&self, _: &ClusterState, change: &Change) -> Vec<Key> {

@@ -3,21 +3,23 @@
 //!
 //! Invariants: a controller works on a key only once at a time. Nothing is reconciled before every kind has been
 //! listed. Each reconcile sees the results of the previous one. A failed plan is retried with back-off as long as its
-//! object exists.
+//! object exists. A panic ends one reconcile; an object that is set aside is not reconciled.
 
 use super::action::Plan;
-use super::cluster_state::{Change, ChangeFeed, ClusterState, Key};
+use super::cluster_state::{Change, ChangeFeed, ClusterState, Key, ObjectId};
 use super::execute::{Outcome, WriteEffect, execute_plan};
 use super::plan_slots::PlanSlots;
 use super::queue_metrics::QueueMetrics;
 use super::work_queue::WorkQueue;
 use coracle_client::Client;
 use coracle_client::recorder::{Recorder, Source};
+use coracle_containment::{PAUSE, Work, planted};
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::FuturesUnordered;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,6 +32,13 @@ const RECONCILES_MAX: usize = 64;
 pub trait Controller: Send + Sync {
     /// The event source, such as `deployment-controller`.
     fn name(&self) -> &'static str;
+    /// The object that a key stands for.
+    fn object(&self, _: &ClusterState, key: &Key) -> ObjectId {
+        ObjectId {
+            path: format!("key {}/{}", key.0, key.1),
+            version: String::new(),
+        }
+    }
     /// Keys of the objects to reconcile because of this change.
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key>;
     /// How long to delay the reconcile after this change, so that several changes are handled at once.
@@ -97,7 +106,27 @@ impl Runner {
                 continue;
             }
             self.paused.remove(&key);
-            let plan = controller.reconcile(&self.cluster_state, &key.1, clock);
+            let object = controller.object(&self.cluster_state, &key.1);
+            let work = Work::object(controller.name(), &object.path, &object.version);
+            // An object that the informer has set aside is outdated or missing here, but exists.
+            let is_unread = Work::read(&object.path, "").set_aside_version().is_some();
+            let reconcile = || {
+                if !object.version.is_empty() {
+                    planted::fault("controller", &key.1.1);
+                }
+                controller.reconcile(&self.cluster_state, &key.1, clock)
+            };
+            let plan = if is_unread || work.is_set_aside() {
+                Plan {
+                    requeue_after: Some(PAUSE),
+                    ..Plan::default()
+                }
+            } else if let Ok(plan) = work.run(reconcile) {
+                plan
+            } else {
+                self.retry_later(&key, now);
+                continue;
+            };
             if let Some(wait) = plan.requeue_after
                 && self.queue.add_at(key.clone(), now + wait)
             {
@@ -161,6 +190,16 @@ impl Runner {
         self.metrics.retried(self.name(key.0));
     }
 
+    fn work(&self, (index, key): &WorkKey) -> Work {
+        self.controllers.get(*index).map_or_else(
+            || Work::task("controllers"),
+            |controller| {
+                let object = controller.object(&self.cluster_state, key);
+                Work::object(controller.name(), &object.path, &object.version)
+            },
+        )
+    }
+
     pub fn name(&self, index: usize) -> &'static str {
         self.controllers.get(index).map_or("", |c| c.name())
     }
@@ -215,10 +254,16 @@ async fn run_loop(client: Client, recorder: Recorder, mut runner: Runner, stop: 
                     slots.begin(key.clone(), Instant::now());
                     let recorder = recorder.with_component(runner.name(key.0));
                     let client = client.clone();
-                    work.push(
-                        async move { (key, execute_plan(&client, &recorder, plan.actions).await) }
-                            .boxed(),
-                    );
+                    let named = runner.work(&key);
+                    let execute = async move {
+                        let executing = pin!(execute_plan(&client, &recorder, plan.actions));
+                        let retry = |_| Outcome {
+                            outdated: true,
+                            ..Outcome::default()
+                        };
+                        (key, named.contain(executing).await.unwrap_or_else(retry))
+                    };
+                    work.push(execute.boxed());
                 }
                 NextPlan::Idle => break,
                 NextPlan::Yield => tokio::task::yield_now().await,

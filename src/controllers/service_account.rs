@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/security/service-accounts/#default-service-accounts>
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{Change, ClusterState, Key};
+use super::cluster_state::{Change, ClusterState, Key, ObjectId};
 use super::runner::Controller;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ServiceAccount;
@@ -15,6 +15,10 @@ pub struct DefaultServiceAccounts;
 impl Controller for DefaultServiceAccounts {
     fn name(&self) -> &'static str {
         "service-account-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.namespaces.identify(key)
     }
 
     fn affected_keys(&self, _: &ClusterState, change: &Change) -> Vec<Key> {

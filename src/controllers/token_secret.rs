@@ -6,7 +6,7 @@
 //! have no signing key.
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{Change, ClusterState, Key, key};
+use super::cluster_state::{Change, ClusterState, Key, ObjectId, key};
 use super::runner::Controller;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -41,6 +41,10 @@ fn annotation<'a>(secret: &'a Secret, name: &str) -> &'a str {
 impl Controller for TokenSecrets {
     fn name(&self) -> &'static str {
         "serviceaccount-token-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.token_secrets.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

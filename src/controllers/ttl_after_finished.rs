@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/ttlafterfinished/>
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{Change, ClusterState, Key};
+use super::cluster_state::{Change, ClusterState, Key, ObjectId};
 use super::runner::Controller;
 use super::{clock, job};
 use jiff::Timestamp;
@@ -13,6 +13,10 @@ pub struct TtlAfterFinished;
 impl Controller for TtlAfterFinished {
     fn name(&self) -> &'static str {
         "ttl-after-finished-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.jobs.identify(key)
     }
 
     fn affected_keys(&self, _: &ClusterState, change: &Change) -> Vec<Key> {

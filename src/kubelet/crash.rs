@@ -26,6 +26,7 @@ pub fn point(name: impl FnOnce() -> String) {
     if let Some(point) = WANTED.as_deref()
         && name() == point
     {
+        coracle_containment::planted::clear_notes();
         let _ = nix::sys::signal::kill(nix::unistd::getpid(), nix::sys::signal::Signal::SIGKILL);
     }
 }

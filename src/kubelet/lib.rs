@@ -53,6 +53,7 @@ mod worker;
 use ::http::{Request, Response};
 use axum::body::Body;
 use coracle_client::Client;
+use coracle_containment::Work;
 use coracle_image::Images;
 use coracle_network::catalog::Catalog;
 use coracle_network::policy::Policies;
@@ -330,8 +331,17 @@ impl Kubelet {
             async move { collector.run(stop).await }
         };
         let serving_plugins = device_plugins.run(stop.clone());
-        let managing = manager::run(ctx, pods, parts.events, config.static_pods, stop);
+        let managing = Box::pin(manager::run(
+            ctx,
+            pods,
+            parts.events,
+            config.static_pods,
+            stop.clone(),
+        ));
         let running = async move {
+            // Parts of their own: while one waits after its crashes, the node stays Ready.
+            let managing = Work::part("pod manager", &stop, managing);
+            let provisioning = Work::part("volume provisioner", &stop, Box::pin(provisioning));
             tokio::join!(
                 node,
                 managing,

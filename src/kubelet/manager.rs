@@ -1,6 +1,7 @@
 //! The pod manager: runs one worker per pod bound to this node, passes changes to it, and removes leftovers of deleted
 //! pods.
 
+mod set_aside;
 mod static_pods;
 
 use super::Context;
@@ -17,12 +18,14 @@ use super::unreported;
 use super::volumes;
 use super::worker::Worker;
 use crate::events::RecordEvents;
-use coracle_client::informer::{Event, Scope, informer};
+use coracle_client::informer::{Event, Scope, informer_with_unreadable};
 use coracle_runtime::RuntimeEvent;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use set_aside::Then;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -45,6 +48,20 @@ pub struct DesiredState {
     pub eviction: Option<Eviction>,
     /// Counts requests to free disk space by removing exited containers right away.
     pub reclaim_requests: u32,
+}
+
+impl DesiredState {
+    /// If the new version cannot be decoded, the worker keeps the last one and only learns of a deletion.
+    fn update(&mut self, pod: Pod) {
+        if pod.spec.is_some() || self.pod.spec.is_none() {
+            self.pod = Arc::new(pod);
+            return;
+        }
+        let meta = &mut Arc::make_mut(&mut self.pod).metadata;
+        meta.resource_version = pod.metadata.resource_version;
+        meta.deletion_timestamp = pod.metadata.deletion_timestamp;
+        meta.deletion_grace_period_seconds = pod.metadata.deletion_grace_period_seconds;
+    }
 }
 
 /// A pod's state as its worker publishes it.
@@ -247,7 +264,7 @@ pub async fn run(
         field_selector: Some(format!("spec.nodeName={}", ctx.facts.name)),
         ..Scope::default()
     };
-    let mut events = informer::<Pod>(&ctx.client, scope);
+    let mut events = informer_with_unreadable::<Pod>(&ctx.client, scope);
     let mut manager = Manager {
         ctx,
         pods,
@@ -272,13 +289,16 @@ pub async fn run(
         tokio::select! {
             () = stop.cancelled() => break,
             Some(pods) = static_changes.recv() => manager.static_pods_changed(pods).await,
-            Some(event) = events.next() => manager.apply(event).await,
+            Some(event) = events.next() => {
+                let event = event.map(|pod| pod.unwrap_or_else(|pod| set_aside::placeholder(*pod.0)));
+                manager.apply(event).await;
+            }
             event = runtime_events.recv(), if runtime_open => match event {
                 Some(event) => manager.wake(&event),
                 None => runtime_open = false,
             },
             Some(ended) = manager.workers.join_next_with_id(), if !manager.workers.is_empty() => {
-                manager.worker_ended(ended);
+                manager.worker_ended(ended).await;
                 manager.start_static_pods().await;
             }
         }
@@ -291,7 +311,7 @@ pub async fn run(
 struct Manager {
     ctx: Arc<Context>,
     pods: Arc<Pods>,
-    workers: JoinSet<()>,
+    workers: JoinSet<Then>,
     ids: HashMap<tokio::task::Id, String>,
     stop: CancellationToken,
     listed: bool,
@@ -336,7 +356,7 @@ impl Manager {
                 let uid = pod.metadata.uid.clone().unwrap_or_default();
                 if let Some(handle) = self.pods.lock().get(&uid) {
                     handle.desired.send_modify(|w| {
-                        w.pod = Arc::new(pod);
+                        w.update(pod);
                         w.deleted = true;
                     });
                 }
@@ -351,16 +371,15 @@ impl Manager {
         if is_mirror(&pod) {
             return Box::pin(self.mirror_applied(pod)).await;
         }
-        let pod = Arc::new(pod);
         if let Some(handle) = self.pods.lock().get(&uid) {
             handle.desired.send_modify(|w| {
-                w.pod = pod;
+                w.update(pod);
                 w.deleted = false;
             });
             return;
         }
         Box::pin(self.start(DesiredState {
-            pod,
+            pod: Arc::new(pod),
             deleted: false,
             mirror: None,
             eviction: None,
@@ -369,17 +388,41 @@ impl Manager {
         .await;
     }
 
-    /// Starts a worker for a new pod.
+    /// Starts a worker for a pod, or holds the pod if it is set aside.
     async fn start(&mut self, state: DesiredState) {
         let pod = state.pod.clone();
         let uid = pod.metadata.uid.clone().unwrap_or_default();
-        let ctx = self.ctx.clone();
+        let (ctx, stop, work) = (self.ctx.clone(), self.stop.clone(), set_aside::work(&state));
         let _guard = ctx.resource_lock.lock().await;
-        let refused = self.admission_error(&pod).await;
+        let mut admitted = None;
+        // The second panic sets it aside.
+        while admitted.is_none() && !set_aside::must_hold(&state) {
+            let admission = pin!(async {
+                (
+                    self.admission_error(&pod).await,
+                    PodView::of(&pod, &PodState::default()),
+                )
+            });
+            admitted = work.contain(admission).await.ok();
+        }
         let (desired_tx, wanted) = watch::channel(state);
-        let (view_tx, view) = watch::channel(PodView::of(&pod, &PodState::default()));
-        let worker = Worker::new(self.ctx.clone(), pod, wanted, view_tx);
-        let task = self.workers.spawn(worker.run(refused, self.stop.clone()));
+        let (task, view) = if let Some((refused, view)) = admitted {
+            let (view_tx, view) = watch::channel(view);
+            let running =
+                Box::pin(Worker::new(ctx.clone(), pod, wanted, view_tx).run(refused, stop));
+            let task = async move {
+                work.contain(running)
+                    .await
+                    .map_or(Then::StartAgain, |()| Then::Forget)
+            };
+            (self.workers.spawn(task), view)
+        } else {
+            let holding = stop.run_until_cancelled_owned(set_aside::hold(ctx.clone(), wanted));
+            let task = self
+                .workers
+                .spawn(async move { holding.await.unwrap_or(Then::Forget) });
+            (task, watch::channel(set_aside::view(&pod)).1)
+        };
         self.ids.insert(task.id(), uid.clone());
         let handle = WorkerHandle {
             desired: desired_tx,
@@ -402,7 +445,7 @@ impl Manager {
         }
         let pressure = *self.ctx.pressure.borrow();
         let mut others = self.pods.views();
-        others.retain(|view| !view.is_finished);
+        others.retain(|view| !view.is_finished && view.pod.metadata.uid.as_deref() != Some(uid));
         let capacity = NodeCapacity {
             pods_max: self.ctx.pods_max,
             facts: self.ctx.facts.clone(),
@@ -468,16 +511,26 @@ impl Manager {
         }
     }
 
-    fn worker_ended(&mut self, ended: Result<(tokio::task::Id, ()), tokio::task::JoinError>) {
-        let id = match ended {
-            Ok((id, ())) => id,
-            Err(error) => {
-                tracing::error!(%error, "a pod's worker panicked; it restarts at the pod's next change");
-                error.id()
-            }
+    async fn worker_ended(
+        &mut self,
+        ended: Result<(tokio::task::Id, Then), tokio::task::JoinError>,
+    ) {
+        let (id, then) = ended.unwrap_or_else(|error| {
+            tracing::error!(%error, "a pod's task failed; it restarts at the pod's next change");
+            (error.id(), Then::Forget)
+        });
+        let Some(uid) = self.ids.remove(&id) else {
+            return;
         };
-        if let Some(uid) = self.ids.remove(&id) {
-            self.pods.lock().remove(&uid);
+        let desired = self
+            .pods
+            .lock()
+            .get(&uid)
+            .map(|handle| handle.desired.borrow().clone());
+        match desired {
+            // The old handle stays until then, so that nothing of the pod looks unused.
+            Some(desired) if then == Then::StartAgain => Box::pin(self.start(desired)).await,
+            _ => drop(self.pods.lock().remove(&uid)),
         }
     }
 
@@ -503,7 +556,10 @@ impl Manager {
         }
         let removing = self.ctx.csi.clone();
         let removing = removing.clear_orphans(alive.clone(), self.stop.clone());
-        self.workers.spawn(removing);
+        self.workers.spawn(async {
+            removing.await;
+            Then::Forget
+        });
         let dirs = self.ctx.dirs.clone();
         let alive = alive.clone();
         let cleared = tokio::task::spawn_blocking(move || {

@@ -203,6 +203,9 @@ impl Worker {
                 self.ctx.policies.update_labels(&self.pod).await;
             }
             self.observe().await;
+            if self.state.any_running() {
+                coracle_containment::planted::fault("kubelet", self.pod_name());
+            }
             self.remove_exited_containers().await;
             let now_ms = super::now_ms();
             let refused = self.state.failure.is_some();

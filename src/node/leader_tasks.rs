@@ -93,7 +93,7 @@ impl Node {
         Run: Future<Output = ()> + Send + 'static,
     {
         let stop = self.stop.child_token();
-        self.run(name, while_leading(name, leads.clone(), stop, part));
+        self.run_unpaused(name, while_leading(name, leads.clone(), stop, part));
     }
 }
 

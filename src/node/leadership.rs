@@ -1,5 +1,7 @@
 //! Runs tasks on the leader only: scheduler, controllers, expiry.
 
+use coracle_containment::Work;
+use futures::future::BoxFuture;
 use std::future::Future;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -29,7 +31,12 @@ pub async fn while_leading<Part, Run>(
             return;
         }
         let term = stop.child_token();
-        let mut running = tokio::spawn(part(term.clone()));
+        let (run, ends) = (
+            Box::pin(part(term.clone())) as BoxFuture<'static, ()>,
+            term.clone(),
+        );
+        let mut running =
+            tokio::spawn(async move { Work::restartable_part(name, &ends, run).await });
         let ended = tokio::select! {
             _ = leads.wait_for(|leads| !*leads) => None,
             () = stop.cancelled() => None,
@@ -41,7 +48,8 @@ pub async fn while_leading<Part, Run>(
             None => tokio::time::timeout(STOP_TIMEOUT, &mut running).await,
         };
         match ended {
-            Ok(Ok(())) => {}
+            Ok(Ok(Ok(()))) => {}
+            Ok(Ok(Err(_))) => tracing::error!("{name} panicked, and starts again"),
             Ok(Err(error)) => tracing::error!("{name} failed: {error}"),
             Err(_) => {
                 tracing::warn!(

@@ -272,7 +272,7 @@ impl Node {
         tls: &watch::Receiver<Arc<rustls::ServerConfig>>,
     ) {
         let (api, tls, stop) = (api.clone(), tls.clone(), self.stop.child_token());
-        self.run(
+        self.run_unpaused(
             name,
             api::server::serve(api, Interface::Api, listener, tls, stop),
         );

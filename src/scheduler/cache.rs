@@ -12,6 +12,7 @@ use super::schedule_pod::{Decision, SchedulingContext, schedule_pod};
 use super::scheduling_queue::SchedulingQueue;
 use super::volumes::VolumeCache;
 use coracle_client::informer::Event;
+use coracle_containment::{Panicked, Work, object_version};
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +47,7 @@ fn is_unchanged(before: &PodInfo, now: &PodInfo) -> bool {
         reported_message: None,
         nominated: None,
         started: 0,
+        generation: pod.generation.filter(|_| pod.is_pending()),
         ..pod.clone()
     };
     bare(before) == bare(now)
@@ -306,7 +308,20 @@ impl Cache {
                 start: &mut self.next_start_node,
                 seed: seeded_hash(0, &tracked.pod.uid),
             };
-            let decision = schedule_pod(&mut scene, &tracked);
+            let path = format_args!("/api/v1/namespaces/{}/pods/{}", key.0, key.1);
+            let version = object_version(&tracked.pod.uid, tracked.pod.generation, "");
+            let work = Work::object("scheduler", path, &version);
+            let decision = if work.is_set_aside() {
+                Decision::Unschedulable {
+                    message: "the pod is set aside, because the scheduler has failed over it: see `coracle status`".to_owned(),
+                    failed: FilterSet::default(),
+                    clears_nomination: true,
+                }
+            } else {
+                // A panic may leave the counts half changed, so the whole scheduler starts again.
+                work.run(|| schedule_pod(&mut scene, &tracked))
+                    .unwrap_or_else(Panicked::resume)
+            };
             if waits_only_for_claims(&decision) && self.queue.await_claims(&key, self.now) {
                 continue;
             }

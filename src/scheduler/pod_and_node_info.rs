@@ -76,6 +76,7 @@ pub struct PodInfo {
     pub namespace: String,
     pub name: String,
     pub uid: String,
+    pub generation: Option<i64>,
     pub labels: Arc<Labels>,
     /// The uid of its controller.
     pub owner: Option<String>,
@@ -260,6 +261,7 @@ impl PodInfo {
             labels: INTERNED_LABELS.intern(pod.metadata.labels.unwrap_or_default()),
             namespace: pod.metadata.namespace.unwrap_or_default(),
             name: pod.metadata.name.unwrap_or_default(),
+            generation: pod.metadata.generation,
             uid: pod.metadata.uid.unwrap_or_default(),
         }
     }

@@ -139,6 +139,9 @@ async fn clear(data_dir: &Path, record: &HostRecord, report: &mut Report) {
         Err(cause) => report.failed("network", &record.network.bridge, &cause.into()),
     }
     cgroups::remove(&record.cgroup_root, report).await;
+    if let Err(cause) = coracle_containment::remove(&record.run_dir) {
+        report.failed("record of faults in", "/dev/shm", &cause.into());
+    }
     if !keeps_run_dir {
         remove_directory(&record.run_dir, report);
     }

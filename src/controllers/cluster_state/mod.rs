@@ -24,7 +24,7 @@ pub use condition::Condition;
 pub use packed_deployment::PackedDeployment;
 pub use packed_replica_set::PackedReplicaSet;
 pub use pod::{ContainerStatusView, ContainerView, PodView, TerminatedView};
-pub use table::{Diff, Key, Table, Watched, controller, key, labels};
+pub use table::{Diff, Key, ObjectId, Table, Watched, controller, key, labels};
 
 use coracle_client::informer::{Event, Scope};
 use coracle_object::selector::FieldSelector;

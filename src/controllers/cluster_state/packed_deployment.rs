@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(from = "Deployment")]
 pub struct PackedDeployment {
-    /// Only what a table needs: namespace, name, uid, resourceVersion and owners.
+    /// Only what a table needs: namespace, name, uid, versions and owners.
     pub identity: ObjectMeta,
     pub replicas: Option<i32>,
     selector: Box<str>,
@@ -38,6 +38,7 @@ impl From<Deployment> for PackedDeployment {
                 name: deployment.metadata.name,
                 uid: deployment.metadata.uid,
                 resource_version: deployment.metadata.resource_version,
+                generation: deployment.metadata.generation,
                 owner_references: deployment.metadata.owner_references,
                 ..ObjectMeta::default()
             },
@@ -47,14 +48,14 @@ impl From<Deployment> for PackedDeployment {
 
 impl PackedDeployment {
     /// The complete object.
-    pub fn unpack(&self) -> Deployment {
-        let mut deployment: Deployment = serde_json::from_str(&self.rest).unwrap_or_default();
-        deployment.spec.template.spec = unpack(self.pods.as_deref());
-        deployment
+    pub fn unpack(&self) -> serde_json::Result<Deployment> {
+        let mut deployment: Deployment = serde_json::from_str(&self.rest)?;
+        deployment.spec.template.spec = unpack(self.pods.as_deref())?;
+        Ok(deployment)
     }
 
-    pub fn selector(&self) -> LabelSelector {
-        serde_json::from_str(&self.selector).unwrap_or_default()
+    pub fn selector(&self) -> serde_json::Result<LabelSelector> {
+        serde_json::from_str(&self.selector)
     }
 }
 
@@ -94,8 +95,14 @@ mod tests {
             "status": {"replicas": 1, "conditions": [{"type": "Available", "status": "True"}]}}))
         .unwrap();
         let packed = PackedDeployment::from(deployment.clone());
-        assert_eq!(packed.unpack(), deployment);
-        assert_eq!(packed.selector(), deployment.spec.selector);
+        assert_eq!(packed.unpack().unwrap(), deployment);
+        assert_eq!(packed.selector().unwrap(), deployment.spec.selector);
         assert_eq!(packed.replicas, Some(2));
+        let damaged = PackedDeployment {
+            pods: Some("1".into()),
+            selector: "1".into(),
+            ..packed
+        };
+        assert!(damaged.unpack().is_err() && damaged.selector().is_err());
     }
 }

@@ -25,8 +25,8 @@ pub fn pack(pods: &PodSpec) -> Box<str> {
 }
 
 /// The `PodSpec` of a text from [`pack`].
-pub fn unpack(text: Option<&str>) -> Option<PodSpec> {
-    serde_json::from_str(text?).ok()
+pub fn unpack(text: Option<&str>) -> serde_json::Result<Option<PodSpec>> {
+    text.map(serde_json::from_str).transpose()
 }
 
 impl From<ReplicaSet> for PackedReplicaSet {
@@ -40,12 +40,12 @@ impl From<ReplicaSet> for PackedReplicaSet {
 
 impl PackedReplicaSet {
     /// The complete object.
-    pub fn unpack(&self) -> ReplicaSet {
+    pub fn unpack(&self) -> serde_json::Result<ReplicaSet> {
         let mut set = self.rest.clone();
         if let Some(template) = &mut set.spec.template {
-            template.spec = unpack(self.pods.as_deref());
+            template.spec = unpack(self.pods.as_deref())?;
         }
-        set
+        Ok(set)
     }
 
     /// Whether the object has this `PodSpec`.
@@ -101,12 +101,12 @@ mod tests {
         let pods = |set: &ReplicaSet| set.spec.template.clone().unwrap().spec;
         let (one, two) = (set("i:1"), set("i:2"));
         let folded = PackedReplicaSet::from(one.clone());
-        assert_eq!(folded.unpack(), one);
+        assert_eq!(folded.unpack().unwrap(), one);
         assert_eq!(folded.spec.replicas, Some(2));
         assert!(folded.has_pod_spec(pods(&one).as_ref()));
         assert!(!folded.has_pod_spec(pods(&two).as_ref()) && !folded.has_pod_spec(None));
         let bare: ReplicaSet = serde_json::from_value(json!({"spec": {"selector": {}}})).unwrap();
-        assert_eq!(PackedReplicaSet::from(bare.clone()).unpack(), bare);
+        assert_eq!(PackedReplicaSet::from(bare.clone()).unpack().unwrap(), bare);
         assert!(PackedReplicaSet::from(bare).has_pod_spec(None));
     }
 }

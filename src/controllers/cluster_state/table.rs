@@ -6,9 +6,10 @@
 
 use super::index::Index;
 use coracle_client::informer::Event;
+use coracle_client::{object_path, version_of};
 use coracle_object::selector::LabelSelector;
-use k8s_openapi::Metadata;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::{Metadata, Resource};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -95,6 +96,33 @@ fn revision(meta: &ObjectMeta) -> u64 {
 pub fn controller(meta: &ObjectMeta) -> Option<&OwnerReference> {
     let owners = meta.owner_references.iter().flatten();
     owners.into_iter().find(|o| o.controller == Some(true))
+}
+
+/// Names an object for the breaker of crash loops.
+#[derive(Debug)]
+pub struct ObjectId {
+    /// In the API.
+    pub path: String,
+    /// Empty if the object is not in the table.
+    pub version: String,
+}
+
+impl<T: Watched + Resource> Table<T> {
+    pub fn identify(&self, key: &Key) -> ObjectId {
+        let namespace = Some(key.0.as_str()).filter(|name| !name.is_empty());
+        let version = self.get(key).map(|object| version_of(object.metadata()));
+        ObjectId {
+            path: object_path(
+                T::GROUP,
+                T::VERSION,
+                T::URL_PATH_SEGMENT,
+                namespace,
+                Some(&key.1),
+                None,
+            ),
+            version: version.unwrap_or_default(),
+        }
+    }
 }
 
 impl<T: Watched> Table<T> {

@@ -15,7 +15,7 @@ mod tests;
 
 use super::action::{Action, ERROR, Plan, Target};
 use super::clock;
-use super::cluster_state::{Change, ClusterState, Key};
+use super::cluster_state::{Change, ClusterState, Key, ObjectId};
 use super::owner_references;
 use super::runner::Controller;
 use children::{Children, SCHEDULED_ANNOTATION};
@@ -40,6 +40,10 @@ pub struct CronJobs {
 impl Controller for CronJobs {
     fn name(&self) -> &'static str {
         "cronjob-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.cron_jobs.identify(key)
     }
 
     fn affected_keys(&self, _: &ClusterState, change: &Change) -> Vec<Key> {

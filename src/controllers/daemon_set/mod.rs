@@ -14,7 +14,7 @@ mod status;
 mod tests;
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{self, Change, ClusterState, Key, controller, key};
+use super::cluster_state::{self, Change, ClusterState, Key, ObjectId, controller, key};
 use super::controller_revisions::{self, LABEL, NewestRevision};
 use super::owner_references;
 use super::runner::Controller;
@@ -30,6 +30,10 @@ pub struct DaemonSets;
 impl Controller for DaemonSets {
     fn name(&self) -> &'static str {
         "daemonset-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.daemon_sets.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

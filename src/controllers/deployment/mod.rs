@@ -22,7 +22,7 @@ pub use replica_sets::int_or_percent;
 pub use template::hash;
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{self, Change, ClusterState, Key, controller, key};
+use super::cluster_state::{self, Change, ClusterState, Key, ObjectId, controller, key};
 use super::owner_references;
 use super::runner::Controller;
 use coracle_client::recorder::Kind;
@@ -36,6 +36,10 @@ pub struct Deployments;
 impl Controller for Deployments {
     fn name(&self) -> &'static str {
         "deployment-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.deployments.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
@@ -71,7 +75,12 @@ impl Controller for Deployments {
 
     fn reconcile(&self, state: &ClusterState, key: &Key, now: Timestamp) -> Plan {
         match state.deployments.get(key) {
-            Some(deployment) => reconcile(state, &deployment.unpack(), now),
+            Some(packed) => match packed.unpack() {
+                Ok(deployment) => reconcile(state, &deployment, now),
+                Err(error) => {
+                    Plan::undecodable(&Target::of::<Deployment>(&packed.identity), &error)
+                }
+            },
             None => Plan::default(),
         }
     }
@@ -82,8 +91,11 @@ fn possible_owners(state: &ClusterState, set: &ReplicaSet) -> Vec<Key> {
     let namespace = set.metadata.namespace.as_deref().unwrap_or_default();
     let all = state.deployments.in_namespace(namespace);
     all.filter(|deployment| {
-        owner_references::selector(&deployment.selector())
-            .is_some_and(|s| !s.is_empty() && s.matches(cluster_state::labels(&set.metadata)))
+        // Its reconcile reports an error.
+        deployment.selector().ok().is_none_or(|selector| {
+            owner_references::selector(&selector)
+                .is_some_and(|s| !s.is_empty() && s.matches(cluster_state::labels(&set.metadata)))
+        })
     })
     .map(|deployment| key(&deployment.identity))
     .collect()

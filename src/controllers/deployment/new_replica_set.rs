@@ -3,6 +3,7 @@
 use super::conditions::{self, Conditions};
 use super::replica_sets::{PlannedReplicaSet, RolloutLimits, scaling_event};
 use super::{revisions, template};
+use crate::action::Plan;
 use crate::action::{Action, ERROR, Target};
 use crate::cluster_state::{ClusterState, PackedReplicaSet};
 use crate::owner_references;
@@ -86,7 +87,10 @@ pub fn actions(
     has_deadline: bool,
     now: Timestamp,
 ) -> Vec<Action> {
-    let mut object = json!(set.object.unpack());
+    let mut object = match set.object.unpack() {
+        Ok(object) => json!(object),
+        Err(error) => return Plan::undecodable(deployment, &error).actions,
+    };
     object.set(["spec", "replicas"], set.size);
     if let Some(fields) = object.as_object_mut() {
         fields.remove("status");

@@ -11,7 +11,7 @@ mod tests;
 
 use super::action::{Action, Plan, Target};
 use super::clock;
-use super::cluster_state::{Change, ClusterState, Diff, Key, PodView, key};
+use super::cluster_state::{Change, ClusterState, Diff, Key, ObjectId, PodView, key};
 use super::owner_references;
 use super::runner::Controller;
 use coracle_client::recorder::Kind;
@@ -34,6 +34,10 @@ pub struct Budgets;
 impl Controller for Budgets {
     fn name(&self) -> &'static str {
         "controllermanager"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.disruption_budgets.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

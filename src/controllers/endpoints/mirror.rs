@@ -5,7 +5,7 @@ use super::distribute::{Group, SliceOwner, delete, distribute, existing_slices};
 use super::slices::service_of_slice;
 use super::{Labels, is_ending, with_owner_check};
 use crate::action::{Plan, Target};
-use crate::cluster_state::{self, Change, ClusterState, Key};
+use crate::cluster_state::{self, Change, ClusterState, Key, ObjectId};
 use crate::runner::Controller;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints};
@@ -30,6 +30,10 @@ pub struct EndpointsMirror;
 impl Controller for EndpointsMirror {
     fn name(&self) -> &'static str {
         "endpoint-slice-mirroring-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.endpoints.identify(key)
     }
 
     fn affected_keys(&self, _: &ClusterState, change: &Change) -> Vec<Key> {

@@ -5,7 +5,7 @@ use super::{
     HEADLESS, MANAGED_BY, SERVICE_NAME, is_ending, pacing, service_pods, with_owner_check,
 };
 use crate::action::{Plan, Target};
-use crate::cluster_state::{self, Change, ClusterState, Diff, Key, PodView, key};
+use crate::cluster_state::{self, Change, ClusterState, Diff, Key, ObjectId, PodView, key};
 use crate::runner::Controller;
 use coracle_object::topology::ZONE;
 use jiff::Timestamp;
@@ -24,6 +24,10 @@ pub struct EndpointSlices;
 impl Controller for EndpointSlices {
     fn name(&self) -> &'static str {
         "endpoint-slice-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.services.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

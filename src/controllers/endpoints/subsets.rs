@@ -4,7 +4,7 @@ use super::mirror::LEADER_ANNOTATION;
 use super::truncate::{OVER_CAPACITY, truncate};
 use super::{HEADLESS, is_ending, labels_patch, pacing, service_pods, with_owner_check};
 use crate::action::{Action, Plan, Target};
-use crate::cluster_state::{self, Change, ClusterState, Key};
+use crate::cluster_state::{self, Change, ClusterState, Key, ObjectId};
 use crate::runner::Controller;
 use coracle_object::json_fields::FieldsMut;
 use jiff::Timestamp;
@@ -25,6 +25,10 @@ pub struct ServiceEndpoints;
 impl Controller for ServiceEndpoints {
     fn name(&self) -> &'static str {
         "endpoint-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.services.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

@@ -15,7 +15,7 @@ mod tests;
 
 use super::action::{Action, Plan, Target};
 use super::cluster_state::pod_usage::{HistoryUpdate, ScalingHistory, ScalingRecord};
-use super::cluster_state::{Change, ClusterState, Key, key};
+use super::cluster_state::{Change, ClusterState, Key, ObjectId, key};
 use super::runner::Controller;
 use coracle_client::recorder::Kind;
 use jiff::Timestamp;
@@ -28,6 +28,10 @@ pub struct Autoscalers;
 impl Controller for Autoscalers {
     fn name(&self) -> &'static str {
         "horizontal-pod-autoscaler"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.autoscalers.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

@@ -65,6 +65,7 @@ fn find_built_in(
         ("apps", "Deployment") => {
             let one = state.deployments.get(&key);
             let one = one.ok_or_else(|| missing("deployments.apps"))?.unpack();
+            let one = one.map_err(|error| format!("cannot decode the Deployment: {error}"))?;
             let pods = one.status.as_ref().and_then(|status| status.replicas);
             let replicas = (one.spec.replicas, pods);
             scale::<Deployment>(&one.metadata, replicas, &one.spec.selector)

@@ -27,7 +27,7 @@ pub use spec::end_condition;
 
 use super::action::{Action, ERROR, Plan, Target};
 use super::clock;
-use super::cluster_state::{Change, ClusterState, Key, PodView, controller, key};
+use super::cluster_state::{Change, ClusterState, Key, ObjectId, PodView, controller, key};
 use super::owner_references::{self, Claim};
 use super::runner::Controller;
 use coracle_client::recorder::Kind;
@@ -54,6 +54,10 @@ fn is_ours(job: &Job) -> bool {
 impl Controller for Jobs {
     fn name(&self) -> &'static str {
         "job-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.jobs.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

@@ -4,7 +4,7 @@
 use super::pods;
 use super::{is_ours, spec};
 use crate::action::{Action, Plan, Target};
-use crate::cluster_state::{Change, ClusterState, Key, PodView, controller, key};
+use crate::cluster_state::{Change, ClusterState, Key, ObjectId, PodView, controller, key};
 use crate::owner_references;
 use crate::runner::Controller;
 use jiff::Timestamp;
@@ -16,6 +16,10 @@ pub struct OrphanedPods;
 impl Controller for OrphanedPods {
     fn name(&self) -> &'static str {
         "job-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.pods.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

@@ -14,7 +14,7 @@ mod announcer;
 mod tests;
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{Change, ClusterState, Diff, Key, key};
+use super::cluster_state::{Change, ClusterState, Diff, Key, ObjectId, key};
 use super::endpoints::SERVICE_NAME;
 use super::runner::Controller;
 use addresses::Allocation;
@@ -34,6 +34,10 @@ pub struct LoadBalancers;
 impl Controller for LoadBalancers {
     fn name(&self) -> &'static str {
         "load-balancer-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.services.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

@@ -13,7 +13,7 @@ mod tests;
 
 use super::action::{Action, Plan};
 use super::cluster_state::ownership_graph::Resource;
-use super::cluster_state::{Change, ClusterState, Key};
+use super::cluster_state::{Change, ClusterState, Key, ObjectId};
 use super::discovery;
 use super::runner::Controller;
 use contents::RemainingContents;
@@ -52,6 +52,10 @@ pub struct Namespaces;
 impl Controller for Namespaces {
     fn name(&self) -> &'static str {
         "namespace-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.namespaces.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

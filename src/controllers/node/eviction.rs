@@ -4,7 +4,7 @@
 use super::{node_of, pods_of};
 use crate::action::{Action, Plan, Target};
 use crate::clock;
-use crate::cluster_state::{Change, ClusterState, Key, PodView};
+use crate::cluster_state::{Change, ClusterState, Key, ObjectId, PodView};
 use crate::runner::Controller;
 use coracle_client::recorder::Kind;
 use coracle_object::taint::tolerates;
@@ -17,6 +17,10 @@ pub struct TaintEviction;
 impl Controller for TaintEviction {
     fn name(&self) -> &'static str {
         "taint-eviction-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.pods.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

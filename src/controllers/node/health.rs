@@ -4,7 +4,7 @@
 use super::condition;
 use crate::action::{Action, Plan, Target};
 use crate::clock;
-use crate::cluster_state::{Change, ClusterState, Key};
+use crate::cluster_state::{Change, ClusterState, Key, ObjectId};
 use crate::runner::Controller;
 use coracle_client::recorder::Kind;
 use jiff::Timestamp;
@@ -26,6 +26,10 @@ pub struct NodeHealth {
 impl Controller for NodeHealth {
     fn name(&self) -> &'static str {
         "node-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.nodes.identify(key)
     }
 
     fn affected_keys(&self, _: &ClusterState, change: &Change) -> Vec<Key> {

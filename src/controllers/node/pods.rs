@@ -5,7 +5,7 @@
 use super::{node_of, pods_of, readiness, readiness_changed};
 use crate::action::{Action, Plan, Target};
 use crate::clock;
-use crate::cluster_state::{Change, ClusterState, Key, PodView};
+use crate::cluster_state::{Change, ClusterState, Key, ObjectId, PodView};
 use crate::runner::Controller;
 use coracle_client::recorder::Kind;
 use jiff::Timestamp;
@@ -16,6 +16,10 @@ pub struct PodsOfLostNodes;
 impl Controller for PodsOfLostNodes {
     fn name(&self) -> &'static str {
         "node-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.pods.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

@@ -5,7 +5,7 @@ use super::zones::{self, EvictionRate};
 use super::{condition, readiness, readiness_changed};
 use crate::action::{Action, Plan, Target};
 use crate::clock;
-use crate::cluster_state::{Change, ClusterState, Key, key};
+use crate::cluster_state::{Change, ClusterState, Key, ObjectId, key};
 use crate::runner::Controller;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
@@ -128,6 +128,10 @@ pub struct NodeTaints;
 impl Controller for NodeTaints {
     fn name(&self) -> &'static str {
         "node-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.nodes.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

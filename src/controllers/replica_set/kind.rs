@@ -25,7 +25,7 @@ pub trait ReplicaKind: Watched + Resource<Scope = NamespaceResourceScope> {
     /// The pod selector. It is needed for every set when a pod has no owner, so this decodes nothing.
     fn selector(&self) -> Cow<'_, LabelSelector>;
     /// Converts the object to a ReplicaSet.
-    fn to_replica_set(&self) -> ReplicaSet;
+    fn to_replica_set(&self) -> serde_json::Result<ReplicaSet>;
 }
 
 impl ReplicaKind for PackedReplicaSet {
@@ -47,7 +47,7 @@ impl ReplicaKind for PackedReplicaSet {
         Cow::Borrowed(&self.spec.selector)
     }
 
-    fn to_replica_set(&self) -> ReplicaSet {
+    fn to_replica_set(&self) -> serde_json::Result<ReplicaSet> {
         self.unpack()
     }
 }
@@ -74,7 +74,7 @@ impl ReplicaKind for ReplicationController {
         })
     }
 
-    fn to_replica_set(&self) -> ReplicaSet {
+    fn to_replica_set(&self) -> serde_json::Result<ReplicaSet> {
         let selector = self.selector().into_owned();
         let spec = self.spec.clone().unwrap_or_default();
         let spec = ReplicaSetSpec {
@@ -85,10 +85,10 @@ impl ReplicaKind for ReplicationController {
         };
         // Both statuses have the same fields.
         let status = serde_json::json!(self.status);
-        ReplicaSet {
+        Ok(ReplicaSet {
             metadata: self.metadata.clone(),
             spec,
-            status: ReplicaSetStatus::deserialize(&status).ok(),
-        }
+            status: Option::<ReplicaSetStatus>::deserialize(&status)?,
+        })
     }
 }

@@ -17,7 +17,7 @@ pub use kind::{ReplicaKind, ReplicaSets, ReplicationControllers};
 pub use pods::delete_pods;
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{Change, ClusterState, Diff, Key, PodView, controller};
+use super::cluster_state::{Change, ClusterState, Diff, Key, ObjectId, PodView, controller};
 use super::owner_references;
 use super::runner::Controller;
 use jiff::Timestamp;
@@ -39,6 +39,10 @@ impl<K> ReplicaController<K> {
 impl<K: ReplicaKind> Controller for ReplicaController<K> {
     fn name(&self) -> &'static str {
         K::CONTROLLER
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        K::table(state).identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
@@ -74,7 +78,10 @@ fn owners_of_pod<K: ReplicaKind>(state: &ClusterState, diff: &Diff<PodView>) -> 
 }
 
 fn reconcile<K: ReplicaKind>(state: &ClusterState, object: &Arc<K>, now: Timestamp) -> Plan {
-    let set = K::to_replica_set(object);
+    let set = match K::to_replica_set(object) {
+        Ok(set) => set,
+        Err(error) => return Plan::undecodable(&Target::of::<K>(object.metadata()), &error),
+    };
     let spec = &set.spec;
     let Some(selector) = owner_references::selector(&spec.selector) else {
         return Plan::default();

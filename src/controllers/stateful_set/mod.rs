@@ -15,7 +15,7 @@ mod status;
 mod tests;
 
 use super::action::Plan;
-use super::cluster_state::{self, Change, ClusterState, Key, PodView, controller, key};
+use super::cluster_state::{self, Change, ClusterState, Key, ObjectId, PodView, controller, key};
 use super::controller_revisions;
 use super::owner_references;
 use super::runner::Controller;
@@ -29,6 +29,10 @@ pub struct StatefulSets;
 impl Controller for StatefulSets {
     fn name(&self) -> &'static str {
         "statefulset-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.stateful_sets.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/storage/ephemeral-volumes/#generic-ephemeral-volumes>
 
 use crate::action::{Action, Plan, Target};
-use crate::cluster_state::{Change, ClusterState, Key, PodView};
+use crate::cluster_state::{Change, ClusterState, Key, ObjectId, PodView};
 use crate::owner_references;
 use crate::runner::Controller;
 use jiff::Timestamp;
@@ -15,6 +15,10 @@ pub struct EphemeralVolumes;
 impl Controller for EphemeralVolumes {
     fn name(&self) -> &'static str {
         "ephemeral-volume-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.pods.identify(key)
     }
 
     fn affected_keys(&self, _: &ClusterState, change: &Change) -> Vec<Key> {

@@ -16,7 +16,7 @@ mod tests;
 pub use ephemeral::EphemeralVolumes;
 
 use super::action::Plan;
-use super::cluster_state::{Change, ClusterState, Diff, Key, PodView, key};
+use super::cluster_state::{Change, ClusterState, Diff, Key, ObjectId, PodView, key};
 use super::runner::Controller;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -33,6 +33,10 @@ pub struct Volumes;
 impl Controller for Claims {
     fn name(&self) -> &'static str {
         NAME
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.claims.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
@@ -54,6 +58,10 @@ impl Controller for Claims {
 impl Controller for Volumes {
     fn name(&self) -> &'static str {
         NAME
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.volumes.identify(key)
     }
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {

@@ -1,5 +1,6 @@
 //! Reads the facts about the cluster from the API. Without a quorum the server that answers says what it knows.
 
+use super::faults::fault_problems;
 use super::nodes::{NodeFacts, node_problems, node_states};
 use super::problems::{certificate_problems, first_expiry, server_problems, upgrade_problem};
 use super::unhealthy_pods::{Unhealthy, failed_jobs, pod_problem};
@@ -9,8 +10,10 @@ use crate::cause::Cause;
 use crate::gather::{fetch, gather, items};
 use crate::object_facts::ObjectFacts;
 use coracle_client::{Client, ClientError};
+use coracle_containment::Report;
 use coracle_object::json_fields::text;
 use futures::StreamExt;
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +37,7 @@ pub async fn collect(client: &Client) -> Result<ClusterStatus, ClientError> {
     reader
         .each("/api/v1/nodes", |node| nodes.push(node))
         .await?;
-    let loads = loads(client, &nodes).await;
+    let (loads, faults) = loads(client, &nodes).await;
     let facts = NodeFacts {
         nodes: &nodes,
         members: members.as_ref(),
@@ -43,6 +46,7 @@ pub async fn collect(client: &Client) -> Result<ClusterStatus, ClientError> {
     };
     let mut problems = node_problems(&facts);
     problems.extend(members.iter().flat_map(server_problems));
+    problems.extend(fault_problems(client, &faults).await);
     let (pods, unhealthy) = reader.pods(now.as_second()).await;
     problems.extend(explain(client, unhealthy).await);
     let mut jobs = Vec::new();
@@ -157,19 +161,27 @@ async fn explain(client: &Client, unhealthy: Unhealthy) -> Vec<Problem> {
     problems
 }
 
-/// What the nodes' kubelets measure. Nodes that do not answer in time, and old versions, are left out.
-async fn loads(client: &Client, nodes: &[Value]) -> BTreeMap<String, NodeLoad> {
+/// What the nodes' kubelets measure, and their faults. Nodes that do not answer in time, and old versions, are left out.
+async fn loads(
+    client: &Client,
+    nodes: &[Value],
+) -> (BTreeMap<String, NodeLoad>, BTreeMap<String, Report>) {
     let names = nodes.iter().map(|node| text(node, "/metadata/name"));
     let names: Vec<String> = names.map(str::to_owned).collect();
     futures::stream::iter(names)
         .map(|name| async move {
             let path = format!("/api/v1/nodes/{name}/proxy/stats/board");
             let answer = tokio::time::timeout(NODE_TIMEOUT, fetch(client, &path, &[])).await;
-            let load = serde_json::from_value(answer.ok()?.ok()?).ok()?;
-            Some((name, load))
+            let answer = answer.ok()?.ok()?;
+            let faults = answer
+                .get("containment")
+                .map_or(Ok(Report::default()), Report::deserialize)
+                .ok()?;
+            let load = serde_json::from_value(answer).ok()?;
+            Some(((name.clone(), load), (name, faults)))
         })
         .buffer_unordered(CONCURRENT_NODES)
         .filter_map(|found| async move { found })
-        .collect()
+        .unzip()
         .await
 }

@@ -1,6 +1,7 @@
 //! The state of the whole cluster: what is not well and why, and the figures of its nodes.
 
 mod collect;
+mod faults;
 mod nodes;
 mod problems;
 mod unhealthy_pods;

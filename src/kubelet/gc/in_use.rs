@@ -10,6 +10,10 @@ use std::collections::BTreeSet;
 /// IDs of the images these pods use: those in their specs, and those their containers were started from, whose tag may
 /// have moved to a newer image since. Images of finished pods are not in use, although their status names them.
 pub fn in_use(pods: &[PodView], images: &Images) -> BTreeSet<String> {
+    if pods.iter().any(|view| view.pod.spec.is_none()) {
+        // A pod that is set aside may run any of them.
+        return images.list().into_iter().map(|image| image.id).collect();
+    }
     let mut found = BTreeSet::new();
     for view in pods.iter().filter(|view| !view.is_finished) {
         let named = containers(&view.pod).filter_map(|(_, c)| c.image.as_deref());

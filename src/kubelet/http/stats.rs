@@ -42,6 +42,7 @@ pub async fn board(State(server): State<Server>) -> Response<Body> {
         "diskUsedBytes": disk.map(|disk| disk.capacity_bytes.saturating_sub(disk.available_bytes)),
         "diskBytes": disk.map(|disk| disk.capacity_bytes),
         "temperatureCelsius": temperature(root),
+        "containment": coracle_containment::report(),
         "cardWearPercent": wear.map(|tenths| u64::from(tenths) * 10),
     });
     answer(value.to_string(), "application/json")
@@ -168,6 +169,19 @@ pub async fn metrics(State(server): State<Server>) -> Response<Body> {
         "Total number of images garbage collected by the kubelet, whether through disk usage or image age.",
     )
     .sample(&[("reason", "space")], server.ctx.counters.images_removed());
+    let report = coracle_containment::report();
+    text.family(
+        "coracle_caught_panics_total",
+        Counter,
+        "Panics that ended one request, reconcile or worker",
+    )
+    .sample(&[], report.caught_panics);
+    text.family(
+        "coracle_crashes_total",
+        Counter,
+        "Crashes of the node process since the boot or the last upgrade",
+    )
+    .sample(&[], report.crashes);
     let volumes = measure_claims(&server).await;
     claims::encode(&mut text, &volumes);
     exposition::process(&mut text);

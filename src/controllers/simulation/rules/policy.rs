@@ -72,7 +72,7 @@ pub fn scaled(state: &ClusterState) -> Vec<String> {
             "Deployment" => state
                 .deployments
                 .get(&target)
-                .map(|d| (d.replicas, d.selector())),
+                .map(|d| (d.replicas, d.selector().unwrap())),
             _ => state
                 .stateful_sets
                 .get(&target)

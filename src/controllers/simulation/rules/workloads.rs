@@ -42,7 +42,7 @@ fn size(state: &ClusterState, meta: &ObjectMeta, object: &Value) -> Vec<String> 
 
 pub fn sized(state: &ClusterState) -> Vec<String> {
     let sets = state.replica_sets.iter();
-    let sets = sets.map(|set| (&set.metadata, json!(set.unpack())));
+    let sets = sets.map(|set| (&set.metadata, json!(set.unpack().unwrap())));
     let controllers = state.replication_controllers.iter();
     let controllers = controllers.map(|set| (&set.metadata, json!(set.as_ref())));
     let all = sets.chain(controllers);
@@ -54,7 +54,7 @@ pub fn sized(state: &ClusterState) -> Vec<String> {
 pub fn rolled_out(state: &ClusterState) -> Vec<String> {
     const REVISION: &str = "deployment.kubernetes.io/revision";
     let mut violations = Vec::new();
-    for deployment in state.deployments.iter().map(|one| one.unpack()) {
+    for deployment in state.deployments.iter().map(|one| one.unpack().unwrap()) {
         let (namespace, name) = key(&deployment.metadata);
         let uid = deployment.metadata.uid.as_deref().unwrap_or_default();
         let status = json!(deployment.status);

@@ -1,0 +1,104 @@
+//! Decodes one object for an informer, or sets it aside.
+
+use super::{ClientError, body, path};
+use coracle_containment::{Work, object_version};
+use coracle_object::json_text;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::de::DeserializeOwned;
+
+/// An object that exists, but cannot be decoded or has crashed its reader. It has the fields that identify the object and
+/// tell of its deletion.
+#[derive(Debug, Clone)]
+pub struct Unreadable(pub Box<ObjectMeta>);
+
+/// Names the reading of an object in a collection.
+pub struct Reading<'a> {
+    pub work: Work,
+    metadata: &'a [u8],
+}
+
+impl<'a> Reading<'a> {
+    pub fn of(collection: &str, json: &'a [u8]) -> Reading<'a> {
+        let metadata = json_text::field(json, "metadata").unwrap_or_default();
+        let text = |pointer| json_text::text(metadata, pointer);
+        let version = object_version(
+            &text("/uid"),
+            number(metadata, "generation"),
+            &text("/resourceVersion"),
+        );
+        let (namespace, name) = (text("/namespace"), path::encode(&text("/name")));
+        let work = match collection.rsplit_once('/') {
+            Some((group, plural)) if !namespace.is_empty() && !group.contains("/namespaces/") => {
+                Work::read(
+                    format_args!("{group}/namespaces/{namespace}/{plural}/{name}"),
+                    &version,
+                )
+            }
+            _ => Work::read(format_args!("{collection}/{name}"), &version),
+        };
+        Reading { work, metadata }
+    }
+
+    pub fn decode<K: DeserializeOwned>(&self, json: &[u8]) -> Result<K, Unreadable> {
+        let mut decoded = None;
+        self.attempt(&mut || body::decode(json).map(|object| decoded = Some(object)));
+        decoded.ok_or_else(|| self.unreadable())
+    }
+
+    /// Not generic, so that the binary has it once.
+    fn attempt(&self, decode: &mut dyn FnMut() -> Result<(), ClientError>) {
+        if self.work.is_set_aside() {
+            return;
+        }
+        if self.work.set_aside_version().is_some() {
+            // Somebody has changed it.
+            self.work.forget();
+        }
+        // A second panic sets it aside.
+        if let Ok(Err(error)) = self
+            .work
+            .run(&mut *decode)
+            .or_else(|_| self.work.run(decode))
+        {
+            let name = json_text::text(self.metadata, "/name");
+            tracing::error!(%name, "an object cannot be decoded, and is set aside: {error}");
+            // The rest of the message may quote a secret value.
+            let field = match &error {
+                ClientError::Decode(message) => message.split(": ").next(),
+                _ => None,
+            };
+            self.work
+                .set_aside_as_undecodable(&format!("at the field {}", field.unwrap_or_default()));
+        }
+    }
+
+    fn unreadable(&self) -> Unreadable {
+        let field = |name| json_text::field(self.metadata, name);
+        let text = |name| Some(json_text::string(field(name)?)?.into_owned());
+        Unreadable(Box::new(ObjectMeta {
+            namespace: text("namespace"),
+            name: text("name"),
+            uid: text("uid"),
+            resource_version: text("resourceVersion"),
+            generation: number(self.metadata, "generation"),
+            deletion_timestamp: field("deletionTimestamp")
+                .and_then(|time| serde_json::from_slice(time).ok()),
+            deletion_grace_period_seconds: number(self.metadata, "deletionGracePeriodSeconds"),
+            ..ObjectMeta::default()
+        }))
+    }
+}
+
+fn number(object: &[u8], name: &str) -> Option<i64> {
+    serde_json::from_slice(json_text::field(object, name)?).ok()
+}
+
+/// The version by which the breaker of crash loops knows an object.
+pub fn version_of(meta: &ObjectMeta) -> String {
+    let (uid, revision) = (meta.uid.as_deref(), meta.resource_version.as_deref());
+    object_version(
+        uid.unwrap_or_default(),
+        meta.generation,
+        revision.unwrap_or_default(),
+    )
+}
