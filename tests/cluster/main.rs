@@ -10,12 +10,15 @@ mod cluster_upgrades;
 #[path = "../common/mod.rs"]
 mod common;
 mod console;
+mod containment;
 mod failures;
 mod hostile;
 mod images;
 mod joining;
 mod lab;
 mod load;
+#[path = "../common/memory_cap.rs"]
+mod memory_cap;
 mod moves;
 mod operators;
 mod overlay;
@@ -51,6 +54,7 @@ fn main() -> std::process::ExitCode {
         ("certificates", certificates::TESTS),
         ("joining", joining::TESTS),
         ("failures", failures::TESTS),
+        ("containment", containment::TESTS),
         ("witness", witness::TESTS),
         ("upgrades", upgrades::TESTS),
         ("cluster_upgrades", cluster_upgrades::TESTS),

@@ -45,7 +45,7 @@ impl Pod {
 }
 
 /// The ID of a process in the pod's container.
-fn container_process(uid: &str) -> u32 {
+pub fn container_process(uid: &str) -> u32 {
     let plain = |text: &str| text.replace(['-', '_'], "");
     let uid = plain(uid);
     let processes = std::fs::read_dir("/proc").unwrap().flatten();
