@@ -2,6 +2,7 @@
 
 use crate::chart::GROUP;
 use coracle_client::{Client, ClientError};
+use coracle_object::json_fields::{FieldsMut, text};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitio
 /// Creates them if they are missing. Those of a cluster that came from k3s stay as they are.
 pub async fn create(client: &Client) -> Result<(), ClientError> {
     for definition in [charts(), configs()] {
-        let name = definition["metadata"]["name"].as_str().unwrap_or_default();
+        let name = text(&definition, "/metadata/name");
         let path = format!("{DEFINITIONS}/{name}");
         match client.send_value(Method::GET, &path, None).await {
             Ok(_) => continue,
@@ -136,13 +137,14 @@ fn configs() -> Value {
 fn definition(kind: &str, short: &str, fields: Value, status: Value, mut version: Value) -> Value {
     let singular = kind.to_lowercase();
     let plural = format!("{singular}s");
-    version["name"] = "v1".into();
-    version["served"] = true.into();
-    version["storage"] = true.into();
-    version["schema"] = json!({"openAPIV3Schema": {
+    version.set("name", "v1");
+    version.set("served", true);
+    version.set("storage", true);
+    let schema = json!({"openAPIV3Schema": {
         "type": "object",
         "properties": {"spec": {"type": "object", "properties": fields}, "status": status},
     }});
+    version.set("schema", schema);
     json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": format!("{plural}.{GROUP}")},

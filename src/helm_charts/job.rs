@@ -1,6 +1,7 @@
 //! The Job that runs Helm for a chart, and the objects that it needs. Pure.
 
 use crate::chart::{CONFIG_HASH, ConfigSpec, GROUP, HelmChart, LABEL, ValuesSecret};
+use coracle_object::json_fields::FieldsMut;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use std::fmt::Write;
@@ -59,7 +60,7 @@ pub fn desired(chart: &HelmChart, config: Option<&ConfigSpec>, secrets: &[String
         // Writing into a String cannot fail.
         let _ = write!(digits, "{byte:02x}");
     }
-    job["metadata"]["annotations"] = json!({CONFIG_HASH: digits});
+    job.set(["metadata", "annotations", CONFIG_HASH], digits);
     let mut objects = inputs.objects;
     objects.extend(rights(&chart));
     Desired { objects, job }
@@ -216,7 +217,7 @@ fn job(chart: &HelmChart, inputs: Vec<(&'static str, &'static str, Value)>) -> V
     let (mut volumes, mut mounts) = (Vec::new(), Vec::new());
     let temporary = ("tmp", "/tmp", json!({"emptyDir": {}}));
     for (name, path, mut source) in std::iter::once(temporary).chain(inputs) {
-        source["name"] = name.into();
+        source.set("name", name);
         volumes.push(source);
         mounts.push(json!({"name": name, "mountPath": path}));
     }
@@ -268,12 +269,12 @@ fn job(chart: &HelmChart, inputs: Vec<(&'static str, &'static str, Value)>) -> V
         "volumes": volumes,
     });
     if spec.bootstrap {
-        pod["hostNetwork"] = true.into();
-        pod["tolerations"] = json!([{"operator": "Exists"}]);
+        pod.set("hostNetwork", true);
+        pod.set("tolerations", json!([{"operator": "Exists"}]));
     }
     let attempts = if policy == "abort" { 0 } else { ATTEMPTS };
     let mut metadata = metadata(chart, &job_name(chart));
-    metadata["labels"] = json!({LABEL: chart.metadata.name});
+    metadata.set(["labels", LABEL], chart.metadata.name.as_str());
     json!({
         "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata,
         "spec": {

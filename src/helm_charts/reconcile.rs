@@ -79,7 +79,11 @@ async fn uninstall(
 
 /// Starts the Job, or replaces one with other inputs, or reports how it ended.
 async fn run_job(client: &Client, chart: &HelmChart, desired: Desired) -> Result<(), ClientError> {
-    let hash = |job: &Value| job["metadata"]["annotations"][CONFIG_HASH].clone();
+    let hash = |job: &Value| {
+        job.pointer("/metadata/annotations")?
+            .get(CONFIG_HASH)
+            .cloned()
+    };
     let job = read(client, JOBS, &chart.metadata.namespace, &job_name(chart)).await?;
     match job {
         Some(job) if hash(&job) == hash(&desired.job) => finish(client, chart, &job).await,
