@@ -57,7 +57,7 @@ case $arch in armv*)
   mended=$tools/libcontainer-0.7.0
   if [ ! -d "$mended" ]; then
     cargo fetch --locked
-    rm -rf "$mended.new"
+    rm -rf --one-file-system "$mended.new"
     cp -r "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/libcontainer-0.7.0 "$mended.new"
     sed -i -E '/^const DEVPTS_SUPER_MAGIC/s/[iu]64/u32/' "$mended.new/src/tty.rs"
     mv "$mended.new" "$mended"

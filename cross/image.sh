@@ -33,7 +33,7 @@ esac
 
 made=${image%.img}-coracle.img
 work=$(mktemp -d)
-trap 'rm -rf "$work" "$made.part"' EXIT
+trap 'rm -rf --one-file-system "$work" "$made.part"' EXIT
 cp --sparse=always "$image" "$made.part"
 start="$made.part@@$(offset 0)" root="$made.part?offset=$(offset 1)"
 

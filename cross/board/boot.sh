@@ -39,7 +39,7 @@ with_tools() {
 }
 
 run=$(mktemp -d -p "$work")
-trap 'rm -rf "$run"' EXIT
+trap 'rm -rf --one-file-system "$run"' EXIT
 
 # copy_modules INTO NAME…: copies these modules (or all in a directory below kernel/) with their dependencies.
 copy_modules() {

@@ -18,7 +18,7 @@ cut_power() {
   wait
   rm -f "$work"/*/pid
 }
-trap 'cut_power; rm -rf "$work"' EXIT
+trap 'cut_power; rm -rf --one-file-system "$work"' EXIT
 card() { echo "$work/$1/files/boot"; }
 
 cross/board/fetch.sh "$arch"

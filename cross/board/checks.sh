@@ -186,7 +186,7 @@ until_true 60 unmounted || failed "the share is still mounted"
 kill -9 $writer 2> /dev/null
 echo 0 > /proc/fs/nfsd/threads
 umount /proc/fs/nfsd
-rm -r $share /tmp/media.yaml
+find $share /tmp/media.yaml -xdev -type f -exec rm {} \;
 passed "an event names the absent server, and the pod starts when it is back"
 }
 # In place of the demo: BOARD_WORD=nfs cross/board/test.sh

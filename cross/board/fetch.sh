@@ -57,7 +57,7 @@ if [ ! -e "$directory/$arch.done" ]; then
   # The kernel's dependencies are left out: they only build an initramfs on the board.
   kernel=$(apt-cache "${options[@]}" depends "$kernel" | awk '/Depends: linux-image/ {print $2; exit}')
   (cd "$directory/apt-$arch/archives" && apt-get "${options[@]}" download "$kernel" "${lone_packages[@]}")
-  rm -rf "${directory:?}/$arch"
+  rm -rf --one-file-system "${directory:?}/$arch"
   unpack "$arch" "$directory/$arch"
   touch "$directory/$arch.done"
 fi

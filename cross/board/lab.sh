@@ -53,7 +53,7 @@ start() {
     cross/board/fetch.sh "$arch"
   done
   stop
-  rm -rf "$lab"
+  rm -rf --one-file-system "$lab"
   mkdir -p "$lab/files/root/.ssh"
   ssh-keygen -q -t ed25519 -N '' -C lab -f "$lab/key"
   cp "$lab/key.pub" "$lab/files/root/.ssh/authorized_keys"

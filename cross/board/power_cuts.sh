@@ -10,7 +10,7 @@ cd "$(dirname "$0")/../.."
 count=${1:-20} binary=${2:-dist/coracle-aarch64}
 [ -x "$binary" ] || { echo "there is no $binary; build it with cross/build.sh aarch64" >&2; exit 2; }
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+trap 'rm -rf --one-file-system "$work"' EXIT
 export BOARD_DISK=$work/disk.img BOARD_PID_FILE=$work/qemu.pid BOARD_WORD=none
 
 number() { sed -n 's/^acknowledged \([0-9]*\)$/\1/p' "$work/console" | tail -n 1; }

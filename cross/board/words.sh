@@ -27,5 +27,6 @@ busybox_archive() {
   echo '{"architecture": "'"$2"'", "os": "linux", "rootfs": {"type": "layers", "diff_ids": ["sha256:'"$layer"'"]}}' > "$parts/config.json"
   echo '[{"Config": "config.json", "RepoTags": ["'"$3"'"], "Layers": ["layer.tar"]}]' > "$parts/manifest.json"
   tar -C "$parts" -cf "$4" manifest.json config.json layer.tar
-  rm -r "$parts"
+  rm "$parts/bin/busybox" "$parts/layer.tar" "$parts"/*.json
+  rmdir "$parts/bin" "$parts"
 }

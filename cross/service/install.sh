@@ -41,7 +41,14 @@ if [ "${1:-}" = --uninstall ]; then
     systemd) systemctl --quiet disable coracle 2>/dev/null || true ;;
     openrc) rc-update --quiet del coracle 2>/dev/null || true ;;
   esac
-  rm -rf "$binary" "$binary.previous" "$unit" "$openrc" /etc/coracle
+  rm -f "$binary" "$binary.previous" "$unit" "$openrc"
+  # rm would empty a stick or a share that is mounted there. Its --one-file-system misses bind mounts, and busybox lacks it.
+  mounts=$(cut -d ' ' -f 5 /proc/self/mountinfo) etc=$(cd /etc && pwd -P)
+  if printf '%s\n' "$mounts" | grep -q -e "^$etc/coracle\$" -e "^$etc/coracle/"; then
+    say "/etc/coracle stays, because a file system is mounted in it"
+  else
+    rm -rf /etc/coracle
+  fi
   [ "$init" != systemd ] || systemctl daemon-reload
   say "Coracle was removed from this machine"
   exit 0
