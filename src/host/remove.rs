@@ -17,19 +17,27 @@ use std::path::Path;
 /// A mount point, also a bind mount and `path` itself, is not entered: the rest is removed, and the result is
 /// [`io::ErrorKind::ResourceBusy`]. Symbolic links are removed, not followed.
 pub fn remove_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
-    let path = CString::new(path.as_ref().as_os_str().as_bytes())?;
+    let path = path.as_ref();
+    // Linux calls `..` not empty, also where it is a mount point.
+    if path.ends_with("..") {
+        return Err(Errno::EINVAL.into());
+    }
+    let path = CString::new(path.as_os_str().as_bytes())?;
     if remove_entry(None, &path)? == Entry::Removed {
         return Ok(());
     }
     let mut failure = None;
-    let mut directory = open(None, &path)?;
+    let Some(mut directory) = open_unless_mounted(None, &path)? else {
+        return Ok(());
+    };
     let mut levels = vec![Level::enter(&mut directory, path, &mut failure)?];
     // Only one directory is open at a time, so the depth is not limited by file descriptors.
     while let Some(mut level) = levels.pop() {
         if let Some(name) = level.subdirectories.pop() {
             levels.push(level);
-            match open(Some(directory.as_raw_fd()), &name) {
-                Ok(child) => {
+            match open_unless_mounted(Some(directory.as_raw_fd()), &name) {
+                Ok(None) => {}
+                Ok(Some(child)) => {
                     directory = child;
                     levels.push(Level::enter(&mut directory, name, &mut failure)?);
                 }
@@ -110,6 +118,13 @@ fn remove_entry(parent: Option<RawFd>, name: &CStr) -> Result<Entry, Errno> {
     }
 }
 
+/// Something may have been mounted since the directory was listed, so this asks again once it is open. `None`: it had
+/// become empty and is removed.
+fn open_unless_mounted(parent: Option<RawFd>, name: &CStr) -> Result<Option<Dir>, Errno> {
+    let directory = open(parent, name)?;
+    Ok((remove_entry(parent, name)? == Entry::NotEmpty).then_some(directory))
+}
+
 fn open(parent: Option<RawFd>, name: &CStr) -> Result<Dir, Errno> {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     Dir::openat(parent, name, flags, Mode::empty())
@@ -176,7 +191,7 @@ mod tests {
     fn a_bind_mount_is_not_entered_as_root() {
         let root = tempfile::tempdir().unwrap();
         let at = |path| root.path().join(path);
-        for path in ["volume/file", "tree/a/point/covered", "tree/b/file"] {
+        for path in ["volume/below/file", "tree/a/point/covered", "tree/b/file"] {
             write(&at(path));
         }
         let none = None::<&str>;
@@ -194,7 +209,12 @@ mod tests {
             let error = remove_dir_all(at(path)).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::ResourceBusy);
         }
-        assert!(at("volume/file").exists());
+        for path in ["tree/a/point/", "tree/a/point/.", "tree/a/point/below/.."] {
+            remove_dir_all(at(path)).unwrap_err();
+        }
+        let late = CString::new(at("tree/a/point").as_os_str().as_bytes()).unwrap();
+        assert_eq!(open_unless_mounted(None, &late).err(), Some(Errno::EBUSY));
+        assert!(at("volume/below/file").exists());
         assert!(!at("tree/b").exists());
         umount(&at("tree/a/point")).unwrap();
         remove_dir_all(at("tree")).unwrap();
