@@ -21,8 +21,9 @@ pub struct RecoverArgs {
 pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
     host::require_root("recover")?;
     let store = data_dir.join("store");
+    let has_store = store.join("db").try_exists();
     anyhow::ensure!(
-        store.join("db").exists(),
+        has_store.with_context(|| store.display().to_string())?,
         "{}: this directory has no server's store; set the server's directory with --data-dir",
         data_dir.display()
     );
@@ -37,6 +38,12 @@ pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
         "This node is now the only voter. {} log entries were applied; the cluster continues at revision {}.",
         recovered.applied, recovered.revision.0
     );
+    if recovered.missing > 0 {
+        println!(
+            "{} log entries were missing. Their writes are lost, and so are later changes of the same objects.",
+            recovered.missing
+        );
+    }
     for (number, name) in &recovered.members {
         if !name.is_empty() {
             println!("Previous member: {name} ({number:016x})");

@@ -140,17 +140,23 @@ impl EncryptedReader {
 impl Read for EncryptedReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let length = self.file.read(into)?;
+        let read = into.get_mut(..length).ok_or(io::ErrorKind::InvalidData)?;
         self.cipher
-            .try_apply_keystream(&mut into[..length])
+            .try_apply_keystream(read)
             .map_err(|_| io::Error::other("the snapshot is too long for its cipher"))?;
         Ok(length)
     }
 }
 
-/// The ID of the key for the file at `path`; `None`: the file does not exist or is not valid.
-pub fn key_of(disk: &dyn Disk, path: &Path) -> Option<u32> {
-    let mut file = Reader::new(disk.open(path).ok()?);
-    read_head(&mut file).ok().map(|(id, _)| id)
+/// The ID of the key for the file at `path`; `None`: the file does not exist, or has no header yet.
+pub fn key_of(disk: &dyn Disk, path: &Path) -> io::Result<Option<u32>> {
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    let file = disk.open(path);
+    match file.and_then(|file| read_head(&mut Reader::new(file))) {
+        Ok((id, _)) => Ok(Some(id)),
+        Err(e) if matches!(e.kind(), NotFound | UnexpectedEof | InvalidData) => Ok(None),
+        Err(e) => Err(e),
+    }
 }
 
 fn read_head(file: &mut impl Read) -> io::Result<(u32, [u8; NONCE_BYTES])> {
@@ -159,7 +165,8 @@ fn read_head(file: &mut impl Read) -> io::Result<(u32, [u8; NONCE_BYTES])> {
     file.read_exact(&mut id)?;
     file.read_exact(&mut nonce)?;
     if &mark != MARK {
-        return Err(io::Error::other("not a snapshot of this version"));
+        let cause = "not a snapshot of this version";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, cause));
     }
     Ok((u32::from_le_bytes(id), nonce))
 }

@@ -163,7 +163,7 @@ impl EncryptionAtRest {
                 }
             }
             this.count_records(&mut usage)?;
-            for key in snapshot_stream::keys_in_use(&*this.disk, &this.dir) {
+            for key in snapshot_stream::keys_in_use(&*this.disk, &this.dir)? {
                 usage.keys.entry(key).or_default();
             }
             Ok(usage)

@@ -9,7 +9,8 @@
 //!   transactions share an entry and a flush (`proposer`). Entries are sent to followers while the leader still flushes
 //!   them (`replication_progress`).
 //! - A proposed transaction is never proposed again; its outcome may be [`WriteError::Unknown`].
-//! - Applied state is written unflushed, together with its log position, and flushed before the log is purged.
+//! - Applied state is written unflushed, together with its log position. The purge position is written in one batch
+//!   with the state that it relies on, and files of the log are removed only after that is flushed.
 //! - A returning member does not depose the leader (`pre_vote`). A leader that stops, or whose disk stalls or fills up,
 //!   transfers leadership (`leadership_transfer`).
 //! - The leader chooses the voters, one safe step at a time (`voter_selection`).
@@ -165,6 +166,10 @@ pub enum OpenError {
     Locked { path: String },
     #[error("{path}: cannot open the store: {cause}")]
     Open { path: String, cause: String },
+    #[error(
+        "{path}: cannot open the store: {missing} entries of its log are missing, probably after a crash of an earlier version. If the cluster has other servers, run `coracle node remove` for this node on one of them and `coracle reset` here, and join again. Otherwise `coracle recover` continues without these writes, or `coracle snapshot restore --force` goes back to a snapshot"
+    )]
+    MissingEntries { path: String, missing: u64 },
     #[error("cannot create a cluster: {cause}")]
     Found { cause: String },
 }

@@ -23,7 +23,7 @@ use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 const VOTE: &[u8] = &[OWNER, b'v'];
 const PURGED: &[u8] = &[OWNER, b'p'];
@@ -49,6 +49,8 @@ pub struct Log {
     replication_progress: Arc<ReplicationProgress>,
     /// This member's ID, if it must not resume an earlier leadership.
     stepped_down: Option<NodeId>,
+    /// The index of the state machine's newest entry; `None`: no state machine runs beside the log.
+    applied: Option<watch::Receiver<u64>>,
     /// Dropped with the last user of the engine, which closing waits for.
     _lease: mpsc::Sender<()>,
 }
@@ -65,8 +67,29 @@ struct Tail {
     bytes: u64,
 }
 
+impl Tail {
+    fn read(
+        files: &Segments,
+        keys: &EncryptionKeys,
+        purged: Option<LogId<NodeId>>,
+    ) -> Result<Tail, EngineError> {
+        let first = next_index(purged);
+        let newest = match files.last() {
+            Some(index) if index >= first => files.read(index, index + 1)?.pop(),
+            _ => None,
+        };
+        let newest = newest.map(|bytes| records::read(keys, bytes)).transpose()?;
+        Ok(Tail {
+            last: newest.map(|entry| entry.log_id).or(purged),
+            purged,
+            bytes: files.bytes_from(first),
+            ..Tail::default()
+        })
+    }
+}
+
 impl Log {
-    /// `dir` contains the log's files; `applier` flushes the state before log entries are purged.
+    /// `dir` contains the log's files; `applier` flushes the state when log entries are purged.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -76,29 +99,8 @@ impl Log {
         stall: Arc<DiskStall>,
         lease: mpsc::Sender<()>,
     ) -> Result<Log, EngineError> {
-        let purged: Option<LogId<NodeId>> = read(&*engine, PURGED)?;
-        let mut segments = Segments::open(Arc::clone(&disk), dir)?;
-        if let Some(purged) = purged {
-            // After a crash between writing the position and removing the files.
-            segments.purge(purged.index)?;
-        }
-        let last = match segments.last() {
-            Some(index) if purged.is_none_or(|purged| index > purged.index) => {
-                let newest = segments.read(index, index + 1)?.pop();
-                newest
-                    .map(|bytes| records::read(&keys, bytes))
-                    .transpose()?
-                    .map(|entry| entry.log_id)
-            }
-            _ => purged,
-        };
-        let tail = Tail {
-            last,
-            purged,
-            committed: None,
-            newest: Vec::new(),
-            bytes: segments.bytes_from(purged.map_or(0, |purged| purged.index + 1)),
-        };
+        let segments = Segments::open(Arc::clone(&disk), dir)?;
+        let tail = Tail::read(&segments, &keys, read(&*engine, PURGED)?)?;
         Ok(Log {
             disk,
             engine,
@@ -109,8 +111,40 @@ impl Log {
             stall,
             replication_progress: Arc::default(),
             stepped_down: None,
+            applied: None,
             _lease: lease,
         })
+    }
+
+    /// Checks that the log continues the state at `applied`, and completes an interrupted purge. Returns the number of
+    /// entries that neither of them has.
+    pub fn check_against_state(&self, applied: Option<LogId<NodeId>>) -> Result<u64, EngineError> {
+        let mut files = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tail = self.tail();
+        let (needed, kept) = (next_index(applied), next_index(tail.purged));
+        let first = files.first().unwrap_or(kept);
+        if first > needed {
+            return Ok(first - needed);
+        }
+        // Earlier versions could write the position before the state, or remove files without writing it.
+        if !(first..=needed).contains(&kept) {
+            tracing::warn!(
+                "moving the log's purge position from {kept} to {needed}, after a crash"
+            );
+            self.applier.flush_with(purge_position(applied)?)?;
+            *tail = Tail::read(&files, &self.keys, applied)?;
+        }
+        if let Some(purged) = tail.purged.filter(|id| files.can_purge(id.index)) {
+            // A killed process may have written the position without syncing it.
+            self.engine.flush()?;
+            files.purge(purged.index)?;
+        }
+        Ok(0)
+    }
+
+    /// Makes each purge wait until the state machine has applied its entries.
+    pub fn purge_only_applied(&mut self, applied: watch::Receiver<u64>) {
+        self.applied = Some(applied);
     }
 
     /// The entries sent to followers before they are flushed here.
@@ -214,10 +248,9 @@ impl Log {
     /// The log's range and size, from memory.
     pub fn extent(&self) -> LogExtent {
         let tail = self.tail();
-        let next = |id: Option<LogId<NodeId>>| id.map_or(0, |id| id.index + 1);
         LogExtent {
-            first: next(tail.purged),
-            end: next(tail.last),
+            first: next_index(tail.purged),
+            end: next_index(tail.last),
             bytes: tail.bytes,
         }
     }
@@ -371,7 +404,9 @@ impl RaftLogStorage<Types> for Log {
         let (last, bytes) = self
             .with_segments(move |files| {
                 files.truncate(from.index)?;
-                let before = files.read(from.index.saturating_sub(1), from.index)?.pop();
+                // A purged record may still be in the file, encrypted with a key that is gone.
+                let previous = from.index.saturating_sub(1).max(first);
+                let before = files.read(previous, from.index)?.pop();
                 let last = before
                     .map(|bytes| records::read(&keys, bytes))
                     .transpose()?;
@@ -387,19 +422,31 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn purge(&mut self, upto: LogId<NodeId>) -> Result<(), StorageError<NodeId>> {
+        // openraft purges while it installs a snapshot. Until that is durable, the state needs the old log.
+        if let Some(applied) = &mut self.applied
+            && applied
+                .wait_for(|index| *index >= upto.index)
+                .await
+                .is_err()
+        {
+            // The state machine has failed, and openraft stops with that error.
+            return Ok(());
+        }
         let (engine, applier) = (Arc::clone(&self.engine), Arc::clone(&self.applier));
         let may_wait = !self.stall.has_stopped_waiting();
         let purging = self.with_segments(move |files| {
-            if may_wait && !engine.has_space() {
-                // The disk may lack space for the writes before a purge. A later purge removes the files; a restart
-                // finds them unchanged.
-                return Ok(files.bytes_from(upto.index + 1));
+            if !engine.has_space() {
+                if !may_wait {
+                    return Err(EngineError::disk_full());
+                }
+                // A later purge removes the files; a restart finds them unchanged. After a snapshot the next append
+                // replaces them, so the position is written now, into the space that the engine has reserved.
+                if files.last() >= Some(upto.index) {
+                    return Ok(files.bytes_from(upto.index + 1));
+                }
             }
-            // Flush the entries' effects first: until then only the log has them.
-            let mut batch = Batch::default();
-            batch.put(PURGED.to_vec(), encode(&Some(upto))?);
-            engine.write(batch)?;
-            applier.flush()?;
+            // The position must never be durable without the entries' effects, which only the log has so far.
+            applier.flush_with(purge_position(Some(upto))?)?;
             files.purge(upto.index)?;
             Ok(files.bytes_from(upto.index + 1))
         });
@@ -415,6 +462,17 @@ impl RaftLogStorage<Types> for Log {
         }
         Ok(())
     }
+}
+
+fn next_index(id: Option<LogId<NodeId>>) -> u64 {
+    id.map_or(0, |id| id.index + 1)
+}
+
+/// The row that records `upto` as the last purged entry.
+fn purge_position(upto: Option<LogId<NodeId>>) -> Result<Batch, EngineError> {
+    let mut batch = Batch::default();
+    batch.put(PURGED.to_vec(), encode(&upto)?);
+    Ok(batch)
 }
 
 /// The index of an optional log ID.

@@ -120,6 +120,8 @@ pub struct RecoveryResult {
     pub members: BTreeMap<NodeId, String>,
     /// Log entries that had not been applied yet.
     pub applied: u64,
+    /// Log entries that were lost before they were applied.
+    pub missing: u64,
     /// The cluster's new revision.
     pub revision: Revision,
 }
@@ -175,7 +177,9 @@ pub async fn recover(
         lease,
     )
     .map_err(|e| failed(&e))?;
-    let applied = apply_all(&mut log, &mut machine)
+    let missing = log.check_against_state(machine.last_applied());
+    let missing = missing.map_err(|e| failed(&e))?;
+    let applied = apply_all(&mut log, &mut machine, missing)
         .await
         .map_err(|e| failed(&e))?;
     let (last, membership) = machine.applied_state().await.map_err(|e| failed(&e))?;
@@ -205,20 +209,22 @@ pub async fn recover(
     Ok(RecoveryResult {
         members,
         applied,
+        missing,
         revision,
     })
 }
 
 /// Applies the rest of the log, committed or not: it may contain acknowledged entries, and no other member is left to
-/// ask.
+/// ask. It begins `missing` entries after the state.
 async fn apply_all(
     log: &mut Log,
     machine: &mut StateMachine,
+    missing: u64,
 ) -> Result<u64, openraft::StorageError<NodeId>> {
     let mut count = 0;
+    let first = machine.last_applied().map_or(0, |id| id.index + 1) + missing;
     loop {
-        let (applied, _) = machine.applied_state().await?;
-        let from = applied.map_or(0, |id| id.index + 1);
+        let from = first + count;
         let entries: Vec<openraft::Entry<Types>> = log
             .try_get_log_entries(from..from.saturating_add(ENTRIES_PER_STEP))
             .await?;

@@ -145,6 +145,13 @@ impl Raft {
             lease,
         )
         .map_err(|e| failed(&e))?;
+        let missing = log.check_against_state(machine.last_applied());
+        let missing = missing.map_err(|e| failed(&e))?;
+        if missing > 0 {
+            let path = dir.display().to_string();
+            return Err(OpenError::MissingEntries { path, missing });
+        }
+        log.purge_only_applied(machine.applied());
         takeover::adopt(&mut log, &mut machine, me)
             .await
             .map_err(|e| failed(&e))?;

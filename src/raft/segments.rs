@@ -134,7 +134,7 @@ impl Segments {
             && next != first
         {
             // The existing records are older than an installed snapshot; nothing follows them.
-            self.remove(|_| true)?;
+            self.purge(u64::MAX)?;
         }
         if let Some(file) = self
             .files
@@ -227,7 +227,9 @@ impl Segments {
 
     /// Durably removes the records from `index` on.
     pub fn truncate(&mut self, index: u64) -> Result<(), EngineError> {
-        self.remove(|file| file.first >= index)?;
+        while let Some(file) = self.files.pop_back_if(|file| file.first >= index) {
+            self.remove(file)?;
+        }
         if let Some(file) = self.files.back_mut()
             && file.next() > index
         {
@@ -242,36 +244,25 @@ impl Segments {
         Ok(())
     }
 
-    /// Removes the files without records after `index`.
-    pub fn purge(&mut self, index: u64) -> Result<(), EngineError> {
-        self.remove(|file| file.next() <= index.saturating_add(1))
+    /// Whether the oldest file has no records after `index`.
+    pub fn can_purge(&self, index: u64) -> bool {
+        self.files.front().is_some_and(|file| file.ends_by(index))
     }
 
-    /// Durably removes files at one end of the log. A crash in between leaves no gap: at the end the newest go first,
-    /// and files at the front are before the purge position, which was written earlier.
-    fn remove(&mut self, gone: impl Fn(&Segment) -> bool) -> Result<(), EngineError> {
-        let mut removed = false;
-        while self.files.front().is_some_and(&gone) {
-            removed |= remove_file(&*self.disk, self.files.pop_front())?;
-        }
-        while self.files.back().is_some_and(&gone) {
-            removed |= remove_file(&*self.disk, self.files.pop_back())?;
-        }
-        if removed {
-            self.disk
-                .sync_dir(&self.dir)
-                .map_err(|e| error(&self.dir, &e))?;
+    /// Durably removes the files without records after `index`.
+    pub fn purge(&mut self, index: u64) -> Result<(), EngineError> {
+        while let Some(file) = self.files.pop_front_if(|file| file.ends_by(index)) {
+            self.remove(file)?;
         }
         Ok(())
     }
-}
 
-fn remove_file(disk: &dyn Disk, segment: Option<Segment>) -> Result<bool, EngineError> {
-    let Some(Segment { path, .. }) = segment else {
-        return Ok(false);
-    };
-    disk.remove(&path).map_err(|e| error(&path, &e))?;
-    Ok(true)
+    /// Files go one at a time, from an end of the log inwards, so that a crash leaves no gap.
+    fn remove(&self, Segment { path, .. }: Segment) -> Result<(), EngineError> {
+        let removed = self.disk.remove(&path);
+        let synced = removed.and_then(|()| self.disk.sync_dir(&self.dir));
+        synced.map_err(|e| error(&path, &e))
+    }
 }
 
 impl Segment {
@@ -307,9 +298,11 @@ impl Segment {
                     path.display()
                 );
             }
-            file.set_len(offset)
-                .and_then(|()| file.sync_all())
-                .map_err(failed)?;
+            file.set_len(offset).map_err(failed)?;
+        }
+        if newest {
+            // A killed process may have written records without syncing them. From now on they count as durable.
+            file.sync_all().map_err(failed)?;
         }
         Ok(Segment {
             path,
@@ -325,6 +318,10 @@ impl Segment {
     /// The index after the newest record.
     fn next(&self) -> u64 {
         self.first + self.records.len() as u64
+    }
+
+    fn ends_by(&self, index: u64) -> bool {
+        self.next() <= index.saturating_add(1)
     }
 
     /// Preallocates the file up to `upto` bytes, so that this member can still follow for a while when the disk fills
@@ -448,5 +445,20 @@ mod tests {
         assert_eq!(append(&mut segments, 2), 2 * 116);
         drop(segments);
         assert_eq!(open().read(0, 10).unwrap(), vec![vec![7; 100]; 3]);
+    }
+
+    #[test]
+    fn an_interrupted_truncation_keeps_the_start_of_the_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut segments = Segments::open(Arc::new(StdDisk), dir.path()).unwrap();
+        segments.limit_files(1);
+        for index in 5..8 {
+            segments.append(&[(index, vec![7])]).unwrap();
+        }
+        // Stops the truncation at the file in the middle.
+        std::fs::remove_file(&segments.files[1].path).unwrap();
+        segments.truncate(5).unwrap_err();
+        let left = Segments::open(Arc::new(StdDisk), dir.path()).unwrap();
+        assert_eq!((left.first(), left.last()), (Some(5), Some(5)));
     }
 }

@@ -5,7 +5,7 @@
 //! everything before. Sending holds one page of objects in memory. Receiving writes to a file (`encrypted_file`) that
 //! is complete and on stable storage before the state is changed.
 
-use super::encrypted_file::{EncryptedFile, EncryptedReader};
+use super::encrypted_file::{EncryptedFile, EncryptedReader, key_of};
 use super::snapshot_frames::{self, END, MAGIC, SnapshotHeader, SnapshotReader};
 use super::state_machine::Progress;
 use bytes::{Buf, Bytes};
@@ -80,7 +80,7 @@ impl SnapshotStream {
         ))
     }
 
-    /// Moves a received stream to the path where a restart finds it; returns the path.
+    /// Verifies a received stream and moves it to the path where a restart finds it; returns the path.
     pub async fn finish(self, disk: &Arc<dyn Disk>, dir: &Path) -> Result<PathBuf, EngineError> {
         let SnapshotStream::Incoming(mut file) = self else {
             return Err(EngineError(
@@ -92,6 +92,8 @@ impl SnapshotStream {
         let (on, dir) = (Arc::clone(disk), dir.to_owned());
         blocking(&**disk, move || {
             let received = dir.join(RECEIVING);
+            // Before the rename, or a damaged stream would fail every start.
+            verify(&on, &dir, &received)?;
             on.open(&received)
                 .and_then(|file| file.sync_all())
                 .and_then(|()| on.rename(&received, &path))
@@ -208,8 +210,7 @@ impl OutgoingSnapshot {
 impl Read for OutgoingSnapshot {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let bytes = self.take(into.len())?;
-        into[..bytes.len()].copy_from_slice(&bytes);
-        Ok(bytes.len())
+        Read::read(&mut &*bytes, into)
     }
 }
 
@@ -220,23 +221,40 @@ pub fn pending_install(disk: &dyn Disk, dir: &Path) -> Result<Option<PathBuf>, E
     Ok(exists.then_some(path))
 }
 
-/// Replaces the state with the stream in `path`, flushes, and removes the file. Can be repeated after a crash.
+/// Removes a stream whose transfer a crash has ended. It would keep its encryption key in use.
+pub fn remove_partial(disk: &dyn Disk, dir: &Path) -> Result<(), EngineError> {
+    let path = dir.join(RECEIVING);
+    if disk.exists(&path).map_err(|e| io_error(&path, &e))? {
+        disk.remove(&path).map_err(|e| io_error(&path, &e))?;
+    }
+    Ok(())
+}
+
+fn open(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    path: &Path,
+) -> Result<(SnapshotHeader, SnapshotReader<EncryptedReader>), EngineError> {
+    let keys = EncryptionKeys::open(disk, dir)?;
+    let reader = EncryptedReader::open(&**disk, path, &keys)?;
+    SnapshotReader::open(reader, &path.display().to_string())
+}
+
+/// Reads the whole stream in `path`: a damaged one must not destroy the state.
+pub fn verify(disk: &Arc<dyn Disk>, dir: &Path, path: &Path) -> Result<(), EngineError> {
+    let (head, mut rows) = open(disk, dir, path)?;
+    snapshot_frames::progress::<Progress>(&head)?;
+    rows.try_for_each(|row| row.map(drop))
+}
+
+/// Replaces the state with the verified stream in `path`, flushes, and removes the file. Can be repeated after a crash.
 pub fn install(
     disk: &Arc<dyn Disk>,
     applier: &Applier,
     dir: &Path,
     path: &Path,
 ) -> Result<Progress, EngineError> {
-    let keys = EncryptionKeys::open(disk, dir)?;
-    let open = || {
-        let reader = EncryptedReader::open(&**disk, path, &keys)?;
-        SnapshotReader::open(reader, &path.display().to_string())
-    };
-    // Verify the whole stream before replacing anything: a damaged one must not destroy the state.
-    for row in open()?.1 {
-        row?;
-    }
-    let (head, rows) = open()?;
+    let (head, rows) = open(disk, dir, path)?;
     let progress = snapshot_frames::progress(&head)?;
     let SnapshotHeader { revision, tag } = head;
     applier.replace(rows, revision, &tag)?;
@@ -248,10 +266,12 @@ pub fn install(
 }
 
 /// The IDs of the keys needed for received streams in `dir`.
-pub fn keys_in_use<'a>(disk: &'a dyn Disk, dir: &'a Path) -> impl Iterator<Item = u32> + 'a {
-    [RECEIVING, PENDING]
-        .into_iter()
-        .filter_map(|name| super::encrypted_file::key_of(disk, &dir.join(name)))
+pub fn keys_in_use(disk: &dyn Disk, dir: &Path) -> Result<Vec<u32>, EngineError> {
+    let mut keys = Vec::new();
+    for path in [RECEIVING, PENDING].map(|name| dir.join(name)) {
+        keys.extend(key_of(disk, &path).map_err(|e| io_error(&path, &e))?);
+    }
+    Ok(keys)
 }
 
 fn io_error(path: &Path, error: &io::Error) -> EngineError {

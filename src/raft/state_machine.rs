@@ -60,8 +60,10 @@ impl StateMachine {
         };
         // After a crash while installing a snapshot: the file is complete, so install it again.
         if let Some(pending) = snapshot_stream::pending_install(&*disk, &dir)? {
+            snapshot_stream::verify(&disk, &dir, &pending)?;
             progress = snapshot_stream::install(&disk, &applier, &dir, &pending)?;
         }
+        snapshot_stream::remove_partial(&*disk, &dir)?;
         let progress_built = progress.applied;
         let machine = StateMachine {
             disk,
@@ -76,6 +78,10 @@ impl StateMachine {
         };
         machine.report();
         Ok(machine)
+    }
+
+    pub fn last_applied(&self) -> Option<LogId<NodeId>> {
+        self.progress.applied
     }
 
     /// Notifies of newly applied entries.

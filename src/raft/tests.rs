@@ -3,6 +3,7 @@
 
 mod cluster;
 mod net;
+mod purge;
 
 use super::log::encode;
 use super::segments::Segments;
@@ -133,7 +134,7 @@ async fn a_snapshot_carries_one_revision() {
     let target = applier(&to.path().join("db"));
     put(&target, "not in the snapshot");
     let disk: Arc<dyn Disk> = Arc::new(StdDisk);
-    // A truncated or damaged stream does not change the existing state.
+    // A truncated or damaged stream is never installed, also not by the next start.
     let mut spoilt = vec![stream[..stream.len() - 40].to_vec()];
     for at in (0..stream.len()).step_by(97).chain([stream.len() - 1]) {
         let mut bytes = stream.clone();
@@ -143,9 +144,9 @@ async fn a_snapshot_carries_one_revision() {
     for bytes in spoilt {
         let mut incoming = SnapshotStream::incoming(&disk, to.path()).await.unwrap();
         incoming.write_all(&bytes).await.unwrap();
-        let path = incoming.finish(&disk, to.path()).await.unwrap();
-        snapshot_stream::install(&disk, &target, to.path(), &path).unwrap_err();
-        assert_eq!(all(&target.store(), None).len(), 1);
+        incoming.finish(&disk, to.path()).await.unwrap_err();
+        let pending = snapshot_stream::pending_install(&StdDisk, to.path());
+        assert_eq!(pending.unwrap(), None);
     }
 
     let mut incoming = SnapshotStream::incoming(&disk, to.path()).await.unwrap();

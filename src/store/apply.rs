@@ -57,7 +57,7 @@ impl Applier {
             let outcomes = self.apply_in_memory(txns, tag)?;
             // On a full disk changes stay in memory. They cannot exceed the log, which waits for space as well.
             if self.shared.dirty().full() && self.shared.engine.has_space() {
-                self.write_buffer_out()?;
+                self.write_buffer_out(Batch::default())?;
             }
             Ok(outcomes)
         })
@@ -186,21 +186,20 @@ impl Applier {
         if !self.shared.engine.has_space() {
             return Err(EngineError::disk_full());
         }
-        {
-            let _applying = self
-                .shared
-                .applying
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            self.write_buffer_out()?;
-        }
+        self.flush_with(Batch::default())
+    }
+
+    /// Makes all applied changes durable, in one atomic batch with the owner's `rows`. The caller checks for free space.
+    pub fn flush_with(&self, rows: Batch) -> Result<(), EngineError> {
+        self.while_paused(|| self.write_buffer_out(rows))?;
         self.shared.engine.flush()
     }
 
-    /// Writes the buffered changes to the engine. The caller holds `applying`, so none are added meanwhile.
-    fn write_buffer_out(&self) -> Result<(), EngineError> {
-        let batch = self.shared.dirty().batch()?;
-        if let Some(batch) = batch {
+    /// Writes the buffered changes and `more` to the engine. The caller holds `applying`, so none are added meanwhile.
+    fn write_buffer_out(&self, more: Batch) -> Result<(), EngineError> {
+        let mut batch = self.shared.dirty().batch()?.unwrap_or_default();
+        batch.rows.extend(more.rows);
+        if !batch.rows.is_empty() {
             self.shared.engine.write(batch)?;
             *self.shared.dirty() = WriteBuffer::default();
         }

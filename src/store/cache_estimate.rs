@@ -74,6 +74,7 @@ impl CacheEstimate {
     }
 
     /// Returns whether the row is new.
+    #[expect(clippy::indexing_slicing, reason = "`seen` has `BITS` bits")]
     fn remember(&self, key: &[u8], bytes: usize) -> bool {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);

@@ -80,8 +80,8 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Fills `into`, or returns `UnexpectedEof`.
     fn read_exact_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
         let mut done = 0;
-        while done < into.len() {
-            match self.read_at(&mut into[done..], offset + done as u64) {
+        while let Some(rest @ [_, ..]) = into.get_mut(done..) {
+            match self.read_at(rest, offset + done as u64) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(read) => done += read,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}

@@ -182,7 +182,7 @@ impl EncryptionKeys {
             ))
         };
         let (head, sealed) = value.split_at_checked(HEAD_BYTES).ok_or_else(wrong)?;
-        let nonce = &head[HEAD_BYTES - NONCE_BYTES..];
+        let nonce = head.last_chunk::<NONCE_BYTES>().ok_or_else(wrong)?;
         let payload = Payload {
             msg: sealed,
             aad: place,

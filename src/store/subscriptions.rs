@@ -112,6 +112,7 @@ impl Subscriptions {
         new
     }
 
+    #[expect(clippy::indexing_slicing, reason = "the index was just found or added")]
     fn index(&mut self, resource: &str, pointer: &'static str) -> &mut ByName {
         let is_it = |index: &Index| index.resource == resource && index.pointer == pointer;
         let at = self.indexes.iter().position(is_it).unwrap_or_else(|| {

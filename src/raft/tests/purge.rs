@@ -1,0 +1,110 @@
+//! Stores whose purge position is ahead of their state, as a crash of an earlier version left them, and purged records
+//! that are still in a file.
+
+use super::{copy_tree, store_profile, write_of};
+use crate::disk_stall::DiskStall;
+use crate::log::{Log, encode};
+use crate::{OpenError, Raft, recover};
+use coracle_store::engine::{Batch, Engine};
+use coracle_store::{OWNER, Revision, SledEngine, StdDisk};
+use openraft::storage::RaftLogStorage;
+use std::path::Path;
+use std::sync::Arc;
+
+async fn write(raft: &Raft, keys: std::ops::Range<u64>) {
+    for key in keys {
+        let txn = write_of(&format!("secrets/{key}"), "x");
+        raft.writer.commit(txn).await.unwrap();
+    }
+}
+
+/// Five writes are in the state. Five more are only in the log, which counts as purged.
+async fn crash_during_purge(dir: &Path) {
+    let running = tempfile::tempdir().unwrap();
+    let mut profile = store_profile();
+    profile.flush_ms = 3_600_000;
+    let raft = Raft::open_single_node(running.path(), &profile)
+        .await
+        .unwrap();
+    write(&raft, 0..5).await;
+    raft.applier.flush().unwrap();
+    write(&raft, 5..10).await;
+    let wait = raft.core.raft.wait(None);
+    let metrics = wait.metrics(
+        |m| m.last_applied.is_some_and(|id| id.index >= 11),
+        "applied",
+    );
+    let last = metrics.await.unwrap().last_applied;
+    copy_tree(running.path(), dir);
+    raft.close().await;
+    let engine = SledEngine::open(&dir.join("db"), 1 << 20).unwrap();
+    let mut batch = Batch::default();
+    batch.put(vec![OWNER, b'p'], encode(&last).unwrap());
+    engine.write(batch).unwrap();
+    engine.flush().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_that_the_state_lacks_are_applied_while_their_files_exist() {
+    let dir = tempfile::tempdir().unwrap();
+    crash_during_purge(dir.path()).await;
+    let raft = Raft::open_single_node(dir.path(), &store_profile())
+        .await
+        .unwrap();
+    assert_eq!(raft.store.revision(), Revision(10));
+    raft.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_entries_are_reported_with_a_remedy_that_works() {
+    let (dir, profile) = (tempfile::tempdir().unwrap(), store_profile());
+    crash_during_purge(dir.path()).await;
+    std::fs::rename(dir.path().join("log"), dir.path().join("deleted")).unwrap();
+    let error = Raft::open_single_node(dir.path(), &profile)
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(error, OpenError::MissingEntries { missing: 5, .. }),
+        "{error}"
+    );
+    assert_eq!(recover(dir.path(), &profile, 100).await.unwrap().missing, 5);
+    let raft = Raft::open_single_node(dir.path(), &profile).await.unwrap();
+    assert_eq!(raft.store.revision(), Revision(105));
+    raft.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_truncation_needs_no_key_of_a_purged_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = Raft::open_single_node(dir.path(), &store_profile())
+        .await
+        .unwrap();
+    write(&raft, 0..1).await;
+    let keys = Arc::clone(raft.encrypted_engine.keys());
+    keys.rotate().unwrap();
+    write(&raft, 1..2).await;
+    let (lease, _leases) = tokio::sync::mpsc::channel(1);
+    let (engine, applier) = (
+        Arc::clone(&raft.encrypted_engine),
+        Arc::clone(&raft.applier),
+    );
+    let (files, stall) = (dir.path().join("log"), Arc::new(DiskStall::default()));
+    let log = Log::open(
+        Arc::new(StdDisk),
+        &files,
+        engine,
+        applier,
+        Arc::clone(&keys),
+        stall,
+        lease,
+    );
+    let mut log = log.unwrap();
+    let second = log.get_log_state().await.unwrap().last_log_id.unwrap();
+    let first = openraft::LogId::new(second.leader_id, second.index - 1);
+    log.purge(first).await.unwrap();
+    assert_eq!(keys.remove_unused(&[]).unwrap(), 1);
+    log.truncate(second).await.unwrap();
+    assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(first));
+    drop(log);
+    raft.close().await;
+}
