@@ -1,11 +1,13 @@
 //! The store through its public interface: open, write, read, close, kill.
 //!
-//! It has a small harness of its own, because the crash test starts this binary again as its victim
-//! ([`crash::VICTIM`]). Arguments that are not options select tests by name, as in `cargo test --test store crash`.
+//! It has a small harness of its own, because the crash tests start this binary again as their victim
+//! ([`crash::VICTIM`], [`crash_points::CHILD`]). Arguments that are not options select tests by name, as in `cargo test --test store crash`.
 
 #![allow(clippy::unwrap_used)]
 
 mod crash;
+mod crash_points;
+mod kill_switch;
 mod semantics;
 
 /// Name and function of a test.
@@ -29,12 +31,16 @@ const TESTS: &[Test] = &[
     ("large_objects_reopen", semantics::large_objects_reopen),
     ("full_disk_as_root", semantics::full_disk_as_root),
     ("kill_200_times", crash::kill_200_times),
+    ("kill_at_every_sync", crash_points::kill_at_every_sync),
 ];
 
 fn main() {
     if let Some(dir) = std::env::var_os(crash::VICTIM) {
         crash::victim(dir.as_ref());
         return;
+    }
+    if let Ok(task) = std::env::var(crash_points::CHILD) {
+        crash_points::child(&task);
     }
     let mut options = std::env::args().skip(1);
     let filters: Vec<String> = options.by_ref().filter(|a| !a.starts_with('-')).collect();
