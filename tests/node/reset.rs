@@ -1,7 +1,9 @@
 //! `coracle reset` leaves nothing on the host.
 
-use crate::common::{CommandResult, TestNode, files_below, program, run};
+use crate::common::{CommandResult, TestNode, files_below, in_mount_namespace, program, run};
 use crate::lifecycle::script_pod;
+use std::os::unix::fs::symlink;
+use std::path::Path;
 use std::process::Command;
 
 pub const TESTS: &[(&str, fn())] = &[
@@ -14,6 +16,9 @@ pub const TESTS: &[(&str, fn())] = &[
         "without_nft_nothing_is_created_and_reset_does_the_rest",
         without_nft_nothing_is_created_and_reset_does_the_rest,
     ),
+    ("reset_through_links_keeps_mounted_files", || {
+        in_mount_namespace(reset_through_links_keeps_mounted_files);
+    }),
 ];
 
 /// Everything that a node could leave on the host. Other tests run nodes at the same time, so shared lists are filtered
@@ -61,7 +66,7 @@ fn host_resources(node: &TestNode) -> Vec<String> {
     });
     add("log", logs.collect(), &[&cgroup]);
     add("process", output("ps", &["-eo", "args"]), &[&directory]);
-    let cgroups = files_below(std::path::Path::new("/sys/fs/cgroup"))
+    let cgroups = files_below(Path::new("/sys/fs/cgroup"))
         .iter()
         .map(|path| path.to_string_lossy().into_owned() + "\n")
         .collect();
@@ -128,6 +133,85 @@ fn reset_touches_nothing_where_no_node_lives() {
         .must_say("cor0");
     }
     assert!(directory.path().exists());
+}
+
+/// The node has the default directories, in a mount and network namespace of its own. All are links to a disk.
+fn reset_through_links_keeps_mounted_files() {
+    nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).expect("a network namespace");
+    let root = tempfile::tempdir().expect("temporary directory");
+    let at = |path: &str| root.path().join(path);
+    let create = |path: &str| std::fs::create_dir_all(at(path)).expect("a directory");
+    let mount =
+        |options: &[&str], point: &Path| run(Command::new("mount").args(options).arg(point)).must();
+    for directory in ["nas", "ssd/data", "ssd/run", "ssd/kubelet", "ssd/logs"] {
+        create(directory);
+    }
+    for directory in [
+        Path::new("/run"),
+        Path::new("/var/lib"),
+        Path::new("/var/log"),
+    ] {
+        mount(&["-t", "tmpfs", "none"], directory);
+    }
+    for (target, link) in [
+        ("ssd/data", "/var/lib/coracle"),
+        ("ssd/run", "/run/coracle"),
+        ("ssd/kubelet", "/var/lib/kubelet"),
+        ("ssd/logs", "/var/log/pods"),
+        ("ssd", "/var/lib/ssd"),
+    ] {
+        symlink(at(target), link).expect("a link");
+    }
+    std::fs::write(at("nas/photo"), "precious").expect("a file");
+    let bind = |point: &str| {
+        create(point);
+        mount(&["--bind", &at("nas").to_string_lossy()], &at(point));
+    };
+    let mut record = coracle::node::host_record::HostRecord::with_defaults(None);
+    record.cgroup_root = format!("coracle-links-{}", std::process::id());
+    let reset = |data_dir: &str| {
+        let arguments = ["reset", "--yes", "--data-dir", data_dir];
+        let result = run(Command::new(program())
+            .current_dir("/var/lib")
+            .args(arguments));
+        assert!(at("nas/photo").exists(), "{data_dir}: {}", result.stderr);
+        result
+    };
+    let is_empty = |path: &str| files_below(&at(path)).is_empty();
+
+    for (data_dir, is_disk) in [
+        ("/var/lib/coracle", false),
+        ("/var/lib/coracle/", false),
+        ("coracle", false),
+        ("../lib/ssd/data/", false),
+        ("/var/lib/ssd/data", true),
+    ] {
+        create("ssd/data");
+        if is_disk {
+            mount(&["-t", "tmpfs", "none"], &at("ssd/data"));
+        }
+        record.write(&at("ssd/data")).expect("the record");
+        bind("ssd/data/pods/1/volumes/nfs");
+        bind("ssd/run/volumes/1/left");
+        bind("ssd/kubelet/pods/1/volumes/kubernetes.io~csi/claim/mount");
+        bind(&format!("ssd/logs/.{}", record.cgroup_root));
+        reset(data_dir).must();
+        for directory in ["ssd/data", "ssd/run", "ssd/kubelet", "ssd/logs"] {
+            assert!(is_empty(directory), "{data_dir}: {directory}");
+        }
+        reset(data_dir).must();
+    }
+
+    // While a mount is left, nothing beside it is deleted, and the next reset finds the node.
+    record.write(&at("ssd/data")).expect("the record");
+    bind("ssd/data/snapshots");
+    create("ssd/data/store");
+    reset("coracle").must_fail_with("snapshots is still mounted");
+    assert!(at("ssd/data/store").exists());
+    run(Command::new("umount").arg(at("ssd/data/snapshots"))).must();
+    reset("coracle").must();
+    assert!(is_empty("ssd/data"));
+    run(Command::new("umount").arg(at("ssd/data"))).must();
 }
 
 /// Runs in a mount namespace that hides the directories of `nft`.

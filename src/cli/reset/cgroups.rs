@@ -12,15 +12,15 @@ const PAUSE: Duration = Duration::from_millis(50);
 const DEPTH_MAX: usize = 32;
 
 /// The cgroup `root` in each hierarchy that has it.
-pub fn directories(root: &str) -> Vec<PathBuf> {
-    let mut found: Vec<PathBuf> = mounts::all()
+pub fn directories(root: &str) -> Result<Vec<PathBuf>, anyhow::Error> {
+    let mut found: Vec<PathBuf> = mounts::all()?
         .into_iter()
         .filter(|mount| mount.kind == "cgroup" || mount.kind == "cgroup2")
         .map(|mount| mount.point.join(root))
         .filter(|directory| directory.is_dir())
         .collect();
     found.dedup();
-    found
+    Ok(found)
 }
 
 /// `directory` and all cgroups below it, the deepest first.
@@ -42,7 +42,11 @@ fn walk(directory: &Path, depth: usize, found: &mut Vec<PathBuf>) {
 }
 
 pub async fn remove(root: &str, report: &mut Report) {
-    for directory in directories(root) {
+    let directories = match directories(root) {
+        Ok(directories) => directories,
+        Err(cause) => return report.failed("cgroup", root, &cause),
+    };
+    for directory in directories {
         let name = directory.display().to_string();
         match remove_tree(&directory).await {
             Ok(()) => report.removed("cgroup", &name),

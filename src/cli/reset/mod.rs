@@ -3,6 +3,7 @@
 //! Uses the node's record of its resources, then also removes leftovers of a crash by name. Safe to repeat.
 
 mod cgroups;
+mod directory;
 mod mounts;
 mod plugins;
 pub(super) mod processes;
@@ -31,13 +32,19 @@ pub struct ResetArgs {
 
 pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
     host::require_root("reset")?;
-    check_directory(&data_dir)?;
+    let data_dir = std::path::absolute(data_dir).context("--data-dir")?;
+    let run_dir = args
+        .run_dir
+        .map(std::path::absolute)
+        .transpose()
+        .context("--run-dir")?;
+    directory::check(&data_dir)?;
     // Such a node created only its data directory. Other resources on the host may belong to another node.
-    let has_only_directory = crate::node::is_witness(&data_dir) || never_ran(&data_dir);
+    let has_only_directory = crate::node::is_witness(&data_dir) || never_ran(&data_dir)?;
     let record = if has_only_directory {
         None
     } else {
-        host_record(&data_dir, args.run_dir, args.force)?
+        host_record(&data_dir, run_dir, args.force)?
     };
     if record.is_none() && !has_only_directory {
         check_no_foreign_files(&data_dir)?;
@@ -48,7 +55,7 @@ pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(record) = &record {
-        check_directory(&record.run_dir)?;
+        directory::check(&record.run_dir)?;
     }
     let running = processes::node_processes(&data_dir);
     if !args.force {
@@ -66,7 +73,7 @@ pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
     }
     match record {
         Some(record) => clear(&data_dir, &record, &mut report).await,
-        None => remove_directory(&data_dir, &mut report),
+        None => directory::remove(&data_dir, &mut report),
     }
     report.finish()
 }
@@ -80,10 +87,16 @@ fn host_record(
     // The data directory may have been deleted by hand; a run directory given by the user still proves that a node ran.
     let left = run_dir.as_deref().filter(|dir| is_run_dir(dir));
     match HostRecord::read(data_dir) {
-        Ok(Some(stored)) => Ok(Some(HostRecord {
-            run_dir: run_dir.unwrap_or_else(|| stored.run_dir.clone()),
-            ..stored
-        })),
+        Ok(Some(mut stored)) => {
+            // Shims and the kubelet's directory are found by the name that the node used.
+            if let Some(given) = run_dir
+                && (stored.run_dir.is_relative()
+                    || directory::resolve(&given)? != directory::resolve(&stored.run_dir)?)
+            {
+                stored.run_dir = given;
+            }
+            Ok(Some(stored))
+        }
         Ok(None) => Ok(left.map(|dir| HostRecord::with_defaults(Some(dir)))),
         // A record that was damaged by a power cut must not prevent a reset.
         Err(cause) if force && (run_dir.is_some() || data_dir == Path::new(DATA_DIR)) => {
@@ -97,9 +110,13 @@ fn host_record(
 }
 
 /// Whether this node never ran, because it could not join or its port was in use.
-fn never_ran(data_dir: &Path) -> bool {
-    let has = |name: &str| data_dir.join(name).exists();
-    has("identity") && has("lock") && !has("host.json") && !has("pods")
+fn never_ran(data_dir: &Path) -> Result<bool, anyhow::Error> {
+    let has = |name: &str| {
+        let path = data_dir.join(name);
+        path.try_exists()
+            .with_context(|| path.display().to_string())
+    };
+    Ok(has("identity")? && has("lock")? && !has("host.json")? && !has("pods")?)
 }
 
 /// Whether this is a node's run directory.
@@ -122,13 +139,11 @@ async fn clear(data_dir: &Path, record: &HostRecord, report: &mut Report) {
         // The steps below remove what the runtime could not.
         Err(cause) => report.note(&format!("could not stop the pods cleanly: {cause:#}")),
     }
-    for process in processes::remaining(&record.cgroup_root, &record.run_dir) {
-        match processes::kill(process).await {
-            Ok(()) => report.removed("process", &process.to_string()),
-            Err(cause) => report.failed("process", &process.to_string(), &cause),
-        }
+    if let Err(cause) = kill_remaining(record, report).await {
+        report.failed("processes in cgroup", &record.cgroup_root, &cause);
     }
-    mounts::remove_below(&[&data_dir.join("pods"), &record.run_dir], report);
+    mounts::remove_below(&data_dir.join("pods"), report);
+    mounts::remove_below(&record.run_dir, report);
     plugins::remove(&record.kubelet_dir(data_dir), report);
     remove_collected_logs(&record.cgroup_root, report);
     let network = Network::remove_all(&record.network).await;
@@ -140,9 +155,9 @@ async fn clear(data_dir: &Path, record: &HostRecord, report: &mut Report) {
     }
     cgroups::remove(&record.cgroup_root, report).await;
     if !keeps_run_dir {
-        remove_directory(&record.run_dir, report);
+        directory::remove(&record.run_dir, report);
     }
-    remove_directory(data_dir, report);
+    directory::remove(data_dir, report);
     if report.has_failures() {
         // With the record, a second reset finds the rest.
         let kept = std::fs::create_dir_all(data_dir).map_err(anyhow::Error::from);
@@ -150,6 +165,16 @@ async fn clear(data_dir: &Path, record: &HostRecord, report: &mut Report) {
             report.note(&format!("a second reset will not find the rest: {cause:#}"));
         }
     }
+}
+
+async fn kill_remaining(record: &HostRecord, report: &mut Report) -> Result<(), anyhow::Error> {
+    for process in processes::remaining(&record.cgroup_root, &record.run_dir)? {
+        match processes::kill(process).await {
+            Ok(()) => report.removed("process", &process.to_string()),
+            Err(cause) => report.failed("process", &process.to_string(), &cause),
+        }
+    }
+    Ok(())
 }
 
 /// Removes the mounts and links in `/var/log`, before the directories that they lead to.
@@ -170,7 +195,7 @@ async fn remove_pods(
     record: &HostRecord,
     report: &mut Report,
 ) -> Result<(), anyhow::Error> {
-    if !record.run_dir.join("pods").exists() {
+    if !record.run_dir.join("pods").try_exists()? {
         return Ok(());
     }
     let executable = std::env::current_exe()?;
@@ -186,27 +211,11 @@ async fn remove_pods(
     Ok(())
 }
 
-/// Rejects directories that are almost certainly a mistake, such as `/` or `/var`.
-fn check_directory(directory: &Path) -> Result<(), anyhow::Error> {
-    let depth = directory
-        .components()
-        .filter(|part| matches!(part, std::path::Component::Normal(_)))
-        .count();
-    let climbs = directory
-        .components()
-        .any(|part| part == std::path::Component::ParentDir);
-    anyhow::ensure!(
-        directory.is_absolute() && !climbs && depth >= 2,
-        "{} cannot be a node's directory: use an absolute path at least two levels deep",
-        directory.display()
-    );
-    Ok(())
-}
-
 /// Rejects a directory with files but without a node's record: the files are not the node's.
 fn check_no_foreign_files(data_dir: &Path) -> Result<(), anyhow::Error> {
-    let Ok(mut entries) = std::fs::read_dir(data_dir) else {
-        return Ok(());
+    let mut entries = match std::fs::read_dir(data_dir) {
+        Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.with_context(|| data_dir.display().to_string())?,
     };
     anyhow::ensure!(
         entries.next().is_none(),
@@ -236,35 +245,6 @@ fn confirm(data_dir: &Path) -> Result<(), anyhow::Error> {
     Ok(())
 }
 
-fn remove_directory(directory: &Path, report: &mut Report) {
-    use std::io::ErrorKind::{ReadOnlyFilesystem, ResourceBusy};
-    let name = directory.display().to_string();
-    let Ok(entries) = std::fs::read_dir(directory) else {
-        return;
-    };
-    let removed = (|| {
-        for entry in entries {
-            let path = entry?.path();
-            let directory = path.symlink_metadata()?.is_dir();
-            if directory {
-                coracle_host::remove_dir_all(&path)
-            } else {
-                std::fs::remove_file(&path)
-            }
-            .with_context(|| path.display().to_string())?;
-        }
-        match std::fs::remove_dir(directory) {
-            // A mount point, possibly on a read-only root: keep the directory, which is now empty.
-            Err(cause) if matches!(cause.kind(), ResourceBusy | ReadOnlyFilesystem) => Ok(()),
-            result => result.context("cannot remove the directory itself"),
-        }
-    })();
-    match removed {
-        Ok(()) => report.removed("directory", &name),
-        Err(cause) => report.failed("directory", &name, &cause),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -272,17 +252,6 @@ mod tests {
 
     #[test]
     fn rejects_foreign_directories() {
-        for (path, fits) in [
-            ("/var/lib/coracle", true),
-            ("/run/coracle", true),
-            ("/", false),
-            ("/var", false),
-            ("var/lib/coracle", false),
-            ("/var/lib/../../etc/x", false),
-            ("", false),
-        ] {
-            assert_eq!(check_directory(Path::new(path)).is_ok(), fits, "{path}");
-        }
         let dir = tempfile::tempdir().unwrap();
         assert!(check_no_foreign_files(dir.path()).is_ok());
         std::fs::write(dir.path().join("letter"), "dear").unwrap();
@@ -305,26 +274,19 @@ mod tests {
         std::fs::create_dir(run.join("leases")).unwrap();
         assert_eq!(found(Some(&run), true).unwrap(), Some(run.clone()));
         assert_eq!(found(None, true).unwrap(), None);
-        assert!(!never_ran(&data));
+        assert!(!never_ran(&data).unwrap());
         for name in ["identity", "lock"] {
             std::fs::create_dir_all(data.join(name)).unwrap();
         }
-        assert!(never_ran(&data));
+        assert!(never_ran(&data).unwrap());
+        // A record that cannot be looked at is not a missing one.
+        std::os::unix::fs::symlink("host.json", data.join("host.json")).unwrap();
+        assert!(never_ran(&data).is_err());
+        std::fs::remove_file(data.join("host.json")).unwrap();
         // With a damaged record, the user must give the run directory.
         std::fs::write(data.join("host.json"), "{").unwrap();
-        assert!(!never_ran(&data));
+        assert!(!never_ran(&data).unwrap());
         assert!(found(None, true).is_err() && found(Some(&run), false).is_err());
         assert_eq!(found(Some(&run), true).unwrap(), Some(run.clone()));
-    }
-
-    #[test]
-    fn directories_go_with_their_contents() {
-        let dir = tempfile::tempdir().unwrap();
-        let data = dir.path().join("data");
-        std::fs::create_dir_all(data.join("a/b")).unwrap();
-        std::fs::write(data.join("a/b/c"), "x").unwrap();
-        std::os::unix::fs::symlink(dir.path(), data.join("link")).unwrap();
-        remove_directory(&data, &mut Report::quiet());
-        assert!(!data.exists() && dir.path().exists());
     }
 }

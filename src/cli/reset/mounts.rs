@@ -1,7 +1,9 @@
 //! Removes mounts below a node's directories.
 
+use super::directory;
 use super::report::Report;
 use crate::runtime::mount_info;
+use anyhow::Context;
 use nix::mount::{MntFlags, umount2};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -14,11 +16,20 @@ pub struct Mount {
 }
 
 /// All mounts of this process, in the order of their creation.
-pub fn all() -> Vec<Mount> {
-    let text = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
-    text.split(|byte| *byte == b'\n')
+pub fn all() -> Result<Vec<Mount>, anyhow::Error> {
+    const TABLE: &str = "/proc/self/mountinfo";
+    let text = std::fs::read(TABLE).context(TABLE)?;
+    Ok(text
+        .split(|byte| *byte == b'\n')
         .filter_map(parse)
-        .collect()
+        .collect())
+}
+
+/// The mounts strictly below `root`, which must be resolved. A mount on the root itself is the user's disk.
+pub fn below(root: &Path) -> Result<Vec<Mount>, anyhow::Error> {
+    let mut mounts = all()?;
+    mounts.retain(|mount| mount.point != root && mount.point.starts_with(root));
+    Ok(mounts)
 }
 
 fn parse(line: &[u8]) -> Option<Mount> {
@@ -31,15 +42,18 @@ fn parse(line: &[u8]) -> Option<Mount> {
     })
 }
 
-/// Unmounts everything strictly below one of `roots`, the newest first. A mount on a root itself is the user's disk and
-/// stays.
-pub fn remove_below(roots: &[&Path], report: &mut Report) {
-    let below = |point: &Path| {
-        roots
-            .iter()
-            .any(|root| point != *root && point.starts_with(root))
+/// Unmounts everything strictly below `root`, the newest first.
+pub fn remove_below(root: &Path, report: &mut Report) {
+    if let Err(cause) = unmount_below(root, report) {
+        report.failed("mounts in", &root.display().to_string(), &cause);
+    }
+}
+
+fn unmount_below(root: &Path, report: &mut Report) -> Result<(), anyhow::Error> {
+    let Some(root) = directory::resolve(root)? else {
+        return Ok(());
     };
-    for mount in all().into_iter().rev().filter(|mount| below(&mount.point)) {
+    for mount in below(&root)?.into_iter().rev() {
         let name = mount.point.display().to_string();
         // The kernel may wait for the server of any other file system.
         let waits = !["overlay", "tmpfs"].contains(&&*mount.kind);
@@ -49,11 +63,12 @@ pub fn remove_below(roots: &[&Path], report: &mut Report) {
             umount2(&mount.point, MntFlags::MNT_DETACH).map_err(Into::into)
         };
         match result {
-            Err(cause) if all().contains(&mount) => report.failed("mount", &name, &cause),
+            Err(cause) if all()?.contains(&mount) => report.failed("mount", &name, &cause),
             // Or it has gone with its parent mount.
             _ => report.removed("mount", &name),
         }
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -74,6 +89,11 @@ mod tests {
         );
         assert_eq!(parse(b""), None);
         assert_eq!(mount_info::unescape(br"\x"), br"\x");
-        assert!(all().iter().any(|mount| mount.point == Path::new("/")));
+        assert!(
+            all()
+                .unwrap()
+                .iter()
+                .any(|mount| mount.point == Path::new("/"))
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Removes what the node has below `/var/lib/kubelet`.
 
 use super::report::Report;
-use super::{mounts, remove_directory};
+use super::{directory, mounts};
+use std::io::ErrorKind::{ConnectionRefused, InvalidInput, NotFound};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
@@ -17,16 +18,20 @@ const DIRECTORIES: [&str; 5] = [
 pub fn remove(kubelet_dir: &Path, report: &mut Report) {
     // The node has stopped, so another kubelet answers.
     let socket = kubelet_dir.join("device-plugins/kubelet.sock");
-    if UnixStream::connect(socket).is_ok() {
-        report.note(&format!(
-            "{} is in use by another kubelet and stays",
-            kubelet_dir.display()
-        ));
-        return;
+    let name = kubelet_dir.display().to_string();
+    match UnixStream::connect(socket) {
+        Ok(_) => return report.note(&format!("{name} is in use by another kubelet and stays")),
+        // No kubelet listens, or none can because the path is too long for a socket.
+        Err(cause) if matches!(cause.kind(), NotFound | ConnectionRefused | InvalidInput) => {}
+        Err(cause) => {
+            let cause =
+                anyhow::Error::from(cause).context("cannot tell whether another kubelet uses it");
+            return report.failed("directory", &name, &cause);
+        }
     }
-    for directory in DIRECTORIES.map(|name| kubelet_dir.join(name)) {
-        mounts::remove_below(&[&directory], report);
-        remove_directory(&directory, report);
+    for path in DIRECTORIES.map(|name| kubelet_dir.join(name)) {
+        mounts::remove_below(&path, report);
+        directory::remove(&path, report);
     }
     // Only if it is empty.
     let _ = std::fs::remove_dir(kubelet_dir);

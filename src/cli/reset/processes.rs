@@ -57,8 +57,8 @@ fn processes_with_open_files(data_dir: &Path) -> Vec<i32> {
 }
 
 /// Processes that still run in the node's cgroups, and its shims.
-pub fn remaining(cgroup_root: &str, run_dir: &Path) -> BTreeSet<i32> {
-    let in_cgroups = cgroups::directories(cgroup_root)
+pub fn remaining(cgroup_root: &str, run_dir: &Path) -> Result<BTreeSet<i32>, anyhow::Error> {
+    let in_cgroups = cgroups::directories(cgroup_root)?
         .into_iter()
         .flat_map(|directory| cgroups::tree(&directory))
         .flat_map(|cgroup| {
@@ -67,18 +67,19 @@ pub fn remaining(cgroup_root: &str, run_dir: &Path) -> BTreeSet<i32> {
                 .filter_map(|line| line.parse().ok())
                 .collect::<Vec<i32>>()
         });
-    let run_dir = run_dir.display().to_string();
     let shims = all().filter(|process| {
         let arguments = arguments(*process);
         arguments.get(1).is_some_and(|verb| verb == "shim")
-            && arguments.iter().any(|argument| argument.contains(&run_dir))
+            && arguments
+                .iter()
+                .any(|argument| Path::new(argument).starts_with(run_dir))
     });
     // Process 0 stands for a process outside this PID namespace.
     let own = std::process::id() as i32;
-    in_cgroups
-        .chain(shims)
+    let found = in_cgroups.chain(shims);
+    Ok(found
         .filter(|process| *process > 1 && *process != own)
-        .collect()
+        .collect())
 }
 
 /// The process that listens on a TCP port, in this network namespace.
@@ -170,7 +171,9 @@ async fn wait_for_exit(process: i32, timeout: Duration) -> bool {
     loop {
         let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
         // The state follows the name, which may contain parentheses.
-        let state = stat.rsplit_once(") ").map(|(_, rest)| rest.as_bytes()[0]);
+        let state = stat
+            .rsplit_once(") ")
+            .and_then(|(_, rest)| rest.bytes().next());
         if matches!(state, None | Some(b'Z' | b'X')) {
             return true;
         }
