@@ -70,6 +70,7 @@ pub use cluster_config::ClusterConfig;
 pub use cluster_membership::JoinPlan;
 pub use ingress::IngressListeners;
 pub use join_policy::KEY_ANNOTATION;
+pub use removal::{Revocations, SnapshotAccess};
 pub use witness::{Witness, WitnessConfig};
 
 /// Whether `data_dir` belongs to a witness.

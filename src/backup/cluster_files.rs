@@ -45,16 +45,22 @@ pub fn read(pki: &Path) -> Result<ClusterFiles, BackupError> {
 
 /// Replaces the snapshot's signing keys for service account tokens with those in `pki`, if that belongs to the same
 /// cluster: they are newer, and may have replaced a key known to a removed node.
-pub fn with_newer_token_keys(mut files: ClusterFiles, pki: &Path) -> ClusterFiles {
+pub fn with_newer_token_keys(
+    mut files: ClusterFiles,
+    pki: &Path,
+) -> Result<ClusterFiles, BackupError> {
     let is_token_key = |(name, _): &(String, Vec<u8>)| name.starts_with(TOKEN_KEYS);
-    let Ok(present) = read(pki) else {
-        return files;
+    let present = match read(pki) {
+        Err(BackupError::File { cause, .. }) if cause.kind() == io::ErrorKind::NotFound => {
+            return Ok(files);
+        }
+        present => present?,
     };
     if fingerprint(&present) == fingerprint(&files) && present.iter().any(is_token_key) {
         files.retain(|file| !is_token_key(file));
         files.extend(present.into_iter().filter(is_token_key));
     }
-    files
+    Ok(files)
 }
 
 /// The start of the fingerprint of the authority in `files`.

@@ -69,7 +69,7 @@ impl AtomicFile {
     /// Creates a file for `place`, and its directory if missing.
     pub fn create(place: &Destination) -> Result<AtomicFile, BackupError> {
         let mut paths = place.paths();
-        let path = paths[0].clone();
+        let path = paths.first().cloned().unwrap_or_default();
         paths.retain(|path| path.symlink_metadata().is_err());
         if paths.is_empty() {
             return Err(BackupError::Exists { path });
@@ -129,7 +129,7 @@ impl AtomicFile {
         std::fs::hard_link(&self.unfinished, path).or_else(|e| match e.kind() {
             // File systems of cards and sticks (FAT) have no links.
             io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported => {
-                if path.symlink_metadata().is_ok() {
+                if is_taken(path)? {
                     return Err(io::ErrorKind::AlreadyExists.into());
                 }
                 std::fs::rename(&self.unfinished, path)
@@ -155,6 +155,15 @@ impl Drop for AtomicFile {
         if !self.kept {
             let _ = std::fs::remove_file(&self.unfinished);
         }
+    }
+}
+
+/// Whether anything has this name, even a link that leads nowhere.
+pub fn is_taken(path: &Path) -> io::Result<bool> {
+    match path.symlink_metadata() {
+        Ok(_) => Ok(true),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(e) => Err(e),
     }
 }
 

@@ -23,7 +23,9 @@ mod tests;
 pub use cluster_files::fingerprint;
 pub use error::BackupError;
 pub use files::{AtomicFile, Destination, SnapshotEntry, directory, list};
-pub use restore::{REVISION_BUMP, RestoreResult, restore, verify, verify_stream};
+pub use restore::{
+    Amendments, REVISION_BUMP, RestoreResult, inspect, restore, verify, verify_stream,
+};
 pub use save::{Source, copy, to_file};
 pub use schedule::{
     RETENTION, SCHEDULE, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, SECRET_TYPE, Schedule,

@@ -7,6 +7,7 @@ use coracle_profile::StoreProfile;
 use coracle_raft::{self as raft, OpenError, SnapshotReader};
 use coracle_store::Revision;
 use jiff::Timestamp;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -29,6 +30,17 @@ pub struct RestoreResult {
     /// The new path of the old store.
     pub aside: Option<PathBuf>,
 }
+
+/// How a restored cluster differs from its snapshot.
+#[derive(Default)]
+pub struct Amendments<'a> {
+    /// The store keys of objects that are left out.
+    pub omitted: BTreeSet<String>,
+    pub prepare: Option<Prepare<'a>>,
+}
+
+/// Gets the directory with the restored keys, after the store is built and before a node can start with it.
+pub type Prepare<'a> = Box<dyn FnOnce(&Path) -> Result<(), String> + Send + 'a>;
 
 type Content = SnapshotReader<BufReader<Reader<BufReader<File>>>>;
 
@@ -80,12 +92,23 @@ pub fn verify(
     path: &Path,
     passphrase: Option<&Passphrase>,
 ) -> Result<(SnapshotHeader, u64), BackupError> {
-    let file = File::open(path).map_err(BackupError::file(path))?;
-    verify_stream(
-        BufReader::new(file),
-        &path.display().to_string(),
-        passphrase,
-    )
+    inspect(path, passphrase, |_, _| Ok(()))
+}
+
+/// Verifies the whole file, and shows each object's store key and JSON to `visit`. Returns the number of objects.
+pub fn inspect<E: From<BackupError>>(
+    path: &Path,
+    passphrase: Option<&Passphrase>,
+    mut visit: impl FnMut(&str, &[u8]) -> Result<(), E>,
+) -> Result<(SnapshotHeader, u64), E> {
+    let (head, _, _, rows) = open(path, passphrase)?;
+    let mut objects = 0;
+    for row in rows {
+        let (key, row) = row.map_err(|e| state_error(&path.display().to_string(), e.0))?;
+        visit(&key, &row.json)?;
+        objects += 1;
+    }
+    Ok((head, objects))
 }
 
 /// Verifies a whole snapshot from any source; `name` is used in errors.
@@ -117,6 +140,7 @@ pub async fn restore(
     aside: bool,
     profile: &StoreProfile,
     now: Timestamp,
+    Amendments { omitted, prepare }: Amendments<'_>,
 ) -> Result<RestoreResult, BackupError> {
     let name = path.display().to_string();
     let occupied = ["store", "pki"].map(|part| data_dir.join(part));
@@ -135,20 +159,28 @@ pub async fn restore(
     };
     // Verify the whole file before writing anything.
     let (head, objects) = verify(path, passphrase)?;
+    let objects = objects.saturating_sub(omitted.len() as u64);
     let building = data_dir.join(BUILDING);
     make(data_dir)?;
     remove(&building)?;
     make(&building)?;
     let built = async {
         let (_, files, revision, rows) = open(path, passphrase)?;
-        let files = cluster_files::with_newer_token_keys(files, &occupied[1]);
+        let files = cluster_files::with_newer_token_keys(files, &occupied[1])?;
         cluster_files::restore(&files, &building.join("pki"))?;
         let revision = Revision(revision.0.saturating_add(REVISION_BUMP));
         // Later restores get higher terms.
         let term = now.as_millisecond().max(1).unsigned_abs();
+        let rows = rows.filter(move |row| !matches!(row, Ok((key, _)) if omitted.contains(key)));
         raft::build(&building.join("store"), profile, revision, term, rows)
             .await
             .map_err(|e| running(data_dir, e))?;
+        if let Some(prepare) = prepare {
+            prepare(&building.join("pki")).map_err(|cause| BackupError::Build {
+                path: data_dir.to_owned(),
+                cause,
+            })?;
+        }
         Ok(revision.0)
     };
     let revision = match built.await {
@@ -184,9 +216,8 @@ pub async fn restore(
     })
 }
 
-/// An unreadable path counts as existing, so it is not replaced.
 fn is_there(path: &Path) -> Result<bool, BackupError> {
-    path.try_exists().map_err(BackupError::file(path))
+    super::files::is_taken(path).map_err(BackupError::file(path))
 }
 
 /// Creates a new directory for the replaced files, even for a second restore within a second.

@@ -6,6 +6,7 @@
 
 use super::{BackupError, SnapshotEntry, SnapshotKey};
 use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use coracle_object::cron::Cron;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -86,14 +87,17 @@ impl Schedule {
             what,
         };
         let secret: Value = serde_json::from_slice(json).map_err(|e| wrong(e.to_string()))?;
+        // A field that cannot be read must not get its default, which could delete snapshots or stop their encryption.
         let field = |name: &str| {
-            let text = secret["data"][name].as_str()?;
-            let bytes = base64::engine::general_purpose::STANDARD
-                .decode(text)
-                .ok()?;
-            String::from_utf8(bytes).ok()
+            let Some(text) = secret.get("data").and_then(|data| data.get(name)) else {
+                return Ok(None);
+            };
+            let bytes = text.as_str().and_then(|text| STANDARD.decode(text).ok());
+            let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+            text.map(Some)
+                .ok_or_else(|| wrong(format!("its field {name} is not text")))
         };
-        let lock = match field("lock") {
+        let lock = match field("lock")? {
             None => None,
             Some(lock) => Some(
                 serde_json::from_str::<SnapshotKey>(&lock)
@@ -107,13 +111,15 @@ impl Schedule {
                     })?,
             ),
         };
-        let since = secret["metadata"]["annotations"]["coracle.io/since"]
-            .as_str()
-            .or(secret["metadata"]["creationTimestamp"].as_str());
+        let since = [
+            "/metadata/annotations/coracle.io~1since",
+            "/metadata/creationTimestamp",
+        ];
+        let since = since.iter().find_map(|at| secret.pointer(at)?.as_str());
         Schedule::new(
-            &field("schedule").unwrap_or_else(|| SCHEDULE.to_owned()),
-            field("timeZone").as_deref(),
-            &field("retention").unwrap_or_else(|| RETENTION.to_string()),
+            &field("schedule")?.unwrap_or_else(|| SCHEDULE.to_owned()),
+            field("timeZone")?.as_deref(),
+            &field("retention")?.unwrap_or_else(|| RETENTION.to_string()),
             lock,
             since
                 .and_then(|at| at.parse().ok())
@@ -149,7 +155,8 @@ impl Schedule {
 
     /// The scheduled snapshots to remove. `found` is sorted, oldest first.
     pub fn expired<'a>(&self, found: &'a [SnapshotEntry]) -> &'a [SnapshotEntry] {
-        &found[..found.len().saturating_sub(self.retention)]
+        let count = found.len().saturating_sub(self.retention);
+        found.get(..count).unwrap_or_default()
     }
 }
 
@@ -290,5 +297,12 @@ mod tests {
         }
         assert!(Schedule::from_secret(b"{}").is_ok_and(|s| s.retention == RETENTION));
         assert!(Schedule::from_secret(br#"{"data":{"lock":"e30="}}"#).is_err());
+        for field in ["lock", "retention", "schedule", "timeZone"] {
+            let not_text = format!(r#"{{"data":{{"{field}":"/w=="}}}}"#);
+            assert!(
+                Schedule::from_secret(not_text.as_bytes()).is_err(),
+                "{field}"
+            );
+        }
     }
 }

@@ -124,7 +124,9 @@ impl ChunkCipher {
         sum.update([u8::from(last)]);
         sum.update(payload);
         let mut proof = [0; PROOF_BYTES];
-        proof.copy_from_slice(&sum.finalize()[..PROOF_BYTES]);
+        for (to, byte) in proof.iter_mut().zip(sum.finalize()) {
+            *to = byte;
+        }
         proof
     }
 }
@@ -196,9 +198,11 @@ impl<W: Write> Write for Writer<W> {
         if self.buffer.len() == CHUNK_BYTES {
             self.chunk(false)?;
         }
-        let count = bytes.len().min(CHUNK_BYTES - self.buffer.len());
-        self.buffer.extend_from_slice(&bytes[..count]);
-        Ok(count)
+        let fitting = bytes
+            .get(..CHUNK_BYTES - self.buffer.len())
+            .unwrap_or(bytes);
+        self.buffer.extend_from_slice(fitting);
+        Ok(fitting.len())
     }
     fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
@@ -226,13 +230,15 @@ pub fn read_header(
         name: name.to_owned(),
     };
     let cut = || BackupError::damaged(name, "it ends within its header");
-    let mut bytes = vec![0; MAGIC.len() + 6];
-    source.read_exact(&mut bytes).map_err(|_| foreign())?;
-    let (magic, rest) = bytes.split_at(MAGIC.len());
-    if magic != MAGIC {
+    let (mut magic, mut version, mut length) = ([0; MAGIC.len()], [0; 2], [0; 4]);
+    for part in [&mut magic[..], &mut version, &mut length] {
+        source.read_exact(part).map_err(|_| foreign())?;
+    }
+    let mut bytes = [&magic[..], &version, &length].concat();
+    if magic[..] != MAGIC[..] {
         return Err(foreign());
     }
-    let version = u16::from_le_bytes([rest[0], rest[1]]);
+    let version = u16::from_le_bytes(version);
     if version != VERSION {
         return Err(BackupError::Version {
             name: name.to_owned(),
@@ -240,7 +246,7 @@ pub fn read_header(
             known: VERSION,
         });
     }
-    let length = u32::from_le_bytes([rest[2], rest[3], rest[4], rest[5]]);
+    let length = u32::from_le_bytes(length);
     if length > HEAD_BYTES_MAX {
         return Err(BackupError::damaged(name, "its header is too long"));
     }
@@ -336,8 +342,11 @@ impl<R: Read> Read for Reader<R> {
             }
             self.next_chunk()?;
         }
-        let length = into.len().min(self.buffer.len() - self.given);
-        into[..length].copy_from_slice(&self.buffer[self.given..self.given + length]);
+        let mut rest = self
+            .buffer
+            .get(self.given..)
+            .ok_or(io::ErrorKind::InvalidData)?;
+        let length = rest.read(into)?;
         self.given += length;
         Ok(length)
     }

@@ -166,15 +166,19 @@ async fn what_was_saved_is_restored_whole_and_with_its_keys() {
     let before = node.all();
     let profile = store_profile();
     let target = directory.path().join("data");
-    let done = restore(&file, Some(&passphrase), &target, false, &profile, now());
+    let restore = |aside| {
+        let (passphrase, none) = (Some(&passphrase), Amendments::default());
+        restore(&file, passphrase, &target, aside, &profile, now(), none)
+    };
+    let done = restore(false);
     let done = done.await.unwrap();
     assert_eq!((done.objects, done.aside), (151, None));
     assert!(done.revision > node.raft.store.revision().0);
 
-    let again = restore(&file, Some(&passphrase), &target, false, &profile, now()).await;
+    let again = restore(false).await;
     assert!(matches!(again, Err(BackupError::Occupied { .. })));
     let raft = open(&target).await;
-    let running = restore(&file, Some(&passphrase), &target, true, &profile, now()).await;
+    let running = restore(true).await;
     assert!(matches!(running, Err(BackupError::Running { .. })));
     let mut restored = raft.store.list(&ListOptions::default()).unwrap().items;
     restored.push(
@@ -197,23 +201,29 @@ async fn what_was_saved_is_restored_whole_and_with_its_keys() {
         assert_eq!(old.unwrap(), new.unwrap(), "{name}");
     }
     assert!(!target.join("pki/server.key").exists());
-    let forced = restore(&file, Some(&passphrase), &target, true, &profile, now()).await;
+    let forced = restore(true).await;
     let aside = forced.unwrap().aside.unwrap();
     assert!(aside.join("store/db").exists() && aside.join("pki/ca.key").exists());
     // A newer signing key stays: a removed node may know the older one.
     let token_key = target.join("pki/service-accounts.key");
     std::fs::write(&token_key, "newer").unwrap();
-    let again = restore(&file, Some(&passphrase), &target, true, &profile, now()).await;
+    let again = restore(true).await;
     assert_eq!(std::fs::read(token_key).unwrap(), b"newer");
     let again = again.unwrap().aside.unwrap();
     assert!(again != aside && again.join("store/db").exists());
+
+    // Nor is it replaced when it cannot be read.
+    let unreadable = target.join("pki/service-accounts.old.json");
+    std::fs::create_dir(&unreadable).unwrap();
+    assert!(matches!(restore(true).await, Err(BackupError::File { .. })));
+    std::fs::remove_dir(unreadable).unwrap();
 
     // A damaged file does not change the existing state.
     let mut bytes = std::fs::read(&file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&file, bytes).unwrap();
-    let damaged = restore(&file, Some(&passphrase), &target, true, &profile, now()).await;
+    let damaged = restore(true).await;
     assert!(
         matches!(damaged, Err(BackupError::Damaged { .. })),
         "{damaged:?}"

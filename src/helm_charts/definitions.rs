@@ -2,7 +2,7 @@
 
 use crate::chart::GROUP;
 use coracle_client::{Client, ClientError};
-use coracle_object::json_fields::{FieldsMut, text};
+use coracle_object::json_fields::{self, FieldsMut};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitio
 /// Creates them if they are missing. Those of a cluster that came from k3s stay as they are.
 pub async fn create(client: &Client) -> Result<(), ClientError> {
     for definition in [charts(), configs()] {
-        let name = text(&definition, "/metadata/name");
+        let name = json_fields::text(&definition, "/metadata/name");
         let path = format!("{DEFINITIONS}/{name}");
         match client.send_value(Method::GET, &path, None).await {
             Ok(_) => continue,

@@ -25,6 +25,7 @@ mod remote;
 mod removal;
 mod replacing;
 mod replica;
+mod restores;
 mod services;
 mod stranger;
 mod tokens;
@@ -61,6 +62,7 @@ fn main() -> std::process::ExitCode {
         ("overlay", overlay::TESTS),
         ("replacing", replacing::TESTS),
         ("removal", removal::TESTS),
+        ("restores", restores::TESTS),
         ("hostile", hostile::TESTS),
         ("replica", replica::TESTS),
         ("services", services::TESTS),

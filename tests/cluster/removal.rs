@@ -25,7 +25,7 @@ stringData: {word: lighthouse}
 ";
 
 /// Starts a pod that mounts a Secret on this node. Returns a token bound to the pod.
-fn pod_with_token(lab: &Lab, node: usize) -> String {
+pub fn pod_with_token(lab: &Lab, node: usize) -> String {
     let (name, on, server) = (format!("pod-{node}"), &lab.nodes[node].name, &lab.nodes[0]);
     server.apply(&format!(
         r#"{{"apiVersion":"v1","kind":"Pod","metadata":{{"name":"{name}"}},"spec":{{"nodeName":"{on}",
@@ -63,7 +63,7 @@ fn start_stolen_copy(lab: &mut Lab, victim: usize) -> usize {
 }
 
 /// Calls the API at a node's address with only these credentials.
-fn kubectl_with(lab: &Lab, at: usize, papers: &[String], arguments: &[&str]) -> CommandResult {
+pub fn kubectl_with(lab: &Lab, at: usize, papers: &[String], arguments: &[&str]) -> CommandResult {
     let mut kubectl = Command::new("kubectl");
     kubectl
         .env("KUBECONFIG", "/dev/null")
@@ -75,7 +75,7 @@ fn kubectl_with(lab: &Lab, at: usize, papers: &[String], arguments: &[&str]) -> 
     run(&mut kubectl)
 }
 
-fn certificate(directory: &Path, name: &str) -> Vec<String> {
+pub fn certificate(directory: &Path, name: &str) -> Vec<String> {
     let file = |ending: &str| {
         directory
             .join(format!("{name}.{ending}"))
@@ -88,11 +88,11 @@ fn certificate(directory: &Path, name: &str) -> Vec<String> {
     ]
 }
 
-fn bearer(token: &str) -> Vec<String> {
+pub fn bearer(token: &str) -> Vec<String> {
     vec![format!("--token={token}")]
 }
 
-const WHO: &[&str] = &["auth", "whoami"];
+pub const WHO: &[&str] = &["auth", "whoami"];
 
 /// Checks that each of these credentials is accepted by all of these nodes, or refused by all.
 #[track_caller]

@@ -4,6 +4,7 @@ use super::super::Outcome;
 use super::super::connect::ClientArgs;
 use crate::backup::{RETENTION, SCHEDULE, SECRET_NAME, SECRET_NAMESPACE, SECRET_TYPE, Schedule};
 use crate::client::Client;
+use crate::object::json_fields::{FieldsMut, text};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Method;
@@ -79,7 +80,8 @@ fn fields(secret: &Value) -> Fields {
     let data = secret["data"].as_object().into_iter().flatten();
     data.filter_map(|(name, value)| {
         let bytes = STANDARD.decode(value.as_str()?).ok()?;
-        Some((name.clone(), String::from_utf8(bytes).ok()?.into()))
+        // A damaged field stays, so that it does not silently get its default.
+        Some((name.clone(), String::from_utf8_lossy(&bytes).into()))
     })
     .collect()
 }
@@ -141,7 +143,8 @@ async fn write(
     let (method, path) = match present {
         None => (Method::POST, secrets.to_owned()),
         Some(present) => {
-            secret["metadata"]["resourceVersion"] = present["metadata"]["resourceVersion"].clone();
+            let version = text(&present, "/metadata/resourceVersion");
+            secret.set(["metadata", "resourceVersion"], version);
             (Method::PUT, format!("{secrets}/{SECRET_NAME}"))
         }
     };

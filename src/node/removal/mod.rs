@@ -7,6 +7,7 @@
 mod announce;
 mod list;
 mod remove;
+mod restore;
 mod secret;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ mod tests;
 pub use announce::{AnnouncementStatus, accept_list, announce_to_peers};
 pub use list::{RemovedNode, RemovedNodes};
 pub use remove::{NodeRemover, RemovalError};
+pub use restore::{Revocations, SnapshotAccess};
 pub use secret::follow;
 
 use super::private_file;

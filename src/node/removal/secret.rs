@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const NAMESPACE: &str = "kube-system";
-const NAME: &str = "coracle-removed-nodes";
+pub(super) const NAME: &str = "coracle-removed-nodes";
 /// The Secret's type. A Secret, because permission to write ConfigMaps must not be enough to change who is a member.
 pub const TYPE: &str = "coracle.dev/removed-nodes";
 const FIELD: &str = "nodes.json";
@@ -23,7 +23,7 @@ const ATTEMPTS_MAX: usize = 8;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The list in a Secret. If it is damaged, it counts as empty and is written again.
-fn read(secret: &Secret) -> RemovedNodes {
+pub(super) fn read(secret: &Secret) -> RemovedNodes {
     let data = secret.data.as_ref().and_then(|data| data.get(FIELD));
     let list = data.map(|text| serde_json::from_slice(&text.0));
     list.and_then(Result::ok).unwrap_or_default()

@@ -1,0 +1,101 @@
+//! Restores into an empty directory, which cannot know what was removed after the snapshot.
+
+use crate::common::{CommandResult, coracle, run};
+use crate::lab::Lab;
+use crate::removal::{WHO, bearer, certificate, kubectl_with, pod_with_token};
+
+pub const TESTS: &[(&str, fn())] = &[(
+    "a_restore_keeps_out_stolen_nodes_and_revoked_tokens",
+    a_restore_keeps_out_stolen_nodes_and_revoked_tokens,
+)];
+
+fn restore(lab: &Lab, node: usize, snapshot: &str, options: &[&str]) -> CommandResult {
+    let mut command = coracle();
+    command
+        .args(["snapshot", "restore", snapshot])
+        .args(options);
+    run(command.arg("--data-dir").arg(lab.nodes[node].data_dir()))
+}
+
+fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
+    let mut lab = Lab::cluster(1, 1);
+    lab.nodes[0].apply("apiVersion: v1\nkind: Secret\nmetadata: {name: of-the-pod}\n");
+    let [server, agent] = [0, 1].map(|node| lab.nodes[node].name.clone());
+    let of_account = lab.nodes[0].kubectl(&["create", "token", "default"]).must();
+    let of_agent = [
+        certificate(&lab.nodes[1].data_dir().join("identity"), "node"),
+        bearer(&pod_with_token(&lab, 1)),
+    ];
+    let of_server = [
+        certificate(&lab.nodes[0].data_dir().join("identity"), "node"),
+        certificate(&lab.nodes[0].data_dir().join("pki"), "admin"),
+        bearer(of_account.stdout.trim()),
+    ];
+    let tokens = |lab: &Lab, node: usize| -> Vec<String> {
+        let listed = lab.nodes[node]
+            .coracle(&["token", "list", "--no-headers"])
+            .must();
+        let ids = listed
+            .stdout
+            .lines()
+            .filter_map(|line| line.split(' ').next());
+        ids.map(str::to_owned).collect()
+    };
+    let used = tokens(&lab, 0).remove(0);
+    lab.token(&[]);
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = directory.path().join("before").display().to_string();
+    lab.nodes[0]
+        .coracle(&["snapshot", "save", &snapshot])
+        .must();
+    lab.nodes[1].stop();
+    lab.nodes[0].stop();
+    let new = lab.add_node();
+    let assert_accepted = |lab: &Lab, all: &[Vec<String>], expected: bool| {
+        for credentials in all {
+            let result = kubectl_with(lab, new, credentials, WHO);
+            assert_eq!(result.ok, expected, "{credentials:?}: {}", result.stderr);
+        }
+    };
+
+    restore(&lab, new, &snapshot, &["--stolen=typo"]).must_fail_with("has no node typo");
+    restore(&lab, new, &snapshot, &[])
+        .must_say("Warning")
+        .must_say(&format!("node {server} (server)"))
+        .must_say(&format!("node {agent} (agent)"))
+        .must_say(&format!("join token {used}"));
+    let revoked = restore(&lab, new, &snapshot, &["--force", "--revoke-tokens"]).must();
+    assert!(
+        !revoked.stdout.contains("  join token"),
+        "{}",
+        revoked.stdout
+    );
+
+    // An agent takes its pods and its own token with it. The others' credentials stay.
+    restore(&lab, new, &snapshot, &["--force", "--stolen", &agent]).must();
+    let list = std::fs::read_to_string(lab.nodes[new].data_dir().join("removed-nodes.json"));
+    assert!(
+        list.unwrap().contains(&agent),
+        "not rejected from the start"
+    );
+    lab.nodes[new].up();
+    assert_accepted(&lab, &of_agent, false);
+    assert_accepted(&lab, &of_server, true);
+    let left = tokens(&lab, new);
+    assert!(left.len() == 1 && !left.contains(&used), "{left:?}");
+
+    // A server had the authority's key.
+    lab.nodes[new].stop();
+    restore(&lab, new, &snapshot, &["--force", "--stolen", &server])
+        .must_say("new certificate authority");
+    lab.nodes[new].up();
+    assert_accepted(&lab, &of_agent, false);
+    assert_accepted(&lab, &of_server, false);
+    assert_eq!(tokens(&lab, new), Vec::<String>::new());
+    let token = lab.nodes[new].coracle(&["token", "create"]).must().stdout;
+    let joining = lab.add_node();
+    lab.join(joining, new, token.trim(), "agent");
+    let ready = "{.status.conditions[?(@.type==\"Ready\")].status}";
+    let node = format!("node/{}", lab.nodes[joining].name);
+    lab.nodes[new].wait_for("default", &node, ready, "True");
+}
