@@ -1,8 +1,8 @@
 //! Kills the real log and sled at every sync, rename, unlink and truncation of several workloads. The store must open
 //! afterwards, without a repair, and have every acknowledged write.
 //!
-//! A workload is run again for each of its calls, from a copy of the same directory, so each is short. Write number `n`
-//! gets revision `n` and has a known key and value: a store's revision says exactly what it must contain.
+//! A first run lists the calls of a workload. It is run again for each, from a copy of the same directory. Write number
+//! `n` gets revision `n` and has a known key and value: a store's revision says exactly what it must contain.
 
 use crate::kill_switch;
 use crate::semantics::{commit, profile, put, runtime};
@@ -15,11 +15,10 @@ use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Output};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// If this variable is `WORKLOAD STEP NUMBER`, this binary runs that step in its working directory.
+/// If this variable is `WORKLOAD STEP ARGUMENT`, this binary runs that step in its working directory.
 pub const CHILD: &str = "CORACLE_CRASH_POINT";
 
 /// Runs at a time. They also wait for heartbeats.
@@ -239,16 +238,16 @@ impl Cluster {
 }
 
 pub fn child(task: &str) -> ! {
-    let [workload, step, number] = task.split(' ').collect::<Vec<_>>()[..] else {
+    let [workload, step, argument] = task.split(' ').collect::<Vec<_>>()[..] else {
         panic!("{CHILD}={task}");
     };
     let workload = WORKLOADS
         .into_iter()
         .find(|one| format!("{one:?}") == workload);
-    let (workload, number) = (workload.unwrap(), number.parse::<u64>().unwrap());
+    let workload = workload.unwrap();
     if step == "run" {
         let stall = if workload == SlowSnapshot { 50 } else { 0 };
-        kill_switch::arm(number as usize, Duration::from_millis(stall));
+        kill_switch::arm(argument.to_owned(), Duration::from_millis(stall));
     }
     // The log warns when it repairs itself.
     let warnings = tracing_subscriber::fmt().with_env_filter("coracle_raft::log=warn");
@@ -260,7 +259,7 @@ pub fn child(task: &str) -> ! {
             match step {
                 "prepare" => cluster.prepare().await,
                 "run" => cluster.run().await,
-                _ => cluster.check(number).await,
+                _ => cluster.check(argument.parse().unwrap()).await,
             }
         };
         tokio::time::timeout(STEP_TIMEOUT, work).await.unwrap();
@@ -268,19 +267,17 @@ pub fn child(task: &str) -> ! {
     std::process::exit(0)
 }
 
-fn start(workload: Workload, step: &str, number: usize, dir: &Path) -> Output {
+fn start(workload: Workload, step: &str, argument: &str, dir: &Path) -> Output {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.env(CHILD, format!("{workload:?} {step} {number}"));
+    command.env(CHILD, format!("{workload:?} {step} {argument}"));
     command.current_dir(dir).output().unwrap()
 }
 
-/// The rest of the last line with this prefix.
-fn last_printed(output: &Output, prefix: &str) -> Option<String> {
+/// The rest of each line with this prefix.
+fn printed(output: &Output, prefix: &str) -> Vec<String> {
     let text = String::from_utf8_lossy(&output.stdout);
-    let mut lines = text.lines().rev();
-    lines
-        .find_map(|line| line.strip_prefix(prefix))
-        .map(str::to_owned)
+    let lines = text.lines().filter_map(|line| line.strip_prefix(prefix));
+    lines.map(str::to_owned).collect()
 }
 
 #[track_caller]
@@ -298,61 +295,75 @@ fn directory() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").unwrap()
 }
 
-/// Returns the name of the call, or `None` if the workload has fewer calls.
-fn crash_at(workload: Workload, number: usize, base: &Path, written: usize) -> Option<String> {
+/// Runs the workload on a copy of `base`, which has `written` writes, until `call`. Then checks the store.
+fn run_until(workload: Workload, call: &str, base: &Path, written: &str) -> Output {
     let dir = directory();
     let copied = Command::new("cp")
         .arg("-aT")
         .args([base, dir.path()])
         .status();
     assert!(copied.unwrap().success());
-    let run = start(workload, "run", number, dir.path());
-    let call = last_printed(&run, "call ");
-    let context = format!("{workload:?}, call {number} ({call:?})");
+    let run = start(workload, "run", call, dir.path());
+    let context = format!("{workload:?}, killed at {call}");
     if run.status.signal() != Some(libc::SIGKILL) {
         assert_clean(&run, &context);
     }
-    let acknowledged = last_printed(&run, "acknowledged ").map_or(written, |n| n.parse().unwrap());
+    let acknowledged = printed(&run, "acknowledged ").pop();
+    let acknowledged = acknowledged.as_deref().unwrap_or(written);
     assert_clean(
         &start(workload, "check", acknowledged, dir.path()),
         &context,
     );
-    call
+    run
+}
+
+/// Returns the calls at which the workload was killed. Timing changes the number of calls a little, so a run may lack
+/// the last ones of the list, or have more, which are added.
+fn kill_at_each_call(workload: Workload) -> Vec<String> {
+    let base = directory();
+    let mut written = "0".to_owned();
+    if workload != Create {
+        let prepared = start(workload, "prepare", "", base.path());
+        assert_clean(&prepared, &format!("preparing {workload:?}"));
+        written = printed(&prepared, "acknowledged ").pop().unwrap();
+    }
+    let run = |call: &str| run_until(workload, call, base.path(), &written);
+    let listed = printed(&run("none"), "call ");
+    let is_tried: Mutex<BTreeMap<String, bool>> =
+        Mutex::new(listed.into_iter().map(|call| (call, false)).collect());
+    let next = || {
+        let mut is_tried = is_tried.lock().unwrap();
+        let (call, is_tried) = is_tried.iter_mut().find(|(_, is_tried)| !**is_tried)?;
+        *is_tried = true;
+        Some(call.clone())
+    };
+    let work = || {
+        let mut killed = Vec::new();
+        while let Some(call) = next() {
+            let output = run(&call);
+            killed.extend(printed(&output, "killed at "));
+            for call in printed(&output, "call ") {
+                is_tried.lock().unwrap().entry(call).or_default();
+            }
+        }
+        killed
+    };
+    std::thread::scope(|scope| {
+        let threads = [(); THREADS].map(|()| scope.spawn(work));
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().unwrap())
+            .collect()
+    })
 }
 
 pub fn kill_at_every_sync() {
     let mut calls = BTreeMap::<String, usize>::new();
     for workload in WORKLOADS {
-        let base = directory();
-        let mut written = 0;
-        if workload != Create {
-            let prepared = start(workload, "prepare", 0, base.path());
-            assert_clean(&prepared, &format!("preparing {workload:?}"));
-            written = last_printed(&prepared, "acknowledged ")
-                .unwrap()
-                .parse()
-                .unwrap();
-        }
-        let next = AtomicUsize::new(0);
-        let crash = || {
-            crash_at(
-                workload,
-                next.fetch_add(1, Ordering::Relaxed),
-                base.path(),
-                written,
-            )
-        };
-        let found: Vec<String> = std::thread::scope(|scope| {
-            let threads = [(); THREADS]
-                .map(|()| scope.spawn(|| std::iter::from_fn(crash).collect::<Vec<_>>()));
-            threads
-                .into_iter()
-                .flat_map(|thread| thread.join().unwrap())
-                .collect()
-        });
-        println!("{workload:?}: {} crash points", found.len());
-        for call in found {
-            *calls.entry(call).or_default() += 1;
+        let killed = kill_at_each_call(workload);
+        println!("{workload:?}: {} crash points", killed.len());
+        for (name, _) in killed.iter().filter_map(|call| call.split_once('#')) {
+            *calls.entry(name.to_owned()).or_default() += 1;
         }
     }
     println!("{} crash points: {calls:?}", calls.values().sum::<usize>());

@@ -1,4 +1,4 @@
-//! Kills this process when one of its threads is about to make the n-th system call that orders writes on a disk.
+//! Kills this process when one of its threads is about to make a chosen sync, rename, unlink or truncation.
 //!
 //! The kernel reports the calls (seccomp_unotify(2), Linux 5.5), so those of sled and other libraries count too.
 
@@ -7,6 +7,7 @@
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use std::collections::BTreeMap;
 use std::os::fd::RawFd;
 use std::time::Duration;
 use syscalls::Sysno;
@@ -18,18 +19,23 @@ const CALLS: &str = "fsync fdatasync sync_file_range sync_file_range2 arm_sync_f
 nix::ioctl_readwrite!(receive, b'!', 0, libc::seccomp_notif);
 nix::ioctl_readwrite!(respond, b'!', 1, libc::seccomp_notif_resp);
 
-/// Call it before other threads start. The call with this number, from 0, is printed as `call NAME` and never made. It
-/// hangs for `stall` before the kill, while the other threads go on.
-pub fn arm(number: usize, stall: Duration) {
+/// Call it before other threads start. Prints `call NAME#N` for the n-th call with a name. The one that is `fatal` is
+/// printed as `killed at NAME#N`, and never made: it hangs for `stall` before the kill, while the other threads go on.
+pub fn arm(fatal: String, stall: Duration) {
     let listener = install_filter();
     std::thread::spawn(move || {
-        for count in 0.. {
+        let mut counts = BTreeMap::<i32, usize>::new();
+        loop {
             let call = next_call(listener);
-            if count != number {
+            let count = counts.entry(call.data.nr).or_default();
+            *count += 1;
+            let name = format!("{}#{count}", Sysno::from(call.data.nr));
+            if name != fatal {
+                println!("call {name}");
                 allow(listener, call.id);
                 continue;
             }
-            println!("call {}", Sysno::from(call.data.nr));
+            println!("killed at {name}");
             let die = || kill(Pid::this(), Signal::SIGKILL).unwrap();
             if stall.is_zero() {
                 die();
