@@ -56,7 +56,20 @@ impl MessageHandler {
 
     /// Answers a message from the member `from`, whose identity the caller has verified.
     pub async fn handle(&self, from: NodeId, request: Bytes) -> Bytes {
-        let answer = match wire::decode::<Request>(&request) {
+        self.answer(from, &request, |_| true).await
+    }
+
+    /// Like [`MessageHandler::handle`], for a message from a witness.
+    pub async fn handle_witness(&self, from: NodeId, request: Bytes) -> Bytes {
+        self.answer(from, &request, Request::is_open_to_witnesses)
+            .await
+    }
+
+    async fn answer(&self, from: NodeId, request: &[u8], allows: fn(&Request) -> bool) -> Bytes {
+        let answer = match wire::decode::<Request>(request) {
+            Some(request) if !allows(&request) => Answer::Refused(Refusal::Unfit(
+                "a witness may only vote and pass on log entries".to_owned(),
+            )),
             Some(request) => {
                 self.parts.core.peers.activity.record_message(from);
                 self.parts.respond(from, request).await

@@ -55,6 +55,29 @@ pub enum Request {
     Promise { vote: Vote<NodeId> },
 }
 
+impl Request {
+    /// Whether a witness needs the message: to join, to vote, or to lead until a server has its entries.
+    pub fn is_open_to_witnesses(&self) -> bool {
+        match self {
+            Request::Append(_)
+            | Request::Vote { .. }
+            | Request::PreVote { .. }
+            | Request::Beat { .. }
+            | Request::Confirm { .. }
+            | Request::Promise { .. }
+            | Request::ReadPoint
+            | Request::HandOver { .. }
+            | Request::Held { .. } => true,
+            // As another kind of member it would be sent all objects.
+            Request::Admit(member) => member.witness,
+            Request::Write(_)
+            | Request::Change(_)
+            | Request::SnapshotBegin { .. }
+            | Request::SnapshotChunk { .. } => false,
+        }
+    }
+}
+
 /// An operator's change of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
@@ -153,5 +176,31 @@ mod tests {
         assert!(!is_valid(&newer));
         assert!(!is_valid(&[VERSION, 200]));
         assert!(!is_valid(&[]));
+    }
+
+    #[test]
+    fn a_witness_neither_writes_nor_becomes_a_server() {
+        let member = |witness| Member {
+            witness,
+            ..Member::default()
+        };
+        let (vote, meta) = (Vote::new(1, 2), SnapshotMeta::default());
+        for (request, expected) in [
+            (Request::Admit(member(true)), true),
+            (Request::ReadPoint, true),
+            (Request::HandOver { vote }, true),
+            (Request::Admit(member(false)), false),
+            (
+                Request::Write(Proposal {
+                    txns: Vec::new().into(),
+                    mark: crate::ProposedFlag::default(),
+                }),
+                false,
+            ),
+            (Request::Change(Change::Remove(1)), false),
+            (Request::SnapshotBegin { vote, meta }, false),
+        ] {
+            assert_eq!(request.is_open_to_witnesses(), expected, "{request:?}");
+        }
     }
 }
