@@ -1,11 +1,10 @@
 //! Accepts TCP connections, with a limit on their number.
 
+use super::{ConnectionLimit, Socket};
 use socket2::{SockRef, TcpKeepalive};
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -13,31 +12,35 @@ use tokio_util::task::TaskTracker;
 const KEEPALIVE_IDLE: Duration = Duration::from_mins(1);
 /// Delay after an error. Usually the process is out of file descriptors, until connections close.
 const ERROR_DELAY: Duration = Duration::from_millis(100);
+/// Connections that wait in the kernel's queue. When it is full, new clients wait seconds for their next attempt.
+const BACKLOG: i32 = 1024;
 
-/// Serves each connection of `listener` until `stop`. A connection counts against the limit `room` as long as `serve`
-/// holds its permit; further ones wait in the kernel's backlog. After `stop`, open connections have `drain` to finish.
+/// Serves each connection of `listener` until `stop`. A connection counts against `limit` until its socket is dropped,
+/// and its task ends when it is evicted. After `stop`, open connections have `drain` to finish.
 pub async fn accept<F>(
     listener: TcpListener,
-    room: Arc<Semaphore>,
+    limit: ConnectionLimit,
     drain: Duration,
     stop: CancellationToken,
-    serve: impl Fn(TcpStream, SocketAddr, OwnedSemaphorePermit) -> F,
+    serve: impl Fn(Socket, SocketAddr) -> F,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
+    let _ = SockRef::from(&listener).listen(BACKLOG);
     let connections = TaskTracker::new();
-    let next = async || {
-        // The semaphore is never closed.
-        let place = room.clone().acquire_owned().await.ok()?;
-        Some((place, listener.accept().await))
-    };
-    while let Some(Some((place, accepted))) = stop.run_until_cancelled(next()).await {
+    while let Some(accepted) = stop.run_until_cancelled(next(&listener, &limit)).await {
         match accepted {
             Ok((socket, address)) => {
-                let _ = socket.set_nodelay(true);
-                let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE);
-                let _ = SockRef::from(&socket).set_tcp_keepalive(&keepalive);
-                connections.spawn(serve(socket, address, place));
+                let connection = socket.connection();
+                // Boxed, because an async block would hold the large future twice.
+                let serving = Box::pin(serve(socket, address));
+                connections.spawn(async move {
+                    tokio::select! {
+                        biased;
+                        () = serving => {}
+                        () = connection.closed() => {}
+                    }
+                });
             }
             Err(error) => {
                 tracing::warn!("cannot accept a connection: {error}");
@@ -47,4 +50,19 @@ pub async fn accept<F>(
     }
     connections.close();
     let _ = tokio::time::timeout(drain, connections.wait()).await;
+}
+
+async fn next(
+    listener: &TcpListener,
+    limit: &ConnectionLimit,
+) -> std::io::Result<(Socket, SocketAddr)> {
+    let (stream, address) = listener.accept().await?;
+    let _ = stream.set_nodelay(true);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE);
+    let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
+    let source = match address.ip() {
+        IpAddr::V4(source) => source.to_ipv6_mapped(),
+        IpAddr::V6(source) => source,
+    };
+    Ok((limit.admit(stream, source.to_bits()).await, address))
 }

@@ -1,10 +1,16 @@
 //! Accepts and serves incoming connections, for every socket of the node.
 //!
 //! [`accept`] runs one task per connection, [`http::serve`] handles HTTP requests. The number of connections is
-//! limited, idle ones time out, and all are closed when the node stops.
+//! limited, and at the limit those that are not protected make room for new ones. Idle connections time out, and all
+//! are closed when the node stops.
 
 mod accept;
+pub mod body;
 pub mod http;
+mod limit;
+mod socket;
 mod unread_body;
 
 pub use accept::accept;
+pub use limit::ConnectionLimit;
+pub use socket::{Connection, Protection, Socket};

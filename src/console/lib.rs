@@ -7,7 +7,9 @@ use axum::body::Body;
 use flate2::read::GzDecoder;
 use http::header::{self, HeaderMap, HeaderName};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
+use std::collections::BTreeMap;
 use std::io::Read;
+use std::sync::LazyLock;
 
 struct Pages {
     /// Changes with every file. The first page names it in the paths of the others, which browsers can therefore keep.
@@ -69,6 +71,17 @@ pub fn respond<B>(request: &Request<B>) -> Response<Body> {
     response
 }
 
+/// The uncompressed files by name, for the rare clients without gzip. Shared, so that answers which anonymous clients
+/// leave unread hold no memory.
+static PLAIN: LazyLock<BTreeMap<&str, Vec<u8>>> = LazyLock::new(|| {
+    let plain = |file: &File| {
+        let mut content = Vec::new();
+        GzDecoder::new(file.gzip).read_to_end(&mut content).ok()?;
+        Some((file.name, content))
+    };
+    PAGES.files.iter().filter_map(plain).collect()
+});
+
 fn send(file: &File, request: &HeaderMap) -> Response<Body> {
     let accepted = request.get(header::ACCEPT_ENCODING);
     let accepts_gzip = accepted.is_some_and(|value| {
@@ -78,10 +91,9 @@ fn send(file: &File, request: &HeaderMap) -> Response<Body> {
     let mut response = if accepts_gzip {
         answer(StatusCode::OK, Body::from(file.gzip))
     } else {
-        let mut content = Vec::new();
-        match GzDecoder::new(file.gzip).read_to_end(&mut content) {
-            Ok(_) => answer(StatusCode::OK, Body::from(content)),
-            Err(_) => return answer(StatusCode::INTERNAL_SERVER_ERROR, Body::empty()),
+        match PLAIN.get(file.name) {
+            Some(content) => answer(StatusCode::OK, Body::from(content.as_slice())),
+            None => return answer(StatusCode::INTERNAL_SERVER_ERROR, Body::empty()),
         }
     };
     let headers = response.headers_mut();

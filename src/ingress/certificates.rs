@@ -37,7 +37,7 @@ pub enum CertificateError {
 pub fn parse(secret: &Value) -> Result<Arc<CertifiedKey>, CertificateError> {
     let (certificate, key) = ("tls.crt", "tls.key");
     let bytes = |name: &'static str| {
-        let encoded = secret["data"][name].as_str();
+        let encoded = secret["data"].get(name).and_then(Value::as_str);
         let encoded = encoded.ok_or(CertificateError::Missing(name))?;
         let wrong = |cause: &dyn std::fmt::Display| CertificateError::Pem(name, cause.to_string());
         STANDARD.decode(encoded).map_err(|cause| wrong(&cause))

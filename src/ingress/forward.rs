@@ -5,6 +5,7 @@ use super::headers::{self, Client};
 use super::retry_body::RetryBody;
 use super::routes::Routes;
 use axum::body::Body;
+use coracle_connections::{Connection, Protection};
 use coracle_network::catalog::Catalog;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderValue, Request, Response, StatusCode, Uri, Version, header};
@@ -16,7 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::watch;
 
 /// Timeout for connecting. A running endpoint accepts at once, even over a slow link.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,8 +36,7 @@ pub struct Origin {
     pub is_secure: bool,
     /// The ingress' own port.
     pub port: u16,
-    /// Counts against the connection limit until everything of the connection has ended.
-    pub permit: Arc<OwnedSemaphorePermit>,
+    pub connection: Connection,
 }
 
 pub struct Forwarder {
@@ -133,7 +133,7 @@ impl Forwarder {
             };
             let endpoint = hyper::upgrade::on(&mut response);
             headers::set_upgrade(response.headers_mut(), protocol);
-            tokio::spawn(tunnel(client, endpoint, origin.permit.clone()));
+            tokio::spawn(tunnel(client, endpoint, origin.connection.protect()));
         }
         Ok(response)
     }
@@ -217,7 +217,7 @@ fn cause_of(error: &legacy::Error) -> String {
 async fn tunnel(
     client: hyper::upgrade::OnUpgrade,
     endpoint: hyper::upgrade::OnUpgrade,
-    _permit: Arc<OwnedSemaphorePermit>,
+    _protection: Protection,
 ) {
     let (client, endpoint) = match tokio::try_join!(client, endpoint) {
         Ok(both) => both,

@@ -45,7 +45,7 @@ pub struct Deps {
     pub catalog: Catalog,
     pub http: TcpListener,
     pub https: TcpListener,
-    /// Limit of connections. Further ones wait until others end.
+    /// Limit of connections. At the limit, connections without a request in progress make room.
     pub connections_max: usize,
 }
 
@@ -62,7 +62,7 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
     let (routes, receiver) = watch::channel(Arc::default());
     let tls = certificates::server_config(certificates.clone());
     let forwarder = Arc::new(forward::Forwarder::new(receiver, parts.catalog));
-    let limit = listen::connection_limit(parts.connections_max);
+    let limit = coracle_connections::ConnectionLimit::new(parts.connections_max);
     let watching = sync::run(parts.client.clone(), routes, certificates, stop.clone());
     tokio::join!(
         watching,

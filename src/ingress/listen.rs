@@ -1,14 +1,13 @@
 //! The ingress' listening sockets and the limits for its clients.
 
 use super::forward::{Forwarder, Origin};
-use coracle_connections::accept;
 use coracle_connections::http::{CloseReason, ConnectionLimits, handshake, serve as serve_http};
+use coracle_connections::{ConnectionLimit, accept, body};
 use rustls::ServerConfig;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 const LIMITS: ConnectionLimits = ConnectionLimits {
@@ -18,13 +17,6 @@ const LIMITS: ConnectionLimits = ConnectionLimits {
     head: Some((32 * 1024, 100)),
     drain: Duration::from_secs(3),
 };
-
-/// Limit of connections for all sockets together.
-pub type ConnectionLimit = Arc<Semaphore>;
-
-pub fn connection_limit(connections_max: usize) -> ConnectionLimit {
-    Arc::new(Semaphore::new(connections_max))
-}
 
 /// Serves connections until `stop`, with TLS if `tls` is given.
 pub async fn serve(
@@ -41,12 +33,12 @@ pub async fn serve(
         limit,
         LIMITS.drain * 2,
         stop,
-        |socket, address, slot| {
+        |socket, address| {
             let origin = Origin {
                 address,
                 is_secure: tls.is_some(),
                 port,
-                permit: Arc::new(slot),
+                connection: socket.connection(),
             };
             let (tls, forwarder, stop) = (tls.clone(), forwarder.clone(), last_call.clone());
             async move {
@@ -74,7 +66,12 @@ async fn connection(
 ) -> Result<(), CloseReason> {
     let answer = |request| {
         let (forwarder, origin) = (forwarder.clone(), origin.clone());
-        async move { forwarder.handle(request, &origin).await }
+        // Clients of the ingress have no credentials, so only connections with a request in progress are protected.
+        let protection = origin.connection.protect();
+        async move {
+            let response = forwarder.handle(request, &origin).await;
+            response.map(|content| body::holding(content, protection))
+        }
     };
     serve_http(stream, LIMITS, answer, std::future::pending(), stop).await
 }

@@ -68,7 +68,9 @@ impl Routes {
 
     fn add(&mut self, ingress: &Value) {
         let namespace = text(ingress, "/metadata/namespace");
-        let fallback = backend(&ingress["spec"]["defaultBackend"], namespace);
+        let fallback = ingress["spec"]
+            .get("defaultBackend")
+            .and_then(|default| backend(default, namespace));
         if let Some(fallback) = &fallback {
             self.any.fallback.get_or_insert_with(|| fallback.clone());
         }

@@ -135,7 +135,7 @@ async fn start() -> Ingress {
     for tls in [None, Some(certificates::server_config(resolver))] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         addresses.push(listener.local_addr().unwrap());
-        let limit = listen::connection_limit(8);
+        let limit = coracle_connections::ConnectionLimit::new(8);
         tokio::spawn(listen::serve(
             listener,
             tls,
@@ -280,4 +280,21 @@ async fn tls_uses_the_secret_and_http2() {
             assert!(body.contains(part), "{body}");
         }
     }
+}
+
+#[tokio::test]
+async fn idle_connections_make_room() {
+    let ingress = start().await;
+    let mut idle = Vec::new();
+    for number in 0..24 {
+        let mut socket = TcpStream::connect(ingress.http).await.unwrap();
+        if number % 2 == 0 {
+            socket.write_all(b"GET / HTTP/1.1\r\nhost:").await.unwrap();
+        }
+        idle.push(socket);
+    }
+    let asking = ask(&ingress, request("/").body(Body::empty()).unwrap());
+    // Idle connections time out after 30 s.
+    let answer = tokio::time::timeout(std::time::Duration::from_secs(20), asking);
+    assert_eq!(answer.await.unwrap().0, StatusCode::OK);
 }

@@ -46,7 +46,7 @@ async fn connect_upgraded(client: OnUpgrade, backend: OnUpgrade) {
 /// Copies bytes in both directions. When one side ends normally, the end is passed on and the other direction gets
 /// [`LINGER`] to finish. After an error both connections are dropped without a normal end, so that neither side takes
 /// truncated data for complete.
-async fn copy_both_ways<A, B>(client: A, backend: B) -> io::Result<()>
+pub async fn copy_both_ways<A, B>(client: A, backend: B) -> io::Result<()>
 where
     A: AsyncRead + AsyncWrite,
     B: AsyncRead + AsyncWrite,

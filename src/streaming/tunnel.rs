@@ -110,12 +110,12 @@ where
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         ready!(Pin::new(&mut self.socket).poll_ready(context)).map_err(other)?;
-        let count = bytes.len().min(MESSAGE_BYTES);
-        let message = M::binary(Bytes::copy_from_slice(&bytes[..count]));
+        let bytes = bytes.get(..MESSAGE_BYTES).unwrap_or(bytes);
+        let message = M::binary(Bytes::copy_from_slice(bytes));
         Pin::new(&mut self.socket)
             .start_send(message)
             .map_err(other)?;
-        Poll::Ready(Ok(count))
+        Poll::Ready(Ok(bytes.len()))
     }
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.socket)

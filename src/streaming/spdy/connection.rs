@@ -366,13 +366,13 @@ impl Connection {
             .sendable_bytes(id)
             .min(data.len())
             .min(super::frame::DATA_BYTES_MAX);
-        if count == 0 {
+        let Some(data @ [_, ..]) = data.get(..count) else {
             return 0;
-        }
+        };
         if let Some(stream) = self.open_streams.get_mut(&id) {
             stream.send_window -= count as i64;
         }
-        write_data(&mut self.output, id, &data[..count], false);
+        write_data(&mut self.output, id, data, false);
         count
     }
 

@@ -80,6 +80,10 @@ chunked,text/html,image/png,image/jpg,image/gif,application/xml,application/xhtm
 publicprivatemax-age=gzip,deflate,sdchcharset=utf-8charset=iso-8859-1,utf-,*,enq=0.";
 
 /// Writes the dictionary to the start of `window`; returns its length.
+#[expect(
+    clippy::indexing_slicing,
+    reason = "the dictionary is constant, and far smaller than a window"
+)]
 pub fn write(window: &mut [u8]) -> usize {
     let mut at = 0;
     let mut put = |bytes: &[u8]| {

@@ -124,7 +124,8 @@ impl Decoder {
                 }
                 return Ok(Some(frame));
             }
-            let Some(head) = self.buffer_until(HEAD_BYTES, input) else {
+            let head = self.buffer_until(HEAD_BYTES, input);
+            let Some(&head) = head.and_then(<[u8]>::first_chunk::<HEAD_BYTES>) else {
                 return Ok(None);
             };
             let word = u32::from_be_bytes([head[0], head[1], head[2], head[3]]);
@@ -295,7 +296,9 @@ pub fn write_control(out: &mut BytesMut, control: &Control) {
         Control::Unknown => {}
     }
     let length = (out.len() - start - HEAD_BYTES) as u32;
-    out[start + 5..start + HEAD_BYTES].copy_from_slice(&length.to_be_bytes()[1..]);
+    #[expect(clippy::indexing_slicing, reason = "the head was written above")]
+    let field = &mut out[start + 5..start + HEAD_BYTES];
+    field.copy_from_slice(&length.to_be_bytes()[1..]);
 }
 
 /// Longest data frame: the length has 24 bits.
@@ -303,7 +306,7 @@ pub const DATA_BYTES_MAX: usize = (1 << 24) - 1;
 
 /// Appends a data frame of at most [`DATA_BYTES_MAX`] bytes; the caller has to split longer data.
 pub fn write_data(out: &mut BytesMut, stream: u32, data: &[u8], fin: bool) {
-    let data = &data[..data.len().min(DATA_BYTES_MAX)];
+    let data = data.get(..DATA_BYTES_MAX).unwrap_or(data);
     out.put_u32(stream & STREAM_MASK);
     out.put_u32(data.len() as u32 | u32::from(fin) << 24);
     out.put_slice(data);

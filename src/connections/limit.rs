@@ -1,0 +1,189 @@
+//! Limits the number of connections. At the limit, an unprotected connection is evicted for each new one.
+//!
+//! A connection is unprotected until its server decides otherwise: the API protects those of authenticated clients,
+//! the ingress those with a request in progress.
+
+use super::socket::{Candidate, Connection, Socket};
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// A new connection is not evicted for this long per connection of the limit, so that a burst of clients waits instead
+/// of evicting each other. A flood still passes at 1,000 connections a second.
+const GRACE_PER_CONNECTION: Duration = Duration::from_millis(1);
+const GRACE_MIN: Duration = Duration::from_millis(100);
+/// How often a waiting connection looks for one to evict.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(25);
+/// So many unprotected connections of one host are normal: a browser opens six.
+const USUAL_PER_SOURCE: usize = 8;
+/// Unprotected connections that may send a large request head. Each takes up to about 1 MiB.
+const LARGE_INPUTS_MAX: usize = 8;
+
+/// Clones share the limit.
+#[derive(Clone)]
+pub struct ConnectionLimit(Arc<Shared>);
+
+struct Shared {
+    permits: Arc<Semaphore>,
+    large_inputs: Arc<Semaphore>,
+    grace: Duration,
+    /// Includes closed ones until the list is full.
+    connections: Mutex<Vec<Connection>>,
+    /// Held by the first waiting connection, so that one connection is evicted for each.
+    queue: tokio::sync::Mutex<()>,
+}
+
+impl ConnectionLimit {
+    pub fn new(connections_max: usize) -> ConnectionLimit {
+        let count = u32::try_from(connections_max).unwrap_or(u32::MAX);
+        let grace = GRACE_PER_CONNECTION.saturating_mul(count).max(GRACE_MIN);
+        ConnectionLimit::with_grace(connections_max, grace)
+    }
+
+    /// `grace`: how long a connection is not evicted after it was accepted or last protected.
+    pub fn with_grace(connections_max: usize, grace: Duration) -> ConnectionLimit {
+        ConnectionLimit(Arc::new(Shared {
+            permits: Arc::new(Semaphore::new(connections_max)),
+            large_inputs: Arc::new(Semaphore::new(LARGE_INPUTS_MAX)),
+            grace,
+            connections: Mutex::default(),
+            queue: tokio::sync::Mutex::default(),
+        }))
+    }
+
+    /// Waits until there is room for a connection from the host `source`, and counts it.
+    pub async fn admit(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        source: u128,
+    ) -> Socket {
+        let shared = &self.0;
+        let _first = shared.queue.lock().await;
+        let permit = loop {
+            if shared.permits.available_permits() == 0 {
+                self.evict(None, shared.grace);
+            }
+            let acquiring = shared.permits.clone().acquire_owned();
+            if let Ok(permit) = timeout(EVICTION_INTERVAL, acquiring).await {
+                // The semaphore is never closed.
+                break permit.ok();
+            }
+        };
+        let large_inputs = shared.large_inputs.clone();
+        let socket = Socket::new(Box::new(stream), source, permit, large_inputs);
+        let mut connections = self.connections();
+        if connections.len() == connections.capacity() {
+            connections.retain(Connection::is_counted);
+        }
+        connections.push(socket.connection());
+        socket
+    }
+
+    /// Closes one connection that has been unprotected for `grace`, of `source` if given. Returns whether there was
+    /// one.
+    pub fn evict(&self, source: Option<u128>, grace: Duration) -> bool {
+        let connections = self.connections();
+        let candidates: Vec<(Candidate, &Connection)> = connections
+            .iter()
+            .filter_map(|connection| Some((connection.candidate()?, connection)))
+            .filter(|(candidate, _)| source.is_none_or(|source| source == candidate.source))
+            .collect();
+        let victim = choose(&candidates).filter(|(victim, _)| victim.since.elapsed() >= grace);
+        victim.map(|(_, connection)| connection.close()).is_some()
+    }
+
+    fn connections(&self) -> MutexGuard<'_, Vec<Connection>> {
+        let connections = self.0.connections.lock();
+        connections.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The oldest candidate of the largest group with the same source and progress. So a flood evicts its own connections,
+/// not a slow client's handshake.
+fn choose<T>(candidates: &[(Candidate, T)]) -> Option<&(Candidate, T)> {
+    let group = |candidate: &Candidate| (candidate.source, candidate.was_answered);
+    let mut sizes = HashMap::new();
+    for (candidate, _) in candidates {
+        *sizes.entry(group(candidate)).or_insert(0) += 1;
+    }
+    candidates.iter().min_by_key(|(candidate, _)| {
+        let size = sizes.get(&group(candidate)).copied();
+        (Reverse(size.max(Some(USUAL_PER_SOURCE))), candidate.since)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::socket::SMALL_INPUT_BYTES;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+    use tokio::time::Instant;
+
+    async fn connect(limit: &ConnectionLimit, source: u128) -> (Socket, DuplexStream) {
+        let (client, server) = tokio::io::duplex(2 * SMALL_INPUT_BYTES);
+        let socket = limit.admit(server, source).await;
+        tokio::time::advance(Duration::from_millis(1)).await;
+        (socket, client)
+    }
+
+    fn is_open((socket, _): &(Socket, DuplexStream)) -> bool {
+        socket.connection().is_counted()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_oldest_unprotected_connection_makes_room() {
+        let (limit, start) = (ConnectionLimit::new(3), Instant::now());
+        let authenticated = connect(&limit, 1).await;
+        authenticated.0.connection().protect_until_closed();
+        let (mut older, mut client) = connect(&limit, 1).await;
+        let reading = tokio::spawn(async move { older.read_u8().await });
+        let younger = connect(&limit, 1).await;
+        let newest = connect(&limit, 1).await;
+        assert!(start.elapsed() >= GRACE_MIN);
+        assert!(reading.await.unwrap().is_err());
+        assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
+        assert!([&authenticated, &younger, &newest].into_iter().all(is_open));
+
+        let requests = [&younger, &newest].map(|(socket, _)| socket.connection().protect());
+        let mut waiting = std::pin::pin!(connect(&limit, 1));
+        assert!(timeout(GRACE_MIN * 9, &mut waiting).await.is_err());
+        drop(requests);
+        waiting.await;
+        assert!(is_open(&authenticated));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_evicts_its_own_connections() {
+        let limit = ConnectionLimit::new(20);
+        let other_host = connect(&limit, 2).await;
+        let mut in_handshake = connect(&limit, 1).await;
+        in_handshake.0.write_all(b"hello").await.unwrap();
+        let mut flood = Vec::new();
+        for _ in 0..100 {
+            flood.push(connect(&limit, 1).await);
+        }
+        assert!(is_open(&other_host) && is_open(&in_handshake));
+        assert_eq!(flood.iter().filter(|one| is_open(one)).count(), 18);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn few_unprotected_connections_may_send_much() {
+        let limit = ConnectionLimit::new(20);
+        let (mut open, mut input) = (Vec::new(), vec![0; SMALL_INPUT_BYTES + 2]);
+        for number in 0..LARGE_INPUTS_MAX + 2 {
+            let (mut socket, mut client) = connect(&limit, 1).await;
+            if number > LARGE_INPUTS_MAX {
+                socket.connection().protect_until_closed();
+            }
+            client.write_all(&input).await.unwrap();
+            socket.read_exact(&mut input[1..]).await.unwrap();
+            assert_eq!(socket.read_u8().await.is_err(), number == LARGE_INPUTS_MAX);
+            open.push((socket, client));
+        }
+    }
+}

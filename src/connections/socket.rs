@@ -1,0 +1,250 @@
+//! An accepted connection that can be closed from outside, whoever holds its socket: also after an HTTP upgrade.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Input that every unprotected connection may send for one request. Beyond it the connection needs a permit, because
+/// the server buffers the request's head.
+pub(crate) const SMALL_INPUT_BYTES: usize = 64 * 1024;
+
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// A handle to a connection; clones share it. It does not keep the connection open.
+#[derive(Clone)]
+pub struct Connection(Arc<Shared>);
+
+struct Shared {
+    /// Identifies the client's host.
+    source: u128,
+    large_inputs: Arc<Semaphore>,
+    closed: CancellationToken,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// `None`: closed.
+    stream: Option<Box<dyn Stream>>,
+    permit: Option<OwnedSemaphorePermit>,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+    protections: usize,
+    unprotected_since: Instant,
+    was_answered: bool,
+    /// Bytes received without protection since the last request.
+    input_bytes: usize,
+    large_input: Option<OwnedSemaphorePermit>,
+}
+
+/// What decides whether an unprotected connection is evicted.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Candidate {
+    pub source: u128,
+    /// Whether the server has sent anything, such as its part of the TLS handshake.
+    pub was_answered: bool,
+    pub since: Instant,
+}
+
+/// Keeps a connection from being evicted until it is dropped.
+pub struct Protection(Connection);
+
+impl Drop for Protection {
+    fn drop(&mut self) {
+        let mut state = self.0.state();
+        state.protections -= 1;
+        state.unprotected_since = Instant::now();
+    }
+}
+
+impl Connection {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Protects the connection for a while, for example during a request.
+    pub fn protect(&self) -> Protection {
+        self.protect_until_closed();
+        Protection(self.clone())
+    }
+
+    /// Protects the connection of a client that has authenticated.
+    pub fn protect_until_closed(&self) {
+        let mut state = self.state();
+        state.protections += 1;
+        (state.input_bytes, state.large_input) = (0, None);
+    }
+
+    /// No longer counts the connection against its limit, for connections that another limit covers.
+    pub fn leave_limit(&self) {
+        self.state().permit = None;
+    }
+
+    /// Records that a request's head is complete, so that the input before it no longer counts.
+    pub fn record_request(&self) {
+        self.state().input_bytes = 0;
+    }
+
+    /// Closes the socket at once. Reading and writing it then fail.
+    pub fn close(&self) {
+        let mut state = self.state();
+        let released = (
+            state.stream.take(),
+            state.large_input.take(),
+            state.permit.take(),
+        );
+        let wakers = [state.reader.take(), state.writer.take()];
+        drop(state);
+        drop(released);
+        wakers.into_iter().flatten().for_each(Waker::wake);
+        self.0.closed.cancel();
+    }
+
+    /// Waits until the socket is closed or dropped.
+    pub async fn closed(&self) {
+        self.0.closed.cancelled().await;
+    }
+
+    pub(crate) fn is_counted(&self) -> bool {
+        self.state().permit.is_some()
+    }
+
+    /// `None`: it is protected, or no longer counted.
+    pub(crate) fn candidate(&self) -> Option<Candidate> {
+        let state = self.state();
+        (state.permit.is_some() && state.protections == 0).then(|| Candidate {
+            source: self.0.source,
+            was_answered: state.was_answered,
+            since: state.unprotected_since,
+        })
+    }
+}
+
+/// The bytes of a [`Connection`]. Dropping it closes the connection.
+pub struct Socket(Connection);
+
+impl Socket {
+    pub(crate) fn new(
+        stream: Box<dyn Stream>,
+        source: u128,
+        permit: Option<OwnedSemaphorePermit>,
+        large_inputs: Arc<Semaphore>,
+    ) -> Socket {
+        Socket(Connection(Arc::new(Shared {
+            source,
+            large_inputs,
+            closed: CancellationToken::new(),
+            state: Mutex::new(State {
+                stream: Some(stream),
+                permit,
+                reader: None,
+                writer: None,
+                protections: 0,
+                unprotected_since: Instant::now(),
+                was_answered: false,
+                input_bytes: 0,
+                large_input: None,
+            }),
+        })))
+    }
+
+    pub fn connection(&self) -> Connection {
+        self.0.clone()
+    }
+
+    fn poll_output<T>(
+        &self,
+        context: &mut Context<'_>,
+        poll: impl FnOnce(Pin<&mut Box<dyn Stream>>, &mut Context<'_>) -> Poll<io::Result<T>>,
+        sends: bool,
+    ) -> Poll<io::Result<T>> {
+        let mut state = self.0.state();
+        state.was_answered |= sends;
+        let polled = poll(state.open()?, context);
+        if polled.is_pending() {
+            state.writer = Some(context.waker().clone());
+        }
+        polled
+    }
+}
+
+impl State {
+    fn open(&mut self) -> io::Result<Pin<&mut Box<dyn Stream>>> {
+        let stream = self.stream.as_mut().map(Pin::new);
+        stream.ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut state = self.0.state();
+        if state.input_bytes > SMALL_INPUT_BYTES && state.large_input.is_none() {
+            let permit = self.0.0.large_inputs.clone().try_acquire_owned();
+            let why = "too many clients without credentials are sending large requests";
+            state.large_input = Some(permit.map_err(|_| io::Error::other(why))?);
+        }
+        let before = buffer.filled().len();
+        let polled = state.open()?.poll_read(context, buffer);
+        if polled.is_pending() {
+            state.reader = Some(context.waker().clone());
+        }
+        ready!(polled)?;
+        if state.protections == 0 {
+            let bytes = buffer.filled().len() - before;
+            state.input_bytes = state.input_bytes.saturating_add(bytes);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_output(context, |to, context| to.poll_write(context, bytes), true)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_output(
+            context,
+            |to, context| to.poll_write_vectored(context, parts),
+            true,
+        )
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        let state = self.0.state();
+        let stream = state.stream.as_ref();
+        stream.is_some_and(AsyncWrite::is_write_vectored)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_output(context, AsyncWrite::poll_flush, false)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_output(context, AsyncWrite::poll_shutdown, false)
+    }
+}
