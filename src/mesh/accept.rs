@@ -60,7 +60,7 @@ fn admit(shared: &Arc<MeshState>, incoming: Incoming) {
         .admission
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
-        .judge(source, proven);
+        .judge(source, proven, |of| shared.evictions.evict(of));
     match verdict {
         Verdict::Accept => {
             let permit = HandshakePermit {
@@ -78,15 +78,11 @@ fn admit(shared: &Arc<MeshState>, incoming: Incoming) {
                 error.into_incoming().ignore();
             }
         }
-        Verdict::Refuse | Verdict::Ignore => {
+        Verdict::Refuse => {
             shared.log_limited(source, |suppressed| {
                 tracing::warn!(%source, suppressed, "mesh: refused a handshake: too many are unfinished");
             });
-            if verdict == Verdict::Refuse {
-                incoming.refuse();
-            } else {
-                incoming.ignore();
-            }
+            incoming.refuse();
         }
     }
 }
@@ -114,16 +110,18 @@ async fn handle_connection(shared: Arc<MeshState>, incoming: Incoming, permit: H
             Err(error) => Err(error),
         }
     };
+    let accepting = timeout(shared.limits.handshake_timeout, accepting);
     let handshake = tokio::select! {
-        handshake = timeout(shared.limits.handshake_timeout, accepting) => handshake,
+        handshake = shared.evictions.run(source, accepting) => handshake,
         () = shared.stop.cancelled() => return,
     };
     let connection = match handshake {
-        Ok(Ok(connection)) => connection,
+        Some(Ok(Ok(connection))) => connection,
         failed => {
             match failed {
-                Ok(Err(error)) => complain(&error.to_string()),
-                _ => complain("the handshake timed out"),
+                Some(Ok(Err(error))) => complain(&error.to_string()),
+                None => complain("its unfinished handshake made room for another"),
+                Some(_) => complain("the handshake timed out"),
             }
             // The permit is held until the connection's memory is free. Otherwise a client that repeatedly starts and
             // aborts handshakes could fill the memory.

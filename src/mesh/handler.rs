@@ -6,17 +6,12 @@ use super::wire::{Reason, Refusal};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 
-/// Answers calls, streams, or both. The default methods refuse.
+/// Answers calls, streams, or both. The default methods refuse. Only peers for which
+/// [`Service::is_open_to`](super::Service::is_open_to) holds get here.
 ///
 /// A future is dropped when the caller cancels, its deadline passes, or the connection or the mesh ends. Work that must
 /// complete belongs into a task of its own.
 pub trait Handler: Send + Sync + 'static {
-    /// Whether this peer may use the service. Checked before the request is read.
-    fn admit(&self, from: &Peer) -> Result<(), Refusal> {
-        let _ = from;
-        Ok(())
-    }
-
     /// Answers one request.
     fn call(&self, from: Peer, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         let _ = (from, request);

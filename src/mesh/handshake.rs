@@ -171,7 +171,7 @@ fn judge(
         },
         relayed: via.is_some(),
     };
-    if certificate.peer.server && shared.time.raise(theirs.hello.time) {
+    if shared.identify(&certificate.peer).server && shared.time.raise(theirs.hello.time) {
         tracing::info!(peer = %certificate.peer.name, "mesh: raised the time floor to a server's time");
     }
     let parts = ConnectionDeps {

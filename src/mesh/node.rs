@@ -9,6 +9,7 @@ use super::error::{CallError, MeshError};
 use super::handler::Handler;
 use super::join::JoinAuthority;
 use super::peer::PeerId;
+use super::peer_state::PeerState;
 use super::relay::{RelayEndpoint, RelaySocket};
 use super::service::Service;
 use super::state::{MeshState, PeerEntry, RegisteredHandler, Table};
@@ -34,39 +35,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time to repeat the close message to peers that may have lost the first one.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// How a peer is reached.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Path {
-    None,
-    Direct(SocketAddr),
-    Relayed(PeerId),
-}
-
-/// The state of a peer.
-#[derive(Debug, Clone, PartialEq)]
-pub struct PeerState {
-    pub id: PeerId,
-    /// Known after the first connection.
-    pub name: Option<String>,
-    pub server: bool,
-    pub path: Path,
-    pub rtt: Option<Duration>,
-    /// Age of the connection.
-    pub since: Option<Duration>,
-    /// Protocol version of the connection.
-    pub version: Option<u16>,
-    /// Known addresses.
-    pub addresses: Vec<SocketAddr>,
-    /// Why the last dial failed, unless it is connected.
-    pub failure: Option<String>,
-}
-
-impl PeerState {
-    pub fn is_connected(&self) -> bool {
-        self.path != Path::None
-    }
-}
 
 /// Bytes and datagrams moved on the current connections.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -124,10 +92,12 @@ impl Mesh {
             credentials: RwLock::new(Arc::new(credentials)),
             join_authority: RwLock::new(None),
             datagram_handler: RwLock::new(None),
+            evictions: super::evictions::Evictions::default(),
             attempts: AtomicU64::new(1),
             book_changes: watch::Sender::new(0),
             connections: watch::Sender::new(0),
             banned: watch::Sender::new(barred),
+            witnesses: watch::Sender::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             services: RwLock::new(HashMap::new()),
@@ -249,6 +219,20 @@ impl Mesh {
         self.shared.banned.subscribe()
     }
 
+    /// Treats these members as witnesses from now on, whatever their certificates say.
+    pub fn add_witnesses(&self, ids: impl IntoIterator<Item = PeerId>) {
+        self.shared.witnesses.send_if_modified(|known| {
+            let before = known.len();
+            known.extend(ids);
+            known.len() > before
+        });
+    }
+
+    /// All that were given to [`Mesh::add_witnesses`].
+    pub fn witnesses(&self) -> watch::Receiver<BTreeSet<PeerId>> {
+        self.shared.witnesses.subscribe()
+    }
+
     /// All peers that are connected, kept connected, or in the address book.
     pub fn peers(&self) -> Vec<PeerState> {
         let table = self.shared.table();
@@ -257,7 +241,8 @@ impl Mesh {
             .iter()
             .map(|(id, member)| {
                 let addresses = table.book.addresses(*id).to_vec();
-                state(
+                PeerState::new(
+                    &self.shared,
                     *id,
                     member.link().as_deref(),
                     addresses,
@@ -271,7 +256,9 @@ impl Mesh {
                 .entries()
                 .into_iter()
                 .filter(|entry| !table.members.contains_key(&entry.id))
-                .map(|entry| state(entry.id, None, entry.addresses, String::new())),
+                .map(|entry| {
+                    PeerState::new(&self.shared, entry.id, None, entry.addresses, String::new())
+                }),
         );
         states
     }
@@ -539,29 +526,6 @@ impl Mesh {
         if changed {
             self.shared.book_changes.send_modify(|count| *count += 1);
         }
-    }
-}
-
-fn state(
-    id: PeerId,
-    link: Option<&PeerConnection>,
-    addresses: Vec<SocketAddr>,
-    failure: String,
-) -> PeerState {
-    PeerState {
-        id,
-        name: link.map(|link| link.peer.name.clone()),
-        server: link.is_some_and(|link| link.peer.server),
-        path: match link.map(|link| (link.via, link.address())) {
-            Some((Some(via), _)) => Path::Relayed(via),
-            Some((None, Some(address))) => Path::Direct(address),
-            Some((None, None)) | None => Path::None,
-        },
-        rtt: link.map(|link| link.connection.rtt()),
-        since: link.map(|link| link.since.elapsed()),
-        version: link.map(|link| link.version),
-        addresses,
-        failure: (link.is_none() && !failure.is_empty()).then_some(failure),
     }
 }
 

@@ -25,7 +25,7 @@ impl Mesh {
             Ok((index, stream))
         });
         let (index, stream) = first_success(attempts, HEAD_START).await?;
-        for slower in &peers[..index] {
+        for slower in peers.iter().take(index) {
             self.record_unanswered_by(*slower);
         }
         Ok(stream)

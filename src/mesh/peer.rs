@@ -1,5 +1,6 @@
 //! The identity of a member: its ID (the hash of its public key) and the fields of its certificate.
 
+use crate::join::Role;
 use sha2::{Digest, Sha256};
 use std::fmt;
 
@@ -17,7 +18,7 @@ const DOMAIN: &str = ".coracle";
 impl PeerId {
     /// The ID of a public key, given as DER of its SubjectPublicKeyInfo (RFC 5280, section 4.1).
     pub fn of_key(subject_public_key_info: &[u8]) -> PeerId {
-        let digest = Sha256::digest(subject_public_key_info);
+        let digest: [u8; 32] = Sha256::digest(subject_public_key_info).into();
         let mut first = [0; 8];
         first.copy_from_slice(&digest[..8]);
         PeerId(u64::from_be_bytes(first))
@@ -59,6 +60,18 @@ pub struct Peer {
     pub name: String,
     /// Whether the certificate is a server's, which may hold the cluster's keys and state.
     pub server: bool,
+    /// Whether it only votes. A witness is not a server.
+    pub witness: bool,
+}
+
+impl Peer {
+    pub fn role(&self) -> Role {
+        match (self.witness, self.server) {
+            (true, _) => Role::Witness,
+            (false, true) => Role::Server,
+            (false, false) => Role::Agent,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -159,6 +159,7 @@ mod tests {
             id: PeerId(1),
             name: "one".into(),
             server: false,
+            witness: false,
         }
     }
 

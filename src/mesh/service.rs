@@ -1,5 +1,6 @@
 //! The services that nodes offer each other over the mesh.
 
+use crate::join::Role;
 use std::fmt;
 
 /// A service of a node. The numbers are part of the protocol: never change or reuse one.
@@ -44,6 +45,25 @@ impl Service {
         Service::Node,
         Service::KubeletPort,
     ];
+
+    /// Whether a node with this role may use the service. Any member may relay and be relayed, because relayed
+    /// connections are encrypted from end to end.
+    pub fn is_open_to(self, role: Role) -> bool {
+        let roles: &[Role] = match self {
+            Service::Identity => &[Role::Server, Role::Agent, Role::Witness],
+            // Raft refuses a witness's writes, snapshots and changes of the membership.
+            Service::Raft => &[Role::Server, Role::Witness],
+            Service::Api | Service::KubeletPort | Service::Image | Service::Node => {
+                &[Role::Server, Role::Agent]
+            }
+            Service::Write
+            | Service::Read
+            | Service::Leases
+            | Service::Kubelet
+            | Service::Snapshot => &[Role::Server],
+        };
+        roles.contains(&role)
+    }
 
     pub fn number(self) -> u16 {
         self as u16

@@ -5,10 +5,11 @@ use super::connection::{PeerConnection, serve};
 use super::datagrams::{self, DatagramConnection, DatagramHandler};
 use super::decide::{AddressBook, HandshakeLimit, Keep, which_to_keep};
 use super::error::CallError;
+use super::evictions::Evictions;
 use super::handler::Handler;
 use super::join::JoinAuthority;
 use super::log_limiter::LogLimiter;
-use super::peer::PeerId;
+use super::peer::{Peer, PeerId};
 use super::relay::RelayEndpoint;
 use super::service::Service;
 use super::thread::QuicThread;
@@ -50,6 +51,7 @@ pub struct MeshState {
     pub join_authority: RwLock<Option<Arc<dyn JoinAuthority>>>,
     pub datagram_handler: RwLock<Option<Arc<dyn DatagramHandler>>>,
     pub admission: Mutex<HandshakeLimit>,
+    pub evictions: Evictions,
     pub attempts: AtomicU64,
     /// Counts changes of the address book.
     pub book_changes: watch::Sender<u64>,
@@ -57,6 +59,8 @@ pub struct MeshState {
     pub connections: watch::Sender<u64>,
     /// Removed members. Changed only while the table is locked.
     pub banned: watch::Sender<BTreeSet<PeerId>>,
+    /// Witnesses by the membership: certificates of older versions do not tell them from servers.
+    pub witnesses: watch::Sender<BTreeSet<PeerId>>,
     pub stop: CancellationToken,
     pub tasks: TaskTracker,
     pub services: RwLock<HashMap<Service, Arc<RegisteredHandler>>>,
@@ -229,6 +233,16 @@ impl MeshState {
         self.banned.borrow().contains(&id)
     }
 
+    /// The peer of a certificate, with its current role.
+    pub fn identify(&self, certified: &Peer) -> Peer {
+        let witness = certified.witness || self.witnesses.borrow().contains(&certified.id);
+        Peer {
+            server: certified.server && !witness,
+            witness,
+            ..certified.clone()
+        }
+    }
+
     /// Whether a connection with this peer would be accepted now.
     pub fn check_admission(&self, id: PeerId) -> Result<(), Rejected> {
         self.judge(&self.table(), id)
@@ -309,8 +323,17 @@ impl MeshState {
             "mesh: connected"
         );
         self.tasks.spawn(async move {
+            let mut banned = shared.banned.subscribe();
+            let is_banned = async {
+                let _ = banned.wait_for(|all| all.contains(&link.peer.id)).await;
+            };
             let why = tokio::select! {
                 why = serve(&shared, &link) => why,
+                // Also closes a superseded connection, which stays open as long as its streams.
+                () = is_banned => {
+                    link.close(CloseCode::Forbidden, "no longer a member");
+                    "no longer a member".to_owned()
+                }
                 () = shared.stop.cancelled() => return,
             };
             if shared.connection_ended(&link) {

@@ -3,6 +3,7 @@
 use super::frames::{FrameError, read_end, read_head, read_message, write_answer, write_message};
 use super::outbound::CALL_PRIORITY;
 use super::{Duplex, ExtraWindowPermit, PeerConnection, StreamGuard};
+use crate::peer::Peer;
 use crate::relay;
 use crate::service::Service;
 use crate::state::{MeshState, RegisteredHandler};
@@ -73,7 +74,7 @@ async fn handle_stream(shared: &Arc<MeshState>, link: &Arc<PeerConnection>, mut 
             Ok((service, served)) if head.kind == Kind::Call => {
                 call(shared, link, service, &served, head, stream).await;
             }
-            Ok((_, served)) => tunnel(link, &served, stream).await,
+            Ok((_, served)) => tunnel(shared.identify(&link.peer), &served, stream).await,
             Err(refusal) => refuse(stream, refusal).await,
         },
         Kind::RelayTo | Kind::RelayFrom => {
@@ -101,7 +102,14 @@ fn find_handler(
         let words = "your certificate has expired; renew it or join again";
         return Err(Refusal::new(Reason::Forbidden, words));
     }
-    served.handler.admit(&link.peer)?;
+    let peer = shared.identify(&link.peer);
+    if !service.is_open_to(peer.role()) {
+        let words = format!(
+            "{} is not a server of this cluster, so it may not use the service {service}",
+            peer.name
+        );
+        return Err(Refusal::new(Reason::Forbidden, words));
+    }
     Ok((service, served))
 }
 
@@ -129,7 +137,12 @@ async fn call(
         };
         let request = read_message(&mut stream.receive, bytes).await.ok()?;
         read_end(&mut stream.receive);
-        Some(served.handler.call(link.peer.clone(), request).await)
+        Some(
+            served
+                .handler
+                .call(shared.identify(&link.peer), request)
+                .await,
+        )
     };
     // Resolves when the caller cancels: it stops the stream of the answer.
     let given_up = stream.send.stopped();
@@ -155,8 +168,8 @@ async fn call(
     }
 }
 
-async fn tunnel(link: &Arc<PeerConnection>, served: &RegisteredHandler, mut stream: Incoming) {
-    if let Err(refusal) = served.handler.admit_stream(&link.peer) {
+async fn tunnel(peer: Peer, served: &RegisteredHandler, mut stream: Incoming) {
+    if let Err(refusal) = served.handler.admit_stream(&peer) {
         return refuse(stream, refusal).await;
     }
     let agreed = write_message(
@@ -166,7 +179,7 @@ async fn tunnel(link: &Arc<PeerConnection>, served: &RegisteredHandler, mut stre
     );
     if agreed.await.is_ok() {
         let duplex = Duplex::new(stream.send, stream.receive, stream.counted, None);
-        served.handler.stream(link.peer.clone(), duplex).await;
+        served.handler.stream(peer, duplex).await;
     }
 }
 

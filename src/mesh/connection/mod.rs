@@ -156,8 +156,11 @@ impl PeerConnection {
         self.connection.set_receive_window(VarInt::from_u32(bytes));
     }
 
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "the services' numbers start at 1 without gaps"
+    )]
     fn calls(&self, service: Service) -> &Semaphore {
-        // Numbers start at 1 without gaps; a test of `Service` checks that.
         &self.calls[usize::from(service.number()) - 1]
     }
 }

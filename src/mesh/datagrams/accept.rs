@@ -19,6 +19,9 @@ pub fn accept(
     if shared.time.now() > certificate.not_after {
         return Err((CloseCode::Forbidden, "your certificate has expired"));
     }
+    if shared.identify(&certificate.peer).witness {
+        return Err((CloseCode::Forbidden, "a witness has no pods"));
+    }
     shared
         .check_admission(certificate.peer.id)
         .map_err(|rejected| (rejected.close, rejected.words))?;

@@ -31,7 +31,7 @@ const INITIAL_ID_BYTES: usize = 20;
 
 pub fn initial_id() -> ConnectionId {
     let mut bytes: [u8; INITIAL_ID_BYTES] = rand::random();
-    bytes[..MARK.len()].copy_from_slice(&MARK);
+    [bytes[0], bytes[1], bytes[2], bytes[3]] = MARK;
     ConnectionId::new(&bytes)
 }
 

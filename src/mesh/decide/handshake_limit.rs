@@ -10,14 +10,15 @@ pub enum Verdict {
     Retry,
     /// At the limit. The source's address is proven, so it gets an answer.
     Refuse,
-    /// At the limit. The source's address may be forged, so it gets no answer.
-    Ignore,
 }
 
 /// Counts of unfinished handshakes.
 ///
 /// Only proven addresses have a limit of their own; otherwise an attacker with forged addresses could use up another
 /// source's. All unproven sources share a quarter of the total, and beyond it must prove their address.
+///
+/// At a limit, a proven source is accepted if an older handshake is evicted. That one counts until its memory is free,
+/// so the counts may reach twice the limits, and the total four times for sources that have no handshake yet.
 #[derive(Debug)]
 pub struct HandshakeLimit {
     proven: HashMap<IpAddr, usize>,
@@ -38,20 +39,27 @@ impl HandshakeLimit {
         }
     }
 
-    /// Decides about a handshake, and counts it if the verdict is [`Verdict::Accept`].
-    pub fn judge(&mut self, source: IpAddr, proven: bool) -> Verdict {
+    /// Decides about a handshake, and counts it if the verdict is [`Verdict::Accept`]. `evict` ends an older handshake,
+    /// of the given source if there is one, and returns whether it did.
+    pub fn judge(
+        &mut self,
+        source: IpAddr,
+        proven: bool,
+        evict: impl FnOnce(Option<IpAddr>) -> bool,
+    ) -> Verdict {
         let full = self.total >= self.total_max;
         if proven {
             let from_source = self.proven.get(&source).copied().unwrap_or(0);
-            if full || from_source >= self.per_source_max {
+            let source_is_full = from_source >= self.per_source_max;
+            let factor = if from_source == 0 { 4 } else { 2 };
+            let may_evict =
+                from_source < 2 * self.per_source_max && self.total < factor * self.total_max;
+            if (full || source_is_full) && !(may_evict && evict(source_is_full.then_some(source))) {
                 return Verdict::Refuse;
             }
             self.proven.insert(source, from_source + 1);
         } else {
-            if full {
-                return Verdict::Ignore;
-            }
-            if self.unproven >= self.total_max / 4 {
+            if full || self.unproven >= self.total_max / 4 {
                 return Verdict::Retry;
             }
             self.unproven += 1;
@@ -91,23 +99,40 @@ mod tests {
     fn a_flood_is_kept_outside() {
         let mut admission = HandshakeLimit::new(8, 3);
         for _ in 0..2 {
-            assert_eq!(admission.judge(source(1), false), Verdict::Accept);
+            assert_eq!(
+                admission.judge(source(1), false, |_| false),
+                Verdict::Accept
+            );
         }
         for _ in 0..100 {
-            assert_eq!(admission.judge(source(1), false), Verdict::Retry);
+            assert_eq!(admission.judge(source(1), false, |_| false), Verdict::Retry);
         }
         // Handshakes with its forged address do not count against it.
         for _ in 0..3 {
-            assert_eq!(admission.judge(source(1), true), Verdict::Accept);
+            assert_eq!(admission.judge(source(1), true, |_| false), Verdict::Accept);
         }
-        assert_eq!(admission.judge(source(1), true), Verdict::Refuse);
+        assert_eq!(admission.judge(source(1), true, |_| false), Verdict::Refuse);
         for number in 2..5 {
-            assert_eq!(admission.judge(source(number), true), Verdict::Accept);
+            assert_eq!(
+                admission.judge(source(number), true, |_| false),
+                Verdict::Accept
+            );
         }
-        assert_eq!(admission.judge(source(9), true), Verdict::Refuse);
-        assert_eq!(admission.judge(source(9), false), Verdict::Ignore);
+        assert_eq!(admission.judge(source(9), true, |_| false), Verdict::Refuse);
+        assert_eq!(admission.judge(source(9), false, |_| false), Verdict::Retry);
         admission.finished(source(2), true);
-        assert_eq!(admission.judge(source(9), true), Verdict::Accept);
+        assert_eq!(admission.judge(source(9), true, |_| false), Verdict::Accept);
+    }
+
+    #[test]
+    fn evictions_make_room_within_bounds() {
+        let mut admission = HandshakeLimit::new(8, 3);
+        let mut accepted = |number| {
+            let verdicts = (0..100).map(|_| admission.judge(source(number), true, |_| true));
+            verdicts.filter(|one| *one == Verdict::Accept).count()
+        };
+        assert_eq!([1, 2, 3, 4, 5].map(&mut accepted), [6, 6, 4, 1, 1]);
+        assert_eq!((6..100).map(accepted).sum::<usize>(), 32 - 18);
     }
 
     proptest! {
@@ -120,7 +145,7 @@ mod tests {
                     if let Some((one, proven)) = inside.pop() {
                         admission.finished(one, proven);
                     }
-                } else if admission.judge(source(number), proven) == Verdict::Accept {
+                } else if admission.judge(source(number), proven, |_| false) == Verdict::Accept {
                     inside.push((source(number), proven));
                 }
                 prop_assert!(admission.total() <= 8);

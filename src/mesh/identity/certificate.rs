@@ -4,9 +4,11 @@ use super::IdentityError;
 use crate::peer::{Peer, PeerId};
 use crate::time_floor::UnixSeconds;
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
 use sha2::{Digest, Sha256};
+use std::time::Duration;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
@@ -22,6 +24,9 @@ pub struct CertificateSubject {
 pub(super) const NODE_PREFIX: &str = "system:node:";
 pub(super) const NODES: &str = "system:nodes";
 pub(super) const SERVERS: &str = "coracle:servers";
+/// A DNS name that marks a witness's certificate. It also has the servers' group, without which older versions would
+/// refuse its votes.
+pub(super) const WITNESS: &str = "witness.coracle";
 
 /// The fields of a member's certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,11 +98,13 @@ pub fn read_facts(certificate: &CertificateDer<'_>) -> Result<CertificateFacts, 
     if !dns_names(&parsed).any(|dns| dns == own_name) {
         return Err(unusable("the node ID in it does not match its key"));
     }
+    let witness = dns_names(&parsed).any(|dns| dns == WITNESS);
     Ok(CertificateFacts {
         peer: Peer {
             id,
             name: name.to_owned(),
-            server: belongs(SERVERS),
+            server: belongs(SERVERS) && !witness,
+            witness,
         },
         not_after: u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0),
     })
@@ -134,6 +141,31 @@ pub fn is_signed_by(certificate_pem: &str, authority_pem: &str) -> bool {
         by.public_key().subject_public_key.data.as_ref(),
     );
     key.verify(signed, signature).is_ok()
+}
+
+/// The last second of a certificate's validity, in Unix seconds.
+pub fn not_after(certificate: &CertificateDer<'_>) -> Option<i64> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    Some(parsed.validity().not_after.timestamp())
+}
+
+/// Whether a client's certificate chain leads to one of the authorities in `trusted_pem`, regardless of expiry.
+pub fn is_trusted(chain: &[CertificateDer<'_>], trusted_pem: &str) -> bool {
+    let verified = || {
+        let (certificate, intermediates) = chain.split_first()?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+        let start = u64::try_from(parsed.validity().not_before.timestamp()).unwrap_or(0);
+        let start = UnixTime::since_unix_epoch(Duration::from_secs(start));
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add_parsable_certificates(certificates(trusted_pem).ok()?);
+        let provider = rustls::crypto::ring::default_provider();
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into());
+        let verifier = verifier.build().ok()?;
+        verifier
+            .verify_client_cert(certificate, intermediates, start)
+            .ok()
+    };
+    verified().is_some()
 }
 
 /// Whether a certificate may sign others. `None`: it cannot be read.

@@ -83,7 +83,11 @@ fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
 }
 
 fn xor(one: &[u8; 32], other: &[u8; 32]) -> [u8; 32] {
-    std::array::from_fn(|index| one[index] ^ other[index])
+    let mut result = *one;
+    for (byte, other) in result.iter_mut().zip(other) {
+        *byte ^= other;
+    }
+    result
 }
 
 #[cfg(test)]

@@ -79,7 +79,8 @@ pub async fn serve(shared: &Arc<MeshState>, connection: &Connection) {
         let (send, mut receive) = connection.accept_bi().await.ok()?;
         Some((send, read_request(connection, &mut receive).await))
     });
-    let Ok(Some((mut send, asked))) = received.await else {
+    let Some(Ok(Some((mut send, asked)))) = shared.evictions.run(source.ip(), received).await
+    else {
         connection.close(CloseCode::Slow.code(), b"no request in time");
         return complain("no request arrived in time");
     };
@@ -103,9 +104,17 @@ pub async fn serve(shared: &Arc<MeshState>, connection: &Connection) {
             (Kind::Refused, refusal.encode())
         }
     };
-    if write_answer(&mut send, kind, message.into()).await.is_ok() {
-        // Resolves when all was received or the node closed the connection.
-        let _ = timeout(CLOSE_DELAY, send.stopped()).await;
+    let answering = async {
+        if write_answer(&mut send, kind, message.into()).await.is_ok() {
+            // Resolves when all was received or the node closed the connection.
+            let _ = timeout(CLOSE_DELAY, send.stopped()).await;
+        }
+    };
+    if kind == Kind::Answer {
+        answering.await;
+    } else {
+        let answering = timeout(REQUEST_TIMEOUT, answering);
+        shared.evictions.run(source.ip(), answering).await;
     }
     connection.close(CloseCode::Done.code(), b"");
 }
@@ -128,7 +137,7 @@ fn servers(shared: &MeshState) -> String {
         .members
         .values()
         .filter_map(PeerEntry::link)
-        .filter(|link| link.peer.server)
+        .filter(|link| shared.identify(&link.peer).server)
         .map(|link| match link.address() {
             Some(address) => format!("{} at {address}", link.peer.name),
             None => link.peer.name.clone(),

@@ -160,7 +160,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in "K?[a-z2-7]{0,60}(::)?[a-z0-9]{0,8}\\.?[a-z0-9]{0,70}") {
+        fn any_text_is_read_or_refused(text in "K?[a-z2-7]{0,60}\\PC{0,2}(::)?[a-z0-9]{0,8}\\PC?\\.?[a-z0-9]{0,70}\\PC?") {
             if let Ok(token) = text.parse::<Token>() {
                 prop_assert_eq!(token.to_string().parse(), Ok(token));
             }

@@ -7,6 +7,7 @@ mod datagrams;
 mod hostile;
 mod joins;
 mod paths;
+mod roles;
 
 /// `cluster` is also part of other crates' tests.
 use crate as mesh;

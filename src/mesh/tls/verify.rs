@@ -110,7 +110,7 @@ fn verify_chain(
         .verify_for_usage(
             algorithms.all,
             anchors,
-            &between[..between.len().min(INTERMEDIATES_MAX)],
+            between.get(..INTERMEDIATES_MAX).unwrap_or(between),
             UnixTime::since_unix_epoch(Duration::from_secs(at)),
             usage,
             None,

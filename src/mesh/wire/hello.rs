@@ -76,17 +76,14 @@ pub fn read_prefix(
     bytes: &[u8; PREFIX_BYTES],
     body_max: usize,
 ) -> Result<(Versions, usize), WireError> {
-    let (magic, numbers) = bytes.split_at(MAGIC.len());
-    if magic != MAGIC {
+    if !bytes.starts_with(MAGIC) {
         return Err(WireError::NotMesh);
     }
-    // The prefix holds exactly three numbers.
-    let number = |index: usize| u16::from_be_bytes([numbers[2 * index], numbers[2 * index + 1]]);
     let versions = Versions {
-        min: number(0),
-        max: number(1),
+        min: u16::from_be_bytes([bytes[4], bytes[5]]),
+        max: u16::from_be_bytes([bytes[6], bytes[7]]),
     };
-    let length = usize::from(number(2));
+    let length = usize::from(u16::from_be_bytes([bytes[8], bytes[9]]));
     if length > body_max {
         return Err(WireError::TooLarge(length as u64));
     }

@@ -14,8 +14,8 @@ pub use approved::ApprovedUsage;
 pub use rotation::AUTHORITY_FILES;
 
 use super::certificate::{
-    CertificateSubject, NODE_PREFIX, NODES, SERVERS, certificates, fingerprint, is_signed_by,
-    members,
+    CertificateSubject, NODE_PREFIX, NODES, SERVERS, WITNESS, certificates, fingerprint,
+    is_signed_by, members,
 };
 use super::files::{Credential, make_private_directory, read, read_text, write, write_private};
 use super::signed_message::signed_text;
@@ -173,13 +173,40 @@ impl Authority {
         subject: &NodeSubject,
         now: UnixSeconds,
     ) -> Result<String, IdentityError> {
+        self.sign_node(request, subject, None, now)
+    }
+
+    /// Like [`Authority::sign_request`], for a witness.
+    pub fn sign_witness(
+        &self,
+        request: &[u8],
+        name: &str,
+        now: UnixSeconds,
+    ) -> Result<String, IdentityError> {
+        let subject = NodeSubject {
+            name: name.to_owned(),
+            server: true,
+        };
+        self.sign_node(request, &subject, Some(WITNESS), now)
+    }
+
+    /// `mark`: a further DNS name.
+    fn sign_node(
+        &self,
+        request: &[u8],
+        subject: &NodeSubject,
+        mark: Option<&str>,
+        now: UnixSeconds,
+    ) -> Result<String, IdentityError> {
         let failed = |cause: rcgen::Error| sign_error(&subject.name, &cause);
         let request =
             CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))
                 .map_err(failed)?;
         let id = PeerId::of_key(&request.public_key.subject_public_key_info());
         // Only the node ID: clients of the API check DNS names, and a node's name could be one that they connect to.
-        let mut params = CertificateParams::new(vec![id.dns_name()]).map_err(failed)?;
+        let mut names = vec![id.dns_name()];
+        names.extend(mark.map(str::to_owned));
+        let mut params = CertificateParams::new(names).map_err(failed)?;
         let mut organisations = vec![NODES.to_owned()];
         if subject.server {
             organisations.push(SERVERS.to_owned());

@@ -34,9 +34,9 @@ pub(super) fn replace_subject(
     let signed = element(
         SEQUENCE,
         &[
-            &signed[content..start],
+            signed.get(content..start).ok_or_else(unreadable)?,
             &encode(subject),
-            &signed[start + own.len()..],
+            signed.get(start + own.len()..).ok_or_else(unreadable)?,
         ]
         .concat(),
     );
