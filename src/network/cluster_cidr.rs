@@ -85,4 +85,14 @@ mod tests {
             assert!(text.parse::<ClusterCidr>().is_err(), "{text}");
         }
     }
+
+    proptest::proptest! {
+        #[test]
+        fn any_text_is_read_or_refused(text in "([0-9]{1,3}|[./,:]|fd42::|\\PC){0,16}") {
+            if let Ok(cidr) = text.parse::<ClusterCidr>() {
+                proptest::prop_assert_eq!(cidr.to_string().parse(), Ok(cidr));
+            }
+            let _ = crate::overlay::Range::parse(&text).map(|range| range.to_string());
+        }
+    }
 }

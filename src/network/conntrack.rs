@@ -113,8 +113,8 @@ fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
         );
         let value = attribute.get(4..)?;
         let rest = aligned(length).min(bytes.len());
-        let whole = &bytes[..rest];
-        bytes = &bytes[rest..];
+        let whole;
+        (whole, bytes) = bytes.split_at_checked(rest)?;
         Some((number, value, whole))
     })
 }
@@ -159,7 +159,7 @@ fn tuple(bytes: &[u8]) -> Option<Tuple> {
                 (2, 1) => protocol = *value.first()?,
                 (2, 2 | 3) => {
                     let port = value.get(..2)?.try_into().ok()?;
-                    ports[usize::from(number) - 2] = u16::from_be_bytes(port);
+                    *ports.get_mut(usize::from(number) - 2)? = u16::from_be_bytes(port);
                 }
                 _ => {}
             }
@@ -230,7 +230,7 @@ fn send_request(socket: &OwnedFd, message: &[u8], mut each: impl FnMut(Flow)) ->
     let mut buffer = vec![0; DATAGRAM_BYTES];
     loop {
         let length = recv(socket, &mut buffer, MsgFlags::empty())?;
-        let answer = read(&buffer[..length]);
+        let answer = read(buffer.get(..length).ok_or(io::ErrorKind::InvalidData)?);
         answer.flows.into_iter().for_each(&mut each);
         match answer.done {
             None => {}

@@ -21,6 +21,7 @@ mod conntrack;
 mod desired_state;
 pub mod dns;
 mod family;
+mod fields;
 mod host_port;
 pub mod host_state;
 mod lease;
@@ -382,7 +383,7 @@ impl Network {
             netlink.delete(&overlay::device_name(&config.bridge)).await,
             Network::remove_table(config).await,
         ];
-        let has_leases = config.leases_dir.exists();
+        let has_leases = !matches!(config.leases_dir.try_exists(), Ok(false));
         if has_leases {
             sysctl::restore(&config.leases_dir)?;
         }

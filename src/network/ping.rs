@@ -123,7 +123,11 @@ fn await_answer(
         let micros = i64::try_from(left.as_micros()).unwrap_or(i64::MAX).max(1);
         setsockopt(raw, sockopt::ReceiveTimeout, &TimeVal::microseconds(micros))?;
         match recv(raw.as_raw_fd(), &mut packet, MsgFlags::empty()) {
-            Ok(length) if is_answer(to, mark, &packet[..length]) => {
+            Ok(length)
+                if packet
+                    .get(..length)
+                    .is_some_and(|packet| is_answer(to, mark, packet)) =>
+            {
                 let microseconds = start.elapsed().as_micros() as u64;
                 return Ok(Echo::Answered {
                     microseconds,
@@ -166,14 +170,14 @@ fn request(to: IpAddr, mark: u32, bytes: usize) -> Vec<u8> {
         IpAddr::V4(_) => (8, IPV4_HEADER_BYTES),
         IpAddr::V6(_) => (128, IPV6_HEADER_BYTES),
     };
-    let mut message = vec![0; bytes.saturating_sub(header).max(ECHO_HEADER_BYTES)];
-    message[0] = kind;
-    message[4..8].copy_from_slice(&mark.to_be_bytes());
+    let mut head = [kind, 0, 0, 0, 0, 0, 0, 0];
+    [head[4], head[5], head[6], head[7]] = mark.to_be_bytes();
+    // For ICMPv6 the kernel computes the checksum. The padding is zeros, which do not change it.
     if to.is_ipv4() {
-        // For ICMPv6 the kernel computes the checksum.
-        let sum = checksum(&message);
-        message[2..4].copy_from_slice(&sum.to_be_bytes());
+        [head[2], head[3]] = checksum(&head).to_be_bytes();
     }
+    let mut message = head.to_vec();
+    message.resize(bytes.saturating_sub(header).max(ECHO_HEADER_BYTES), 0);
     message
 }
 
@@ -194,8 +198,8 @@ fn is_answer(to: IpAddr, mark: u32, packet: &[u8]) -> bool {
 /// Internet checksum (RFC 1071).
 fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes.chunks(2).map(|pair| {
-        let low = pair.get(1).copied().unwrap_or(0);
-        u32::from(u16::from_be_bytes([pair[0], low]))
+        let word = [0, 1].map(|at| pair.get(at).copied().unwrap_or(0));
+        u32::from(u16::from_be_bytes(word))
     });
     let mut sum: u32 = words.sum();
     while sum > 0xffff {

@@ -86,7 +86,8 @@ async fn query_udp(server: SocketAddr, key: &Key, edns: bool) -> io::Result<Resp
     let mut buffer = [0; wire::UDP_BYTES_MAX as usize];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        if let Some(response) = answer(&buffer[..length], id, key, edns) {
+        let packet = buffer.get(..length).ok_or(io::ErrorKind::InvalidData)?;
+        if let Some(response) = answer(packet, id, key, edns) {
             return Ok(response);
         }
     }

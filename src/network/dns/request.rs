@@ -57,7 +57,10 @@ impl Request {
             return Err(malformed());
         }
         let end = wire::question_end(packet).ok_or_else(malformed)?;
-        let question_bytes = packet[wire::HEADER_BYTES..end].to_vec();
+        let question_bytes = packet
+            .get(wire::HEADER_BYTES..end)
+            .ok_or_else(malformed)?
+            .to_vec();
         let question =
             Query::read(&mut BinDecoder::new(&question_bytes)).map_err(|_| malformed())?;
         let edns = match edns(packet) {

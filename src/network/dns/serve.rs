@@ -4,16 +4,20 @@ use super::listen::Sockets;
 use super::query_limit::QueryLimit;
 use super::request::REQUEST_BYTES_MAX;
 use super::service::{Server, Step, Transport};
+use coracle_connections::{ConnectionLimit, Socket, accept};
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpListener, UdpSocket};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// Timeout of idle TCP connections (RFC 7766, section 6.2.3).
 const IDLE: Duration = Duration::from_secs(10);
+/// Open TCP connections. Those that wait for no resolver make room for new ones.
+const CONNECTIONS_MAX: usize = 128;
 /// Pause after errors that may last, such as too many open files.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -23,7 +27,7 @@ pub async fn serve(names: Server, sockets: Sockets, stop: CancellationToken) {
     let serving = async {
         tokio::join!(
             datagrams(&names, &shares, Arc::new(sockets.udp), &tasks, &stop),
-            connections(&names, &shares, &sockets.tcp, &tasks, &stop),
+            connections(&names, &shares, sockets.tcp, &stop),
         )
     };
     stop.run_until_cancelled(serving).await;
@@ -49,7 +53,10 @@ async fn datagrams(
                 continue;
             }
         };
-        match names.begin(&packet[..length], Transport::Udp) {
+        let Some(packet) = packet.get(..length) else {
+            continue;
+        };
+        match names.begin(packet, Transport::Udp) {
             Step::Ignore => {}
             // If the send buffer is full, the answer is lost and the client asks again.
             Step::Answer(answer) => drop(socket.try_send_to(&answer, asker)),
@@ -73,35 +80,40 @@ async fn datagrams(
 async fn connections(
     names: &Arc<Server>,
     shares: &QueryLimit,
-    listener: &TcpListener,
-    tasks: &TaskTracker,
+    listener: TcpListener,
     stop: &CancellationToken,
 ) {
-    loop {
-        let Ok((stream, asker)) = listener.accept().await else {
-            tokio::time::sleep(PAUSE).await;
-            continue;
-        };
-        // Each open connection counts as a question in progress, because it can send one at any time.
-        let Some(share) = shares.acquire(asker.ip()) else {
-            continue;
-        };
-        let (names, stop) = (names.clone(), stop.clone());
-        tasks.spawn(async move {
-            stop.run_until_cancelled(connection(&names, stream)).await;
-            drop(share);
-        });
-    }
+    let limit = ConnectionLimit::new(CONNECTIONS_MAX);
+    let serve = |stream, asker: std::net::SocketAddr| {
+        let (names, shares, stop) = (names.clone(), shares.clone(), stop.clone());
+        async move {
+            let answering = connection(&names, &shares, stream, asker.ip());
+            stop.run_until_cancelled(answering).await;
+        }
+    };
+    accept(listener, limit, Duration::ZERO, stop.clone(), serve).await;
 }
 
 /// Answers questions until the client closes the connection or an error occurs.
-async fn connection(names: &Server, mut stream: TcpStream) -> io::Result<()> {
+async fn connection(
+    names: &Server,
+    shares: &QueryLimit,
+    mut stream: Socket,
+    asker: IpAddr,
+) -> io::Result<()> {
     loop {
         let packet = tokio::time::timeout(IDLE, read(&mut stream)).await??;
+        stream.connection().record_request();
         let answer = match names.begin(&packet, Transport::Tcp) {
             Step::Ignore => return Ok(()),
             Step::Answer(answer) => answer,
-            Step::Resolve(pending) => names.resolve(*pending).await,
+            Step::Resolve(pending) => {
+                let Some(_share) = shares.acquire(asker) else {
+                    return Ok(());
+                };
+                let _protection = stream.connection().protect();
+                names.resolve(*pending).await
+            }
         };
         let mut framed = (answer.len() as u16).to_be_bytes().to_vec();
         framed.extend(answer);
@@ -109,7 +121,7 @@ async fn connection(names: &Server, mut stream: TcpStream) -> io::Result<()> {
     }
 }
 
-async fn read(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+async fn read(stream: &mut Socket) -> io::Result<Vec<u8>> {
     let length = usize::from(stream.read_u16().await?);
     if length > REQUEST_BYTES_MAX {
         return Err(io::ErrorKind::InvalidData.into());

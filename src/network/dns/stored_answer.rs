@@ -3,6 +3,7 @@
 use super::reply::failure;
 use super::request::Request;
 use super::wire::{self, Malformed, SOA, Section};
+use crate::fields::overwrite;
 
 /// Upper limit for the time to live of cached answers.
 const TTL_MAX_S: u32 = 3600;
@@ -27,7 +28,7 @@ impl StoredAnswer {
     /// `sent`: the question that it must answer.
     pub fn read(response: &[u8], sent: &[u8]) -> Result<StoredAnswer, Malformed> {
         let end = wire::question_end(response).ok_or(Malformed)?;
-        let question = &response[wire::HEADER_BYTES..end];
+        let question = response.get(wire::HEADER_BYTES..end).ok_or(Malformed)?;
         if wire::u16_at(response, 4) != Some(1) || !question.eq_ignore_ascii_case(sent) {
             return Err(Malformed);
         }
@@ -39,7 +40,7 @@ impl StoredAnswer {
             if place.kind == wire::OPT {
                 break;
             }
-            counts[place.section as usize] += 1;
+            *counts.get_mut(place.section as usize).ok_or(Malformed)? += 1;
             cut = place.end;
             let ttl = wire::u32_at(response, place.ttl_at).ok_or(Malformed)?;
             match place.section {
@@ -53,9 +54,9 @@ impl StoredAnswer {
                 _ => {}
             }
         }
-        let mut bytes = response[..cut].to_vec();
+        let mut bytes = response.get(..cut).ok_or(Malformed)?.to_vec();
         for (at, count) in [6, 8, 10].into_iter().zip(counts) {
-            bytes[at..at + 2].copy_from_slice(&count.to_be_bytes());
+            overwrite(&mut bytes, at, count.to_be_bytes()).ok_or(Malformed)?;
         }
         let is_cut = wire::u16_at(&bytes, 2).unwrap_or_default() & wire::TRUNCATED != 0;
         let ttl_s = match (response_code(&bytes), ttl_s, denial_s) {
@@ -101,9 +102,15 @@ impl StoredAnswer {
     /// Encodes the answer for `request`, `age_s` seconds after it was received: at most `bytes_max` bytes, whole
     /// records only.
     pub fn write(&self, request: &Request, age_s: u32, bytes_max: u16) -> Vec<u8> {
+        let answer = self.adapt(request, age_s, bytes_max);
+        answer.unwrap_or_else(|| failure(request))
+    }
+
+    /// `None`: the stored message does not answer the question.
+    fn adapt(&self, request: &Request, age_s: u32, bytes_max: u16) -> Option<Vec<u8>> {
         let question_end = wire::HEADER_BYTES + request.question_bytes.len();
         if wire::question_end(&self.bytes) != Some(question_end) {
-            return failure(request);
+            return None;
         }
         let opt_bytes = if request.edns.is_some() {
             wire::OPT_BYTES
@@ -112,7 +119,7 @@ impl StoredAnswer {
         };
         let limit = usize::from(bytes_max).saturating_sub(opt_bytes);
         let mut bytes = Vec::with_capacity(self.bytes.len().min(limit) + opt_bytes);
-        bytes.extend_from_slice(&self.bytes[..wire::HEADER_BYTES]);
+        bytes.extend_from_slice(self.bytes.get(..wire::HEADER_BYTES)?);
         // Repeat the client's letter case, because some clients compare it.
         bytes.extend_from_slice(&request.question_bytes);
         let mut counts = [0u16; 3];
@@ -122,19 +129,19 @@ impl StoredAnswer {
                 is_cut = record.section != Section::Additional;
                 break;
             }
-            bytes.extend_from_slice(&self.bytes[record.start..record.end]);
-            counts[record.section as usize] += 1;
+            bytes.extend_from_slice(self.bytes.get(record.start..record.end)?);
+            *counts.get_mut(record.section as usize)? += 1;
             let ttl = wire::u32_at(&self.bytes, record.ttl_at).unwrap_or_default();
             let left = if age_s > self.ttl_s {
                 STALE_TTL_S
             } else {
                 ttl.saturating_sub(age_s)
             };
-            bytes[record.ttl_at..record.ttl_at + 4].copy_from_slice(&left.to_be_bytes());
+            overwrite(&mut bytes, record.ttl_at, left.to_be_bytes())?;
         }
         if let Some(edns) = request.edns {
             wire::push_opt(&mut bytes, 0, edns.dnssec);
-            counts[Section::Additional as usize] += 1;
+            *counts.get_mut(Section::Additional as usize)? += 1;
         }
         let cleared = wire::AUTHORITATIVE
             | wire::TRUNCATED
@@ -150,9 +157,9 @@ impl StoredAnswer {
         }
         let header = [request.id, flags, 1, counts[0], counts[1], counts[2]];
         for (at, value) in (0..).step_by(2).zip(header) {
-            bytes[at..at + 2].copy_from_slice(&value.to_be_bytes());
+            overwrite(&mut bytes, at, value.to_be_bytes())?;
         }
-        bytes
+        Some(bytes)
     }
 }
 

@@ -141,11 +141,11 @@ impl Iterator for Records<'_> {
 
     fn next(&mut self) -> Option<Result<RecordPosition, Malformed>> {
         let now = self.left.iter().position(|left| *left > 0)?;
-        let Some(record) = self.read(SECTIONS[now]) else {
+        let Some(record) = self.read(*SECTIONS.get(now)?) else {
             self.left = [0; 3];
             return Some(Err(Malformed));
         };
-        self.left[now] -= 1;
+        *self.left.get_mut(now)? -= 1;
         self.at = record.end;
         Some(Ok(record))
     }

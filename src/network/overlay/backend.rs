@@ -48,7 +48,8 @@ impl OverlayBackend {
     async fn apply(&mut self, inner: &Inner, map: &ForwardingState) -> Result<(), NetworkError> {
         match self {
             OverlayBackend::Quic(routes) => {
-                let desired = routes_for(&map.table, |index| inner.path_mtu(&map.tunnels[index]));
+                let mtus = map.tunnels.iter().map(|tunnel| inner.path_mtu(tunnel));
+                let desired = routes_for(&map.table, mtus);
                 routes.apply(&desired).await
             }
             OverlayBackend::Vxlan(entries) => entries.apply(inner, &map.table).await,

@@ -5,6 +5,7 @@
 use super::offload::{OFFLOAD_BYTES, OffloadHeader, PartialChecksum, Segments};
 use super::packet::{self, IPV4_BYTES, IPV6_BYTES, TCP, UDP};
 use super::vxlan::MissingChecksum;
+use crate::fields::{overwrite, read};
 use bytes::Bytes;
 
 /// Most segments in a packet: 64 KiB in Ethernet-sized segments, and Linux' limit for UDP.
@@ -39,6 +40,10 @@ pub struct MergedHeaders {
 }
 
 impl MergedHeaders {
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "`merged_headers` has filled that many bytes"
+    )]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
     }
@@ -76,15 +81,15 @@ fn parse(arrived: &ReceivedPacket) -> Option<Segment<'_>> {
         return None;
     }
     Some(Segment {
-        ip: &packet[..start],
-        transport: &packet[start..headers],
+        ip: packet.get(..start)?,
+        transport: packet.get(start..headers)?,
         payload: packet.len() - headers,
         udp: unsummed.udp,
     })
 }
 
-fn sequence(transport: &[u8]) -> u32 {
-    u32::from_be_bytes([transport[4], transport[5], transport[6], transport[7]])
+fn sequence(transport: &[u8]) -> Option<u32> {
+    read(transport, 4).map(u32::from_be_bytes)
 }
 
 impl Segment<'_> {
@@ -94,37 +99,48 @@ impl Segment<'_> {
         let same_ip = match self.ip.len() {
             IPV4_BYTES => {
                 self.ip.len() == next.ip.len()
-                    && self.ip[..2] == next.ip[..2]
-                    && self.ip[6..10] == next.ip[6..10]
-                    && self.ip[12..] == next.ip[12..]
+                    && self.ip.get(..2) == next.ip.get(..2)
+                    && self.ip.get(6..10) == next.ip.get(6..10)
+                    && self.ip.get(12..) == next.ip.get(12..)
             }
             _ => {
                 self.ip.len() == next.ip.len()
-                    && self.ip[..4] == next.ip[..4]
-                    && self.ip[6..] == next.ip[6..]
+                    && self.ip.get(..4) == next.ip.get(..4)
+                    && self.ip.get(6..) == next.ip.get(6..)
             }
         };
         let (one, other) = (self.transport, next.transport);
-        if !same_ip || self.udp != next.udp || one[..4] != other[..4] {
+        if !same_ip || self.udp != next.udp || one.get(..4) != other.get(..4) {
             return false;
         }
         // Ports are equal. TCP also needs the same acknowledgement, header length, window, urgent pointer and options.
         self.udp
             || (one.len() == other.len()
-                && sequence(one).wrapping_add(sent as u32) == sequence(other)
-                && one[8..TCP_FLAGS_AT] == other[8..TCP_FLAGS_AT]
-                && one[14..16] == other[14..16]
-                && one[18..] == other[18..]
+                && sequence(one).map(|first| first.wrapping_add(sent as u32)) == sequence(other)
+                && one.get(8..TCP_FLAGS_AT) == other.get(8..TCP_FLAGS_AT)
+                && one.get(14..16) == other.get(14..16)
+                && one.get(18..) == other.get(18..)
                 && next.can_merge())
     }
 
+    /// The flags of TCP.
+    fn flags(&self) -> Option<u8> {
+        self.transport.get(TCP_FLAGS_AT).copied()
+    }
+
     fn can_merge(&self) -> bool {
-        self.udp || self.transport[TCP_FLAGS_AT] & !(TCP_PSH | TCP_FIN) == TCP_ACK
+        self.udp
+            || self
+                .flags()
+                .is_some_and(|flags| flags & !(TCP_PSH | TCP_FIN) == TCP_ACK)
     }
 
     /// Whether the segment ends a message, so that none may follow.
     fn is_last(&self) -> bool {
-        !self.udp && self.transport[TCP_FLAGS_AT] & (TCP_PSH | TCP_FIN) != 0
+        !self.udp
+            && self
+                .flags()
+                .is_some_and(|flags| flags & (TCP_PSH | TCP_FIN) != 0)
     }
 }
 
@@ -139,7 +155,7 @@ pub fn mergeable_count(arrived: &[ReceivedPacket], udp: bool) -> usize {
     }
     let headers = first.ip.len() + first.transport.len();
     let (mut count, mut sent) = (1, first.payload);
-    for next in arrived[1..].iter().take(SEGMENTS_MAX - 1) {
+    for next in arrived.iter().skip(1).take(SEGMENTS_MAX - 1) {
         let Some(next) = parse(next) else {
             break;
         };
@@ -184,19 +200,18 @@ pub fn merged_headers(run: &[ReceivedPacket]) -> Option<MergedHeaders> {
     let (before, own) = merged.bytes.split_first_chunk_mut::<OFFLOAD_BYTES>()?;
     *before = offload.write(start == IPV6_BYTES, headers as u16);
     let own = own.get_mut(..headers)?;
-    own[..start].copy_from_slice(first.ip);
-    own[start..].copy_from_slice(first.transport);
-    packet::set_length(own, headers + payload);
+    own.get_mut(..start)?.copy_from_slice(first.ip);
+    own.get_mut(start..)?.copy_from_slice(first.transport);
+    packet::set_length(own, headers + payload)?;
     let behind = first.transport.len() + payload;
     let check = packet::pseudo_sum(first.ip, protocol, behind);
-    let transport = &mut own[start..];
+    let transport = own.get_mut(start..)?;
     if first.udp {
-        transport[4..6].copy_from_slice(&(behind as u16).to_be_bytes());
+        overwrite(transport, 4, (behind as u16).to_be_bytes())?;
     } else {
-        transport[TCP_FLAGS_AT] |= last.transport[TCP_FLAGS_AT];
+        *transport.get_mut(TCP_FLAGS_AT)? |= last.flags()?;
     }
-    let field = usize::from(field);
-    transport[field..field + 2].copy_from_slice(&check.to_be_bytes());
+    overwrite(transport, usize::from(field), check.to_be_bytes())?;
     Some(merged)
 }
 

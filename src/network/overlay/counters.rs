@@ -46,6 +46,10 @@ impl DropReason {
 #[derive(Debug, Default)]
 pub struct DropCounters([AtomicU64; DropReason::ALL.len()]);
 
+#[expect(
+    clippy::indexing_slicing,
+    reason = "there is a counter for each reason"
+)]
 impl DropCounters {
     pub fn count(&self, why: DropReason, packets: u64) {
         self.0[why as usize].fetch_add(packets, Ordering::Relaxed);

@@ -121,7 +121,12 @@ impl ForwardingState {
             .ok_or(DropReason::NoNode)?;
         let header = Header {
             vni: self.vnis.of(ends.source),
-            to: self.table.places()[index].mac_address(),
+            to: self
+                .table
+                .places()
+                .get(index)
+                .ok_or(DropReason::NoNode)?
+                .mac_address(),
             from: self.own_mac_address(),
             unsummed: None,
             ipv6: ends.source.is_ipv6(),
@@ -149,7 +154,8 @@ impl ForwardingState {
     /// pod's own.
     fn is_node(&self, address: IpAddr) -> bool {
         let index = self.table.find(address);
-        let others = index.map_or(&[][..], |place| &self.table.places()[place].ranges);
+        let node = index.and_then(|index| self.table.places().get(index));
+        let others = node.into_iter().flat_map(|node| &node.ranges);
         let mut ranges = self.own.iter().chain(others);
         ranges.any(|range| range.gateway() == address)
     }
@@ -176,6 +182,7 @@ mod tests {
 
     fn map() -> ForwardingState {
         let node = |name: &str, peer, range| RemoteNode {
+            is_server: false,
             name: name.to_owned(),
             peer: PeerId(peer),
             ranges: vec![Range::parse(range).unwrap()],

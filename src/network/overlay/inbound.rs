@@ -90,12 +90,21 @@ fn write(inner: &Inner, device: &Device, mut arrived: &[ReceivedPacket]) {
                 let Some(headers) = merged_headers(all) else {
                     continue;
                 };
+                let payloads = all
+                    .iter()
+                    .filter_map(|one| one.packet.get(headers.headers..));
+                let contents = std::iter::once(headers.bytes()).chain(payloads);
                 let mut parts = [IoSlice::new(&[]); SEGMENTS_MAX + 1];
-                parts[0] = IoSlice::new(headers.bytes());
-                for (part, one) in parts[1..].iter_mut().zip(all) {
-                    *part = IoSlice::new(&one.packet[headers.headers..]);
+                let mut count = 0;
+                for (part, content) in parts.iter_mut().zip(contents) {
+                    *part = IoSlice::new(content);
+                    count += 1;
                 }
-                device.write(&parts[..=all.len()])
+                let Some(parts) = parts.get(..=all.len()).filter(|all| all.len() == count) else {
+                    inner.drops.count(DropReason::Malformed, all.len() as u64);
+                    continue;
+                };
+                device.write(parts)
             }
         };
         if written.is_err() {

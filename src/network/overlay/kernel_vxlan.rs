@@ -120,7 +120,7 @@ impl VxlanEntries {
     pub async fn apply(&mut self, inner: &Inner, table: &Table) -> Result<(), NetworkError> {
         self.set_neighbours(neighbours(inner, table.places()))
             .await?;
-        let desired = routes_for(table, |_| inner.config.mtu);
+        let desired = routes_for(table, std::iter::repeat(inner.config.mtu));
         self.routes.apply(&desired).await?;
         if let Some(fast_path) = &mut self.fast_path {
             let nodes = self

@@ -38,31 +38,30 @@ impl OffloadHeader {
     /// `None`: a type that we did not enable.
     pub fn read(bytes: &[u8; OFFLOAD_BYTES]) -> Option<OffloadHeader> {
         // Native byte order, the device's default.
-        let number = |at: usize| u16::from_ne_bytes([bytes[at], bytes[at + 1]]);
+        let [size, start, field] = [
+            [bytes[4], bytes[5]],
+            [bytes[6], bytes[7]],
+            [bytes[8], bytes[9]],
+        ]
+        .map(u16::from_ne_bytes);
         let segments = match bytes[1] & !KIND_ECN {
             0 => Segments::One,
-            KIND_TCP_IPV4 | KIND_TCP_IPV6 => Segments::Tcp(number(4)),
-            KIND_UDP => Segments::Udp(number(4)),
+            KIND_TCP_IPV4 | KIND_TCP_IPV6 => Segments::Tcp(size),
+            KIND_UDP => Segments::Udp(size),
             _ => return None,
         };
-        let sum = (bytes[0] & NEEDS_SUM != 0).then(|| PartialChecksum {
-            start: number(6),
-            field: number(8),
-        });
+        let sum = (bytes[0] & NEEDS_SUM != 0).then_some(PartialChecksum { start, field });
         Some(OffloadHeader { segments, sum })
     }
 
     /// `header_bytes`: length of all the packet's headers.
     pub fn write(&self, ipv6: bool, header_bytes: u16) -> [u8; OFFLOAD_BYTES] {
         let mut bytes = [0; OFFLOAD_BYTES];
-        let mut put = |at: usize, number: u16| {
-            bytes[at..at + 2].copy_from_slice(&number.to_ne_bytes());
-        };
         let kind = match self.segments {
             Segments::One => 0,
             Segments::Tcp(size) | Segments::Udp(size) => {
-                put(2, header_bytes);
-                put(4, size);
+                [bytes[2], bytes[3]] = header_bytes.to_ne_bytes();
+                [bytes[4], bytes[5]] = size.to_ne_bytes();
                 match self.segments {
                     Segments::Udp(_) => KIND_UDP,
                     _ if ipv6 => KIND_TCP_IPV6,
@@ -71,8 +70,8 @@ impl OffloadHeader {
             }
         };
         if let Some(PartialChecksum { start, field }) = self.sum {
-            put(6, start);
-            put(8, field);
+            [bytes[6], bytes[7]] = start.to_ne_bytes();
+            [bytes[8], bytes[9]] = field.to_ne_bytes();
             bytes[0] = NEEDS_SUM;
         }
         bytes[1] = kind;

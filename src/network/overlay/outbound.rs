@@ -65,7 +65,9 @@ pub async fn run(inner: Arc<Inner>, device: Arc<Device>) {
         tokio::select! {
             read = device.read(&mut buffer) => match read {
                 Ok(bytes) => {
-                    outbound.send_packet(&buffer[..bytes]).await;
+                    if let Some(packet) = buffer.get(..bytes) {
+                        outbound.send_packet(packet).await;
+                    }
                     sent += bytes;
                     if sent >= YIELD_AFTER_BYTES {
                         sent = 0;
@@ -91,8 +93,9 @@ impl Outbound {
         let map = self.maps.borrow_and_update().clone();
         let mut slots: Vec<SendState> = map.tunnels.iter().map(|_| SendState::default()).collect();
         for (tunnel, slot) in self.map.tunnels.iter().zip(self.states.drain(..)) {
-            if let Some(index) = map.tunnels.iter().position(|one| Arc::ptr_eq(one, tunnel)) {
-                slots[index] = slot;
+            let mut new = map.tunnels.iter().zip(&mut slots);
+            if let Some((_, kept)) = new.find(|(one, _)| Arc::ptr_eq(one, tunnel)) {
+                *kept = slot;
             }
         }
         (self.map, self.states) = (map, slots);
@@ -121,16 +124,19 @@ impl Outbound {
         }) {
             return drops.count(DropReason::Malformed, 1);
         }
-        self.map.tunnels[index]
-            .sent
-            .count(self.datagrams.len(), packet.len());
+        if let Some(tunnel) = self.map.tunnels.get(index) {
+            tunnel.sent.count(self.datagrams.len(), packet.len());
+        }
         self.send_datagrams(index).await;
         self.datagrams.clear();
     }
 
     /// Sends the datagrams of the current packet.
     async fn send_datagrams(&mut self, index: usize) {
-        let (slot, tunnel) = (&mut self.states[index], &self.map.tunnels[index]);
+        let (Some(slot), Some(tunnel)) = (self.states.get_mut(index), self.map.tunnels.get(index))
+        else {
+            return self.inner.drops.count(DropReason::NoNode, 1);
+        };
         if slot.connection.is_none() {
             slot.connection = tunnel.lane();
         }

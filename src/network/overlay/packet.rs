@@ -1,6 +1,7 @@
 //! The fields of pods' packets that the overlay needs: addresses, lengths and checksums.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use crate::fields::{overwrite, read};
+use std::net::IpAddr;
 
 pub const IPV4_BYTES: usize = 20;
 pub const IPV6_BYTES: usize = 40;
@@ -19,32 +20,16 @@ pub struct Addresses {
 impl Addresses {
     /// `None`: not a complete IP packet.
     pub fn of(packet: &[u8]) -> Option<Addresses> {
+        let length = |at| read(packet, at).map(u16::from_be_bytes).map(usize::from);
         match packet.first()? >> 4 {
-            4 => {
-                let head = packet.first_chunk::<IPV4_BYTES>()?;
-                let address = |at: usize| {
-                    let octets: [u8; 4] = std::array::from_fn(|index| head[at + index]);
-                    IpAddr::V4(Ipv4Addr::from(octets))
-                };
-                let is_complete =
-                    usize::from(u16::from_be_bytes([head[2], head[3]])) == packet.len();
-                is_complete.then(|| Addresses {
-                    source: address(12),
-                    destination: address(16),
-                })
-            }
-            6 => {
-                let head = packet.first_chunk::<IPV6_BYTES>()?;
-                let address = |at: usize| {
-                    let octets: [u8; 16] = std::array::from_fn(|index| head[at + index]);
-                    IpAddr::V6(Ipv6Addr::from(octets))
-                };
-                let behind = usize::from(u16::from_be_bytes([head[4], head[5]]));
-                (behind + IPV6_BYTES == packet.len()).then(|| Addresses {
-                    source: address(8),
-                    destination: address(24),
-                })
-            }
+            4 if length(2)? == packet.len() => Some(Addresses {
+                source: read::<4>(packet, 12)?.into(),
+                destination: read::<4>(packet, 16)?.into(),
+            }),
+            6 if length(4)? + IPV6_BYTES == packet.len() => Some(Addresses {
+                source: read::<16>(packet, 8)?.into(),
+                destination: read::<16>(packet, 24)?.into(),
+            }),
             _ => None,
         }
     }
@@ -58,7 +43,9 @@ pub fn sum(bytes: &[u8], sum: u16) -> u16 {
         total += u64::from(u32::from_be_bytes(*word));
     }
     let mut last = [0; 4];
-    last[..rest.len()].copy_from_slice(rest);
+    for (to, from) in last.iter_mut().zip(rest) {
+        *to = *from;
+    }
     fold(total + u64::from(u32::from_be_bytes(last)))
 }
 
@@ -81,21 +68,22 @@ pub fn pseudo_sum(packet: &[u8], protocol: u8, bytes: usize) -> u16 {
     fold(u64::from(sum) + length)
 }
 
-/// Sets the IP header's length, and updates the header checksum of IPv4.
-pub fn set_length(header: &mut [u8], total: usize) {
-    match header.first().map(|byte| byte >> 4) {
-        Some(4) if header.len() >= IPV4_BYTES => {
-            let bytes = header.len().min(usize::from(header[0] & 15) * 4);
-            header[2..4].copy_from_slice(&(total as u16).to_be_bytes());
-            header[10..12].fill(0);
-            let check = !sum(&header[..bytes], 0);
-            header[10..12].copy_from_slice(&check.to_be_bytes());
+/// Sets the IP header's length, and updates the header checksum of IPv4. `None`: it is not an IP header.
+pub fn set_length(header: &mut [u8], total: usize) -> Option<()> {
+    let first = *header.first()?;
+    match first >> 4 {
+        4 if header.len() >= IPV4_BYTES => {
+            let bytes = header.len().min(usize::from(first & 15) * 4);
+            overwrite(header, 2, (total as u16).to_be_bytes())?;
+            overwrite(header, 10, [0; 2])?;
+            let check = !sum(header.get(..bytes)?, 0);
+            overwrite(header, 10, check.to_be_bytes())
         }
-        Some(6) if header.len() >= IPV6_BYTES => {
+        6 if header.len() >= IPV6_BYTES => {
             let behind = total.saturating_sub(IPV6_BYTES) as u16;
-            header[4..6].copy_from_slice(&behind.to_be_bytes());
+            overwrite(header, 4, behind.to_be_bytes())
         }
-        _ => {}
+        _ => None,
     }
 }
 

@@ -19,12 +19,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// MTU by network.
 pub type RouteMtus = BTreeMap<Range, u32>;
 
-/// Routes for all nodes of the table; `mtu` returns the MTU of the path to a node.
-pub fn routes_for(table: &Table, mtu: impl Fn(usize) -> u32) -> RouteMtus {
-    let nodes = table.places().iter().enumerate();
+/// Routes for all nodes of the table; `mtus` has the MTU of the path to each.
+pub fn routes_for(table: &Table, mtus: impl Iterator<Item = u32>) -> RouteMtus {
+    let nodes = table.places().iter().zip(mtus);
     nodes
-        .flat_map(|(index, node)| node.ranges.iter().map(move |range| (*range, index)))
-        .map(|(range, index)| (range, mtu(index)))
+        .flat_map(|(node, mtu)| node.ranges.iter().map(move |range| (*range, mtu)))
         .collect()
 }
 

@@ -3,6 +3,7 @@
 use super::offload::{OffloadHeader, PartialChecksum, Segments};
 use super::packet::{self, IPV4_BYTES, TCP, UDP};
 use super::vxlan::{HEADER_BYTES, Header, MissingChecksum};
+use crate::fields::{overwrite, read};
 use bytes::{Bytes, BytesMut};
 
 const TCP_BYTES: usize = 20;
@@ -30,15 +31,15 @@ pub fn split(
         Segments::Udp(size) => (usize::from(size), UDP),
     };
     let start = offload.sum.map_or(0, |sum| usize::from(sum.start));
-    let Some(headers) = headers(packet, start, protocol) else {
+    let parts = headers(packet, start, protocol).and_then(|length| packet.split_at_checked(length));
+    let Some((headers, payload)) = parts else {
         return false;
     };
-    let payload = &packet[headers..];
     if size == 0 || payload.is_empty() {
         return false;
     }
     let count = payload.len().div_ceil(size);
-    buffer.reserve(count * (HEADER_BYTES + headers) + payload.len());
+    buffer.reserve(count * (HEADER_BYTES + headers.len()) + payload.len());
     let unsummed = MissingChecksum {
         start: start as u16,
         udp: protocol == UDP,
@@ -50,36 +51,62 @@ pub fn split(
     .write();
     for (index, part) in payload.chunks(size).enumerate() {
         buffer.extend_from_slice(&frame);
-        buffer.extend_from_slice(&packet[..headers]);
+        buffer.extend_from_slice(headers);
         buffer.extend_from_slice(part);
-        let own = &mut buffer[HEADER_BYTES..HEADER_BYTES + headers];
-        if own[0] >> 4 == 4 {
-            let number = u16::from_be_bytes([own[4], own[5]]).wrapping_add(index as u16);
-            own[4..6].copy_from_slice(&number.to_be_bytes());
-        }
-        packet::set_length(own, headers + part.len());
-        let (ip, transport) = own.split_at_mut(start);
-        let behind = transport.len() + part.len();
-        let check = packet::pseudo_sum(ip, protocol, behind).to_be_bytes();
-        if protocol == TCP {
-            let sequence =
-                u32::from_be_bytes([transport[4], transport[5], transport[6], transport[7]]);
-            let sequence = sequence.wrapping_add((index * size) as u32);
-            transport[4..8].copy_from_slice(&sequence.to_be_bytes());
-            if index + 1 < count {
-                transport[TCP_FLAGS_AT] &= !TCP_FIN_PSH;
-            }
-            if index > 0 {
-                transport[TCP_FLAGS_AT] &= !TCP_CWR;
-            }
-            transport[TCP_CHECK_AT..TCP_CHECK_AT + 2].copy_from_slice(&check);
-        } else {
-            transport[4..6].copy_from_slice(&(behind as u16).to_be_bytes());
-            transport[UDP_CHECK_AT..UDP_CHECK_AT + 2].copy_from_slice(&check);
+        let segment = Segment {
+            index,
+            offset: index * size,
+            bytes: part.len(),
+            is_last: index + 1 == count,
+        };
+        let own = buffer.get_mut(HEADER_BYTES..HEADER_BYTES + headers.len());
+        // All segments have the same headers, so only the first one can fail.
+        if own
+            .and_then(|own| segment.adapt(own, start, protocol))
+            .is_none()
+        {
+            buffer.clear();
+            return false;
         }
         each(buffer.split().freeze());
     }
     true
+}
+
+/// One part of a packet's payload.
+struct Segment {
+    index: usize,
+    offset: usize,
+    bytes: usize,
+    is_last: bool,
+}
+
+impl Segment {
+    /// Turns a copy of the packet's headers into this segment's. `start`: the offset of the transport header.
+    fn adapt(&self, headers: &mut [u8], start: usize, protocol: u8) -> Option<()> {
+        if headers.first()? >> 4 == 4 {
+            let number = u16::from_be_bytes(read(headers, 4)?).wrapping_add(self.index as u16);
+            overwrite(headers, 4, number.to_be_bytes())?;
+        }
+        packet::set_length(headers, headers.len() + self.bytes)?;
+        let (ip, transport) = headers.split_at_mut_checked(start)?;
+        let behind = transport.len() + self.bytes;
+        let check = packet::pseudo_sum(ip, protocol, behind).to_be_bytes();
+        if protocol == UDP {
+            overwrite(transport, 4, (behind as u16).to_be_bytes())?;
+            return overwrite(transport, UDP_CHECK_AT, check);
+        }
+        let sequence = u32::from_be_bytes(read(transport, 4)?).wrapping_add(self.offset as u32);
+        overwrite(transport, 4, sequence.to_be_bytes())?;
+        let flags = transport.get_mut(TCP_FLAGS_AT)?;
+        if !self.is_last {
+            *flags &= !TCP_FIN_PSH;
+        }
+        if self.index > 0 {
+            *flags &= !TCP_CWR;
+        }
+        overwrite(transport, TCP_CHECK_AT, check)
+    }
 }
 
 /// Length of all headers; `None`: they do not fit into the packet.
@@ -112,7 +139,7 @@ fn send_unsplit(
     buffer.extend_from_slice(packet);
     if let (Some(sum), None) = (sum, unsummed) {
         let (start, field) = (usize::from(sum.start), usize::from(sum.field));
-        let Some(covered) = buffer[HEADER_BYTES..].get_mut(start..) else {
+        let Some(covered) = buffer.get_mut(HEADER_BYTES + start..) else {
             buffer.clear();
             return false;
         };

@@ -98,6 +98,9 @@ pub struct RemoteNode {
     pub ranges: Vec<Range>,
     /// Addresses that the node advertises.
     pub addresses: Vec<SocketAddr>,
+    /// Servers may have any pod network.
+    #[serde(default)]
+    pub is_server: bool,
 }
 
 impl RemoteNode {
@@ -164,7 +167,8 @@ impl Table {
     /// Whether the peer owns this source address.
     pub fn owns(&self, peer: PeerId, source: IpAddr) -> bool {
         self.find(source)
-            .is_some_and(|index| self.nodes[index].peer == peer)
+            .and_then(|index| self.nodes.get(index))
+            .is_some_and(|node| node.peer == peer)
     }
 }
 
@@ -176,6 +180,7 @@ mod tests {
 
     fn place(name: &str, peer: u64, ranges: &[&str]) -> RemoteNode {
         RemoteNode {
+            is_server: false,
             name: name.to_owned(),
             peer: PeerId(peer),
             ranges: ranges

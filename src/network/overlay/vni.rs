@@ -16,6 +16,7 @@ impl PodNetworks {
 
     pub fn of(&self, address: IpAddr) -> Vni {
         let found = self.0.binary_search_by_key(&address, |(pod, _)| *pod);
-        found.map_or(Vni::COMMON, |index| self.0[index].1)
+        let found = found.ok().and_then(|index| self.0.get(index));
+        found.map_or(Vni::COMMON, |(_, vni)| *vni)
     }
 }

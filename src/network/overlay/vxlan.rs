@@ -132,7 +132,11 @@ impl Header {
             TYPE_IPV6 => true,
             _ => return Err(FrameError::OtherProtocol),
         };
-        let hardware = |at: usize| MacAddress(std::array::from_fn(|index| head[at + index]));
+        let hardware = |at| {
+            crate::fields::read(head, at)
+                .map(MacAddress)
+                .ok_or(FrameError::Short)
+        };
         let start = u16::from(head[7] & !UNSUMMED_UDP) * 2;
         let unsummed = (head[1] & FLAG_UNSUMMED != 0).then(|| MissingChecksum {
             start: start.saturating_sub(ETHERNET_BYTES as u16),
@@ -140,8 +144,8 @@ impl Header {
         });
         let header = Header {
             vni: Vni(u32::from_be_bytes([0, head[4], head[5], head[6]])),
-            to: hardware(8),
-            from: hardware(14),
+            to: hardware(8)?,
+            from: hardware(14)?,
             unsummed,
             ipv6,
         };

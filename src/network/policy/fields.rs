@@ -83,14 +83,14 @@ pub struct NamespaceFields {
     pub vni: u32,
 }
 
+/// The network of namespaces whose annotation is invalid, which an older API accepted: they stay isolated.
+const INVALID_VNI: u32 = 0xff_ffff;
+
 impl From<Metadata> for NamespaceFields {
     fn from(metadata: Metadata) -> NamespaceFields {
         let named = metadata.annotations.get(vni::ANNOTATION);
         NamespaceFields {
-            // The API accepts no other values.
-            vni: named
-                .and_then(|text| vni::parse(text).ok())
-                .unwrap_or(vni::DEFAULT),
+            vni: named.map_or(vni::DEFAULT, |text| vni::parse(text).unwrap_or(INVALID_VNI)),
             labels: metadata.labels,
         }
     }
@@ -128,9 +128,11 @@ pub struct PodStatus {
     pod_ips: Vec<PodIp>,
 }
 
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Deserialize, Default)]
+#[serde(default)]
 struct PodIp {
-    ip: IpAddr,
+    /// Text, because an invalid address must not keep the pod or its list from being decoded.
+    ip: String,
 }
 
 impl ListedPod {
@@ -140,7 +142,8 @@ impl ListedPod {
         if self.spec.host_network || is_over || self.status.pod_ips.is_empty() {
             return None;
         }
-        let addresses = self.status.pod_ips.iter().map(|one| one.ip).collect();
+        let addresses = self.status.pod_ips.iter();
+        let addresses = addresses.filter_map(|one| one.ip.parse().ok()).collect();
         Some(self.fields_with(addresses))
     }
 

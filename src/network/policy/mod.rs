@@ -113,8 +113,9 @@ impl Policies {
 
     /// Waits until the rules for a pod with these addresses are in place. Its containers must not start before.
     pub async fn admit(&self, pod: &Pod, addresses: &[IpAddr]) -> Result<(), PolicyError> {
-        let object = serde_json::to_value(pod).unwrap_or_default();
-        let listed: ListedPod = serde_json::from_value(object).unwrap_or_default();
+        let listed: ListedPod = serde_json::to_value(pod)
+            .and_then(serde_json::from_value)
+            .map_err(|error| PolicyError::Rules(format!("cannot read the pod: {error}")))?;
         let (answer, answered) = oneshot::channel();
         let order = Command::Admit {
             uid: uid_of(pod),
@@ -172,4 +173,24 @@ impl HostStateOwner for Policies {
 
 fn uid_of(pod: &Pod) -> String {
     pod.metadata.uid.clone().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[tokio::test]
+    async fn a_pod_that_cannot_be_read_is_not_admitted() {
+        let policies = Policies {
+            commands: mpsc::channel(1).0,
+            table: String::new(),
+            networks: watch::channel(Vec::new()).1,
+        };
+        let container = serde_json::json!({"name": "a", "ports": [{"containerPort": 70_000}]});
+        let pod = serde_json::json!({"spec": {"containers": [container]}});
+        let pod = serde_json::from_value(pod).unwrap();
+        let refused = policies.admit(&pod, &[]).await;
+        assert!(matches!(refused, Err(PolicyError::Rules(_))), "{refused:?}");
+    }
 }

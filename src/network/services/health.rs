@@ -3,15 +3,26 @@
 //! <https://kubernetes.io/docs/tasks/access-application-cluster/create-external-load-balancer/#preserving-the-client-source-ip>
 
 use crate::catalog::{Catalog, ServiceEndpoints};
-use axum::Router;
 use axum::response::IntoResponse;
+use coracle_connections::http::{ConnectionLimits, serve as serve_http};
+use coracle_connections::{ConnectionLimit, accept};
 use http::{StatusCode, header};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
+use tokio_util::sync::CancellationToken;
+
+/// Connections to all health check ports together. The oldest ones make room for new ones.
+const CONNECTIONS_MAX: usize = 64;
+const LIMITS: ConnectionLimits = ConnectionLimits {
+    streams_max: 4,
+    head: Some((16 * 1024, 100)),
+    drain: Duration::ZERO,
+};
 
 /// Namespace and name.
 type Name = (Box<str>, Box<str>);
@@ -22,6 +33,7 @@ pub async fn serve(catalog: Catalog, node: String) {
     let mut views = catalog.changes();
     let mut listening: BTreeMap<(u16, Name), AbortHandle> = BTreeMap::new();
     let mut tasks = JoinSet::new();
+    let limit = ConnectionLimit::new(CONNECTIONS_MAX);
     loop {
         let desired: BTreeSet<(u16, Name)> = {
             let view = views.borrow_and_update();
@@ -38,7 +50,12 @@ pub async fn serve(catalog: Catalog, node: String) {
         });
         for key in desired {
             listening.entry(key).or_insert_with_key(|key| {
-                tasks.spawn(listen(key.clone(), catalog.clone(), node.clone()))
+                tasks.spawn(listen(
+                    key.clone(),
+                    catalog.clone(),
+                    node.clone(),
+                    limit.clone(),
+                ))
             });
         }
         while tasks.try_join_next().is_some() {}
@@ -52,7 +69,12 @@ fn name(service: &ServiceEndpoints) -> Name {
     (service.namespace.clone(), service.name.clone())
 }
 
-async fn listen((port, name): (u16, Name), catalog: Catalog, node: Arc<str>) {
+async fn listen(
+    (port, name): (u16, Name),
+    catalog: Catalog,
+    node: Arc<str>,
+    limit: ConnectionLimit,
+) {
     let listener = match TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await {
         Ok(listener) => listener,
         Err(error) => {
@@ -62,7 +84,7 @@ async fn listen((port, name): (u16, Name), catalog: Catalog, node: Arc<str>) {
             );
         }
     };
-    let router = Router::new().fallback(move || {
+    let answer = move |_| {
         let view = catalog.view();
         let service = view.service(&name.0, &name.1);
         let count = service.map_or(0, |service| ready_here(service, &node));
@@ -76,8 +98,16 @@ async fn listen((port, name): (u16, Name), catalog: Catalog, node: Arc<str>) {
         };
         let headers = [(header::CONTENT_TYPE, "application/json")];
         std::future::ready((code, headers, body.to_string()).into_response())
-    });
-    let _ = axum::serve(listener, router).await;
+    };
+    let stop = CancellationToken::new();
+    // Closes the connections when this task is aborted.
+    let _closing = stop.clone().drop_guard();
+    accept(listener, limit, LIMITS.drain, stop.clone(), |socket, _| {
+        let never = std::future::pending();
+        let serving = serve_http(socket, LIMITS, answer.clone(), never, stop.clone());
+        async move { drop(serving.await) }
+    })
+    .await;
 }
 
 /// Number of ready endpoints of the Service on this node.
