@@ -2,19 +2,28 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/authentication/>
 
 use super::status::{ApiError, ApiResult};
+use super::tokens::sleep_until;
 use super::{AUTHENTICATED, Api, User, api_audiences};
 use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use coracle_mesh::PeerId;
-use coracle_mesh::identity::{members, read_subject};
+use coracle_mesh::identity::{is_trusted, members, not_after, read_facts, read_subject};
 use http::{HeaderMap, HeaderValue, Method, Request, header};
 use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 use std::collections::BTreeSet;
+use tokio::sync::watch;
 
 /// Browsers cannot set headers of WebSockets, so they send a token as a subprotocol with this prefix.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
+
+/// The key in [`User::extra`] with the node ID of a member's certificate.
+pub(super) const NODE_KEY: &str = "coracle.dev/key";
+
+/// The token that authenticated a request, as an extension of the request.
+#[derive(Clone)]
+pub(super) struct BearerToken(pub String);
 
 /// What a connection's client certificate says.
 #[derive(Debug, Clone, Default)]
@@ -23,39 +32,48 @@ pub struct ClientCertificate {
     pub user: Option<User>,
     /// The certificate is valid only while these nodes are in the cluster.
     pub members: Vec<PeerId>,
+    is_witness: bool,
+    /// Unix seconds. `None` if this clock was already past it: the handshake judges by the time floor.
+    expires_at: Option<i64>,
+    chain: Vec<CertificateDer<'static>>,
 }
 
 impl ClientCertificate {
-    pub fn read(certificate: Option<&CertificateDer<'_>>) -> ClientCertificate {
-        let Some(certificate) = certificate else {
+    /// `chain` is verified, and empty if the client sent no certificate.
+    pub fn read(chain: &[CertificateDer<'static>]) -> ClientCertificate {
+        let Some(certificate) = chain.first() else {
             return ClientCertificate::default();
         };
+        let node = read_facts(certificate).ok().map(|facts| facts.peer);
+        let mut user = read_subject(certificate)
+            .map(|holder| authenticated_user(holder.common_name, holder.organisations));
+        if let (Some(user), Some(node)) = (&mut user, &node) {
+            let id = vec![node.id.to_string()];
+            user.extra.insert(NODE_KEY.to_owned(), id);
+        }
         ClientCertificate {
-            user: read_subject(certificate)
-                .map(|holder| authenticated_user(holder.common_name, holder.organisations)),
+            user,
             members: members(certificate),
+            is_witness: node.is_some_and(|node| node.witness),
+            expires_at: not_after(certificate).filter(|at| *at >= Timestamp::now().as_second()),
+            chain: chain.to_vec(),
         }
     }
 
-    fn belongs_to_any(&self, removed: &BTreeSet<PeerId>) -> bool {
-        self.members.iter().any(|member| removed.contains(member))
-    }
-}
-
-impl Api {
-    /// Whether a certificate belongs to a removed node.
-    pub fn is_removed(&self, certificate: &ClientCertificate) -> bool {
-        let removed = self.inner.removed_nodes.get();
-        removed.is_some_and(|removed| certificate.belongs_to_any(&removed.borrow()))
+    pub async fn wait_for_expiry(&self) {
+        sleep_until(self.expires_at.map(|at| at.saturating_add(1))).await;
     }
 
-    /// Returns when the certificate's node is removed from the cluster.
-    pub async fn wait_for_removal(&self, certificate: &ClientCertificate) {
-        if let Some(removed) = self.inner.removed_nodes.get()
-            && !certificate.members.is_empty()
-            && removed
+    fn belongs_to_any(&self, nodes: &BTreeSet<PeerId>) -> bool {
+        self.members.iter().any(|member| nodes.contains(member))
+    }
+
+    async fn wait_until_in(&self, nodes: Option<&watch::Receiver<BTreeSet<PeerId>>>) {
+        if let Some(nodes) = nodes
+            && !self.members.is_empty()
+            && nodes
                 .clone()
-                .wait_for(|removed| certificate.belongs_to_any(removed))
+                .wait_for(|nodes| self.belongs_to_any(nodes))
                 .await
                 .is_ok()
         {
@@ -63,15 +81,53 @@ impl Api {
         }
         std::future::pending::<()>().await;
     }
+}
 
-    /// [`Api::authenticate`] for a connection. With the certificate of a removed node it rejects every request, even
+impl Api {
+    /// Rejects the certificates of these witnesses, which look like those of servers if an older version signed them.
+    /// Only the first call has an effect.
+    pub fn set_witnesses(&self, witnesses: watch::Receiver<BTreeSet<PeerId>>) {
+        let _ = self.inner.witnesses.set(witnesses);
+    }
+
+    /// Whether a certificate belongs to a removed node or to a witness.
+    pub fn is_rejected(&self, certificate: &ClientCertificate) -> bool {
+        let lists = [&self.inner.removed_nodes, &self.inner.witnesses];
+        let mut lists = lists.into_iter().filter_map(std::sync::OnceLock::get);
+        certificate.is_witness || lists.any(|nodes| certificate.belongs_to_any(&nodes.borrow()))
+    }
+
+    /// Returns when the certificate's node is removed from the cluster, or turns out to be a witness.
+    pub async fn wait_for_rejection(&self, certificate: &ClientCertificate) {
+        tokio::select! {
+            () = certificate.wait_until_in(self.inner.removed_nodes.get()) => {}
+            () = certificate.wait_until_in(self.inner.witnesses.get()) => {}
+        }
+    }
+
+    /// Returns when the certificate's authority is no longer trusted. `tls` changes with the trusted authorities.
+    pub(super) async fn wait_for_distrust(
+        &self,
+        certificate: &ClientCertificate,
+        mut tls: watch::Receiver<std::sync::Arc<rustls::ServerConfig>>,
+    ) {
+        while !certificate.chain.is_empty() && tls.changed().await.is_ok() {
+            let trusted = (self.inner.identity.root_certificates_pem)();
+            if !is_trusted(&certificate.chain, &trusted) {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+
+    /// [`Api::authenticate`] for a connection. With a rejected certificate it rejects every request, even
     /// with a valid token.
     pub fn authenticate_connection(
         &self,
         certificate: &ClientCertificate,
         request: &mut Request<Body>,
     ) -> ApiResult<Option<User>> {
-        if self.is_removed(certificate) {
+        if self.is_rejected(certificate) {
             return Err(ApiError::unauthorized());
         }
         self.authenticate(certificate.user.clone(), request)
@@ -114,6 +170,8 @@ impl Api {
                         "a client uses a token that it should have renewed"
                     );
                 }
+                let token = BearerToken(token.to_owned());
+                request.extensions_mut().insert(token);
                 Ok(Some(claims.user()))
             }
             Err(refusal) => {

@@ -8,7 +8,7 @@ use super::request::ResourcePath;
 use super::status::{ApiError, ApiResult};
 use super::{Api, decode_stored, key};
 use axum::body::Body;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{list, map, text};
 use http::{Method, Request, Response, StatusCode, Uri};
 use serde_json::Value;
 use std::fmt::Write;
@@ -127,8 +127,9 @@ fn select_container(
             )))
         };
     }
-    let default = pod["metadata"]["annotations"][DEFAULT_CONTAINER]
-        .as_str()
+    let default = map(pod, "/metadata/annotations")
+        .get(DEFAULT_CONTAINER)
+        .and_then(Value::as_str)
         .unwrap_or_default();
     if containers.contains(&default) {
         return Ok(default.to_owned());

@@ -170,6 +170,8 @@ struct Inner {
     leader: OnceLock<Arc<dyn LeaderTransport>>,
     /// Nodes that were removed from the cluster. Unset without a mesh.
     removed_nodes: OnceLock<Receiver<BTreeSet<PeerId>>>,
+    witnesses: OnceLock<Receiver<BTreeSet<PeerId>>>,
+    agent_networks: OnceLock<pod_cidrs::AgentNetworksCheck>,
     /// Adds the metrics of this process's other parts to the API server's.
     more_metrics: OnceLock<MetricsSource>,
 }
@@ -252,6 +254,8 @@ impl Api {
                 admin_api: OnceLock::new(),
                 leader: OnceLock::new(),
                 removed_nodes: OnceLock::new(),
+                witnesses: OnceLock::new(),
+                agent_networks: OnceLock::new(),
                 more_metrics: OnceLock::new(),
             }),
         }

@@ -1,27 +1,27 @@
 //! Serves the API on a socket: authenticates each connection and request, and limits both.
 
 use super::audit::Source;
-use super::authenticate::ClientCertificate;
+use super::authenticate::{BearerToken, ClientCertificate};
 use super::node_limits::node_of;
 use super::status::{ApiError, ApiResult};
 use super::{Api, User};
 use axum::body::Body;
-use coracle_connections::accept;
+use axum::body::HttpBody;
 use coracle_connections::http::{ConnectionLimits, handshake, serve as serve_http};
-use http::{Request, header};
+use coracle_connections::{Connection, ConnectionLimit, Socket, accept, body};
+use http::{Request, Response, StatusCode, Version, header};
 use std::borrow::Cow;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-/// A connection costs some tens of KiB. Further ones wait in the kernel's accept queue.
+/// A connection costs some tens of KiB. At the limit, those that have not authenticated make room.
 const CONNECTIONS_MAX: usize = 256;
 /// Of a kubelet's port, whose clients are a few monitoring tools.
-pub const KUBELET_CONNECTIONS_MAX: usize = 32;
+const KUBELET_CONNECTIONS_MAX: usize = 32;
 /// The share of connections that may carry long-running requests. The rest stays free for short ones, so that the
 /// cluster can still be inspected under load.
 const fn long_running_max(connections_max: usize) -> usize {
@@ -48,6 +48,13 @@ impl Interface {
 /// How long an anonymous connection may last. It may only read health and version, which takes less, and must not block
 /// others.
 const ANONYMOUS_TIMEOUT: Duration = Duration::from_mins(1);
+/// Requests after which an anonymous HTTP/2 connection is asked to close, because answers that the client does not read
+/// stay in memory. Requests beyond twice as many get no body. The console's pages need about 35.
+const ANONYMOUS_REQUESTS_MAX: usize = 64;
+/// Longest path of an anonymous request. Refusals repeat it.
+const ANONYMOUS_PATH_BYTES_MAX: usize = 1024;
+/// Streamed responses that end within this time are not worth watching their token.
+const SHORT_RESPONSE: Duration = Duration::from_secs(1);
 
 const LIMITS: ConnectionLimits = ConnectionLimits {
     // A client-go process multiplexes all its watches over one connection.
@@ -119,102 +126,215 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let connections_max = interface.connections_max();
-    let connections = Arc::new(Semaphore::new(connections_max));
+    let limit = ConnectionLimit::new(connections_max);
     let lasting = LongRunningLimit::new(long_running_max(connections_max));
     let last_call = stop.child_token();
     accept(
         listener,
-        connections,
+        limit,
         LIMITS.drain * 2,
         stop,
-        |socket, address, permit| {
-            let (api, tls, stop) = (api.clone(), tls.borrow().clone(), last_call.clone());
-            let (lasting, interface) = (lasting.clone(), interface.clone());
-            async move {
-                let source = Some(Source(address.ip().to_canonical()));
-                serve_connection((api, interface), socket, tls, (lasting, source), stop).await;
-                drop(permit);
-            }
+        |socket, address| {
+            let origin = Origin::Socket(Source(address.ip().to_canonical()));
+            let served = (api.clone(), interface.clone());
+            let (lasting, stop) = (lasting.clone(), last_call.clone());
+            serve_connection(served, socket, tls.clone(), (lasting, origin), stop)
         },
     )
     .await;
 }
 
-/// Serves one connection, from any kind of stream, until it closes or `stop`.
-pub async fn serve_stream(
+/// Serves a connection that another node forwards, until it closes or `stop`. It counts against its limit only until
+/// it has authenticated, because the mesh limits each node's streams.
+pub async fn serve_forwarded(
     api: Api,
     interface: Interface,
-    socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    tls: Arc<rustls::ServerConfig>,
+    socket: Socket,
+    tls: watch::Receiver<Arc<rustls::ServerConfig>>,
     lasting: LongRunningLimit,
     stop: CancellationToken,
 ) {
-    serve_connection((api, interface), socket, tls, (lasting, None), stop).await;
+    serve_connection((api, interface), socket, tls, (lasting, Origin::Mesh), stop).await;
 }
 
-/// `source`: the client's address, if the connection comes from a socket.
+#[derive(Clone, Copy)]
+enum Origin {
+    Socket(Source),
+    Mesh,
+}
+
+/// What the requests of one connection share.
+struct Client {
+    api: Api,
+    interface: Interface,
+    origin: Origin,
+    connection: Connection,
+    certificate: ClientCertificate,
+    long_running: LongRunningPermit,
+    is_authenticated: AtomicBool,
+    anonymous_requests: AtomicUsize,
+    too_many_anonymous_requests: Notify,
+    /// The token of the request that upgraded the connection.
+    upgrade_token: OnceLock<BearerToken>,
+}
+
 async fn serve_connection(
     (api, interface): (Api, Interface),
-    socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    tls: Arc<rustls::ServerConfig>,
-    (lasting, source): (LongRunningLimit, Option<Source>),
+    socket: Socket,
+    mut tls: watch::Receiver<Arc<rustls::ServerConfig>>,
+    (lasting, origin): (LongRunningLimit, Origin),
     stop: CancellationToken,
 ) {
-    let stream = match handshake(socket, tls).await {
+    let connection = socket.connection();
+    let config = tls.borrow_and_update().clone();
+    let stream = match handshake(socket, config).await {
         Ok(stream) => stream,
         Err(why) => return tracing::debug!("closed a connection: {why}"),
     };
-    let certificates = stream.get_ref().1.peer_certificates();
-    let client_certificate = Arc::new(ClientCertificate::read(certificates.and_then(<[_]>::first)));
-    // Requests with the certificate of a removed node are rejected, and such connections get the time limit of
-    // anonymous ones.
-    let was_removed = api.is_removed(&client_certificate);
-    let is_named = Arc::new(AtomicBool::new(
-        client_certificate.user.is_some() && !was_removed,
-    ));
-    let long_running = Arc::new(LongRunningPermit {
-        limit: lasting,
-        permit: Mutex::new(None),
+    let chain = stream.get_ref().1.peer_certificates();
+    let client = Arc::new(Client {
+        api,
+        interface,
+        origin,
+        connection,
+        certificate: ClientCertificate::read(chain.unwrap_or_default()),
+        long_running: LongRunningPermit {
+            limit: lasting,
+            permit: Mutex::new(None),
+        },
+        is_authenticated: AtomicBool::new(false),
+        anonymous_requests: AtomicUsize::new(0),
+        too_many_anonymous_requests: Notify::new(),
+        upgrade_token: OnceLock::new(),
     });
-    let answer = |mut request: Request<Body>| {
-        let (api, certificate, is_named) =
-            (api.clone(), client_certificate.clone(), is_named.clone());
-        let (place, interface) = (long_running.clone(), interface.clone());
-        if let Some(source) = source {
-            request.extensions_mut().insert(source);
-        }
-        async move {
-            match api.authenticate_connection(&certificate, &mut request) {
-                Ok(user) => {
-                    is_named.fetch_or(user.is_some(), Ordering::Relaxed);
-                    match place.acquire(user.as_ref(), &request) {
-                        Ok(()) => match interface {
-                            Interface::Api => api.handle(user, request).await,
-                            Interface::Kubelet(node) => {
-                                api.handle_for_kubelet(&node, user, request).await
-                            }
-                        },
-                        Err(error) => error.into_response(),
-                    }
-                }
-                Err(error) => api.reject(&request, error),
-            }
-        }
-    };
-    let unnamed = async {
-        tokio::time::sleep(ANONYMOUS_TIMEOUT).await;
-        if is_named.load(Ordering::Relaxed) {
-            std::future::pending::<()>().await;
-        }
-    };
+    let (api, certificate) = (&client.api, &client.certificate);
+    // Requests with a rejected certificate are answered with 401, and the connection counts as anonymous.
+    let was_rejected = api.is_rejected(certificate);
+    if certificate.user.is_some() && !was_rejected {
+        client.set_authenticated();
+    }
     let outstayed = async {
         tokio::select! {
-            () = unnamed => {}
-            () = api.wait_for_removal(&client_certificate), if !was_removed => {}
+            () = client.anonymous_limit() => {}
+            () = api.wait_for_rejection(certificate), if !was_rejected => {}
+            () = api.wait_for_distrust(certificate, tls) => {}
         }
     };
-    if let Err(why) = serve_http(stream, LIMITS, answer, outstayed, stop).await {
-        tracing::debug!("closed a connection: {why}");
+    tokio::pin!(outstayed);
+    // Boxed, so that the large future is freed while the response is still being sent.
+    let answer = |request| Box::pin(client.clone().answer(request));
+    match serve_http(stream, LIMITS, answer, &mut outstayed, stop.clone()).await {
+        // The socket is still open if it was upgraded.
+        Ok(()) => tokio::select! {
+            biased;
+            () = client.connection.closed() => {}
+            () = stop.cancelled() => return,
+            () = outstayed => {}
+            () = client.upgrade_credentials_end() => {}
+        },
+        Err(why) => tracing::debug!("closed a connection: {why}"),
+    }
+    client.connection.close();
+}
+
+impl Client {
+    fn set_authenticated(&self) {
+        if !self.is_authenticated.swap(true, Ordering::Relaxed) {
+            self.connection.protect_until_closed();
+            if matches!(self.origin, Origin::Mesh) {
+                self.connection.leave_limit();
+            }
+        }
+    }
+
+    async fn answer(self: Arc<Self>, mut request: Request<Body>) -> Response<Body> {
+        let api = &self.api;
+        if let Origin::Socket(source) = self.origin {
+            request.extensions_mut().insert(source);
+        }
+        let user = api.authenticate_connection(&self.certificate, &mut request);
+        if matches!(user, Ok(Some(_))) {
+            self.set_authenticated();
+        } else if let Some(code) = self.count_anonymous(&request) {
+            let mut response = Response::new(Body::empty());
+            *response.status_mut() = code;
+            return response;
+        }
+        let user = match user {
+            Ok(user) => user,
+            Err(error) => return api.reject(&request, error),
+        };
+        // Anonymous requests never last, so they must not take the permits of others.
+        if user.is_some()
+            && let Err(error) = self.long_running.acquire(user.as_ref(), &request)
+        {
+            return error.into_response();
+        }
+        let token = request.extensions_mut().remove::<BearerToken>();
+        let response = match &self.interface {
+            Interface::Api => api.handle(user, request).await,
+            Interface::Kubelet(node) => api.handle_for_kubelet(node, user, request).await,
+        };
+        match token {
+            Some(token) => self.end_with_token(response, token),
+            None => response,
+        }
+    }
+
+    /// Counts a request without valid credentials. Returns the status code if it is beyond a limit.
+    fn count_anonymous(&self, request: &Request<Body>) -> Option<StatusCode> {
+        if self.is_authenticated.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.connection.record_request();
+        if request.version() == Version::HTTP_2 {
+            let count = self.anonymous_requests.fetch_add(1, Ordering::Relaxed);
+            if count == ANONYMOUS_REQUESTS_MAX {
+                self.too_many_anonymous_requests.notify_one();
+            } else if count >= 2 * ANONYMOUS_REQUESTS_MAX {
+                return Some(StatusCode::TOO_MANY_REQUESTS);
+            }
+        }
+        (request.uri().path().len() > ANONYMOUS_PATH_BYTES_MAX).then_some(StatusCode::URI_TOO_LONG)
+    }
+
+    /// Returns when the connection has been anonymous for too long or for too many requests.
+    async fn anonymous_limit(&self) {
+        let too_many = self.too_many_anonymous_requests.notified();
+        let _ = tokio::time::timeout(ANONYMOUS_TIMEOUT, too_many).await;
+        if self.is_authenticated.load(Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Makes a streamed response or an upgraded connection end when its token is revoked.
+    fn end_with_token(&self, response: Response<Body>, token: BearerToken) -> Response<Body> {
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            let _ = self.upgrade_token.set(token);
+            return response;
+        }
+        if response.body().size_hint().exact().is_some() {
+            return response;
+        }
+        let api = self.api.clone();
+        let revoked = async move {
+            tokio::time::sleep(SHORT_RESPONSE).await;
+            api.inner.tokens.wait_for_revocation(&token.0).await;
+            "the request's token was revoked"
+        };
+        response.map(|content| body::until(content, revoked))
+    }
+
+    /// Returns when the credentials of an upgraded connection expire, or its token is revoked.
+    async fn upgrade_credentials_end(&self) {
+        let tokens = &self.api.inner.tokens;
+        match self.upgrade_token.get() {
+            Some(BearerToken(token)) => tokio::select! {
+                () = tokens.wait_for_revocation(token) => {}
+                () = tokens.wait_for_expiry(token) => {}
+            },
+            None => self.certificate.wait_for_expiry().await,
+        }
     }
 }
 

@@ -45,6 +45,10 @@ impl StandaloneServer {
             address: "192.0.2.1:6443".parse().unwrap(),
         };
         let api = Api::new(raft.store.clone(), raft.writer.clone(), nodes, identity);
+        api.set_agent_networks(Box::new(|networks| {
+            let outside = networks.iter().find(|one| !one.starts_with("10.42."));
+            outside.map_or(Ok(()), |one| Err(format!("{one} is outside")))
+        }));
         bootstrap::bootstrap(&api).await.unwrap();
         StandaloneServer {
             api,

@@ -40,7 +40,7 @@ impl Api {
         let kind = call.kind;
         let node = call.user.and_then(node_limits::node_of);
         let verdict = match (kind.group, kind.plural) {
-            ("", "nodes") => Ok(restrict_node(call, &Value::Null, object)),
+            ("", "nodes") => restrict_node(self, call, &Value::Null, object),
             ("", "persistentvolumes") => match node {
                 Some(node) => self.admit_volume(node, object),
                 None => return Ok(()),
@@ -106,10 +106,12 @@ impl Api {
         let kind = call.kind;
         let node = call.user.and_then(node_limits::node_of);
         let verdict = match (kind.group, kind.plural, part) {
-            ("", "nodes", _) => Ok(restrict_node(call, before, object)),
-            ("", "pods", Some(Subresource::Status)) => Ok(node.map_or(Ok(()), |node| {
-                node_restriction::pod_status(node, before, object)
-            })),
+            ("", "nodes", _) => restrict_node(self, call, before, object),
+            ("", "pods", Some(Subresource::Status)) => {
+                let labels = |node| node_restriction::pod_status(node, before, object);
+                let addresses = self.check_agent_pod(call.user, before, object)?;
+                Ok(node.map_or(Ok(()), labels).and(addresses))
+            }
             ("", "pods", Some(Subresource::Resize)) => self.check_limits(kind, object),
             ("", "persistentvolumeclaims", None) => {
                 match volume_expansion::admit(&self.inner.store, before, object)? {
@@ -193,13 +195,20 @@ impl Api {
 }
 
 /// Checks and restricts how an agent writes a Node; `before` is null for a new one.
-fn restrict_node(call: &Call<'_>, before: &Value, object: &mut Value) -> Result<(), String> {
+fn restrict_node(
+    api: &Api,
+    call: &Call<'_>,
+    before: &Value,
+    object: &mut Value,
+) -> AdmissionResult {
     let Some(user) = call.user else {
-        return Ok(());
+        return Ok(Ok(()));
     };
-    call.warnings
-        .add(node_restriction::node(user, before, object)?);
-    Ok(())
+    match node_restriction::node(user, before, object) {
+        Ok(warnings) => call.warnings.add(warnings),
+        Err(why) => return Ok(Err(why)),
+    }
+    api.check_agent_node(call.user, before, object)
 }
 
 fn forbidden(kind: &Kind, object: &Value, why: &str) -> ApiError {

@@ -6,6 +6,7 @@
 
 use super::identity_headers::{EXTRA_PREFIX, GROUP, UID, USER};
 use coracle_mesh::identity::FRONT_PROXY;
+use coracle_object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 
 /// The name that every extension server looks for.
@@ -35,7 +36,7 @@ pub fn config_map(certificates: &str) -> (String, Value) {
 pub fn complete(present: &Value, desired: &Value) -> Option<Value> {
     let mut updated = present.clone();
     for (key, value) in desired["data"].as_object()? {
-        updated["data"][key] = value.clone();
+        updated.set(["data", key.as_str()], value.clone());
     }
     (updated != *present).then_some(updated)
 }

@@ -12,7 +12,7 @@ use crate::kinds::api_service::LOCAL;
 use crate::metadata::timestamp;
 use crate::{Api, decode_stored};
 use axum::body::Body;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{FieldsMut, at, list, text};
 use coracle_store::{Key, ListOptions, Watch};
 use futures::future::{join_all, select_all};
 use jiff::Timestamp;
@@ -127,7 +127,7 @@ async fn check(api: &Api, object: &Value) -> Result<(), String> {
     let path = format!("/apis/apiregistration.k8s.io/v1/apiservices/{name}/status");
     // An object that changed meanwhile is checked again after that change.
     let patch = json!({
-        "metadata": {"resourceVersion": object["metadata"]["resourceVersion"]},
+        "metadata": {"resourceVersion": at(object, "/metadata/resourceVersion")},
         "status": {"conditions": conditions},
     });
     send(api, "PATCH", &path, Body::from(patch.to_string())).await?;
@@ -147,7 +147,7 @@ fn with_condition(object: &Value, status: &str, reason: &str, message: &str) -> 
     {
         Some(known) => {
             if known["status"] == status {
-                condition["lastTransitionTime"] = known["lastTransitionTime"].clone();
+                condition.set("lastTransitionTime", known["lastTransitionTime"].clone());
             }
             if *known == condition {
                 return None;
@@ -172,9 +172,8 @@ fn check_service(api: &Api, server: &AggregatedApi) -> Result<Option<Finding>, S
     let slices = store.list(&options).map_err(|error| error.to_string())?;
     let slices = slices.items.iter();
     let slices = slices.filter_map(|stored| decode_stored(&stored.json).ok());
-    let slices = slices.filter(|slice| {
-        slice["metadata"]["labels"]["kubernetes.io/service-name"] == of.name.as_str()
-    });
+    let slices = slices
+        .filter(|slice| text(slice, "/metadata/labels/kubernetes.io~1service-name") == of.name);
     Ok(service_problem(
         server,
         service.as_ref(),
@@ -209,7 +208,7 @@ fn service_problem(
     let is_served = |slice: &Value| {
         let mut endpoints = list(slice, "/endpoints").iter();
         let mut ports = list(slice, "/ports").iter();
-        endpoints.any(|endpoint| endpoint["conditions"]["ready"] != false)
+        endpoints.any(|endpoint| at(endpoint, "/conditions/ready") != Some(&Value::Bool(false)))
             && ports.any(|port| text(port, "/name") == name && port["port"].is_u64())
     };
     if !slices.iter().any(is_served) {

@@ -7,7 +7,7 @@ use super::AggregatedApi;
 use crate::status::ApiError;
 use crate::{Api, User};
 use axum::body::Body;
-use coracle_object::json_fields::{boolean, list, text};
+use coracle_object::json_fields::{FieldsMut, boolean, list, text};
 use futures::future::{BoxFuture, FutureExt, Shared, join_all};
 use http::{Request, Response, header};
 use serde_json::{Value, json};
@@ -154,7 +154,7 @@ impl Api {
         let body = axum::body::to_bytes(response.into_body(), DOCUMENT_BYTES_MAX).await;
         let body = body.map_err(|error| error.to_string())?;
         let document: Value = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
-        if document["kind"] != "APIResourceList" {
+        if text(&document, "/kind") != "APIResourceList" {
             return Err(format!("{} is no APIResourceList", api.path()));
         }
         Ok(aggregated_resources(api, &document))
@@ -206,7 +206,7 @@ fn aggregated_resources(api: &AggregatedApi, document: &Value) -> Value {
         });
         for field in ["shortNames", "categories"] {
             if !list(resource, &format!("/{field}")).is_empty() {
-                converted[field] = resource[field].clone();
+                converted.set(field, resource[field].clone());
             }
         }
         resources.push(converted);
@@ -226,9 +226,13 @@ fn aggregated_resources(api: &AggregatedApi, document: &Value) -> Value {
         let converted = json!({
             "subresource": name, "responseKind": response_kind(part), "verbs": list(part, "/verbs"),
         });
-        match resources[index]["subresources"].as_array_mut() {
-            Some(subresources) => subresources.push(converted),
-            None => resources[index]["subresources"] = json!([converted]),
+        match resources
+            .get_mut(index)
+            .map(|one| one.field_mut("subresources"))
+        {
+            Some(Value::Array(subresources)) => subresources.push(converted),
+            Some(missing) => *missing = json!([converted]),
+            None => {}
         }
     }
     resources.into()

@@ -6,7 +6,7 @@ use crate::bootstrap::{ensure_all, send};
 use crate::kinds::{self, Kind};
 use crate::{Api, decode_stored};
 use axum::body::Body;
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{FieldsMut, map, text};
 use coracle_store::ListOptions;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,7 @@ fn object(group: &str, version: &str, priorities: (i64, i64), managed: &str) -> 
         "spec": {"version": version, "groupPriorityMinimum": priorities.0, "versionPriority": priorities.1},
     });
     if !group.is_empty() {
-        object["spec"]["group"] = group.into();
+        object.set(["spec", "group"], group);
     }
     (COLLECTION.to_owned(), object)
 }
@@ -83,12 +83,12 @@ pub fn built_in(kinds: &[Kind]) -> Vec<(String, Value)> {
 
 /// Restores the spec of an APIService that this API manages. `None`: nothing is to be done.
 pub fn with_spec(present: &Value, desired: &Value) -> Option<Value> {
-    let is_managed = present["metadata"]["labels"][AUTOMANAGED].is_string();
+    let is_managed = map(present, "/metadata/labels").contains_key(AUTOMANAGED);
     if !is_managed || present["spec"] == desired["spec"] {
         return None;
     }
     let mut updated = present.clone();
-    updated["spec"] = desired["spec"].clone();
+    updated.set("spec", desired["spec"].clone());
     Some(updated)
 }
 
@@ -112,7 +112,9 @@ pub async fn sync_custom(api: &Api) -> Result<(), String> {
     for item in stored.map_err(|error| error.to_string())?.items {
         let object = decode_stored(&item.json).map_err(|error| error.message)?;
         let name = text(&object, "/metadata/name");
-        let is_custom = object["metadata"]["labels"][AUTOMANAGED] == "true";
+        let is_custom = map(&object, "/metadata/labels")
+            .get(AUTOMANAGED)
+            .is_some_and(|value| value == "true");
         if is_custom && !desired.contains_key(name) {
             send(
                 api,

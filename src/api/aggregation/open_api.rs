@@ -5,6 +5,7 @@ use super::discovery::{DOCUMENT_BYTES_MAX, TIMEOUT, aggregator};
 use crate::Api;
 use crate::openapi::Extensions;
 use axum::body::Body;
+use coracle_object::json_fields::FieldsMut;
 use futures::future::join_all;
 use http::{Request, header};
 use serde_json::{Map, Value};
@@ -35,7 +36,7 @@ impl Api {
         });
         let mut extensions = Extensions::default();
         for (apis, mut document) in join_all(asked).await.into_iter().flatten() {
-            let mut take = |field: &str| match document[field].take() {
+            let mut take = |field: &str| match document.field_mut(field).take() {
                 Value::Object(members) => members,
                 _ => Map::new(),
             };

@@ -36,7 +36,10 @@ impl<F: Fn(&str) -> Option<String>> LinkRewriter<F> {
         let mut held = std::mem::take(&mut self.held);
         held.extend_from_slice(bytes);
         let mut consumed = 0;
-        while let Some(length) = self.step(&held[consumed..], output) {
+        while let Some(length) = held
+            .get(consumed..)
+            .and_then(|page| self.step(page, output))
+        {
             consumed += length;
         }
         held.drain(..consumed);
@@ -53,7 +56,7 @@ impl<F: Fn(&str) -> Option<String>> LinkRewriter<F> {
         if let Some(end) = &self.text_until {
             let found = find(page, end.as_bytes());
             let length = found.unwrap_or_else(|| (page.len() + 1).saturating_sub(end.len()));
-            output.extend_from_slice(&page[..length]);
+            output.extend_from_slice(page.get(..length)?);
             if found.is_some() {
                 self.text_until = None;
             }
@@ -62,22 +65,22 @@ impl<F: Fn(&str) -> Option<String>> LinkRewriter<F> {
         let text = page.iter().position(|byte| *byte == b'<');
         let length = text.unwrap_or(page.len());
         if length > 0 {
-            output.extend_from_slice(&page[..length]);
+            output.extend_from_slice(page.get(..length)?);
             return Some(length);
         }
         const COMMENT: &[u8] = b"<!--";
         if page.starts_with(COMMENT) {
             // `<!-->` is a complete comment: its dashes belong to both its start and its end.
             self.text_until = Some("-->".to_owned());
-            output.extend_from_slice(&page[..2]);
+            output.extend_from_slice(b"<!");
             return Some(2);
         }
         if COMMENT.starts_with(page) {
             return None;
         }
-        if page[1].is_ascii_alphabetic() {
+        if page.get(1)?.is_ascii_alphabetic() {
             if let Some(tag) = Tag::read(page) {
-                self.write(page, &tag, output);
+                self.write(page, &tag, output)?;
                 return Some(tag.length);
             }
             if page.len() <= TAG_BYTES_MAX {
@@ -88,27 +91,28 @@ impl<F: Fn(&str) -> Option<String>> LinkRewriter<F> {
         Some(1)
     }
 
-    fn write(&mut self, page: &[u8], tag: &Tag, output: &mut Vec<u8>) {
+    fn write(&mut self, page: &[u8], tag: &Tag, output: &mut Vec<u8>) -> Option<()> {
         let lowercase = |range: &Range<usize>| {
-            String::from_utf8_lossy(&page[range.clone()]).to_ascii_lowercase()
+            Some(String::from_utf8_lossy(page.get(range.clone())?).to_ascii_lowercase())
         };
-        let element = lowercase(&tag.name);
+        let element = lowercase(&tag.name)?;
         let mut written = 0;
         for (attribute, value) in &tag.attributes {
-            if !is_link(&element, &lowercase(attribute)) {
+            if !is_link(&element, &lowercase(attribute)?) {
                 continue;
             }
-            let link = std::str::from_utf8(&page[value.clone()]);
+            let link = std::str::from_utf8(page.get(value.clone())?);
             if let Some(link) = link.ok().and_then(&self.rewrite) {
-                output.extend_from_slice(&page[written..value.start]);
+                output.extend_from_slice(page.get(written..value.start)?);
                 output.extend_from_slice(link.as_bytes());
                 written = value.end;
             }
         }
-        output.extend_from_slice(&page[written..tag.length]);
+        output.extend_from_slice(page.get(written..tag.length)?);
         if TEXT_ELEMENTS.contains(&element.as_str()) {
             self.text_until = Some(format!("</{element}"));
         }
+        Some(())
     }
 }
 
@@ -135,7 +139,7 @@ impl Tag {
         let mut at = name.end;
         loop {
             at = next(at, &|byte| !is_space(byte) && byte != b'/')?;
-            if page[at] == b'>' {
+            if *page.get(at)? == b'>' {
                 return Some(Tag {
                     length: at + 1,
                     name,
@@ -145,11 +149,11 @@ impl Tag {
             // A name may start with `=`.
             let attribute = at..next(at + 1, &|byte| ends_name(byte) || byte == b'=')?;
             at = next(attribute.end, &|byte| !is_space(byte))?;
-            if page[at] != b'=' {
+            if *page.get(at)? != b'=' {
                 continue;
             }
             at = next(at + 1, &|byte| !is_space(byte))?;
-            let value = if let quote @ (b'"' | b'\'') = page[at] {
+            let value = if let quote @ (b'"' | b'\'') = *page.get(at)? {
                 at + 1..next(at + 1, &|byte| byte == quote)?
             } else {
                 at..next(at, &|byte| is_space(byte) || byte == b'>')?
@@ -261,7 +265,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pages_without_links_pass_as_they_are(page in "[<>!a-c/='\" -]{0,60}", piece in 1usize..9) {
+        fn pages_without_links_pass_as_they_are(page in "([<>!a-c/='\" -]{1,4}|\\PC){0,30}", piece in 1usize..9) {
             let mut rewriter = LinkRewriter::new(|_: &str| None);
             let mut output = Vec::new();
             for piece in page.as_bytes().chunks(piece) {

@@ -42,14 +42,13 @@ fn split(link: &str) -> (&str, Option<&str>, &str) {
                 !name.is_empty() && name.bytes().all(allowed)
             })
     });
-    if !is_absolute {
-        return ("", None, link);
-    }
-    let start = scheme.map_or(0, str::len) + 2;
-    let end = link[start..]
-        .find(['/', '?', '#'])
-        .map_or(link.len(), |length| start + length);
-    (&link[..end], Some(&link[start..end]), &link[end..])
+    let parts = || {
+        let (_, rest) = link.split_once("//").filter(|_| is_absolute)?;
+        let host = rest.split(['/', '?', '#']).next()?;
+        let path = rest.strip_prefix(host)?;
+        Some((link.strip_suffix(path)?, Some(host), path))
+    };
+    parts().unwrap_or(("", None, link))
 }
 
 #[cfg(test)]
@@ -96,6 +95,14 @@ mod tests {
         ] {
             let found = links.through_proxy(link);
             assert_eq!(found.as_deref(), expected, "{link}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_link_is_split_without_loss(link in "(https?:|//|[/?#]|\\PC){0,12}") {
+            let (origin, _, path) = split(&link);
+            proptest::prop_assert_eq!(&format!("{origin}{path}"), &link);
         }
     }
 }

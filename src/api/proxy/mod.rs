@@ -19,6 +19,7 @@ use super::status::{ApiError, ApiResult};
 use super::{Api, discovery};
 use axum::body::Body;
 use coracle_client::unverified_tls::{self, HTTP_1};
+use coracle_object::json_fields::list;
 use coracle_streaming::forward::forward;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri, Version};
@@ -80,7 +81,7 @@ impl Api {
             "nodes" => self.node_backend(kind, &reference).await?,
             "services" => Backend::Server(self.service_target(kind, path, &reference).await?),
             _ => {
-                let has_address = |pod: &Value| pod["status"]["podIPs"][0].is_object();
+                let has_address = |pod: &Value| !list(pod, "/status/podIPs").is_empty();
                 let namespace = path.namespace.as_deref();
                 let pod = self.read_ready(kind, namespace, reference.name, has_address);
                 Backend::Server(reference.pod_target(&pod.await?)?)
@@ -197,14 +198,14 @@ impl Api {
 
 /// Splits a path after the given number of segments: into the proxy's own path and the server's path.
 fn split_path(path: &str, count: usize) -> (&str, &str) {
-    let mut end = 0;
+    let mut rest = path;
     for _ in 0..count {
-        let start = path[end..].find(|byte| byte != '/').unwrap_or_default() + end;
-        end = path[start..]
-            .find('/')
-            .map_or(path.len(), |length| start + length);
+        if rest.contains(|letter| letter != '/') {
+            rest = rest.trim_start_matches('/');
+        }
+        rest = rest.trim_start_matches(|letter| letter != '/');
     }
-    path.split_at(end)
+    (path.strip_suffix(rest).unwrap_or(path), rest)
 }
 
 /// The protocol that the client wants to upgrade to.

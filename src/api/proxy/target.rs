@@ -4,7 +4,7 @@
 //! recorded objects, never from the request, so that the proxy cannot be used to reach other hosts.
 
 use crate::status::{ApiError, ApiResult};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{at, list, text};
 use serde_json::Value;
 use std::net::{IpAddr, SocketAddr};
 
@@ -109,7 +109,7 @@ impl<'a> Reference<'a> {
 
     /// `None`: the node's kubelet.
     pub fn node_target(&self, node: &Value) -> ApiResult<Option<Target>> {
-        let own = &node["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"];
+        let own = at(node, "/status/daemonEndpoints/kubeletEndpoint/Port").unwrap_or(&Value::Null);
         if matches!(self.port, "" | KUBELET_PORT) || self.number().is_some_and(|port| *own == port)
         {
             return Ok(None);

@@ -24,6 +24,7 @@ mod revisions;
 mod rights;
 mod services;
 mod storage;
+mod token_streams;
 mod verbs;
 mod webhooks;
 

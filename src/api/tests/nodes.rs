@@ -188,3 +188,44 @@ fn version(object: &Value) -> u64 {
         .parse()
         .unwrap()
 }
+
+#[tokio::test]
+async fn agents_claim_only_their_own_key_and_addresses() {
+    let server = server().await;
+    let mut own = agent("n");
+    own.extra
+        .insert("coracle.dev/key".into(), vec!["0a".into()]);
+    let node = |name: &str, key: &str, spec: Value| json!({"metadata": {"name": name, "annotations": {"coracle.dev/key": key}}, "spec": spec});
+    let (inside, outside) = (
+        json!({"podCIDR": "10.42.1.0/24"}),
+        json!({"podCIDR": "192.0.2.0/25"}),
+    );
+    let address = |ip: &str| json!({"status": {"podIP": ip, "podIPs": [{"ip": ip}]}});
+    let create = "POST /api/v1/nodes";
+    let (patch, status) = ("PATCH /api/v1/nodes/n", "PATCH /api/v1/nodes/n/status");
+    let pod_status = &*format!("PATCH {PODS}/a/status");
+    server
+        .request_ok(&format!("POST {PODS}"), pod("a", "n", &[]))
+        .await;
+    for (request, body, code) in [
+        (pod_status, address("10.42.1.2"), 403),
+        (create, node("n", "0a", outside.clone()), 403),
+        (create, node("n", "0b", inside.clone()), 403),
+        (create, node("n", "0a", inside), 201),
+        (patch, json!({"spec": {"podCIDRs": ["fd00::/64"]}}), 403),
+        (patch, node("n", "0b", json!({})), 403),
+        (status, node("n", "0b", json!({})), 403),
+        (pod_status, address("10.42.2.2"), 403),
+        (pod_status, address("no address"), 403),
+        (pod_status, address("10.42.1.2"), 200),
+    ] {
+        let (found, answer) = server.as_user(Some(own.clone()), request, body).await;
+        assert_eq!(found, code, "{request}: {answer}");
+    }
+    // An administrator may choose any network, and its agent still reports.
+    server.request_ok(create, node("m", "0c", outside)).await;
+    let report = json!({"status": {"phase": "Running"}});
+    let reported = server.as_user(Some(agent("m")), "PATCH /api/v1/nodes/m/status", report);
+    assert_eq!(reported.await.0, 200);
+    server.raft.close().await;
+}

@@ -22,7 +22,7 @@ async fn certificates_of_removed_nodes_are_rejected() {
         let request = node.request().unwrap();
         let signed = authority.sign_request(&request, &subject, 0).unwrap();
         let certificate = certificates(&signed).unwrap().remove(0);
-        (node.id(), ClientCertificate::read(Some(&certificate)))
+        (node.id(), ClientCertificate::read(&[certificate]))
     };
     let ((removed_id, of_removed), (_, of_other)) = (identity("gone"), identity("other"));
     let named = |shown: &ClientCertificate| {
@@ -39,11 +39,21 @@ async fn certificates_of_removed_nodes_are_rejected() {
     server.api.set_removed_nodes(removed);
     assert_eq!(named(&of_removed).unwrap(), "system:node:gone");
     // Its open connections are closed too.
-    let mut ending = std::pin::pin!(server.api.wait_for_removal(&of_removed));
+    let mut ending = std::pin::pin!(server.api.wait_for_rejection(&of_removed));
     assert!(futures::poll!(&mut ending).is_pending());
     remove.send_replace(BTreeSet::from([removed_id]));
     ending.await;
     assert_eq!(named(&of_removed), Err(401));
     assert_eq!(named(&of_other).unwrap(), "system:node:other");
+
+    // Witnesses are known by their certificate, or by the membership if an older version signed it.
+    let (old_id, of_old) = identity("old-witness");
+    let (_witnesses, known) = watch::channel(BTreeSet::from([old_id]));
+    server.api.set_witnesses(known);
+    assert_eq!(named(&of_old), Err(401));
+    let node = NodeIdentity::open(&directory.path().join("witness")).unwrap();
+    let signed = authority.sign_witness(&node.request().unwrap(), "witness", 0);
+    let of_witness = ClientCertificate::read(&certificates(&signed.unwrap()).unwrap());
+    assert_eq!(named(&of_witness), Err(401));
     server.raft.close().await;
 }

@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#schema-for-service-account-private-claims>
 
 use crate::User;
+use coracle_object::json_fields::FieldsMut;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -101,11 +102,11 @@ impl Claims {
             ("secret", &self.secret),
         ] {
             if let Some(object) = object {
-                private[name] = object.to_value();
+                private.set(name, object.to_value());
             }
         }
         if let Some(at) = self.warn_after {
-            private["warnafter"] = at.into();
+            private.set("warnafter", at);
         }
         json!({
             "aud": self.audiences, "exp": self.expires_at, "iat": self.issued_at, "iss": ISSUER, "jti": self.id,

@@ -54,6 +54,19 @@ pub fn validity(claims: &Claims, now: i64, floor: i64) -> Validity {
     }
 }
 
+/// Waits until the clock shows `time` (Unix seconds); for ever without one.
+pub async fn sleep_until(time: Option<i64>) {
+    /// The clock may be set meanwhile.
+    const STEP_SECONDS: u64 = 60;
+    let Some(time) = time else {
+        return std::future::pending().await;
+    };
+    let left = || time.saturating_sub(jiff::Timestamp::now().as_second());
+    while let Ok(seconds @ 1..) = u64::try_from(left()) {
+        tokio::time::sleep(std::time::Duration::from_secs(seconds.min(STEP_SECONDS))).await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::claims::{BoundObject, Object};

@@ -10,4 +10,5 @@ pub mod jwt;
 pub mod verify;
 
 pub use claims::{Claims, ISSUER};
+pub(crate) use clock::sleep_until;
 pub use verify::{TokenError, Verifier};

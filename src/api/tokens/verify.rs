@@ -2,9 +2,10 @@
 
 use super::claims::{BoundObject, Claims, Object};
 use super::clock::{FLOOR_SECONDS, Validity, validity};
-use super::jwt;
+use super::{jwt, sleep_until};
 use coracle_mesh::token_keys::{Keys, TokenKeys};
-use coracle_store::{Key, Store};
+use coracle_store::{FieldValue, Key, Store};
+use futures::future::select_all;
 use jiff::Timestamp;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -91,6 +92,55 @@ impl Verifier {
         Ok((claims, shared))
     }
 
+    /// Returns when the token's signing key is withdrawn, or its account or bound object is deleted. Also returns if
+    /// the store cannot say.
+    pub async fn wait_for_revocation(&self, token: &str) {
+        let mut keys = self.keys.changes();
+        while let Some(claims) = self.verify_signature(token) {
+            // Watch before checking, so that no change is missed.
+            let revision = self.store.revision();
+            let account = (account_key(&claims), &claims.account);
+            let bound = bound_object(&claims).map(|(_, key, object)| (key, object));
+            let watches = [account].into_iter().chain(bound).map(|(key, object)| {
+                let name = FieldValue {
+                    pointer: "/metadata/name",
+                    value: &object.name,
+                };
+                self.store.watch_by_field(&key, name, revision)
+            });
+            let Ok(mut watches) = watches.collect::<Result<Vec<_>, _>>() else {
+                return;
+            };
+            let Ok(end) = self.check_bound_objects(&claims, Timestamp::now().as_second()) else {
+                return;
+            };
+            let changes = select_all(watches.iter_mut().map(|watch| Box::pin(watch.next())));
+            tokio::select! {
+                (change, ..) = changes => if matches!(change, Ok(None)) {
+                    return;
+                },
+                _ = keys.changed() => {}
+                () = sleep_until(end) => {}
+            }
+        }
+    }
+
+    /// Returns when the token has expired.
+    pub async fn wait_for_expiry(&self, token: &str) {
+        let Some(claims) = self.verify_signature(token) else {
+            return;
+        };
+        // A wrong clock delays the expiry, or prevents it.
+        for time in [claims.expires_at.saturating_add(1), FLOOR_SECONDS] {
+            sleep_until(Some(time)).await;
+            let now = Timestamp::now().as_second();
+            if validity(&claims, now, FLOOR_SECONDS) == Validity::Expired {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+
     fn verify_signature(&self, token: &str) -> Option<Arc<Claims>> {
         if token.len() > jwt::TOKEN_BYTES_MAX {
             return None;
@@ -122,53 +172,67 @@ impl Verifier {
         Some(claims)
     }
 
-    /// Checks that the account and the bound object still exist with the same uid.
-    fn check_bound_objects(&self, claims: &Claims, now: i64) -> Result<(), TokenError> {
-        let namespace = &claims.namespace;
-        let account = format!("serviceaccounts/{namespace}/{}", claims.account.name);
-        if !self.object_exists(&account, &claims.account, now)? {
-            return Err(TokenError::Account(format!(
-                "{namespace}/{}",
-                claims.account.name
-            )));
-        }
-        let (kind, key, object) = match claims.bound() {
-            None => return Ok(()),
-            Some(BoundObject::Pod(pod)) => ("Pod", format!("pods/{namespace}/{}", pod.name), pod),
-            Some(BoundObject::Secret(secret)) => (
-                "Secret",
-                format!("secrets/{namespace}/{}", secret.name),
-                secret,
-            ),
-            Some(BoundObject::Node(node)) => ("Node", format!("nodes/{}", node.name), node),
+    /// Checks that the account and the bound object still exist with the same uid. Returns when the token ends, if one
+    /// of them is being deleted.
+    fn check_bound_objects(&self, claims: &Claims, now: i64) -> Result<Option<i64>, TokenError> {
+        let account = self.check_object(account_key(claims), &claims.account, now, || {
+            TokenError::Account(format!("{}/{}", claims.namespace, claims.account.name))
+        })?;
+        let Some((kind, key, object)) = bound_object(claims) else {
+            return Ok(account);
         };
-        if self.object_exists(&key, object, now)? {
-            return Ok(());
-        }
-        Err(TokenError::BoundObject {
+        let bound = self.check_object(key, object, now, || TokenError::BoundObject {
             kind,
             name: object.name.clone(),
-        })
+        })?;
+        Ok(account.into_iter().chain(bound).min())
     }
 
-    /// Whether the object under `key` has the expected uid and is not past its deletion time. A deleted pod's
-    /// containers may need the API until the grace period ends. If a finalizer keeps the object longer, its tokens are
-    /// still invalid.
-    fn object_exists(&self, key: &str, expected: &Object, now: i64) -> Result<bool, TokenError> {
+    /// Checks that the object under `key` has the expected uid and is not past its deletion time. Returns when it will
+    /// be. A deleted pod's containers may need the API until the grace period ends. If a finalizer keeps the object
+    /// longer, its tokens are still invalid.
+    fn check_object(
+        &self,
+        key: String,
+        expected: &Object,
+        now: i64,
+        gone: impl Fn() -> TokenError,
+    ) -> Result<Option<i64>, TokenError> {
         let stored = self
             .store
-            .get(&Key(key.to_owned()))
-            .map_err(|error| TokenError::Store(error.to_string()))?;
-        let Some(stored) = stored else {
-            return Ok(false);
-        };
+            .get(&Key(key))
+            .map_err(|error| TokenError::Store(error.to_string()))?
+            .ok_or_else(&gone)?;
         let object: ObjectFields = serde_json::from_slice(&stored.json)
             .map_err(|error| TokenError::Store(error.to_string()))?;
         let deletion = object.metadata.deletion_timestamp;
         let deletion = deletion.and_then(|text| text.parse::<Timestamp>().ok());
-        let is_over = deletion.is_some_and(|at| at.as_second() < now - DELETION_LEEWAY_SECONDS);
-        Ok(object.metadata.uid == expected.uid && !is_over)
+        let end = deletion.map(|at| at.as_second() + DELETION_LEEWAY_SECONDS + 1);
+        if object.metadata.uid != expected.uid || end.is_some_and(|end| end <= now) {
+            return Err(gone());
+        }
+        Ok(end)
     }
+}
+
+fn account_key(claims: &Claims) -> String {
+    format!(
+        "serviceaccounts/{}/{}",
+        claims.namespace, claims.account.name
+    )
+}
+
+/// The kind and store key of the object that a token is bound to.
+fn bound_object(claims: &Claims) -> Option<(&'static str, String, &Object)> {
+    let namespace = &claims.namespace;
+    Some(match claims.bound()? {
+        BoundObject::Pod(pod) => ("Pod", format!("pods/{namespace}/{}", pod.name), pod),
+        BoundObject::Secret(secret) => {
+            let key = format!("secrets/{namespace}/{}", secret.name);
+            ("Secret", key, secret)
+        }
+        BoundObject::Node(node) => ("Node", format!("nodes/{}", node.name), node),
+    })
 }
 
 /// The claims of a token that one of the keys signed. Tokens of a retired key must be older than its retirement, unless
