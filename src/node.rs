@@ -31,6 +31,7 @@ pub mod overlay;
 mod pod_networks;
 mod pods;
 mod policies;
+pub mod private_directory;
 pub mod private_file;
 mod raft_member;
 mod raft_transport;
@@ -53,14 +54,12 @@ use crate::network::{ClusterCidr, Network, NetworkConfig, PodCidr};
 use crate::object::address_pool::AddressPool;
 use crate::profile::Profile;
 use crate::raft::Raft;
-use anyhow::Context;
 use cluster_membership::{ClusterMembership, MembershipConfig};
 use host_record::HostRecord;
 use jiff::Timestamp;
 use pod_networks::PodNetworks;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -223,7 +222,8 @@ impl Node {
         {
             agent::check_options(&config)?;
         }
-        make_directories(&[&config.data_dir, &config.run_dir])?;
+        private_directory::make_private(&config.data_dir)?;
+        private_directory::make_private(&config.run_dir)?;
         let membership = ClusterMembership::restore_or_join(&config.membership_config()).await?;
         config.overlay = Some(membership.cluster_config.overlay);
         let mut node = Node {
@@ -314,17 +314,6 @@ fn mesh_addresses(advertise: IpAddr, listen: SocketAddr) -> Vec<SocketAddr> {
         0 => Vec::new(),
         port => vec![SocketAddr::new(advertise, port)],
     }
-}
-
-fn make_directories(directories: &[&Path]) -> Result<(), anyhow::Error> {
-    for directory in directories {
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory)
-            .with_context(|| format!("{}: cannot create the directory", directory.display()))?;
-    }
-    Ok(())
 }
 
 fn bind(listen: SocketAddr) -> Result<tokio::net::TcpListener, anyhow::Error> {

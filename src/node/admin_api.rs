@@ -100,7 +100,7 @@ impl AdminApi for ServerAdminApi {
                 "/coracle/snapshots" if method == Method::GET => snapshots(&directory),
                 "/coracle/status" if method == Method::GET => status(&report.client).await,
                 path if path.starts_with("/coracle/certificates") => {
-                    let rest = &path["/coracle/certificates".len()..];
+                    let rest = path.strip_prefix("/coracle/certificates").unwrap_or(path);
                     let holders = members.control.status().members.into_iter();
                     let holders: Vec<PeerId> =
                         holders.map(|member| PeerId(member.number)).collect();

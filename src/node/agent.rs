@@ -4,7 +4,7 @@ use super::api_gateway::{ServerDialer, forward_connections};
 use super::cluster_membership::ClusterMembership;
 use super::kubeconfig::API_NAME;
 use super::kubelet_proxy::{KubeletHandler, LocalKubelet};
-use super::pod_networks::PodNetworks;
+use super::pod_networks::{PodNetworks, check_agent_network};
 use super::pods::{KubeletOptions, PodRuntime};
 use super::replica::transport::ReplicaTransport;
 use super::replica::{self, Replica};
@@ -34,7 +34,7 @@ impl Node {
         membership: ClusterMembership,
     ) -> Result<(), anyhow::Error> {
         check_options(&config)?;
-        let servers = ServerDialer(membership.mesh.clone());
+        let servers = ServerDialer::new(membership.mesh.clone());
         let listener = bind(config.listen)?;
         let port = listener.local_addr()?.port();
         let pod_cidr = config
@@ -49,6 +49,12 @@ impl Node {
                 .cluster_cidr
                 .unwrap_or(config.cluster_cidr),
         };
+        // Not fatal: an agent that joined with an older version keeps running its pods.
+        if let Err(why) = check_agent_network(ranges.cluster, ranges.node) {
+            tracing::error!(
+                "other nodes do not route to this node's pods: {why}; remove the node, reset it, and let it join without --pod-cidr"
+            );
+        }
         let runtime = PodRuntime::open(&config, ranges).await?;
         self.run(
             "API forwarding",

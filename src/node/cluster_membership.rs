@@ -2,6 +2,7 @@
 
 use super::cluster_config::ClusterConfig;
 use super::cluster_seed;
+use super::pod_networks::check_agent_network;
 use super::removal::{self, RemovedNodesList};
 use crate::mesh::identity::{
     Authority, NodeIdentity, NodeSubject, certificates, fingerprint, install_keys, write_private,
@@ -127,6 +128,8 @@ impl ClusterMembership {
             Role::Agent | Role::Witness => None,
         };
         let mesh = start_mesh(config, &identity, time)?;
+        let witnesses = cluster_config.contacts.iter().filter(|one| !one.server);
+        mesh.add_witnesses(witnesses.map(|one| one.id));
         let removals = RemovedNodesList::open(mesh.clone(), data_dir)?;
         // Register this before anything can talk to other nodes, so that removed nodes are known in time.
         let heeding = removal::accept_list(Router::new(), removals.clone());
@@ -221,6 +224,12 @@ async fn join_cluster(
         time: time.clone(),
     })
     .await?;
+    let cluster_cidr = read_network(&welcome.settings, CLUSTER_CIDR)?;
+    if let (Role::Agent, Some(own), Some(cluster)) = (plan.role, config.pod_cidr, cluster_cidr) {
+        check_agent_network(cluster, own).map_err(|why| {
+            anyhow::anyhow!("cannot join with this --pod-cidr: {why}; leave the option out, and the cluster assigns a network")
+        })?;
+    }
     identity.install(&welcome.certificate_pem, &welcome.trusted_pem)?;
     if plan.role == Role::Server {
         install_keys(&pki_dir(&config.data_dir), &welcome.keys)?;
@@ -230,7 +239,7 @@ async fn join_cluster(
         role: plan.role,
         node_name: config.node_name.clone(),
         pod_cidr: config.pod_cidr.or(assigned),
-        cluster_cidr: self::read_network(&welcome.settings, CLUSTER_CIDR)?,
+        cluster_cidr,
         overlay: match welcome.settings.get(OVERLAY) {
             Some(text) => text.parse().map_err(anyhow::Error::msg)?,
             // Set by a server from before the mode could be chosen.

@@ -87,6 +87,12 @@ impl ImageArchives {
                 Err(error) => tracing::warn!("cannot import {}: {error}", path.display()),
             }
         }
+        // An archive that cannot be read at the moment is not gone, so its images stay.
+        for (path, known) in &self.imported {
+            if path.try_exists().is_err() {
+                found.insert(path.clone(), known.clone());
+            }
+        }
         let images = found.values().flat_map(|one| one.images.iter().cloned());
         self.images.keep(images.collect());
         if found != self.imported {

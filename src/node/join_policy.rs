@@ -68,14 +68,17 @@ impl JoinPolicy {
             |error: &dyn std::fmt::Display| Refusal::new(Reason::Failed, error.to_string());
         let subject = NodeSubject {
             name: claim.ask.name.clone(),
-            // A witness votes and receives the log, so it counts as a server.
-            server: role != Role::Agent,
+            server: role == Role::Server,
         };
         let now = self.mesh.time().best_known();
-        let certificate_pem = self
-            .authority
-            .sign_request(&claim.ask.request, &subject, now)
-            .map_err(|error| Refusal::new(Reason::Malformed, error.to_string()))?;
+        let (authority, request) = (&self.authority, &claim.ask.request);
+        let signed = if role == Role::Witness {
+            authority.sign_witness(request, &subject.name, now)
+        } else {
+            authority.sign_request(request, &subject, now)
+        };
+        let certificate_pem =
+            signed.map_err(|error| Refusal::new(Reason::Malformed, error.to_string()))?;
         let mut settings = BTreeMap::new();
         if role != Role::Witness {
             let name = &claim.ask.name;

@@ -1,7 +1,6 @@
 //! Forwards requests of this server's API to the nodes' kubelets: directly to its own, over the mesh to the others.
 
 use super::overlay::place;
-use super::raft_transport::servers_only;
 use super::tunnel;
 use crate::api::NodeTransport;
 use crate::api::status::ApiError;
@@ -122,12 +121,7 @@ fn unavailable(message: &str) -> Response<Body> {
 pub struct KubeletHandler(pub LocalKubelet);
 
 impl Handler for KubeletHandler {
-    fn admit(&self, from: &Peer) -> Result<(), Refusal> {
-        servers_only(from)
-    }
-
-    fn admit_stream(&self, from: &Peer) -> Result<(), Refusal> {
-        servers_only(from)?;
+    fn admit_stream(&self, _: &Peer) -> Result<(), Refusal> {
         match self.0.get() {
             Some(_) => Ok(()),
             None => Err(Refusal::new(Reason::Busy, "the kubelet is still starting")),

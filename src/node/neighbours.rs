@@ -63,7 +63,7 @@ impl Neighbours for MeshNeighbours {
     fn nodes(&self) -> Vec<Neighbour> {
         let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         silent.retain(|_, since| since.elapsed() < SILENCE_TIME);
-        let peers = self.mesh.peers().into_iter();
+        let peers = self.mesh.peers().into_iter().filter(|peer| !peer.witness);
         let peers = peers.filter(|peer| peer.is_connected() || !silent.contains_key(&peer.id.0));
         let neighbour = |peer: crate::mesh::PeerState| Neighbour {
             id: peer.id.0,

@@ -3,11 +3,12 @@
 //! A node keeps its network while it is a member. Networks of deleted nodes are reused only when no other is free, so
 //! that stale addresses do not reach new pods.
 
+use crate::api::bootstrap::SERVICE_NETWORK;
 use crate::client::{Client, ListParams};
 use crate::network::{ClusterCidr, PodCidr};
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ const CLUSTER: &str = "cluster";
 const CLUSTER6: &str = "cluster6";
 /// Prefix length of a node's network: 254 addresses, of which a board's pods need at most 110.
 const NODE_PREFIX: u8 = 24;
+/// Shortest prefix of a network that an agent chooses: 4,096 addresses.
+const AGENT_PREFIX_MIN: u8 = 20;
 /// Attempts to record a network despite concurrent changes.
 const ATTEMPTS_MAX: usize = 8;
 /// Attempts of a starting node, and the delay between them. One request alone takes up to five seconds without a
@@ -45,6 +48,48 @@ pub enum RangeError {
         "cannot record this node's pod network: other nodes are changing the records; try again"
     )]
     Contended,
+}
+
+/// Says why an agent may not have this pod network. Every node routes it to the agent, so it must be a small part of
+/// the cluster's network.
+pub fn check_agent_network(cluster: ClusterCidr, own: PodCidr) -> Result<(), String> {
+    let cluster = cluster.v4;
+    let (network, prefix) = SERVICE_NETWORK;
+    let services = PodCidr { network, prefix };
+    let prefix_min = (cluster.prefix + 1).clamp(AGENT_PREFIX_MIN, NODE_PREFIX);
+    if !cluster.range().contains(&own.range()) {
+        Err(format!(
+            "{own} is not inside the cluster's pod network {cluster}"
+        ))
+    } else if own.prefix < prefix_min {
+        Err(format!(
+            "{own} is larger than an agent's pod network may be (/{prefix_min})"
+        ))
+    } else if services.contains(own.network) {
+        Err(format!("{own} is inside the Services' network {services}"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Like [`check_agent_network`] for all networks of a Node: one of IPv4, and at most the IPv6 network that belongs to
+/// it.
+pub fn check_agent_networks(cluster: ClusterCidr, networks: &BTreeSet<&str>) -> Result<(), String> {
+    let Some(own) = networks
+        .iter()
+        .find_map(|text| text.parse::<PodCidr>().ok())
+    else {
+        return Err(format!("an agent needs a pod network inside {cluster}"));
+    };
+    check_agent_network(cluster, own)?;
+    let second = cluster.v6.map(|v6| v6.range_for(own).to_string());
+    let is_allowed = |text: &str| text == own.to_string() || Some(text) == second.as_deref();
+    match networks.iter().find(|text| !is_allowed(text)) {
+        Some(other) => Err(format!(
+            "{other:?} does not belong to the agent's pod network {own}"
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Calls [`assign`] until it succeeds: a starting cluster may need some time, for example while a witness transfers
@@ -276,5 +321,34 @@ mod tests {
             given("10.0.0.0/28", &["a", "b"], &["a"]),
             [Ok("10.0.0.0/28".to_owned()), Err(())]
         );
+    }
+
+    #[test]
+    fn agents_get_a_small_part_of_the_clusters_network() {
+        for (cluster, networks, is_allowed) in [
+            ("10.42.0.0/16", "10.42.7.0/24", true),
+            ("10.42.0.0/16", "10.42.16.0/20", true),
+            ("10.42.0.0/24", "10.42.0.0/24", true),
+            (
+                "10.42.0.0/16,fd42::/48",
+                "10.42.7.0/24 fd42::a2a:700/120",
+                true,
+            ),
+            ("10.42.0.0/16", "192.168.1.128/25", false),
+            ("10.42.0.0/16", "10.42.0.0/16", false),
+            ("10.42.0.0/16", "10.42.128.0/17", false),
+            ("10.42.0.0/22", "10.42.0.0/22", false),
+            ("10.0.0.0/8", "10.43.0.0/24", false),
+            ("10.42.0.0/16", "10.42.7.0/24 10.42.8.0/24", false),
+            ("10.42.0.0/16", "10.42.7.0/+24", false),
+            ("10.42.0.0/16", "10.42.7.0/24 ::ffff:192.168.1.0/120", false),
+            ("10.42.0.0/16", "10.42.7.0/24 fd42::a2a:700/120", false),
+            ("10.42.0.0/16,fd42::/48", "10.42.7.0/24 fd42::/48", false),
+            ("10.42.0.0/16,fd42::/48", "fd42::a2a:700/120", false),
+        ] {
+            let checked =
+                check_agent_networks(cluster.parse().unwrap(), &networks.split(' ').collect());
+            assert_eq!(checked.is_ok(), is_allowed, "{networks} in {cluster}");
+        }
     }
 }

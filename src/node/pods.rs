@@ -100,7 +100,9 @@ impl Node {
             events,
             network,
         } = pod_runtime;
-        let overlay = self.start_overlay(&config, &network, &role.client).await?;
+        let overlay = self
+            .start_overlay(&config, &network, &role.client, ranges.cluster)
+            .await?;
         let (directory, profile) = (
             config.data_dir.join("images"),
             config.profile.images.clone(),

@@ -34,6 +34,7 @@ impl Node {
         let dir = config.data_dir.join("store");
         let raft = Raft::open(&dir, &config.profile.store, me, peers).await?;
         raft.replace_voters_after(config.replace_voters_after);
+        add_witnesses(&raft.control(), &membership.mesh);
         membership
             .mesh
             .serve(Service::Raft, Arc::new(RaftHandler(raft.message_handler())));
@@ -94,6 +95,12 @@ pub(super) fn member_addresses(control: &MembershipControl, mesh: &Mesh) -> Vec<
         .collect()
 }
 
+fn add_witnesses(control: &MembershipControl, mesh: &Mesh) {
+    let members = control.status().members.into_iter();
+    let witnesses = members.filter(|member| member.member.witness);
+    mesh.add_witnesses(witnesses.map(|member| PeerId(member.number)));
+}
+
 /// Keeps the mesh connected to all members.
 pub(super) async fn follow_members(
     control: MembershipControl,
@@ -102,6 +109,7 @@ pub(super) async fn follow_members(
 ) {
     let mut met = BTreeMap::new();
     loop {
+        add_witnesses(&control, &mesh);
         let members = control.status().members.into_iter();
         let now: BTreeMap<PeerId, Vec<SocketAddr>> = members
             .map(|member| (PeerId(member.number), member.member.addresses))

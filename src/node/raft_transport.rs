@@ -1,6 +1,6 @@
 //! Carries raft's messages over the mesh.
 
-use crate::mesh::{self, CallError, Handler, Mesh, Peer, PeerId, Reason, Refusal, Service};
+use crate::mesh::{CallError, Handler, Mesh, Peer, PeerId, Refusal, Service};
 use crate::raft::{MessageHandler, NodeId, PeerError, PeerTransport};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
@@ -40,20 +40,14 @@ fn failed(to: NodeId, error: &CallError) -> PeerError {
 pub struct RaftHandler(pub MessageHandler);
 
 impl Handler for RaftHandler {
-    fn admit(&self, from: &Peer) -> Result<(), Refusal> {
-        servers_only(from)
-    }
-
     fn call(&self, from: Peer, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
-        async move { Ok(self.0.handle(from.id.0, request).await) }.boxed()
+        async move {
+            Ok(if from.witness {
+                self.0.handle_witness(from.id.0, request).await
+            } else {
+                self.0.handle(from.id.0, request).await
+            })
+        }
+        .boxed()
     }
-}
-
-/// Refuses peers that are not servers.
-pub fn servers_only(from: &mesh::Peer) -> Result<(), Refusal> {
-    if from.server {
-        return Ok(());
-    }
-    let message = format!("{} is not a server of this cluster", from.name);
-    Err(Refusal::new(Reason::Forbidden, message))
 }

@@ -2,7 +2,7 @@
 //! leader.
 
 use super::absent_nodes::dial_absent_nodes;
-use super::api_gateway::{ApiGateway, LongRunningLimits};
+use super::api_gateway;
 use super::certificates::{self, ApiCertificate, CertificatesApi};
 use super::cluster_config::ClusterConfig;
 use super::cluster_membership::{ClusterMembership, pki_dir};
@@ -28,7 +28,7 @@ use crate::mesh::identity::{Authority, NodeSubject};
 use crate::mesh::join::MemberAddresses;
 use crate::mesh::rpc::Router;
 use crate::mesh::token_keys::TokenKeys;
-use crate::mesh::{Mesh, Peer, Service};
+use crate::mesh::{Mesh, Service};
 use crate::raft::Raft;
 use anyhow::Context;
 use std::net::SocketAddr;
@@ -85,6 +85,7 @@ impl Node {
             },
         );
         api.set_removed_nodes(membership.mesh.banned());
+        api.set_witnesses(membership.mesh.witnesses());
         let control = raft.control();
         let status = control.status();
         // Only in a cluster of one: in others the objects exist already, this node may not lead any more or may lack
@@ -131,6 +132,9 @@ impl Node {
         );
         self.start_certificates(&config, &membership, &authority, serving, &masters, port);
         let ranges = pod_networks(&config, &membership.cluster_config, &masters).await?;
+        api.set_agent_networks(Box::new(move |networks| {
+            pod_networks::check_agent_networks(ranges.cluster, networks)
+        }));
         if ranges.cluster.v6.is_some() {
             api.enable_dual_stack();
         }
@@ -139,22 +143,7 @@ impl Node {
             self.serve_api("API server for pods", &api, listener, &tls);
         }
         let mesh = &membership.mesh;
-        let interfaces: [(_, fn(&Peer) -> _); 2] = [
-            (Service::Api, |_| Interface::Api),
-            (Service::KubeletPort, |from| {
-                Interface::Kubelet(from.name.as_str().into())
-            }),
-        ];
-        for (service, interface) in interfaces {
-            let gateway = ApiGateway {
-                api: api.clone(),
-                interface,
-                tls: tls.clone(),
-                stop: self.stop.child_token(),
-                long_running: LongRunningLimits::default(),
-            };
-            mesh.serve(service, Arc::new(gateway));
-        }
+        api_gateway::serve(mesh, &api, &tls, &self.stop);
         api.set_leader_transport(Arc::new(LeaderClient {
             control: control.clone(),
             mesh: mesh.clone(),

@@ -63,6 +63,8 @@ pub async fn follow_servers(mesh: Mesh, stop: CancellationToken) {
             if let Ok(contacts) =
                 rpc::call(&mesh, server, Service::Node, &ListServers, DEADLINE).await
             {
+                let witnesses = contacts.iter().filter(|contact| !contact.server);
+                mesh.add_witnesses(witnesses.map(|contact| contact.id));
                 let told = contacts.into_iter().filter(|contact| contact.server);
                 let now: BTreeMap<_, _> = told.map(|one| (one.id, one.addresses)).collect();
                 for (id, addresses) in now

@@ -10,7 +10,7 @@ use super::cluster_membership::{
 use super::raft_member::follow_members;
 use super::raft_transport::{MeshRaftTransport, RaftHandler};
 use super::{
-    STOP_TIMEOUT, certificates, make_directories, mesh_addresses, removal, server_discovery,
+    STOP_TIMEOUT, certificates, mesh_addresses, private_directory, removal, server_discovery,
 };
 use crate::mesh::join::Role;
 use crate::mesh::rpc::Router;
@@ -91,7 +91,7 @@ impl Witness {
     /// # Errors
     /// It is not a member and has no valid token, its directory belongs to another node, or no server answers.
     pub async fn start(config: WitnessConfig) -> Result<Witness, anyhow::Error> {
-        make_directories(&[&config.data_dir])?;
+        private_directory::make_private(&config.data_dir)?;
         let stored = super::cluster_config::ClusterConfig::read(&config.data_dir)?;
         let is_witness = |role| role == Role::Witness;
         if stored.as_ref().is_some_and(|one| !is_witness(one.role)) {

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod access;
 mod agents;
 #[path = "../common/busybox.rs"]
 mod busybox;
@@ -47,6 +48,7 @@ fn main() -> std::process::ExitCode {
         return libtest_mimic::run(&arguments, vec![trial]).exit_code();
     }
     let all = [
+        ("access", access::TESTS),
         ("agents", agents::TESTS),
         ("certificates", certificates::TESTS),
         ("joining", joining::TESTS),

@@ -37,6 +37,7 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     let profile = node_args::profile(args.profile.as_deref())?;
+    crate::node::private_directory::make_private(data_dir)?;
     let restored = backup::restore(
         &args.path,
         passphrase.as_ref(),

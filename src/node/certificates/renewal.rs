@@ -107,9 +107,13 @@ fn renew(
         server: from.server,
     };
     let failed = |error: &dyn std::fmt::Display| Refusal::new(Reason::Failed, error.to_string());
-    let certificate_pem = authority
-        .sign_request(request, &subject, now)
-        .map_err(|error| Refusal::new(Reason::Malformed, error.to_string()))?;
+    let signed = if from.witness {
+        authority.sign_witness(request, &from.name, now)
+    } else {
+        authority.sign_request(request, &subject, now)
+    };
+    let certificate_pem =
+        signed.map_err(|error| Refusal::new(Reason::Malformed, error.to_string()))?;
     let facts = read_facts_pem(&certificate_pem).map_err(|error| failed(&error))?;
     if facts.peer.id != from.id {
         let message = "the renewal request must use the node's existing key";

@@ -19,7 +19,7 @@ pub const IMAGE_PREFIX: &str = "coracle.local/upgrade:";
 
 /// The name of the image.
 pub fn image_name(binary: &Binary) -> String {
-    format!("{IMAGE_PREFIX}{}", &binary.digest[..12])
+    format!("{IMAGE_PREFIX}{:.12}", binary.digest)
 }
 
 /// Writes the archive to a file in `directory` that disappears when it is closed. It is compressed, because links may be
@@ -101,7 +101,8 @@ struct HashingWriter<W> {
 impl<W: Write> Write for HashingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.inner.write(bytes)?;
-        self.hasher.update(&bytes[..written]);
+        self.hasher
+            .update(bytes.get(..written).ok_or(io::ErrorKind::InvalidData)?);
         Ok(written)
     }
 

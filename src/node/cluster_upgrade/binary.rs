@@ -141,7 +141,7 @@ impl ElfHead {
             return None;
         };
         let number = |at: usize, bytes: usize| {
-            let bytes = head[at..at + bytes].iter().rev();
+            let bytes = head.iter().skip(at).take(bytes).rev();
             bytes.fold(0, |number: u64, byte| number << 8 | u64::from(*byte))
         };
         let architecture = match (number(18, 2), class) {

@@ -9,6 +9,7 @@ use super::{API_TIMEOUT, ClusterUpgrade, POLL_INTERVAL, SERVER_LEASE, Shipment};
 use crate::client::recorder::{event_name, unique_time_ns};
 use crate::client::{ClientError, Lines, encode_segment, object_path};
 use crate::image::built_in_image_id;
+use crate::object::json_fields::{list, text};
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::{Method, Request, header};
@@ -86,9 +87,11 @@ impl ClusterUpgrade<'_> {
             last = serde_json::from_slice(&line?)?;
         }
         anyhow::ensure!(
-            last["phase"] == "done",
+            text(&last, "/phase") == "done",
             "{}",
-            last["message"].as_str().unwrap_or("the connection broke")
+            last.get("message")
+                .and_then(Value::as_str)
+                .unwrap_or("the connection broke")
         );
         Ok(())
     }
@@ -117,7 +120,7 @@ impl ClusterUpgrade<'_> {
         let path = object_path(group, "v1", "leases", Some(NAMESPACE), name, None);
         let released = async {
             let lease = self.call(Method::GET, &path, None).await?;
-            if lease["spec"]["holderIdentity"] == node {
+            if text(&lease, "/spec/holderIdentity") == node {
                 self.call(Method::DELETE, &path, None).await?;
             }
             Ok(())
@@ -191,13 +194,15 @@ impl ClusterUpgrade<'_> {
 
     pub async fn nodes(&self) -> Result<Vec<NodeInfo>, anyhow::Error> {
         let nodes = self.call(Method::GET, "/api/v1/nodes", None).await?;
-        let nodes = nodes["items"].as_array().into_iter().flatten();
+        let nodes = list(&nodes, "/items").iter();
         Ok(nodes.map(NodeInfo::read).collect())
     }
 
     pub async fn members(&self) -> Result<Vec<Member>, anyhow::Error> {
         let members = self.call(Method::GET, "/coracle/members", None).await?;
-        Ok(serde_json::from_value(members["items"].clone())?)
+        Ok(serde_json::from_value(
+            members.get("items").cloned().unwrap_or_default(),
+        )?)
     }
 
     pub async fn read_progress(&self) -> Result<Option<Progress>, ClientError> {
@@ -247,13 +252,11 @@ impl ClusterUpgrade<'_> {
 
 impl NodeInfo {
     fn read(node: &Value) -> NodeInfo {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let conditions = node["status"]["conditions"].as_array();
-        let mut conditions = conditions.into_iter().flatten();
+        let mut conditions = list(node, "/status/conditions").iter();
         NodeInfo {
-            name: text(&node["metadata"]["name"]),
-            uid: text(&node["metadata"]["uid"]),
-            architecture: text(&node["status"]["nodeInfo"]["architecture"]),
+            name: text(node, "/metadata/name").to_owned(),
+            uid: text(node, "/metadata/uid").to_owned(),
+            architecture: text(node, "/status/nodeInfo/architecture").to_owned(),
             ready: conditions.any(|one| one["type"] == "Ready" && one["status"] == "True"),
         }
     }

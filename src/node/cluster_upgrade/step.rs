@@ -5,6 +5,7 @@
 
 use super::archive::BINARY_PATH;
 use super::binary::SignedDigest;
+use crate::object::json_fields::{FieldsMut, at};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -99,11 +100,12 @@ pub fn pod(
         },
     });
     if program == Program::Installed {
-        let spec = &mut pod["spec"];
-        spec["containers"][0]["image"] = json!(BUILT_IN_IMAGE);
-        spec["containers"][0]["volumeMounts"] = json!([{"name": "new", "mountPath": MOUNT}]);
-        spec["volumes"] =
-            json!([{"name": "new", "image": {"reference": image, "pullPolicy": "Never"}}]);
+        if let Some(container) = pod.pointer_mut("/spec/containers/0") {
+            container.set("image", BUILT_IN_IMAGE);
+            container.set("volumeMounts", json!([{"name": "new", "mountPath": MOUNT}]));
+        }
+        let volume = json!({"name": "new", "image": {"reference": image, "pullPolicy": "Never"}});
+        pod.set(["spec", "volumes"], vec![volume]);
     }
     pod
 }
@@ -124,7 +126,7 @@ pub enum PodResult {
 pub fn pod_result(pod: &Value) -> PodResult {
     let status = &pod["status"];
     let text = |value: &Value| value.as_str().unwrap_or_default().trim().to_owned();
-    let state = &status["containerStatuses"][0]["state"];
+    let state = at(status, "/containerStatuses/0/state").unwrap_or(&Value::Null);
     let ended = &state["terminated"];
     if ended.is_null() {
         if status["phase"] == "Failed" {

@@ -13,6 +13,7 @@ const BUILD: &str = match option_env!("CORACLE_BUILD") {
 const PREFIX: &str = "coracle binary v";
 /// A line of its own in the binary.
 const STAMP_PARTS: [&str; 6] = ["\n", PREFIX, env!("CARGO_PKG_VERSION"), "+", BUILD, "\n"];
+#[expect(clippy::indexing_slicing, reason = "evaluated by the compiler")]
 const STAMP_BYTES: usize = {
     let (mut bytes, mut part) = (0, 0);
     while part < STAMP_PARTS.len() {
@@ -21,6 +22,7 @@ const STAMP_BYTES: usize = {
     }
     bytes
 };
+#[expect(clippy::indexing_slicing, reason = "evaluated by the compiler")]
 #[used]
 static STAMP: [u8; STAMP_BYTES] = {
     let mut stamp = [0; STAMP_BYTES];

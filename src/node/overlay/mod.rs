@@ -10,8 +10,8 @@ use super::join_policy::KEY_ANNOTATION;
 use super::{Node, NodeConfig};
 use crate::client::Client;
 use crate::mesh::Mesh;
-use crate::network::Network;
 use crate::network::overlay::{Overlay, OverlayConfig, Range, device_name, pod_mtu};
+use crate::network::{ClusterCidr, Network};
 use nodes::MESH_ANNOTATION;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -39,6 +39,7 @@ impl Node {
         config: &NodeConfig,
         network: &Network,
         client: &Client,
+        cluster: ClusterCidr,
     ) -> Result<Option<Overlay>, anyhow::Error> {
         let node_network = network.node_network();
         let mode = config.overlay.unwrap_or_default();
@@ -73,14 +74,14 @@ impl Node {
         };
         let file = config.data_dir.join(FILE);
         let saved = nodes::read(&file);
-        overlay.set_nodes(saved.values().cloned().collect());
+        overlay.set_nodes(nodes::routable(&saved, cluster));
         let showing =
             status_socket::serve(&config.run_dir, overlay.clone(), self.stop.child_token());
         self.run("overlay status socket", showing?);
         let following = nodes::follow(
             overlay.clone(),
             client.clone(),
-            self.mesh.id(),
+            (self.mesh.id(), cluster),
             (file, saved),
             self.stop.child_token(),
         );

@@ -5,8 +5,10 @@ use crate::client::cache::ObjectCache;
 use crate::client::informer::{Event, Scope, informer};
 use crate::mesh::PeerId;
 use crate::mesh::identity::write_private;
+use crate::network::ClusterCidr;
 use crate::network::overlay::{Overlay, Range, RemoteNode};
 use crate::node::join_policy::KEY_ANNOTATION;
+use crate::node::pod_networks::check_agent_networks;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1;
 use std::collections::BTreeMap;
@@ -17,6 +19,9 @@ use tokio_util::sync::CancellationToken;
 /// Annotation of a Node object with the addresses of its mesh, separated by commas.
 pub const MESH_ANNOTATION: &str = "coracle.dev/mesh";
 
+/// A label that agents cannot set.
+const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
+
 /// Other nodes by name.
 pub type Places = BTreeMap<String, RemoteNode>;
 
@@ -24,7 +29,7 @@ pub type Places = BTreeMap<String, RemoteNode>;
 pub async fn follow(
     overlay: Overlay,
     client: Client,
-    own: PeerId,
+    (own, cluster): (PeerId, ClusterCidr),
     (file, mut saved): (PathBuf, Places),
     stop: CancellationToken,
 ) {
@@ -44,7 +49,7 @@ pub async fn follow(
             continue;
         }
         saved.clone_from(places);
-        overlay.set_nodes(places.values().cloned().collect());
+        overlay.set_nodes(routable(places, cluster));
         // Plain data always serializes.
         let (file, text) = (file.clone(), serde_json::to_vec(&saved).unwrap_or_default());
         let written = tokio::task::spawn_blocking(move || write_private(&file, &text)).await;
@@ -54,6 +59,25 @@ pub async fn follow(
             );
         }
     }
+}
+
+/// Leaves out agents with networks that they may not have. Older versions have stored such Nodes.
+pub fn routable(places: &Places, cluster: ClusterCidr) -> Vec<RemoteNode> {
+    let is_allowed = |node: &&RemoteNode| {
+        let texts: Vec<String> = node.ranges.iter().map(Range::to_string).collect();
+        let networks = texts.iter().map(String::as_str).collect();
+        match check_agent_networks(cluster, &networks) {
+            Err(why) if !node.is_server => {
+                tracing::warn!(
+                    "pods of node {0} are unreachable: {why}; run `coracle node remove {0}`, reset it, and let it join without --pod-cidr",
+                    node.name
+                );
+                false
+            }
+            _ => true,
+        }
+    };
+    places.values().filter(is_allowed).cloned().collect()
 }
 
 fn apply_event(nodes: &mut ObjectCache<String, RemoteNode>, event: Event<v1::Node>, own: PeerId) {
@@ -84,6 +108,7 @@ pub fn place(node: v1::Node) -> Option<RemoteNode> {
         addresses.splice(..0, now);
     }
     Some(RemoteNode {
+        is_server: (node.metadata.labels).is_some_and(|labels| labels.contains_key(SERVER_LABEL)),
         name: node.metadata.name?,
         peer: PeerId(peer),
         ranges: ranges
@@ -157,5 +182,23 @@ mod tests {
             let found: Vec<String> = found.iter().map(ToString::to_string).collect();
             assert_eq!(found.join(" "), expected);
         }
+    }
+
+    #[test]
+    fn only_servers_are_routed_outside_the_clusters_network() {
+        let node = |name: &str, network: &str, label: &str| {
+            let metadata = serde_json::json!({"name": name, "labels": {label: "true"}, "annotations": {KEY_ANNOTATION: "0a"}});
+            let node = serde_json::json!({"metadata": metadata, "spec": {"podCIDR": network}});
+            let node = place(serde_json::from_value(node).unwrap());
+            (name.to_owned(), node.unwrap())
+        };
+        let places = Places::from([
+            node("agent", "10.42.1.0/24", "other"),
+            node("greedy", "192.168.1.128/25", "other"),
+            node("server", "10.50.0.0/24", SERVER_LABEL),
+        ]);
+        let routed = routable(&places, "10.42.0.0/16".parse().unwrap());
+        let names: Vec<&str> = routed.iter().map(|node| node.name.as_str()).collect();
+        assert_eq!(names, ["agent", "server"]);
     }
 }

@@ -79,7 +79,9 @@ pub fn send_in_background(shared: &Arc<TransportState>) {
 }
 
 async fn send_stored(shared: &Arc<TransportState>) {
-    let mut queue = shared.replica.list(PREFIX).await;
+    let Some(mut queue) = shared.replica.list(PREFIX).await else {
+        return;
+    };
     queue.sort_by_key(|(_, json)| time_of(json));
     let count = queue.len();
     for (key, json) in queue {
@@ -116,7 +118,9 @@ fn request(key: &Key, json: Bytes) -> Option<Request<Body>> {
 }
 
 async fn drop_oldest(shared: &Arc<TransportState>) {
-    let mut queue = shared.replica.list(PREFIX).await;
+    let Some(mut queue) = shared.replica.list(PREFIX).await else {
+        return;
+    };
     shared
         .has_stored_events
         .store(queue.len(), Ordering::Relaxed);

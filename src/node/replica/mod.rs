@@ -111,12 +111,10 @@ impl Replica {
             .unwrap_or_default()
     }
 
-    /// Objects whose keys start with `prefix`, sorted by key.
-    async fn list(&self, prefix: impl Into<String>) -> Vec<(Key, Bytes)> {
+    /// Objects whose keys start with `prefix`, sorted by key. `None`: they cannot be read.
+    async fn list(&self, prefix: impl Into<String>) -> Option<Vec<(Key, Bytes)>> {
         let prefix = prefix.into();
-        self.run_blocking(move |rows| rows.list(&prefix))
-            .await
-            .unwrap_or_default()
+        self.run_blocking(move |rows| rows.list(&prefix)).await
     }
 
     /// Stores an object; `None`: it does not exist.

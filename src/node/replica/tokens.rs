@@ -62,7 +62,8 @@ fn key_of(namespace: &str, account: &str, body: &[u8]) -> Option<Key> {
     let bound = spec.get("boundObjectRef")?;
     let uid = bound.get("uid")?.as_str()?;
     let text = format!("{namespace}/{account}/{spec}");
-    let digest = crate::store::encryption_keys::hexadecimal(&Sha256::digest(text)[..8]);
+    let digest: [u8; 32] = Sha256::digest(text).into();
+    let digest = crate::store::encryption_keys::hexadecimal(&digest[..8]);
     Some(Key(format!("{}{digest}", references::tokens(uid))))
 }
 

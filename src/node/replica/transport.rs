@@ -51,7 +51,10 @@ pub(super) struct TransportState {
 impl ReplicaTransport {
     /// A transport that puts the replica before `servers`.
     pub async fn new(servers: impl Transport, replica: Replica) -> ReplicaTransport {
-        let untold = replica.list(events::PREFIX).await.len();
+        let untold = replica
+            .list(events::PREFIX)
+            .await
+            .map_or(0, |events| events.len());
         ReplicaTransport {
             shared: Arc::new(TransportState {
                 servers: Arc::new(servers),
@@ -209,7 +212,10 @@ impl TransportState {
         if !may_answer || !is_unavailable(&answer) {
             return into_response(answer);
         }
-        let stored = self.replica.list(of.prefix()).await;
+        // An empty list would make the kubelet stop all pods.
+        let Some(stored) = self.replica.list(of.prefix()).await else {
+            return into_response(answer);
+        };
         tracing::info!(
             "no server answers; using {} {} from this node's replica",
             stored.len(),
@@ -334,9 +340,10 @@ pub(super) fn remove_unreferenced(rows: &Rows) -> Result<bool, EngineError> {
         tokens.extend(pod.metadata.uid.as_deref().map(references::tokens));
     }
     for (key, json) in rows.list("persistentvolumeclaims/")? {
-        if keys.contains(&key)
-            && let Ok(claim) = serde_json::from_slice::<PersistentVolumeClaim>(&json)
-        {
+        if keys.contains(&key) {
+            let Ok(claim) = serde_json::from_slice::<PersistentVolumeClaim>(&json) else {
+                return Ok(false);
+            };
             keys.extend(references::of_claim(&claim));
         }
     }

@@ -7,6 +7,7 @@ use crate::api::kinds::{self, Kind};
 use crate::api::table::{IncludeObject, table};
 use crate::client::{ClientError, Transport};
 use crate::kubelet::unreported;
+use crate::object::json_fields::FieldsMut;
 use crate::object::selector::{FieldSelector, LabelSelector};
 use crate::store::Key;
 use axum::body::Body;
@@ -152,9 +153,11 @@ impl ReplicaView {
             && let Some(uid) = object.pointer("/metadata/uid").and_then(Value::as_str)
             && let Some(stored) = unreported::load(&self.unreported, uid)
         {
-            let reported = PodStatus::deserialize(&object["status"]).ok();
+            let reported = object
+                .get("status")
+                .and_then(|status| PodStatus::deserialize(status).ok());
             if unreported::is_newer(&stored, reported.as_ref()) {
-                object["status"] = serde_json::to_value(stored).ok()?;
+                object.set("status", serde_json::to_value(stored).ok()?);
             }
         }
         Some(object)
@@ -183,7 +186,10 @@ impl ReplicaView {
             Some(namespace) => format!("{}/{namespace}/", kind.plural),
             None => format!("{}/", kind.plural),
         };
-        let found = self.replica.list(prefix).await.into_iter();
+        let found = self.replica.list(prefix).await;
+        let found = found
+            .ok_or_else(|| "cannot read this node's replica".to_owned())?
+            .into_iter();
         let objects = found
             // Tokens are stored among the Secrets, under a name that is not a valid namespace.
             .filter(|(key, _)| !key.0.contains("/."))

@@ -1,0 +1,105 @@
+//! Makes the data and run directories accessible to this process's user only, however they were created.
+
+use anyhow::Context;
+use nix::unistd::geteuid;
+use std::fs::{self, DirBuilder, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::path::Path;
+
+const MODE: u32 = 0o700;
+/// The permissions of the group and of others. Clearing them also disables the entries of an access control list.
+const OTHERS: u32 = 0o077;
+
+/// Directories that the host's other programs need.
+const SYSTEM_DIRECTORIES: &[&str] = &[
+    "/",
+    "/dev/shm",
+    "/etc",
+    "/home",
+    "/media",
+    "/mnt",
+    "/opt",
+    "/run",
+    "/srv",
+    "/tmp",
+    "/usr",
+    "/usr/local",
+    "/var",
+    "/var/lib",
+    "/var/tmp",
+];
+
+/// Creates a directory, or makes an existing one private. Follows symbolic links. A directory that cannot be made
+/// private gets a warning, because a node that ran in it must still start.
+pub fn make_private(directory: &Path) -> Result<(), anyhow::Error> {
+    DirBuilder::new()
+        .recursive(true)
+        .mode(MODE)
+        .create(directory)
+        .with_context(|| format!("{}: cannot create the directory", directory.display()))?;
+    if let Err(error) = restrict(directory) {
+        tracing::warn!(
+            "{}: other users of this host can read the node's files: {error}; give the node a directory of its own, on a file system with permissions",
+            directory.display()
+        );
+    }
+    Ok(())
+}
+
+fn restrict(directory: &Path) -> io::Result<()> {
+    let (directory, user) = (directory.canonicalize()?, geteuid().as_raw());
+    let is_private = |found: &fs::Metadata| found.uid() == user && found.mode() & OTHERS == 0;
+    if is_private(&fs::metadata(&directory)?) {
+        return Ok(());
+    }
+    if is_shared(&directory) {
+        return Err(io::Error::other("other programs need this directory"));
+    }
+    std::os::unix::fs::chown(&directory, Some(user), None)?;
+    fs::set_permissions(&directory, Permissions::from_mode(MODE))?;
+    if is_private(&fs::metadata(&directory)?) {
+        Ok(())
+    } else {
+        Err(io::Error::other("its file system ignores permissions"))
+    }
+}
+
+fn is_shared(directory: &Path) -> bool {
+    let mut system = SYSTEM_DIRECTORIES.iter().map(Path::new);
+    directory.parent() == Some(Path::new("/home")) || system.any(|one| one == directory)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn existing_directories_become_private() {
+        let parent = tempfile::tempdir().unwrap();
+        let at = |name: &str| parent.path().join(name);
+        for (name, mode) in [("plain", 0o755), ("target", 0o775), ("tmpfs", 0o1777)] {
+            fs::create_dir(at(name)).unwrap();
+            fs::set_permissions(at(name), Permissions::from_mode(mode)).unwrap();
+        }
+        std::os::unix::fs::symlink(at("target"), at("link")).unwrap();
+        for name in ["plain", "link", "tmpfs", "new/below"] {
+            make_private(&at(name)).unwrap();
+            let mode = fs::metadata(at(name)).unwrap().mode();
+            assert_eq!(mode & 0o7777, MODE, "{name}");
+        }
+    }
+
+    #[test]
+    fn directories_of_the_host_are_recognised() {
+        for (path, expected) in [
+            ("/tmp", true),
+            ("/home/pi", true),
+            ("/home/pi/coracle", false),
+            ("/mnt/disk", false),
+        ] {
+            assert_eq!(is_shared(Path::new(path)), expected, "{path}");
+        }
+    }
+}
