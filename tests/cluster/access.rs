@@ -114,7 +114,8 @@ impl Stream {
         let piped = kubectl
             .args(arguments)
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
         let mut stream = Stream(piped.spawn().unwrap());
         let mut output = BufReader::new(stream.0.stdout.as_mut().unwrap());
         let printed = output.read_line(&mut String::new()).unwrap();

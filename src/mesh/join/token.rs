@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn what_is_not_a_token_is_refused() {
         let good = Token::generate([7; 32]).unwrap().to_string();
-        let cut = &good[..good.len() - 1];
+        let cut = good.get(..good.len() - 1).unwrap();
         let table = [
             ("", TokenError::Form),
             ("K::a.b", TokenError::Form),

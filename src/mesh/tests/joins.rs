@@ -161,7 +161,9 @@ async fn tokens_that_are_no_good_open_nothing() {
     let good = stage.token(Some(9)).to_string();
     let mut end = good.chars().last().unwrap();
     end = if end == 'a' { 'b' } else { 'a' };
-    let wrong = format!("{}{end}", &good[..good.len() - 1]).parse().unwrap();
+    let wrong = format!("{}{end}", good.get(..good.len() - 1).unwrap())
+        .parse()
+        .unwrap();
     assert!(refused(stage.join(wrong).await).contains("no such token"));
     let fingerprint = stage.cluster.authority.fingerprint().unwrap();
     let unknown = Token::generate(fingerprint).unwrap();

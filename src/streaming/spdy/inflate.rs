@@ -185,7 +185,7 @@ mod tests {
 
     fn unhex(text: &str) -> Vec<u8> {
         (0..text.len() / 2)
-            .map(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).unwrap())
+            .map(|at| u8::from_str_radix(text.get(2 * at..2 * at + 2).unwrap(), 16).unwrap())
             .collect()
     }
 

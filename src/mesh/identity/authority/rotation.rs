@@ -159,7 +159,10 @@ mod tests {
         assert!(is_signed_by(&old, &first) && !is_signed_by(&new, &first));
         // Presented with the cross-signed certificate.
         assert_eq!(certificates(&new).unwrap().len(), 2);
-        let crossed = new[new.rfind("-----BEGIN").unwrap()..].to_owned();
+        let crossed = new
+            .get(new.rfind("-----BEGIN").unwrap()..)
+            .unwrap()
+            .to_owned();
         assert!(is_signed_by(&crossed, &first));
         node.install(&new, &authority.trusted_pem()).unwrap();
 
