@@ -31,6 +31,7 @@ pub mod overlay;
 mod pod_networks;
 mod pods;
 mod policies;
+pub mod private_directory;
 pub mod private_file;
 mod raft_member;
 mod raft_transport;
@@ -53,7 +54,6 @@ use crate::network::{ClusterCidr, Network, NetworkConfig, PodCidr};
 use crate::object::address_pool::AddressPool;
 use crate::profile::Profile;
 use crate::raft::Raft;
-use anyhow::Context;
 use cluster_membership::{ClusterMembership, MembershipConfig};
 use coracle_containment::Work;
 use futures::future::BoxFuture;
@@ -62,7 +62,6 @@ use jiff::Timestamp;
 use pod_networks::PodNetworks;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -226,7 +225,8 @@ impl Node {
         {
             agent::check_options(&config)?;
         }
-        make_directories(&[&config.data_dir, &config.run_dir])?;
+        private_directory::make_private(&config.data_dir)?;
+        private_directory::make_private(&config.run_dir)?;
         if let Err(error) = coracle_containment::open(&config.run_dir) {
             tracing::warn!(%error, "cannot record this node's work, so a crash loop cannot break itself");
         }
@@ -330,17 +330,6 @@ fn mesh_addresses(advertise: IpAddr, listen: SocketAddr) -> Vec<SocketAddr> {
         0 => Vec::new(),
         port => vec![SocketAddr::new(advertise, port)],
     }
-}
-
-fn make_directories(directories: &[&Path]) -> Result<(), anyhow::Error> {
-    for directory in directories {
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory)
-            .with_context(|| format!("{}: cannot create the directory", directory.display()))?;
-    }
-    Ok(())
 }
 
 fn bind(listen: SocketAddr) -> Result<tokio::net::TcpListener, anyhow::Error> {

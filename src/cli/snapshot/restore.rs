@@ -70,6 +70,7 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         authority: args.new_authority,
     };
     let amendments = access.revoke(&revocations, data_dir)?;
+    crate::node::private_directory::make_private(data_dir)?;
     let restored = backup::restore(
         &args.path,
         passphrase.as_ref(),
