@@ -163,7 +163,7 @@ pub mod test_run {
     ) -> io::Result<(i32, Vec<u8>)> {
         let mut context = [0u32; CONTEXT_WORDS];
         for (place, word) in words {
-            context[*place] = *word;
+            *context.get_mut(*place).ok_or(io::ErrorKind::InvalidInput)? = *word;
         }
         let mut made = vec![0u8; 2048];
         let mut attributes = TestRun {

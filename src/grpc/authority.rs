@@ -80,7 +80,7 @@ fn replace_authority(block: &mut [u8]) -> Option<()> {
         if is_authority {
             block.get_mut(value)?.fill(b'x');
             // Without Huffman's code.
-            block[start] &= 0x7f;
+            *block.get_mut(start)? &= 0x7f;
             return Some(());
         }
     }

@@ -136,7 +136,12 @@ impl Spool {
                     limit: SPOOL_BYTES_MAX,
                 });
             }
-            out.write_all(&buffer[..count])
+            #[expect(
+                clippy::indexing_slicing,
+                reason = "a read returns at most the length of its buffer"
+            )]
+            let data = &buffer[..count];
+            out.write_all(data)
                 .map_err(|error| ImageError::io("write", &file, error))?;
         }
         let (digest, bytes) = reader

@@ -33,14 +33,7 @@ struct PeekedReader<R> {
 impl<R: BufRead> PeekedReader<R> {
     fn new(mut inner: R) -> io::Result<PeekedReader<R>> {
         let mut start = [0; 4];
-        let mut filled = 0;
-        // A network reader may return fewer bytes than requested.
-        while filled < start.len() {
-            match inner.read(&mut start[filled..])? {
-                0 => break,
-                count => filled += count,
-            }
-        }
+        let filled = super::buffers::fill(&mut inner, &mut start)?;
         Ok(PeekedReader {
             start,
             start_length: filled,
@@ -52,8 +45,8 @@ impl<R: BufRead> PeekedReader<R> {
 
 impl<R: BufRead> Read for PeekedReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        if self.at < self.start_length {
-            let count = (&self.start[self.at..self.start_length]).read(buf)?;
+        if let Some(mut peeked @ [_, ..]) = self.start.get(self.at..self.start_length) {
+            let count = peeked.read(buf)?;
             self.at += count;
             return Ok(count);
         }
@@ -63,8 +56,8 @@ impl<R: BufRead> Read for PeekedReader<R> {
 
 impl<R: BufRead> BufRead for PeekedReader<R> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        if self.at < self.start_length {
-            return Ok(&self.start[self.at..self.start_length]);
+        if let Some(peeked @ [_, ..]) = self.start.get(self.at..self.start_length) {
+            return Ok(peeked);
         }
         self.inner.fill_buf()
     }

@@ -101,9 +101,9 @@ impl<R: Read> HashingReader<R> {
 
 impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let count = self.inner.read(buf)?;
-        self.hasher.update(&buf[..count]);
-        self.bytes += count as u64;
-        Ok(count)
+        let data = super::buffers::read_some(&mut self.inner, buf)?;
+        self.hasher.update(data);
+        self.bytes += data.len() as u64;
+        Ok(data.len())
     }
 }

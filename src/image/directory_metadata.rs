@@ -89,11 +89,10 @@ fn directories_to_make(stack: &[LayerDirectories]) -> io::Result<BTreeMap<PathBu
         if having.len() < 2 {
             alone = Some(path);
         }
-        let (Some(uppermost), Some(like)) = (having.first(), explicit_layer(stack, &having, path))
-        else {
+        let (Some(uppermost), Some(like)) = (having.first(), explicit_layer(&having, path)) else {
             continue;
         };
-        if *uppermost == like {
+        if uppermost.tree == like.tree {
             continue;
         }
         for parent in path.ancestors().skip(1) {
@@ -101,22 +100,25 @@ fn directories_to_make(stack: &[LayerDirectories]) -> io::Result<BTreeMap<PathBu
                 break;
             }
             let having = self::layers_with_directory(stack, parent)?;
-            if let Some(like) = explicit_layer(stack, &having, parent).or(having.first().copied()) {
-                directories.insert(parent.to_owned(), stack[like].tree.join(parent));
+            if let Some(like) = explicit_layer(&having, parent).or(having.first().copied()) {
+                directories.insert(parent.to_owned(), like.tree.join(parent));
             }
         }
-        directories.insert(path.clone(), stack[like].tree.join(path));
+        directories.insert(path.clone(), like.tree.join(path));
     }
     Ok(directories)
 }
 
 /// The layers with a visible directory `path`, uppermost first.
-fn layers_with_directory(stack: &[LayerDirectories], path: &Path) -> io::Result<Vec<usize>> {
+fn layers_with_directory<'a>(
+    stack: &'a [LayerDirectories],
+    path: &Path,
+) -> io::Result<Vec<&'a LayerDirectories>> {
     let mut having = Vec::new();
-    for (number, layer) in stack.iter().enumerate() {
+    for layer in stack {
         let found = path_state(&layer.tree, path)?;
         if matches!(found, PathState::Directory | PathState::OpaqueDirectory) {
-            having.push(number);
+            having.push(layer);
         }
         if matches!(found, PathState::NotDirectory | PathState::OpaqueDirectory) {
             break;
@@ -125,9 +127,12 @@ fn layers_with_directory(stack: &[LayerDirectories], path: &Path) -> io::Result<
     Ok(having)
 }
 
-fn explicit_layer(stack: &[LayerDirectories], having: &[usize], path: &Path) -> Option<usize> {
+fn explicit_layer<'a>(
+    having: &[&'a LayerDirectories],
+    path: &Path,
+) -> Option<&'a LayerDirectories> {
     let mut having = having.iter().copied();
-    having.find(|number| !stack[*number].undescribed.contains(path))
+    having.find(|layer| !layer.undescribed.contains(path))
 }
 
 fn path_state(tree: &Path, path: &Path) -> io::Result<PathState> {

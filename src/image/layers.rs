@@ -85,12 +85,28 @@ impl Layers {
     /// Whether the layer exists with all entries of its top directory. Deleted files and a failing card usually show
     /// there first, and the check reads only one directory.
     pub fn is_complete(&self, diff_id: &Digest) -> bool {
-        let Ok(size) = self.read_size(diff_id) else {
-            return false;
-        };
-        match fs::read_dir(self.tree(diff_id)) {
-            Ok(entries) => size.top_entries.is_none_or(|top| entries.count() == top),
-            Err(_) => false,
+        self.check(diff_id).unwrap_or(false)
+    }
+
+    /// The same, for a caller that removes what is incomplete: a layer that cannot be read may still be whole.
+    pub fn check(&self, diff_id: &Digest) -> Result<bool, ImageError> {
+        let complete = self.read_size(diff_id).and_then(|size| {
+            let entries = list_directory(&self.tree(diff_id))?.len();
+            Ok(size.top_entries.is_none_or(|top| entries == top))
+        });
+        match complete {
+            Err(ImageError::Malformed { .. }) => Ok(false),
+            Err(ImageError::Io { source, .. })
+                if matches!(
+                    source.kind(),
+                    io::ErrorKind::NotFound
+                        | io::ErrorKind::NotADirectory
+                        | io::ErrorKind::InvalidData
+                ) =>
+            {
+                Ok(false)
+            }
+            complete => complete,
         }
     }
 
@@ -205,6 +221,7 @@ impl Layers {
             .map_err(|error| ImageError::io("write", &path, error))?;
         sync_tree(scratch.path())?;
         let directory = self.layer_dir(diff_id);
+        // A layer that is still unreadable, although this one was just written and read, is replaced.
         let _damaged = if self.is_complete(diff_id) {
             None
         } else {
@@ -317,7 +334,10 @@ impl Layers {
     pub fn short_link(&self, diff_id: &Digest) -> Result<PathBuf, ImageError> {
         let target = Path::new("../layers").join(diff_id.hex()).join("fs");
         for length in SHORT_HEX_MIN..=diff_id.hex().len() {
-            let link = self.dir.join("l").join(&diff_id.hex()[..length]);
+            let link = self
+                .dir
+                .join("l")
+                .join(format!("{:.length$}", diff_id.hex()));
             match fs::read_link(&link) {
                 Ok(found) if found == target => return Ok(link),
                 // Another layer starts with the same digits.
@@ -366,7 +386,7 @@ impl Layers {
             removed.push(scratch);
         }
         for link in list_directory(&self.dir.join("l"))? {
-            if !link.exists() {
+            if matches!(link.try_exists(), Ok(false)) {
                 fs::remove_file(&link).map_err(|error| ImageError::io("remove", &link, error))?;
             }
         }

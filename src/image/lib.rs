@@ -16,6 +16,7 @@
 //! `records` and `image_offers`.
 
 mod archive;
+mod buffers;
 mod compat32;
 mod copy;
 mod decompress;
@@ -124,7 +125,13 @@ impl Images {
     ) -> Result<Arc<Images>, ImageError> {
         let layers = Layers::open(dir)?;
         let mut records = Records::open(dir)?;
-        for id in records.remove_incomplete(|layer| layers.is_complete(layer))? {
+        let may_be_whole = |layer: &Digest| {
+            layers.check(layer).unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot check a layer; its images are kept");
+                true
+            })
+        };
+        for id in records.remove_incomplete(may_be_whole)? {
             tracing::warn!(image = %id, "image removed because one of its layers is missing; pull or import it again");
         }
         let images = Images {

@@ -54,7 +54,10 @@ impl Records {
             }
         }
         let names = records.names_path();
-        if names.exists() {
+        if names
+            .try_exists()
+            .map_err(|error| ImageError::io("read", &names, error))?
+        {
             records.names = read(&names)?;
         }
         records

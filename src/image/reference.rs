@@ -322,4 +322,14 @@ mod tests {
             );
         }
     }
+
+    proptest::proptest! {
+        #[test]
+        fn any_text_is_refused_or_has_a_stable_key(text in "([a-z0-9]{1,4}|[/:@._-]|sha256:|\\PC){0,12}") {
+            if let Ok(reference) = Reference::parse(&text) {
+                let key = reference.store_key();
+                proptest::prop_assert_eq!(Reference::parse(&key).unwrap().store_key(), key);
+            }
+        }
+    }
 }

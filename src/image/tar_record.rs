@@ -194,9 +194,9 @@ pub struct RecordingReader<'a, R> {
 
 impl<R: Read> Read for RecordingReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.inner.read(buffer)?;
-        self.recorder.borrow_mut().add(&buffer[..count]);
-        Ok(count)
+        let data = super::buffers::read_some(&mut self.inner, buffer)?;
+        self.recorder.borrow_mut().add(data);
+        Ok(data.len())
     }
 }
 
@@ -284,8 +284,9 @@ impl Read for GrowingFile {
         }
         let ready = usize::try_from(state.bytes - self.position).unwrap_or(usize::MAX);
         drop(state);
-        let wanted = buffer.len().min(ready);
-        let count = self.file.read_at(&mut buffer[..wanted], self.position)?;
+        let count = self
+            .file
+            .read_at(super::buffers::at_most(buffer, ready), self.position)?;
         self.position += count as u64;
         Ok(count)
     }
@@ -346,13 +347,10 @@ impl TarReplay {
     /// Reads the next piece. Returns `false` at the end of the record.
     fn next_piece(&mut self) -> io::Result<bool> {
         let mut head = [0; PIECE_HEAD_BYTES];
-        let mut filled = 0;
-        while filled < head.len() {
-            match self.record.read(&mut head[filled..])? {
-                0 if filled == 0 => return Ok(false),
-                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                count => filled += count,
-            }
+        match super::buffers::fill(&mut self.record, &mut head)? {
+            0 => return Ok(false),
+            PIECE_HEAD_BYTES => {}
+            _ => return Err(io::ErrorKind::UnexpectedEof.into()),
         }
         let [l0, l1, l2, l3, p0, p1, rest @ ..] = head;
         let (offset, bytes) = rest.split_at(8);
@@ -411,7 +409,7 @@ impl TarReplay {
                 &self.open.insert((content.path.clone(), file)).1
             }
         };
-        let buffer = &mut buffer[..wanted];
+        let buffer = super::buffers::at_most(buffer, wanted);
         let mut count = file.read_at(buffer, content.offset)?;
         if count == 0 {
             // The end of a file that ends in a hole gets its length last. The receiver would notice a damaged file.

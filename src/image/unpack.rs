@@ -212,6 +212,10 @@ impl Unpacker<'_> {
                 break;
             }
             self.count_bytes(count as u64, path)?;
+            #[expect(
+                clippy::indexing_slicing,
+                reason = "a read returns at most the length of its buffer"
+            )]
             let data = &self.buffer[..count];
             ends_in_hole = count >= HOLE_BYTES && data.iter().all(|byte| *byte == 0);
             if ends_in_hole {

@@ -152,14 +152,16 @@ impl<R: BufRead> ZstdReader<R> {
 fn read_header(source: &mut impl Read, header: &mut Vec<u8>) -> io::Result<u64> {
     let mut next = |count: usize| -> io::Result<u64> {
         let mut bytes = [0; 8];
-        source.read_exact(&mut bytes[..count])?;
-        header.extend_from_slice(&bytes[..count]);
+        let field = super::buffers::at_most(&mut bytes, count);
+        source.read_exact(field)?;
+        header.extend_from_slice(field);
         Ok(u64::from_le_bytes(bytes))
     };
     let descriptor = next(1)?;
     let is_single = descriptor & 0x20 != 0;
     let window = if is_single { 0 } else { next(1)? };
-    next([0, 1, 2, 4][(descriptor & 3) as usize])?;
+    // The dictionary's ID has 0, 1, 2 or 4 bytes.
+    next((1 << (descriptor & 3)) / 2)?;
     let size_bytes = match (descriptor >> 6, is_single) {
         (0, false) => 0,
         (0, true) => 1,

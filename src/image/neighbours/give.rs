@@ -9,7 +9,7 @@ use crate::pull::PullOptions;
 use crate::sources::Keyring;
 use crate::tar_record::{OnWait, RecordedLayer};
 use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -233,13 +233,7 @@ fn read_frames(
     let mut layer = layer.read_from(from, on_wait)?;
     loop {
         let mut bytes = vec![0; FRAME_BYTES_MAX];
-        let mut filled = 0;
-        while filled < bytes.len() {
-            match layer.read(&mut bytes[filled..])? {
-                0 => break,
-                count => filled += count,
-            }
-        }
+        let filled = crate::buffers::fill(&mut layer, &mut bytes)?;
         bytes.truncate(filled);
         if filled == 0 {
             return send(&Frame::End);

@@ -130,6 +130,7 @@ impl BlobTransfer {
                 digest: &self.digest,
                 from: self.done,
             };
+            #[expect(clippy::indexing_slicing, reason = "the remainder is below the length")]
             let session = &endpoints[self.endpoint % endpoints.len()];
             match session.send_with_retries(blob_request).await {
                 Ok(response) => {

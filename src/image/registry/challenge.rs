@@ -57,10 +57,10 @@ fn challenges(text: &str) -> Vec<(String, Parameters)> {
         let (word, after) = rest.split_at(end);
         if word.is_empty() {
             // A stray `=`, or the end.
-            match rest.chars().next() {
-                Some(stray) => rest = &rest[stray.len_utf8()..],
-                None => return found,
-            }
+            let Some(after) = rest.strip_prefix('=') else {
+                return found;
+            };
+            rest = after;
             continue;
         }
         let Some(value) = after.trim_start_matches([' ', '\t']).strip_prefix('=') else {
@@ -80,14 +80,15 @@ fn challenges(text: &str) -> Vec<(String, Parameters)> {
 fn parameter_value(text: &str) -> (String, &str) {
     let Some(quoted) = text.strip_prefix('"') else {
         let end = text.find([' ', '\t', ',']).unwrap_or(text.len());
-        return (text[..end].to_owned(), &text[end..]);
+        let (token, rest) = text.split_at_checked(end).unwrap_or((text, ""));
+        return (token.to_owned(), rest);
     };
     let mut value = String::new();
-    let mut characters = quoted.char_indices();
-    while let Some((at, character)) = characters.next() {
+    let mut characters = quoted.chars();
+    while let Some(character) = characters.next() {
         match character {
-            '"' => return (value, &quoted[at + 1..]),
-            '\\' => value.extend(characters.next().map(|(_, escaped)| escaped)),
+            '"' => return (value, characters.as_str()),
+            '\\' => value.extend(characters.next()),
             other => value.push(other),
         }
     }
@@ -137,7 +138,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_header_is_read_or_refused(header in "\\PC{0,200}") {
+        fn any_header_is_read_or_refused(header in "(Bearer |realm=|[\", =\\\\]|\\PC){0,100}") {
             let _ = parse(&header);
         }
     }

@@ -89,7 +89,10 @@ fn endpoint(
     (pod, node): (&Keyring, &Keyring),
 ) -> Endpoint {
     let mut credentials: Vec<Credentials> = Vec::new();
-    let of = |keyring: &Keyring| keyring.lookup(hosts[0], &repository);
+    let of = |keyring: &Keyring| {
+        let found = hosts.first().map(|host| keyring.lookup(host, &repository));
+        found.unwrap_or_default()
+    };
     for found in of(pod)
         .into_iter()
         .chain(registries.credentials(hosts))

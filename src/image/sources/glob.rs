@@ -6,7 +6,7 @@ pub fn matches(pattern: &str, text: &str) -> bool {
     let (mut p, mut t) = (0, 0);
     // The position of the last star, and how much text it matches. It is enough to backtrack to that star.
     let mut star: Option<(usize, usize)> = None;
-    while t < text.len() {
+    while let Some(next) = text.get(t) {
         match pattern.get(p) {
             Some(b'*') => {
                 star = Some((p, t));
@@ -16,7 +16,7 @@ pub fn matches(pattern: &str, text: &str) -> bool {
                 p += 1;
                 t += 1;
             }
-            Some(byte) if *byte == text[t] => {
+            Some(byte) if byte == next => {
                 p += 1;
                 t += 1;
             }
@@ -30,7 +30,7 @@ pub fn matches(pattern: &str, text: &str) -> bool {
             }
         }
     }
-    pattern[p..].iter().all(|byte| *byte == b'*')
+    pattern.iter().skip(p).all(|byte| *byte == b'*')
 }
 
 #[cfg(test)]

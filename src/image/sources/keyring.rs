@@ -323,9 +323,10 @@ fn normalize_server(server: &str) -> String {
     let path = match path {
         "/v1" | "/v2" => "",
         _ => path
-            .strip_prefix("/v1/")
-            .or(path.strip_prefix("/v2/"))
-            .map_or(path, |_| &path[3..]),
+            .strip_prefix("/v1")
+            .or(path.strip_prefix("/v2"))
+            .filter(|rest| rest.starts_with('/'))
+            .unwrap_or(path),
     };
     if path == "/" {
         host.to_owned()
