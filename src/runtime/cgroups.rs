@@ -14,8 +14,6 @@ const KILL_ROUNDS_MAX: u32 = 2_000;
 const KILL_PAUSE: Duration = Duration::from_millis(5);
 /// Maximum attempts to create a cgroup while its empty parents are removed with other pods.
 const CREATE_ATTEMPTS_MAX: u32 = 100;
-/// Maximum depth of cgroups below a pod's that are cleaned up; containers may create their own.
-const DEPTH_MAX: u32 = 16;
 
 /// The cgroup version and its mount points.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -168,7 +166,7 @@ impl Layout {
                 }
                 // Available since Linux 5.14; older kernels rely on the loop.
                 let _ = fs::write(directory.join("cgroup.kill"), "1");
-                visit(&directory, 0, &mut |d| {
+                visit(&directory, &mut |d| {
                     for pid in processes(d) {
                         alive = true;
                         // 0 is a process of another PID namespace; kill(0) would signal our own process group.
@@ -195,7 +193,7 @@ impl Layout {
     /// Sends SIGKILL once to every process in `cgroup` and its descendants.
     pub fn kill_once(&self, cgroup: &str) {
         for directory in self.directories(cgroup) {
-            visit(&directory, 0, &mut |d| {
+            visit(&directory, &mut |d| {
                 for pid in processes(d).into_iter().filter(|pid| *pid > 0) {
                     let pid = nix::unistd::Pid::from_raw(pid);
                     let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL);
@@ -207,7 +205,14 @@ impl Layout {
     /// Removes `cgroup` with its descendants in all hierarchies. Does nothing if it does not exist.
     pub fn remove(&self, cgroup: &str) -> io::Result<()> {
         for directory in self.directories(cgroup) {
-            remove_tree(&directory, 0)?;
+            let mut parents_first = Vec::new();
+            visit(&directory, &mut |cgroup| {
+                parents_first.push(cgroup.to_owned());
+            });
+            parents_first
+                .iter()
+                .rev()
+                .try_for_each(|cgroup| remove_empty(cgroup))?;
         }
         Ok(())
     }
@@ -309,21 +314,16 @@ fn children(directory: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-fn visit(directory: &Path, depth: u32, each: &mut dyn FnMut(&Path)) {
-    each(directory);
-    if depth < DEPTH_MAX {
-        for child in children(directory) {
-            visit(&child, depth + 1, each);
-        }
+/// Visits parents before their children. Containers may create cgroups of their own, at any depth.
+fn visit(directory: &Path, each: &mut dyn FnMut(&Path)) {
+    let mut waiting = vec![directory.to_owned()];
+    while let Some(directory) = waiting.pop() {
+        each(&directory);
+        waiting.extend(children(&directory));
     }
 }
 
-fn remove_tree(directory: &Path, depth: u32) -> io::Result<()> {
-    if depth < DEPTH_MAX {
-        for child in children(directory) {
-            remove_tree(&child, depth + 1)?;
-        }
-    }
+fn remove_empty(directory: &Path) -> io::Result<()> {
     // A cgroup stays busy for a moment after its last process was reaped.
     for _ in 0..KILL_ROUNDS_MAX {
         match fs::remove_dir(directory) {

@@ -54,31 +54,19 @@ impl Runtime {
             .and_then(|()| create_directory(&config.state_dir, 0o700))
             .map_err(|e| error_while(format!("creating {}", config.run_dir.display()), e))?;
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
-        // The first connection only checks that the shim responds; the second one receives the events.
-        let (quiet, _) = mpsc::channel(1);
         let mut shims = HashMap::new();
-        for (uid, path) in pod_directories(&config.run_dir) {
-            // A dying shim may still accept a connection, so wait for a response.
-            let opened = Connection::open(&path.join(SOCKET_FILE), &uid, quiet.clone()).await;
-            let alive = match opened {
-                Ok(probe) => probe.request(Request::State).await.map(|_| ()),
-                Err(error) => Err(error_while("connecting", error)),
-            };
-            let connection = match alive {
-                Ok(()) => Connection::open(&path.join(SOCKET_FILE), &uid, events.clone())
-                    .await
-                    .map_err(|e| error_while("connecting", e)),
-                Err(error) => Err(error),
-            };
-            match connection {
-                Ok(connection) => {
-                    shims.insert(uid, connection);
-                }
-                Err(error) => {
-                    tracing::warn!(pod_uid = uid, %error, "the pod's shim is dead; removing its processes, cgroup and files");
-                    let layout = layout.clone();
-                    run_blocking(move || remove_dead_pod(&layout, &path)).await?;
-                }
+        for (uid, path) in list_pods(&config.run_dir)? {
+            if let Some(connection) = reconnect(&path, &uid, &events).await? {
+                shims.insert(uid, connection);
+                continue;
+            }
+            tracing::warn!(
+                pod_uid = uid,
+                "the pod's shim is dead; removing its processes, cgroup and files"
+            );
+            let layout = layout.clone();
+            if let Err(error) = run_blocking(move || remove_dead_pod(&layout, &path)).await {
+                tracing::warn!(pod_uid = uid, %error, "leftovers of a dead shim not removed; the pod's next sandbox tries again");
             }
         }
         let runtime = Runtime {
@@ -119,6 +107,11 @@ impl Runtime {
             pid,
             containers,
         })
+    }
+
+    /// Whether the pod's shim is connected.
+    pub fn has_sandbox(&self, pod_uid: &str) -> bool {
+        self.shim(pod_uid).is_ok()
     }
 
     pub fn usage_reader(&self) -> CgroupReader {
@@ -383,25 +376,51 @@ impl Runtime {
     }
 }
 
+/// Connects to the shim of an earlier node process. `None` if it is dead; an error, such as a lack of file descriptors,
+/// does not say that.
+async fn reconnect(
+    path: &Path,
+    uid: &str,
+    events: &mpsc::Sender<RuntimeEvent>,
+) -> Result<Option<Connection>, RuntimeError> {
+    let socket = path.join(SOCKET_FILE);
+    let socket = &socket;
+    let connect = |events| async move {
+        match Connection::open(socket, uid, events).await {
+            Ok(connection) => Ok(Some(connection)),
+            Err(error) => match error.kind() {
+                // `InvalidInput`: the path is too long, so no shim has ever listened there.
+                io::ErrorKind::NotFound
+                | io::ErrorKind::ConnectionRefused
+                | io::ErrorKind::ConnectionReset
+                | io::ErrorKind::InvalidInput => Ok(None),
+                _ => Err(error_while(
+                    format!("connecting to {}", socket.display()),
+                    error,
+                )),
+            },
+        }
+    };
+    // A dying shim may still accept a connection, so wait for a response, on a connection without events.
+    match connect(mpsc::channel(1).0).await? {
+        Some(probe) if probe.request(Request::State).await.is_ok() => connect(events.clone()).await,
+        _ => Ok(None),
+    }
+}
+
 /// Kills all shims with a directory in the run directory and all processes in the cgroup root, and removes both. For
 /// `coracle reset`.
 pub fn remove_all(config: &RuntimeConfig) -> Result<(), RuntimeError> {
     let layout = cgroups::layout().map_err(|e| error_while("reading /sys/fs/cgroup", e))?;
     let root = &config.cgroup_root;
-    for (_, path) in pod_directories(&config.run_dir) {
+    for (_, path) in list_pods(&config.run_dir)? {
         kill_shim(&layout, root, &path);
     }
     layout
         .kill_all(root, &mut || {})
         .and_then(|()| layout.remove(root))
         .map_err(|e| error_while(format!("removing cgroup {root}"), e))?;
-    match coracle_host::remove_dir_all(&config.run_dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error_while(
-            format!("removing {}", config.run_dir.display()),
-            error,
-        )),
-        _ => Ok(()),
-    }
+    remove_directory(&config.run_dir)
 }
 
 async fn run_blocking(
@@ -426,19 +445,24 @@ pub(super) fn shim_config(path: &Path) -> Option<ShimConfig> {
 }
 
 /// UIDs and paths of the pods with a run directory.
-pub(super) fn pod_directories(run_dir: &Path) -> Vec<(String, PathBuf)> {
-    fs::read_dir(run_dir)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter(|entry| entry.path().join(CONFIG_FILE).exists())
-        .map(|entry| {
-            (
-                entry.file_name().to_string_lossy().into_owned(),
-                entry.path(),
-            )
-        })
-        .collect()
+pub(super) fn list_pods(run_dir: &Path) -> Result<Vec<(String, PathBuf)>, RuntimeError> {
+    let list = || -> io::Result<_> {
+        let mut pods = Vec::new();
+        if !run_dir.try_exists()? {
+            return Ok(pods);
+        }
+        for entry in fs::read_dir(run_dir)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() && entry.path().join(CONFIG_FILE).try_exists()? {
+                pods.push((
+                    entry.file_name().to_string_lossy().into_owned(),
+                    entry.path(),
+                ));
+            }
+        }
+        Ok(pods)
+    };
+    list().map_err(|e| error_while(format!("listing {}", run_dir.display()), e))
 }
 
 /// Kills the shim of this directory. If it is dead, kills its children that were starting containers, which are in the
@@ -484,11 +508,20 @@ fn kill_shim_processes(layout: &Layout, cgroup_root: &str, path: &Path) -> bool 
 
 /// Removes the processes, cgroup and files of a pod without a running shim.
 fn remove_dead_pod(layout: &Layout, path: &Path) -> Result<(), RuntimeError> {
-    let Ok(bytes) = fs::read(path.join(CONFIG_FILE)) else {
-        let _ = coracle_host::remove_dir_all(path);
-        return Ok(());
+    let file = path.join(CONFIG_FILE);
+    let reading = format!("reading {}", file.display());
+    let config = match fs::read(&file) {
+        Ok(bytes) => match postcard::from_bytes::<ShimConfig>(&bytes) {
+            Ok(config) => Some(config),
+            // Without its PID file, no shim has run: the configuration was not written completely.
+            Err(_) if matches!(path.join(PID_FILE).try_exists(), Ok(false)) => None,
+            Err(error) => return Err(error_while(reading, error)),
+        },
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        // Only this file leads to the pod's processes.
+        Err(error) => return Err(error_while(reading, error)),
     };
-    if let Ok(config) = postcard::from_bytes::<ShimConfig>(&bytes) {
+    if let Some(config) = config {
         kill_shim(layout, &config.cgroup_root, path);
         let pod = format!("{}/{}", config.cgroup_root, config.spec.cgroup);
         layout
@@ -498,6 +531,35 @@ fn remove_dead_pod(layout: &Layout, path: &Path) -> Result<(), RuntimeError> {
         layout.remove_empty_parents(&pod);
         layout.remove_empty_parents(&format!("{}/{}", config.cgroup_root, super::shim::CGROUP));
     }
-    coracle_host::remove_dir_all(path)
-        .map_err(|e| error_while(format!("removing {}", path.display()), e))
+    remove_directory(path)
+}
+
+fn remove_directory(path: &Path) -> Result<(), RuntimeError> {
+    match coracle_host::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(error_while(format!("removing {}", path.display()), error))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_pod_whose_configuration_is_unreadable_keeps_its_files() {
+        let run_dir = tempfile::tempdir().unwrap();
+        let pod = run_dir.path().join("pod");
+        let remove = || remove_dead_pod(&Layout::Legacy(Vec::new()), &pod);
+        fs::create_dir_all(pod.join(CONFIG_FILE)).unwrap();
+        assert!(remove().is_err() && pod.exists());
+        fs::remove_dir(pod.join(CONFIG_FILE)).unwrap();
+        fs::write(pod.join(CONFIG_FILE), "").unwrap();
+        fs::write(pod.join(PID_FILE), "0").unwrap();
+        assert!(remove().is_err() && pod.exists());
+        fs::remove_file(pod.join(PID_FILE)).unwrap();
+        assert!(remove().is_ok() && !pod.exists() && remove().is_ok());
+    }
 }

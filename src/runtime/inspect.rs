@@ -1,6 +1,6 @@
 //! Reads the state of this node's pods without changing it, also while no node process runs.
 
-use super::client::{pod_directories, shim_config};
+use super::client::{list_pods, shim_config};
 use super::connection::Connection;
 use super::protocol::{Request, Response, SOCKET_FILE};
 use super::types::{ContainerStatus, SandboxSpec};
@@ -30,7 +30,8 @@ pub struct ShimState {
 /// All pods with a directory in `run_dir`, sorted by name. Changes nothing.
 pub async fn inspect_pods(run_dir: &Path) -> Vec<PodInspection> {
     let mut pods = Vec::new();
-    for (pod_uid, path) in pod_directories(run_dir) {
+    let listed = list_pods(run_dir).inspect_err(|error| tracing::warn!(%error, "pods not listed"));
+    for (pod_uid, path) in listed.unwrap_or_default() {
         let state = match tokio::time::timeout(RESPONSE_TIMEOUT, query_shim(&path, &pod_uid)).await
         {
             Ok(state) => state,

@@ -35,7 +35,7 @@ pub use cgroup_usage::{CgroupReader, CgroupUsage};
 pub use client::{Runtime, remove_all};
 pub use exec::ExecSession;
 pub use inspect::{PodInspection, ShimState, inspect_pods};
-pub use mount_api::own_fd;
+pub use mount_api::{bind_read_only, own_fd};
 pub use shim::shim_main;
 pub use shim_stream::{Input, Output};
 pub use types::*;

@@ -77,3 +77,15 @@ pub fn attach_tree(tree: &OwnedFd, target: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+/// Mounts the directory `source` read-only at `target`. The flag is set before, so that copies in other mount
+/// namespaces have it too.
+pub fn bind_read_only(source: &Path, target: &Path) -> io::Result<()> {
+    let tree = clone_mount_tree(&std::fs::File::open(source)?.into())?;
+    let read_only = MountAttributes {
+        set: libc::MOUNT_ATTR_RDONLY,
+        ..MountAttributes::default()
+    };
+    set_attributes(&tree, &read_only, true)?;
+    attach_tree(&tree, target)
+}

@@ -8,12 +8,17 @@ pub fn unescape(field: &[u8]) -> Vec<u8> {
     let mut rest = field;
     while let Some((first, tail)) = rest.split_first() {
         let octal = tail
-            .get(..3)
+            .split_at_checked(3)
             .filter(|_| *first == b'\\')
-            .and_then(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 8).ok());
-        if let Some(byte) = octal {
+            .and_then(|(digits, after)| {
+                Some((
+                    u8::from_str_radix(std::str::from_utf8(digits).ok()?, 8).ok()?,
+                    after,
+                ))
+            });
+        if let Some((byte, after)) = octal {
             bytes.push(byte);
-            rest = &tail[3..];
+            rest = after;
         } else {
             bytes.push(*first);
             rest = tail;

@@ -64,12 +64,12 @@ impl ShimSession {
     async fn send(&self, message: &[u8], theirs: &[OwnedFd; 3]) -> io::Result<()> {
         let numbers: Vec<_> = theirs.iter().map(AsRawFd::as_raw_fd).collect();
         let mut sent = 0;
-        while sent < message.len() {
+        while let Some(rest @ [_, ..]) = message.get(sent..) {
             self.socket.writable().await?;
             let result = self.socket.try_io(tokio::io::Interest::WRITABLE, || {
                 let rights = [ControlMessage::ScmRights(&numbers)];
                 let control: &[ControlMessage<'_>] = if sent == 0 { &rights } else { &[] };
-                let parts = [IoSlice::new(&message[sent..])];
+                let parts = [IoSlice::new(rest)];
                 sendmsg::<()>(
                     self.socket.as_raw_fd(),
                     &parts,

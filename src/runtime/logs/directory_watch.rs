@@ -31,7 +31,7 @@ impl DirectoryWatch {
                 AddWatchFlags::IN_MODIFY | AddWatchFlags::IN_CREATE | AddWatchFlags::IN_MOVED_TO;
             inotify.add_watch(path.parent()?, flags).ok()?;
             // Also watch the directory in memory if the log is there.
-            if let Some(memory) = std::fs::read_link(path)
+            if let Some(memory) = super::memory::file_in_memory(path)
                 .ok()
                 .as_deref()
                 .and_then(Path::parent)

@@ -52,4 +52,13 @@ mod tests {
         let time = jiff::Timestamp::from_second(1).unwrap();
         assert_eq!(timestamp(time), "1970-01-01T00:00:01.000000000Z");
     }
+
+    proptest::proptest! {
+        #[test]
+        fn any_text_survives_in_a_line(text in "( |:|P|\\PC){0,40}") {
+            let _ = parse(text.as_bytes());
+            let line = format!("1970-01-01T00:00:01Z stdout F {text}");
+            proptest::prop_assert_eq!(parse(line.as_bytes()).unwrap().text, text.as_bytes());
+        }
+    }
 }

@@ -7,14 +7,19 @@
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{MetadataExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// Creates the log at `path`, which must not exist yet, as a link to the file `memory`.
+/// Creates the log at `path`, which must not exist yet, as a link to the file `memory`, which may be relative.
 pub fn create_in_memory(memory: &Path, path: &Path) -> io::Result<()> {
-    if let Some(directory) = memory.parent() {
+    if let Some(directory) = path.with_file_name(memory).parent() {
         fs::create_dir_all(directory)?;
     }
     symlink(memory, path)
+}
+
+/// The file that the log at `path` links to.
+pub fn file_in_memory(path: &Path) -> io::Result<PathBuf> {
+    Ok(path.with_file_name(fs::read_link(path)?))
 }
 
 /// Whether the log at `path` is in memory.
@@ -28,7 +33,7 @@ pub fn move_to_disk(path: &Path, to: &Path) -> io::Result<()> {
     let mut unfinished = to.as_os_str().to_owned();
     unfinished.push(".part");
     let copied = copy(path, Path::new(&unfinished)).and_then(|()| {
-        let memory = fs::read_link(path)?;
+        let memory = file_in_memory(path)?;
         fs::rename(&unfinished, to)?;
         fs::remove_file(memory)
     });

@@ -234,10 +234,10 @@ impl Reader {
         let mut out = Vec::with_capacity(block.len());
         self.buffer.extend_from_slice(block);
         let buffer = std::mem::take(&mut self.buffer);
-        let mut rest = buffer.as_slice();
-        while let Some(at) = rest.iter().position(|b| *b == b'\n') {
-            self.append_line(&rest[..at], &mut out);
-            rest = &rest[at + 1..];
+        let mut lines = buffer.split(|b| *b == b'\n');
+        let rest = lines.next_back().unwrap_or_default();
+        for line in lines {
+            self.append_line(line, &mut out);
         }
         // Drop an overlong line, so that a file without newlines does not fill the memory.
         if rest.len() <= LINE_BYTES_MAX {

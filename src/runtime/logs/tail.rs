@@ -24,9 +24,10 @@ pub fn tail_start(file: &File, wanted: u64) -> io::Result<(u64, u64)> {
     while end > 0 {
         let start = end.saturating_sub(BLOCK_BYTES as u64);
         let length = (end - start) as usize;
-        file.read_exact_at(&mut block[..length], start)?;
-        for at in (0..length).rev() {
-            if block[at] != b'\n' {
+        block.truncate(length);
+        file.read_exact_at(&mut block, start)?;
+        for (at, byte) in block.iter().enumerate().rev() {
+            if *byte != b'\n' {
                 continue;
             }
             let begin = start + at as u64 + 1;
@@ -60,9 +61,14 @@ fn is_last_part(file: &File, begin: u64, end: u64) -> io::Result<bool> {
     let length = usize::try_from(end - begin)
         .unwrap_or(PREFIX_BYTES)
         .min(PREFIX_BYTES);
-    file.read_exact_at(&mut front[..length], begin)?;
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "the length is at most that of the array"
+    )]
+    let front = &mut front[..length];
+    file.read_exact_at(front, begin)?;
     // Lines in another format have no parts.
-    Ok(parse(&front[..length]).is_none_or(|line| !line.partial))
+    Ok(parse(front).is_none_or(|line| !line.partial))
 }
 
 #[cfg(test)]

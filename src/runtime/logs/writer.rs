@@ -29,6 +29,16 @@ pub struct LogWriter {
     dropped: u64,
 }
 
+impl Stream {
+    /// This stream's half of a pair for standard output and error.
+    pub fn of<T>(self, [stdout, stderr]: &mut [T; 2]) -> &mut T {
+        match self {
+            Stream::Stdout => stdout,
+            Stream::Stderr => stderr,
+        }
+    }
+}
+
 impl LogWriter {
     pub fn open(path: &Path, bytes_max: u64, files_max: u32) -> io::Result<LogWriter> {
         if let Some(parent) = path.parent() {
@@ -51,13 +61,14 @@ impl LogWriter {
     /// together.
     pub fn write(&mut self, stream: Stream, mut data: &[u8]) {
         let time = timestamp(jiff::Timestamp::now());
-        let mut pending = std::mem::take(&mut self.pending[stream as usize]);
+        let mut pending = std::mem::take(stream.of(&mut self.pending));
         let mut batch = Vec::new();
         while !data.is_empty() {
             let room = TEXT_BYTES_MAX - pending.len();
-            let head = &data[..room.min(data.len())];
-            let (text, used, tag) = match head.iter().position(|b| *b == b'\n') {
-                Some(at) => (&head[..at], at + 1, b'F'),
+            let head = data.get(..room).unwrap_or(data);
+            let line = head.split(|b| *b == b'\n').next().unwrap_or(head);
+            let (text, used, tag) = match (line.len() < head.len()).then_some(line) {
+                Some(line) => (line, line.len() + 1, b'F'),
                 None if head.len() == room => (head, room, b'P'),
                 None => {
                     pending.extend_from_slice(head);
@@ -66,10 +77,10 @@ impl LogWriter {
             };
             self.append_line(&mut batch, &time, stream, tag, [&pending, text]);
             pending = Vec::new();
-            data = &data[used..];
+            data = data.get(used..).unwrap_or_default();
         }
         self.flush(&mut batch);
-        self.pending[stream as usize] = pending;
+        *stream.of(&mut self.pending) = pending;
     }
 
     /// Writes unfinished lines after the streams' end.
@@ -77,7 +88,7 @@ impl LogWriter {
         let time = timestamp(jiff::Timestamp::now());
         let mut batch = Vec::new();
         for stream in [Stream::Stdout, Stream::Stderr] {
-            let text = std::mem::take(&mut self.pending[stream as usize]);
+            let text = std::mem::take(stream.of(&mut self.pending));
             if !text.is_empty() {
                 self.append_line(&mut batch, &time, stream, b'P', [&text, &[]]);
             }
@@ -162,14 +173,14 @@ impl LogWriter {
             written
         } else {
             // Remove a partial line, which would corrupt the next one.
-            let last_newline = lines[..written].iter().rposition(|b| *b == b'\n');
+            let last_newline = lines.iter().take(written).rposition(|b| *b == b'\n');
             let kept = last_newline.map_or(0, |at| at + 1);
             let _ = file.set_len(self.bytes + kept as u64);
             kept
         };
         self.file = Some(file);
         self.bytes += kept as u64;
-        match count_lines(&lines[kept..]) {
+        match lines.get(kept..).map_or(0, count_lines) {
             0 => Ok(()),
             lost => Err(lost),
         }
@@ -211,7 +222,7 @@ impl LogWriter {
         // Besides `old` there are the current and the just rotated file. Delete the oldest first, so that the rest has
         // no gap.
         let keep = (self.files_max.saturating_sub(1) as usize).max(1) - 1;
-        for path in &old[..old.len().saturating_sub(keep)] {
+        for path in old.iter().take(old.len().saturating_sub(keep)) {
             fs::remove_file(path)?;
         }
         Ok(())
@@ -264,7 +275,7 @@ pub fn rotated_files(path: &Path) -> io::Result<Vec<PathBuf>> {
             let name = name.to_string_lossy();
             // A rotated file's suffix is a time: `20160102-030405`.
             name.strip_prefix(&prefix)
-                .is_some_and(|rest| rest.len() >= 15 && rest.as_bytes()[8] == b'-')
+                .is_some_and(|rest| rest.len() >= 15 && rest.as_bytes().get(8) == Some(&b'-'))
         })
         .map(|entry| entry.path())
         .collect();
@@ -274,7 +285,7 @@ pub fn rotated_files(path: &Path) -> io::Result<Vec<PathBuf>> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::format_collect)]
+    #![allow(clippy::unwrap_used, clippy::string_slice, clippy::format_collect)]
     use super::*;
 
     #[test]

@@ -189,6 +189,10 @@ fn emit_search(intervals: &[(u32, CallDecision)]) -> Vec<Instruction> {
         [(_, outcome)] => emit_decision(outcome),
         _ => {
             let (low, high) = intervals.split_at(intervals.len() / 2);
+            #[expect(
+                clippy::indexing_slicing,
+                reason = "each half of two or more intervals has one"
+            )]
             let (start, low, high) = (high[0].0, emit_search(low), emit_search(high));
             let mut instructions = match u8::try_from(low.len()) {
                 Ok(distance) => vec![branch(IF_AT_LEAST, start, distance, 0)],

@@ -58,7 +58,7 @@ impl AttachedClient {
 
     /// Sends the container's output to the client, or queues it.
     pub fn send_output(&mut self, stream: Stream, bytes: &[u8], now: Instant) {
-        if bytes.is_empty() || self.outputs[stream as usize].is_none() {
+        if bytes.is_empty() || stream.of(&mut self.outputs).is_none() {
             return;
         }
         let written = if self.has_waiting_output() {
@@ -66,13 +66,13 @@ impl AttachedClient {
         } else {
             self.write_stream(stream, bytes)
         };
-        let rest = &bytes[written..];
-        if rest.is_empty() || self.outputs[stream as usize].is_none() {
+        let rest = bytes.get(written..).unwrap_or_default();
+        if rest.is_empty() || stream.of(&mut self.outputs).is_none() {
             return;
         }
         if self.waiting_bytes + rest.len() > WAITING_BYTES_MAX {
             // This only happens if a process still writes after its container's exit.
-            return self.outputs[stream as usize] = None;
+            return *stream.of(&mut self.outputs) = None;
         }
         self.stalled_since.get_or_insert(now);
         self.waiting_bytes += rest.len();
@@ -81,13 +81,13 @@ impl AttachedClient {
 
     /// Writes to the client and returns the number of bytes written. Closes a stream whose reader is gone.
     fn write_stream(&mut self, stream: Stream, bytes: &[u8]) -> usize {
-        let slot = &mut self.outputs[stream as usize];
+        let slot = stream.of(&mut self.outputs);
         let Some(file) = slot else {
             return bytes.len();
         };
         let mut written = 0;
-        while written < bytes.len() {
-            match file.write(&bytes[written..]) {
+        while let Some(rest @ [_, ..]) = bytes.get(written..) {
+            match file.write(rest) {
                 Ok(count) => written += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
@@ -108,8 +108,8 @@ impl AttachedClient {
             if written > 0 {
                 self.stalled_since = Some(now);
             }
-            if written < bytes.len() {
-                self.waiting.push_front((stream, bytes[written..].to_vec()));
+            if let Some(rest @ [_, ..]) = bytes.get(written..) {
+                self.waiting.push_front((stream, rest.to_vec()));
                 return;
             }
         }
@@ -120,7 +120,8 @@ impl AttachedClient {
     /// The pipe that blocks the waiting output.
     pub fn blocked_pipe(&self) -> Option<RawFd> {
         let (stream, _) = self.waiting.front()?;
-        self.outputs[*stream as usize]
+        self.outputs
+            .get(*stream as usize)?
             .as_ref()
             .map(AsRawFd::as_raw_fd)
     }

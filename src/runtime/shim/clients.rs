@@ -92,7 +92,8 @@ impl Client {
         if self.take_descriptors.len() > STREAMS {
             return Err(io::Error::other("too many descriptors in a request"));
         }
-        self.incoming.extend_from_slice(&block[..count]);
+        block.truncate(count);
+        self.incoming.extend_from_slice(&block);
         Ok(())
     }
 

@@ -107,11 +107,16 @@ pub fn read_output(container: &mut Container, rounds: u32, attached: &mut [Attac
             match file.read(&mut block) {
                 Ok(0) => return false,
                 Ok(count) => {
+                    #[expect(
+                        clippy::indexing_slicing,
+                        reason = "a read returns at most the length of its buffer"
+                    )]
+                    let data = &block[..count];
                     if let Some(log) = log {
-                        log.write(*stream, &block[..count]);
+                        log.write(*stream, data);
                     }
                     for client in attached.iter_mut().filter(|a| a.run == *run) {
-                        client.send_output(*stream, &block[..count], now);
+                        client.send_output(*stream, data, now);
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -33,7 +33,8 @@ pub fn with_logged_errors<T>(work: impl FnOnce() -> Result<T, String>) -> Result
         // Do not read to the end, because a running process may hold the other end of the pipe.
         let mut buffer = vec![0; BYTES_MAX];
         let count = File::from(read).read(&mut buffer).unwrap_or(0);
-        with_causes(&reason, &String::from_utf8_lossy(&buffer[..count]))
+        buffer.truncate(count);
+        with_causes(&reason, &String::from_utf8_lossy(&buffer))
     })
 }
 

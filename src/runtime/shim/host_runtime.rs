@@ -148,7 +148,7 @@ fn last_error(log: &str) -> Option<String> {
     let lines = log.lines().rev();
     let mut entries = lines.filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     let error = entries.find(|entry| matches!(entry["level"].as_str(), Some("error" | "fatal")))?;
-    Some(error["msg"].as_str()?.to_owned())
+    Some(error.get("msg")?.as_str()?.to_owned())
 }
 
 /// Short, because a socket's path may have 107 bytes.

@@ -20,6 +20,7 @@ use crate::spec::capabilities::capabilities;
 use crate::spec::devices::Node;
 use crate::types::{ContainerSpec, ExecSpec, ProcessUser, SandboxSpec};
 use crate::{seccomp, spec, users};
+use coracle_object::json_fields::FieldsMut;
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
 use serde::{Deserialize, Serialize};
@@ -275,18 +276,18 @@ pub fn start_exec(
     let text = fs::read_to_string(bundle.join("config.json"))
         .map_err(|e| format!("reading the container's configuration: {e}"))?;
     let mut config: serde_json::Value = serde_json::from_str(&text).map_err(|e| e.to_string())?;
-    let mut process = config["process"].take();
-    process["args"] = serde_json::json!(spec.args);
-    process["terminal"] = (program.is_some() && spec.tty).into();
+    let mut process = config.field_mut("process").take();
+    process.set("args", serde_json::json!(spec.args));
+    process.set("terminal", program.is_some() && spec.tty);
     if spec.tty
-        && let Some(env) = process["env"].as_array_mut()
+        && let Some(env) = process.field_mut("env").as_array_mut()
         && !env
             .iter()
             .any(|e| e.as_str().is_some_and(|e| e.starts_with("TERM=")))
     {
         env.push("TERM=xterm".into());
     }
-    let user = process["user"]["uid"].as_u64().unwrap_or_default();
+    let user = coracle_object::json_fields::integer(&process, "/user/uid");
     change_stream_owner(&streams, user as u32)?;
     nix::unistd::setgroups(&[]).map_err(|e| format!("dropping the node's groups: {e}"))?;
     if let Some(program) = program {

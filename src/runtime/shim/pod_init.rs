@@ -5,8 +5,7 @@ use super::sys;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{SigSet, Signal};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::{Gid, Pid, Uid, chdir, pivot_root, setgroups, setresgid, setresuid};
+use nix::unistd::{Gid, Uid, chdir, pivot_root, setgroups, setresgid, setresuid};
 use std::fs::File;
 use std::path::Path;
 
@@ -59,10 +58,7 @@ fn run_init(root: &Path) -> nix::Result<()> {
     children.add(Signal::SIGCHLD);
     children.thread_block()?;
     loop {
-        while matches!(
-            waitpid(Pid::from_raw(-1), Some(WaitPidFlag::WNOHANG)),
-            Ok(status) if status != WaitStatus::StillAlive
-        ) {}
+        while sys::reap_child().is_some() {}
         children.wait()?;
     }
 }

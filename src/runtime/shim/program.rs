@@ -29,7 +29,7 @@ impl ProgramExecutor {
     fn report_error(&self, message: &str) {
         let mut left = message.as_bytes();
         while let Ok(count @ 1..) = nix::unistd::write(borrow_descriptor(&self.error_pipe), left) {
-            left = &left[count..];
+            left = left.get(count..).unwrap_or_default();
             if left.is_empty() {
                 return;
             }

@@ -1,5 +1,5 @@
 //! Safe wrappers of system calls that nix does not wrap safely.
-#![allow(unsafe_code)] // fork, prctl, poll, ioctl and descriptors received by number.
+#![allow(unsafe_code)] // fork, prctl, kill, waitpid, poll, ioctl and descriptors received by number.
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -81,6 +81,23 @@ pub fn child_signals() -> io::Result<SignalFd> {
         &set,
         SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK,
     )?)
+}
+
+/// Sends any signal. nix knows no real-time signals.
+pub fn kill(pid: i32, signal: i32) -> nix::Result<()> {
+    // SAFETY: takes numbers only.
+    nix::Error::result(unsafe { libc::kill(pid, signal) }).map(drop)
+}
+
+/// Reaps a child that has exited, if any: its process ID, its exit code, and the signal that ended it. nix's `waitpid`
+/// loses the exit of a child that a real-time signal ended.
+pub fn reap_child() -> Option<(i32, i32, Option<i32>)> {
+    let mut status = 0;
+    // SAFETY: `status` is valid during the call.
+    let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
+    let signal = libc::WIFSIGNALED(status).then(|| libc::WTERMSIG(status));
+    let code = signal.map_or(libc::WEXITSTATUS(status), |signal| 128 + signal);
+    (pid > 0).then_some((pid, code, signal))
 }
 
 /// Resets signal masks and handlers for a new program.

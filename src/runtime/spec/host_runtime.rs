@@ -2,6 +2,7 @@
 //! terminal, and the propagation of mounts.
 
 use crate::types::{ContainerSpec, Mount, Propagation};
+use coracle_object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 
 pub fn complete(
@@ -11,14 +12,20 @@ pub fn complete(
     capabilities: &[String],
     seccomp: Option<Value>,
 ) {
-    let process = &mut config["process"];
-    process["terminal"] = container.tty.into();
-    process["capabilities"] =
-        json!({"bounding": capabilities, "effective": capabilities, "permitted": capabilities});
+    let process = config.field_mut("process");
+    process.set("terminal", container.tty);
+    process.set(
+        "capabilities",
+        json!({"bounding": capabilities, "effective": capabilities, "permitted": capabilities}),
+    );
     if let Some(filter) = seccomp {
-        config["linux"]["seccomp"] = filter;
+        config.set(["linux", "seccomp"], filter);
     }
-    let mounts = config["mounts"].as_array_mut().into_iter().flatten();
+    let mounts = config
+        .field_mut("mounts")
+        .as_array_mut()
+        .into_iter()
+        .flatten();
     let binds = mounts.filter(|mount| mount["type"] == "bind");
     for (entry, mount) in binds.zip(bind_mounts) {
         let option = match mount.propagation {

@@ -10,6 +10,7 @@ mod paths;
 
 use super::types::{ContainerSpec, Mount, Propagation};
 use super::users::User;
+use coracle_object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -95,7 +96,7 @@ pub fn build_config(container: &ContainerSpec, user: &User, pod: &PodContext<'_>
     });
     // Omit the weight if the controller is missing, because it is not a limit.
     if pod.unified.is_none_or(|has| has.cpu) {
-        limits["cpu"]["shares"] = json!(resources.cpu_shares.max(2));
+        limits.set(["cpu", "shares"], json!(resources.cpu_shares.max(2)));
     }
     let mut unified = serde_json::Map::new();
     // On v2 containers get no swap: upstream's default NoSwap (kuberuntime, swapConfigurationHelper).
@@ -107,25 +108,31 @@ pub fn build_config(container: &ContainerSpec, user: &User, pod: &PodContext<'_>
         unified.insert("memory.oom.group".to_owned(), "1".into());
     }
     if !unified.is_empty() {
-        limits["unified"] = unified.into();
+        limits.set("unified", unified);
     }
     if let (Some(quota), period) = (resources.cpu_quota_us, resources.cpu_period_us) {
-        limits["cpu"]["quota"] = json!(quota);
-        limits["cpu"]["period"] = json!(if period == 0 { 100_000 } else { period });
+        limits.set(["cpu", "quota"], json!(quota));
+        limits.set(
+            ["cpu", "period"],
+            json!(if period == 0 { 100_000 } else { period }),
+        );
     }
     if let Some(bytes) = resources.memory_limit_bytes {
-        limits["memory"] = json!({"limit": bytes});
+        limits.set("memory", json!({"limit": bytes}));
         // No swap on v1: the limit of memory with swap equals that of memory.
         if pod.unified.is_none() && Path::new(LEGACY_SWAP_FILE).exists() {
-            limits["memory"]["swap"] = json!(bytes);
+            limits.set(["memory", "swap"], json!(bytes));
         }
     }
     if !resources.huge_pages.is_empty() {
         let limit = |(size, bytes): &(String, i64)| json!({"pageSize": size, "limit": bytes});
-        limits["hugepageLimits"] = resources.huge_pages.iter().map(limit).collect();
+        limits.set(
+            "hugepageLimits",
+            resources.huge_pages.iter().map(limit).collect::<Value>(),
+        );
     }
     if let Some(count) = resources.pids_max {
-        limits["pids"] = json!({"limit": count});
+        limits.set("pids", json!({"limit": count}));
     }
     let (masked, read_only): (Vec<String>, &[&str]) = if security.privileged || security.unmasked {
         (Vec::new(), &[])
@@ -160,18 +167,18 @@ pub fn build_config(container: &ContainerSpec, user: &User, pod: &PodContext<'_>
         },
     });
     if let Some(profile) = &security.apparmor {
-        config["process"]["apparmorProfile"] = json!(profile);
+        config.set(["process", "apparmorProfile"], json!(profile));
     }
     let edits = &container.device_edits;
     if !edits.annotations.is_empty() {
-        config["annotations"] = json!(edits.annotations);
+        config.set("annotations", json!(edits.annotations));
     }
     for hook in &edits.hooks {
         let mut entry = json!({"path": hook.path, "args": hook.args, "env": hook.env});
         if let Some(seconds) = hook.timeout_seconds {
-            entry["timeout"] = seconds.into();
+            entry.set("timeout", seconds);
         }
-        let stage = &mut config["hooks"][hook.stage.as_str()];
+        let stage = config.field_mut(["hooks", hook.stage.as_str()]);
         match stage.as_array_mut() {
             Some(others) => others.push(entry),
             None => *stage = json!([entry]),

@@ -3,9 +3,9 @@
 use super::{Server, now_ms};
 use crate::protocol::{FromShim, Response};
 use crate::shim::container::read_output;
+use crate::shim::sys;
 use crate::types::{ContainerState, Exit, RunId};
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
 /// Maximum exits not matched yet: a process may exit before its launch is reported.
@@ -35,19 +35,11 @@ impl Server {
     }
 
     pub(super) fn reap(&mut self) {
-        loop {
-            let (pid, code, signal) = match waitpid(Pid::from_raw(-1), Some(WaitPidFlag::WNOHANG)) {
-                Ok(WaitStatus::Exited(pid, code)) => (pid, code, None),
-                Ok(WaitStatus::Signaled(pid, signal, _)) => {
-                    (pid, 128 + signal as i32, Some(signal as i32))
-                }
-                Ok(WaitStatus::StillAlive) | Err(_) => break,
-                Ok(_) => continue,
-            };
+        while let Some(exit) = sys::reap_child() {
             if self.unmatched_exits.len() >= UNCLAIMED_MAX {
                 self.unmatched_exits.pop_front();
             }
-            self.unmatched_exits.push_back((pid.as_raw(), code, signal));
+            self.unmatched_exits.push_back(exit);
         }
         self.match_exits();
     }
@@ -67,7 +59,9 @@ impl Server {
     }
 
     fn container_exited(&mut self, at: usize, code: i32, signal: Option<i32>) {
-        let container = &mut self.containers[at];
+        let Some(container) = self.containers.get_mut(at) else {
+            return;
+        };
         if self.pod_init.is_some() || self.config.spec.host_pid {
             // Processes of a shared PID namespace may outlive the container's first one, so kill them, as containerd
             // does. In a namespace of its own the kernel does it.
@@ -112,13 +106,10 @@ impl Server {
         let Some(container) = self.containers.iter_mut().find(|c| c.status.run == *run) else {
             return Response::NotRunning;
         };
-        let Ok(signal) = nix::sys::signal::Signal::try_from(signal) else {
-            return Response::Failed(format!("invalid signal number {signal}"));
-        };
-        container.was_killed |= signal == nix::sys::signal::Signal::SIGKILL;
-        match container.pid.map(|pid| kill(Pid::from_raw(pid), signal)) {
+        container.was_killed |= signal == libc::SIGKILL;
+        match container.pid.map(|pid| sys::kill(pid, signal)) {
             None | Some(Ok(()) | Err(nix::Error::ESRCH)) => Response::Done,
-            Some(Err(error)) => Response::Failed(format!("sending {signal}: {error}")),
+            Some(Err(error)) => Response::Failed(format!("sending signal {signal}: {error}")),
         }
     }
 }

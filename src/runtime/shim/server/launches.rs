@@ -185,17 +185,13 @@ impl Server {
     }
 
     pub(super) fn launch_ready(&mut self, fd: RawFd) {
-        let Some(at) = self
-            .launches
-            .iter()
-            .position(|l| l.report.as_raw_fd() == fd)
-        else {
+        let mut launches = self.launches.iter_mut().enumerate();
+        let Some((at, launch)) = launches.find(|(_, l)| l.report.as_raw_fd() == fd) else {
             return;
         };
-        let launch = &mut self.launches[at];
         let mut block = [0u8; 4096];
         match launch.report.read(&mut block) {
-            Ok(count @ 1..) => return launch.bytes.extend_from_slice(&block[..count]),
+            Ok(count @ 1..) => return launch.bytes.extend(block.iter().take(count)),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return,
             _ => {}
         }

@@ -5,12 +5,11 @@ use super::launches::Purpose;
 use crate::protocol::Response;
 use crate::shim::container::Container;
 use crate::shim::host_runtime::HostRuntime;
+use crate::shim::sys;
 use crate::types::{ContainerState, RunId};
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, killpg};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
-use std::fs;
 use std::time::Duration;
 
 /// Maximum checks of a killed process group; with the pause, 10 s in total.
@@ -18,27 +17,20 @@ const ROUNDS_MAX: u32 = 2_000;
 const PAUSE: Duration = Duration::from_millis(5);
 
 fn reap_all() {
-    while matches!(
-        waitpid(Pid::from_raw(-1), Some(WaitPidFlag::WNOHANG)),
-        Ok(status) if status != WaitStatus::StillAlive
-    ) {}
+    while sys::reap_child().is_some() {}
 }
 
 impl Server {
     pub(super) fn remove(&mut self, run: &RunId) -> Result<(), String> {
-        let Some(at) = self.containers.iter().position(|c| c.status.run == *run) else {
+        let Some(container) = self.containers.iter().find(|c| c.status.run == *run) else {
             return Ok(());
         };
-        if matches!(
-            self.containers[at].status.state,
-            ContainerState::Running { .. }
-        ) {
+        if matches!(container.status.state, ContainerState::Running { .. }) {
             return Err(format!(
                 "container {} is still running; kill it first",
                 run.container
             ));
         }
-        let container = &self.containers[at];
         self.delete_from_host_runtime(container);
         let cgroup = container.cgroup.clone();
         let _ = umount2(&container.merged, MntFlags::MNT_DETACH);
@@ -48,19 +40,12 @@ impl Server {
         }
         self.layout
             .kill_all(&cgroup, &mut || {
-                while let Ok(status) = waitpid(Pid::from_raw(-1), Some(WaitPidFlag::WNOHANG)) {
-                    let (pid, code, signal) = match status {
-                        WaitStatus::Exited(pid, code) => (pid, code, None),
-                        WaitStatus::Signaled(pid, s, _) => (pid, 128 + s as i32, Some(s as i32)),
-                        WaitStatus::StillAlive => break,
-                        _ => continue,
-                    };
-                    self.unmatched_exits.push_back((pid.as_raw(), code, signal));
-                }
+                self.unmatched_exits
+                    .extend(std::iter::from_fn(sys::reap_child));
             })
             .and_then(|()| self.layout.remove(&cgroup))
             .map_err(|e| format!("removing cgroup {cgroup}: {e}"))?;
-        self.containers.remove(at);
+        self.containers.retain(|c| c.status.run != *run);
         self.match_exits();
         Ok(())
     }
