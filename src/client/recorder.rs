@@ -95,6 +95,7 @@ impl Recorder {
             }
             message.truncate(end);
             message.push_str("...");
+            message.shrink_to_fit();
         }
         let note = PendingEvent {
             component: self.component,

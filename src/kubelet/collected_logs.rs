@@ -4,7 +4,11 @@
 //! The files stay in the node's own directories, so that no byte is written twice. Collectors are often pods that mount
 //! only `/var/log` or `/var/log/pods`, where links to other places lead nowhere. So the node's log directories are
 //! mounted at `/var/log/pods/.<node>`, and a pod's name there is a relative link into that mount. Several nodes on one
-//! host share both directories, also with another distribution's kubelet: each changes only what leads into its own mounts.
+//! host share both directories: each changes only what leads into its own mounts.
+//!
+//! Once a minute, upstream's kubelet recursively deletes every entry of `/var/log/pods` that is not one of its pods, and
+//! then the links in `/var/log/containers` that lead nowhere. So the mounts are read-only, and `log_links` restores the
+//! links.
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -43,8 +47,18 @@ impl CollectedLogs {
         self.pods().join(&self.mount)
     }
 
-    /// Where the newest lines are mounted that are kept in memory.
-    pub fn memory(&self) -> PathBuf {
+    /// The directories with links.
+    pub fn directories(&self) -> [PathBuf; 2] {
+        [self.pods(), self.root.join(CONTAINERS)]
+    }
+
+    /// The name of the mount with the newest lines, which are kept in memory.
+    pub fn recent_name(&self) -> String {
+        format!("{}-recent", self.mount)
+    }
+
+    /// Where older versions mounted those lines. Their shims write through this mount, so it is writable.
+    pub fn legacy_memory(&self) -> PathBuf {
         self.pods().join(format!("{}-memory", self.mount))
     }
 
@@ -53,9 +67,19 @@ impl CollectedLogs {
         fs::create_dir_all(self.root.join(CONTAINERS))?;
         bind(disk, &self.mount_point())?;
         match memory {
-            Some(memory) => bind(memory, &self.memory()),
+            Some(memory) => bind(memory, &self.pods().join(self.recent_name())),
             None => Ok(()),
         }
+    }
+
+    /// Removes the writable mount of an older version, unless pods still have logs there.
+    pub fn remove_legacy_memory(&self) -> io::Result<()> {
+        let point = self.legacy_memory();
+        if point.try_exists()? && fs::read_dir(&point)?.next().is_none() {
+            unmount(&point)?;
+            fs::remove_dir(&point)?;
+        }
+        Ok(())
     }
 
     /// Adds a pod whose logs are in the directory `uid` of the mounted one. `pod` is `<namespace>_<name>`.
@@ -73,14 +97,19 @@ impl CollectedLogs {
         replace_link(&self.pods().join(file), &link)
     }
 
-    /// Removes the links to runs whose logs were deleted. `pod` is `(namespace, name)`.
-    pub fn remove_old_runs(&self, (namespace, name): (&str, &str), container: &str) {
+    /// Removes the links to runs whose logs were deleted. `pod` is `(namespace, name, uid)`.
+    pub fn remove_old_runs(&self, (namespace, name, uid): (&str, &str, &str), container: &str) {
+        let own = self.pods().join(format!("{namespace}_{name}_{uid}"));
         let prefix = format!("{name}_{namespace}_{container}-");
         for link in links(&self.root.join(CONTAINERS), |name| {
             name.starts_with(&prefix)
         }) {
             // A log in memory is a link itself, which may lead nowhere after a power cut.
-            if link.target.starts_with(self.pods()) && fs::symlink_metadata(&link.target).is_err() {
+            let is_deleted = || {
+                fs::symlink_metadata(&link.target)
+                    .is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
+            };
+            if link.target.starts_with(&own) && is_deleted() {
                 let _ = fs::remove_file(&link.path);
             }
         }
@@ -95,8 +124,12 @@ impl CollectedLogs {
     pub fn remove_all(&self) -> io::Result<Vec<PathBuf>> {
         self.remove_links("", |target| target.starts_with(&self.mount));
         let mut removed = Vec::new();
-        for point in [self.memory(), self.mount_point()] {
-            if !point.exists() {
+        for point in [
+            self.legacy_memory(),
+            self.pods().join(self.recent_name()),
+            self.mount_point(),
+        ] {
+            if !point.try_exists()? {
                 continue;
             }
             unmount(&point)?;
@@ -161,7 +194,7 @@ fn links<F: Fn(&str) -> bool>(
 }
 
 /// Writes nothing if the link is as it should be.
-fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
+pub(crate) fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
     match fs::read_link(link) {
         Ok(present) if present == target => return Ok(()),
         Ok(_) => fs::remove_file(link)?,
@@ -170,18 +203,20 @@ fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
     symlink(target, link)
 }
 
-/// Mounts `source` at `target`, unless it is there already.
+/// Mounts `source` read-only at `target`, unless it is there already.
 fn bind(source: &Path, target: &Path) -> io::Result<()> {
     fs::create_dir_all(source)?;
     fs::create_dir_all(target)?;
     let file = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
-    if file(source)? == file(target)? {
+    // An older version may have mounted it writable. Unmounting it would hide the logs from running collectors.
+    let none = None::<&str>;
+    let read_only = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
+    if file(source)? == file(target)? && mount(none, target, none, read_only, none).is_ok() {
         return Ok(());
     }
     // The data directory may have moved since the last start.
     unmount(target)?;
-    let none = None::<&str>;
-    Ok(mount(Some(source), target, none, MsFlags::MS_BIND, none)?)
+    coracle_runtime::bind_read_only(source, target)
 }
 
 /// Unmounts everything at `target`.
@@ -228,7 +263,10 @@ mod tests {
 
         one.add_run(("shop", "web", "1"), ("main", 1, "c3"))
             .unwrap();
-        one.remove_old_runs(("shop", "web"), "main");
+        two.add_run(("shop", "web", "2"), ("main", 1, "c4"))
+            .unwrap();
+        one.remove_old_runs(("shop", "web", "1"), "main");
+        assert!(exists("containers/web_shop_main-c4.log"));
         assert!(exists(first) && !exists("containers/web_shop_main-c3.log"));
 
         two.remove_pod("1");

@@ -15,8 +15,10 @@ pub struct Dirs {
     pub root: PathBuf,
     /// The logs of all pods.
     pub logs: PathBuf,
-    /// The newest parts of logs that are kept in memory. Log collectors see them at the same path.
-    pub logs_in_memory: PathBuf,
+    /// The newest parts of logs that are kept in memory.
+    logs_in_memory: PathBuf,
+    /// The same as seen from the directory of a container's logs.
+    link_to_memory: PathBuf,
     /// Where log collectors find the logs.
     pub collected_logs: CollectedLogs,
 }
@@ -27,7 +29,8 @@ impl Dirs {
         Dirs {
             // Outside the pods' directories, because log collectors must not see anything else.
             logs: pods.with_file_name("logs"),
-            logs_in_memory: run.join("logs"),
+            logs_in_memory: run.join("recent-logs"),
+            link_to_memory: run.join("recent-logs"),
             collected_logs: CollectedLogs::new(Path::new(collected_logs::ROOT), instance),
             pods,
             run,
@@ -39,10 +42,13 @@ impl Dirs {
     pub fn show_logs(&mut self, in_memory: bool) -> io::Result<()> {
         let memory = in_memory.then_some(self.logs_in_memory.as_path());
         self.collected_logs.mount(&self.logs, memory)?;
-        if in_memory {
-            self.logs_in_memory = self.collected_logs.memory();
+        if in_memory && !self.logs.is_symlink() {
+            // One relative link serves both: for collectors it leads into the read-only mount, for shims to this link.
+            let name = self.collected_logs.recent_name();
+            collected_logs::replace_link(&self.logs_in_memory, &self.logs.with_file_name(&name))?;
+            self.link_to_memory = Path::new("../../..").join(name);
         }
-        Ok(())
+        self.collected_logs.remove_legacy_memory()
     }
 
     pub fn pod(&self, uid: &str) -> PathBuf {
@@ -53,13 +59,16 @@ impl Dirs {
     }
     /// Volumes filled from the API, on tmpfs: Secrets must never reach the disk, and ConfigMaps need not wear it.
     pub fn volumes_in_memory(&self, uid: &str) -> PathBuf {
-        self.run.join("volumes").join(uid)
+        self.all_volumes_in_memory().join(uid)
+    }
+    pub fn all_volumes_in_memory(&self) -> PathBuf {
+        self.run.join("volumes")
     }
     /// Directories with one entry per pod.
     pub fn roots(&self) -> [PathBuf; 3] {
         [
             self.pods.clone(),
-            self.run.join("volumes"),
+            self.all_volumes_in_memory(),
             self.logs.clone(),
         ]
     }
@@ -91,15 +100,23 @@ impl Dirs {
         self.container_logs(uid, container)
             .join(format!("{attempt}.log"))
     }
-    /// The newest part of a log that is kept in memory.
+    /// The directories in which this and older versions keep a pod's newest lines.
+    pub fn pod_logs_in_memory(&self, uid: &str) -> [PathBuf; 2] {
+        [
+            self.logs_in_memory.join(uid),
+            self.run.join("logs").join(uid),
+        ]
+    }
+    /// The target of the link to the newest part of a log that is kept in memory.
     pub fn log_in_memory(&self, uid: &str, container: &str, attempt: u32) -> PathBuf {
-        // Shims of an older version do not have the mount that log collectors see. No volume can have this name.
-        let before = self.volumes_in_memory(uid).join(".logs");
-        let logs = if before.exists() {
-            before
-        } else {
-            self.logs_in_memory.join(uid)
-        };
+        // Shims of older versions need an absolute link, and get their own place. No volume can be named `.logs`.
+        let older = [
+            self.volumes_in_memory(uid).join(".logs"),
+            self.collected_logs.legacy_memory().join(uid),
+            self.run.join("logs").join(uid),
+        ];
+        let older = older.into_iter().find(|logs| logs.exists());
+        let logs = older.unwrap_or_else(|| self.link_to_memory.join(uid));
         logs.join(container).join(format!("{attempt}.log"))
     }
     pub fn containers(&self, uid: &str) -> PathBuf {

@@ -57,8 +57,7 @@ impl Output {
             *stream = None;
         }
         let free = self.bytes_max - self.bytes.len();
-        self.bytes
-            .extend_from_slice(&piece[..piece.len().min(free)]);
+        self.bytes.extend(piece.into_iter().take(free));
     }
 }
 

@@ -30,12 +30,14 @@ mod hooks;
 mod http;
 mod images;
 mod lease;
+mod log_links;
 mod machine;
 mod manager;
 mod node_conditions;
 mod node_ips;
 mod node_status;
 pub mod pod;
+mod pod_memory;
 mod power_status;
 pub mod probes;
 mod provisioner;
@@ -48,6 +50,7 @@ mod termination_message;
 pub mod unreported;
 mod user_ranges;
 mod volumes;
+mod walk;
 mod worker;
 
 use ::http::{Request, Response};
@@ -163,6 +166,8 @@ struct Context {
     cgroups: Arc<cgroups::Cgroups>,
     /// Volumes of storage drivers.
     csi: Arc<csi::Csi>,
+    /// What pods make the node hold.
+    memory: pod_memory::PodMemory,
     /// Held while checking and granting node resources to a pod.
     resource_lock: tokio::sync::Mutex<()>,
 }
@@ -232,6 +237,7 @@ impl Kubelet {
         ));
         let collector = Arc::new(gc::Collector {
             images: parts.images.clone(),
+            runtime: parts.runtime.clone(),
             pods: pods.clone(),
             dirs: dirs.clone(),
             settings: config.settings.image_gc,
@@ -281,6 +287,7 @@ impl Kubelet {
             policies: parts.policies,
             puller: images::Puller::new(parts.images.clone(), config.profile.images.pulls_parallel),
             recorder: recorder.clone(),
+            memory: pod_memory::PodMemory::new(config.profile.budgets, pods.clone(), &dirs),
             dirs,
             facts: fixed.facts(),
             labels: fixed.labels(),
@@ -330,6 +337,7 @@ impl Kubelet {
             async move { collector.run(stop).await }
         };
         let serving_plugins = device_plugins.run(stop.clone());
+        let linking_logs = log_links::restore(ctx.dirs.clone(), pods.clone(), stop.clone());
         let managing = manager::run(ctx, pods, parts.events, config.static_pods, stop);
         let running = async move {
             tokio::join!(
@@ -341,7 +349,8 @@ impl Kubelet {
                 collecting,
                 registering,
                 living,
-                serving_plugins
+                serving_plugins,
+                linking_logs
             );
         };
         (Kubelet { router }, running)

@@ -80,8 +80,8 @@ pub fn conditions(
         };
         let (reason, message) = if holds { yes } else { no };
         let status = if holds { "True" } else { "False" };
-        let at = list.iter().position(|one| one.type_ == kind);
-        let unchanged = at.map(|at| &list[at]).filter(|one| one.status == status);
+        let old = list.iter_mut().find(|one| one.type_ == kind);
+        let unchanged = old.as_deref().filter(|one| one.status == status);
         let since = |time_of: fn(&NodeCondition) -> Option<_>| {
             unchanged.and_then(time_of).or_else(|| Some(time(now_ms)))
         };
@@ -93,8 +93,8 @@ pub fn conditions(
             last_transition_time: since(|one| one.last_transition_time.clone()),
             last_heartbeat_time: since(|one| one.last_heartbeat_time.clone()),
         };
-        match at {
-            Some(at) => list[at] = condition,
+        match old {
+            Some(old) => *old = condition,
             None => list.push(condition),
         }
     }

@@ -65,9 +65,12 @@ pub async fn run(ctx: Arc<Context>, root: PathBuf, stop: CancellationToken) {
                 }
             },
             Some(event) = volumes.next() => for volume in objects(event) {
+                let key = volume.metadata.name.clone().unwrap_or_default();
                 if is_released(&volume, &ctx.node_name) {
-                    let key = volume.metadata.name.clone().unwrap_or_default();
                     waiting.insert(key, Work::Delete(Box::new(volume)));
+                } else {
+                    // Its policy may have become Retain while a deletion waits for a retry.
+                    waiting.remove(&key);
                 }
             },
             () = tokio::time::sleep_until(wake), if retry.is_some() => {}

@@ -1,6 +1,7 @@
 //! Service environment variables for containers, from the service catalog shared by the whole node.
 
-use super::spec::service_env;
+use super::spec::budget::Budget;
+use super::spec::{ConfigError, service_env};
 use coracle_network::catalog::{Catalog, ServiceEndpoints};
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
@@ -12,7 +13,11 @@ pub struct Services(pub Catalog);
 impl Services {
     /// The service variables for `pod`'s containers. Waits until the services have been listed, so that a container
     /// never starts with only some of them.
-    pub async fn variables(&self, pod: &Pod) -> Vec<(String, String)> {
+    pub async fn variables(
+        &self,
+        pod: &Pod,
+        budget: &Budget,
+    ) -> Result<Vec<(String, String)>, ConfigError> {
         let Some(view) = self.0.wait_complete().await else {
             // The node is stopping: start no more containers.
             return std::future::pending().await;
@@ -25,6 +30,15 @@ impl Services {
             let variables = (is_own || is_api).then(|| service_env::from_catalog(service))?;
             Some((is_own, service.name.to_string(), variables?))
         };
-        service_env::variables(view.services().iter().filter_map(own))
+        let mut services = Vec::new();
+        for (is_own, name, service) in view.services().iter().filter_map(own) {
+            budget
+                .charge(service.variable_bytes(&name))
+                .map_err(|error| {
+                    ConfigError(format!("{error}, or set enableServiceLinks: false"))
+                })?;
+            services.push((is_own, name, service));
+        }
+        Ok(service_env::variables(services.into_iter()))
     }
 }

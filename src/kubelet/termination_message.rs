@@ -11,6 +11,8 @@ use std::path::Path;
 
 /// Upstream's `MaxContainerTerminationMessageLength`.
 const MESSAGE_BYTES_MAX: u64 = 4096;
+/// All containers of a pod share this equally (upstream's `MaxPodTerminationMessageLogLength`).
+const POD_BYTES_MAX: usize = 12 * 1024;
 /// Upstream's limits for a message taken from the log.
 const LOG_BYTES_MAX: u64 = 2048;
 const LOG_LINES_MAX: usize = 80;
@@ -22,6 +24,7 @@ impl Worker {
         let all = containers(&pod)
             .map(|(_, c)| c.clone())
             .chain(ephemeral::list(&pod).map(ephemeral::as_container));
+        let share = POD_BYTES_MAX / self.state.containers.len().max(1);
         for container in all {
             let Some(record) = self.state.containers.get_mut(&container.name) else {
                 continue;
@@ -43,6 +46,8 @@ impl Worker {
                 let log = self.ctx.dirs.log(&self.uid, &container.name, ended.attempt);
                 message = log_text(&tail(&log, LOG_BYTES_MAX).unwrap_or_default());
             }
+            message.truncate(message.floor_char_boundary(share));
+            message.shrink_to_fit();
             if !message.is_empty() {
                 ended.message = Some(message);
             }
@@ -75,7 +80,8 @@ fn log_text(lines: &str) -> String {
                 .then(|| format!("{}{end}", parts.next().unwrap_or_default()))
         })
         .collect();
-    texts[texts.len().saturating_sub(LOG_LINES_MAX)..].concat()
+    let older = texts.len().saturating_sub(LOG_LINES_MAX);
+    texts.into_iter().skip(older).collect()
 }
 
 #[cfg(test)]

@@ -18,7 +18,6 @@ use super::probes::Probes;
 use super::static_pods::mirror::Mirror;
 use super::volumes::{self, VolumeUpdates};
 use crate::crash;
-use crate::spec::Sources;
 use coracle_client::{ClientError, DeleteParams, PatchType};
 use coracle_image::Image;
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
@@ -52,7 +51,6 @@ pub struct Worker {
     pub(super) pulls: JoinSet<(String, PullResult)>,
     /// The image for each container's next run.
     pub(super) images: BTreeMap<String, Image>,
-    pub(super) sources: Sources,
     /// Back-offs already reported in an event, by container, with the time each ends.
     pub(super) reported_back_offs: BTreeMap<String, i64>,
     /// No actions before this time.
@@ -104,7 +102,6 @@ impl Worker {
             view,
             pulls: JoinSet::new(),
             images: BTreeMap::new(),
-            sources: Sources::default(),
             reported_back_offs: BTreeMap::new(),
             pause_until_ms: None,
             written: None,

@@ -125,6 +125,17 @@ fn collectors_find_the_logs_in_their_own_pod() {
     let id = id.trim_start_matches("coracle://");
     let in_pods = format!("/var/log/pods/collected_talker_{uid}/main/0.log");
     let in_containers = format!("/var/log/containers/talker_collected_main-{id}.log");
+    // Upstream's kubelet removes every entry of /var/log/pods recursively, and then the links that lead nowhere. Only
+    // this pod's part is removed here, because other tests use the directory.
+    let link = format!("/var/log/pods/collected_talker_{uid}");
+    let mounted =
+        std::path::Path::new("/var/log/pods").join(std::fs::read_link(&link).expect("a link"));
+    let removal = std::fs::remove_file(mounted.join("main/0.log"));
+    assert!(removal.is_err_and(|error| error.kind() == std::io::ErrorKind::ReadOnlyFilesystem));
+    for link in [&link, &in_containers] {
+        std::fs::remove_file(link).expect("removed");
+    }
+    assert!(eventually(|| std::path::Path::new(&in_containers).exists()));
     for (container, path) in [
         ("all", &in_pods),
         ("all", &in_containers),

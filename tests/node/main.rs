@@ -47,6 +47,7 @@ mod network_policies;
 mod networking;
 mod node_lifecycle;
 mod outcomes;
+mod pod_limits;
 mod pod_namespaces;
 mod port_forward;
 mod probe_servers;
@@ -128,6 +129,7 @@ fn main() -> ExitCode {
         ("images", images::TESTS),
         ("image_loss", image_loss::TESTS),
         ("security", security::TESTS),
+        ("pod_limits", pod_limits::TESTS),
         ("pod_namespaces", pod_namespaces::TESTS),
         ("networking", networking::TESTS),
         ("identity", identity::TESTS),

@@ -1,15 +1,17 @@
 //! Starts a container.
 
-use super::CONFIG_RETRY_MS;
 use super::hooks::Stage;
+use super::{CONFIG_RETRY_MS, TOO_LARGE_RETRY_MS, sources};
 use crate::events::Kind;
 use crate::now_ms;
 use crate::pod::backoff::Backoff;
 use crate::pod::ephemeral;
 use crate::pod::record::{Blocked, ImageState};
 use crate::pod::state::Sandbox;
+use crate::pod_memory::{Allowance, Part};
 use crate::runtime_class;
 use crate::spec::build::{ContainerInputs, container_spec, draft};
+use crate::spec::volumes::referenced_by_container;
 use crate::volumes::{self, VolumeError};
 use crate::worker::Worker;
 use coracle_image::{Image, ImageConfig};
@@ -17,6 +19,10 @@ use coracle_runtime::{Mount, RunId, RuntimeError, logs};
 use k8s_openapi::api::core::v1::Container;
 use std::borrow::Cow;
 use std::path::Path;
+use std::time::Duration;
+
+/// How long other large pods wait for the start of a large container, which may hang.
+const LARGE_START_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Worker {
     pub(crate) async fn start_container(&mut self, name: &str, attempt: u32) {
@@ -25,7 +31,7 @@ impl Worker {
         };
         let about = Some((init, name));
         let now_ms = now_ms();
-        let Some(image) = self.images.get(name).cloned() else {
+        let Some(image) = self.chosen_image(name) else {
             // The worker lost the image between two steps: check it again.
             if let Some(record) = self.state.containers.get_mut(name) {
                 record.image_state = ImageState::Unknown;
@@ -45,21 +51,52 @@ impl Worker {
                 .cloned()
                 .unwrap_or_else(|| image.id.clone());
         }
-        let spec = match self.prepare_run(&container, &image, attempt).await {
+        let part = Part::Container(name.to_owned());
+        let mut allowance = Allowance::small(&part);
+        let prepared = loop {
+            // Boxed, because the future would enlarge every worker.
+            let prepared =
+                Box::pin(self.prepare_run(&container, &image, attempt, &allowance)).await;
+            if allowance.is_large() || !allowance.is_exceeded() {
+                break prepared;
+            }
+            allowance = self.ctx.memory.large(&part).await;
+        };
+        let spec = match prepared {
             Ok(spec) => spec,
             Err((reason, message)) => {
+                let message = self.status_message(&message);
+                let wait_ms = if allowance.is_exceeded() {
+                    TOO_LARGE_RETRY_MS
+                } else {
+                    CONFIG_RETRY_MS
+                };
                 self.event(about, Kind::Warning, "Failed", format!("Error: {message}"));
                 if let Some(record) = self.state.containers.get_mut(name) {
                     record.blocked = Some(Blocked {
                         reason,
                         message,
-                        retry_ms: now_ms + CONFIG_RETRY_MS,
+                        retry_ms: crate::now_ms() + wait_ms,
                     });
                 }
                 return;
             }
         };
-        let started = self.ctx.runtime.start_container(&self.uid, &spec).await;
+        let started = {
+            // The request holds copies of the spec, so the allowance lasts until the shim has answered.
+            let mut starting = Box::pin(self.ctx.runtime.start_container(&self.uid, &spec));
+            let in_time = tokio::time::timeout(LARGE_START_TIMEOUT, &mut starting).await;
+            drop(allowance);
+            match in_time {
+                Ok(started) => started,
+                Err(_) => starting.await,
+            }
+        };
+        drop(spec);
+        let started = started.map_err(|error| match error {
+            RuntimeError::Start(message) => RuntimeError::Start(self.status_message(&message)),
+            other => other,
+        });
         let Some(record) = self.state.containers.get_mut(name) else {
             return;
         };
@@ -121,13 +158,16 @@ impl Worker {
         container: &Container,
         image: &Image,
         attempt: u32,
+        allowance: &Allowance,
     ) -> Result<coracle_runtime::ContainerSpec, (&'static str, String)> {
         let config = |e: String| ("CreateContainerConfigError", e);
         let create = |e: String| ("CreateContainerError", e);
-        self.load_sources()
-            .await
-            .map_err(|e| config(e.to_string()))?;
-        self.load_env_files(container).map_err(config)?;
+        let names = referenced_by_container(container);
+        let sources = sources::load(&self.ctx, self.namespace(), names, allowance).await;
+        let mut sources = sources.map_err(config)?;
+        sources.env_files = self
+            .load_env_files(container, &allowance.inputs)
+            .map_err(config)?;
         let pod = self.pod.clone();
         let ctx = self.ctx.clone();
         let pod_ip = match &self.state.sandbox {
@@ -136,12 +176,13 @@ impl Worker {
         };
         let devices = ctx.device_plugins.prepare(&pod, container).await;
         let devices = devices.map_err(config)?;
-        let services = ctx.services.variables(&pod).await;
+        let services = ctx.services.variables(&pod, &allowance.inputs).await;
+        let services = services.map_err(|e| config(e.0))?;
         let inputs = ContainerInputs {
             pod: &pod,
             container,
             image: &with_variables(&image.config, &devices.env),
-            sources: &self.sources,
+            sources: &sources,
             node: &ctx.facts,
             pod_ip: &pod_ip,
             logs: &ctx.logs,
@@ -152,6 +193,11 @@ impl Worker {
         if let coracle_runtime::Seccomp::Localhost(path) = &draft.security.seccomp {
             coracle_runtime::seccomp::check_profile(path).map_err(create)?;
         }
+        let bytes = volumes::mount_bytes(&draft.mounts, &self.volume_updates.places);
+        allowance.outputs.charge(bytes).map_err(|e| config(e.0))?;
+        let part = Part::Container(container.name.clone());
+        let held = ctx.memory.hold(&self.uid, part, allowance.outputs.used());
+        held.map_err(|e| config(e.0))?;
         let mut mounts = volumes::mounts(&draft.mounts, &self.volume_updates.places)
             .map_err(|e| config(e.to_string()))?;
         mounts.extend(
@@ -235,7 +281,9 @@ impl Worker {
         let dir = self.ctx.dirs.container_logs(&self.uid, container);
         std::fs::create_dir_all(&dir)?;
         for entry in std::fs::read_dir(&dir)?.flatten() {
-            if crate::dirs::log_attempt(&entry.path()).is_some_and(|a| a + 1 < attempt) {
+            if crate::dirs::log_attempt(&entry.path())
+                .is_some_and(|a| a.saturating_add(1) < attempt)
+            {
                 std::fs::remove_file(entry.path())?;
             }
         }

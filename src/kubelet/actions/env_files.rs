@@ -1,9 +1,11 @@
 //! Reads the files behind `fileKeyRef` environment variables. Containers write these files, so neither their size nor
 //! their symlinks are trusted.
 
+use crate::spec::budget::{Budget, ENTRY_BYTES};
 use crate::worker::Worker;
 use k8s_openapi::api::core::v1::{Container, FileKeySelector};
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::AsRawFd;
@@ -14,8 +16,12 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 impl Worker {
     /// Reads the files `container` refers to. Missing files are skipped.
-    pub(super) fn load_env_files(&mut self, container: &Container) -> Result<(), String> {
-        self.sources.env_files.clear();
+    pub(super) fn load_env_files(
+        &self,
+        container: &Container,
+        budget: &Budget,
+    ) -> Result<BTreeMap<(String, String), String>, String> {
+        let mut files = BTreeMap::new();
         let references = container
             .env
             .iter()
@@ -23,14 +29,17 @@ impl Worker {
             .filter_map(|variable| variable.value_from.as_ref()?.file_key_ref.as_ref());
         for reference in references {
             let key = (reference.volume_name.clone(), reference.path.clone());
-            if self.sources.env_files.contains_key(&key) {
+            if files.contains_key(&key) {
                 continue;
             }
             if let Some(text) = self.env_file(reference)? {
-                self.sources.env_files.insert(key, text);
+                // The text, and its variables once they are parsed.
+                let bytes = 2 * (text.len() + text.lines().count() * ENTRY_BYTES);
+                budget.charge(bytes).map_err(|error| error.0)?;
+                files.insert(key, text);
             }
         }
-        Ok(())
+        Ok(files)
     }
 
     fn env_file(&self, reference: &FileKeySelector) -> Result<Option<String>, String> {

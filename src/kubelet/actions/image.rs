@@ -1,14 +1,20 @@
 //! Provides the image for a container's next run.
 
-use super::CONFIG_RETRY_MS;
+use super::{CONFIG_RETRY_MS, sources};
 use crate::Context;
 use crate::events::{Kind, RecordEvents};
 use crate::images::{PullDecision, PullResult, keyring, pull_decision};
 use crate::now_ms;
 use crate::pod::record::ImageState;
+use crate::pod_memory::SMALL_BYTES;
+use crate::spec::budget::{Budget, ENTRY_BYTES};
 use crate::worker::Worker;
-use coracle_image::{Keyring, PullOrigin, PulledImage};
+use coracle_image::{Image, ImageConfig, Keyring, PullOrigin, PulledImage};
 use k8s_openapi::api::core::v1::{Container, Pod, Secret};
+use std::collections::BTreeSet;
+
+/// Each container's pull has its own copy of the credentials, so pods with more containers get less for each.
+const FULL_KEYRINGS_MAX: u64 = 8;
 
 impl Worker {
     pub(crate) fn ensure_image(&mut self, name: &str) {
@@ -27,7 +33,7 @@ impl Worker {
         };
         let (image_state, event) = match need {
             PullDecision::Present(image) => {
-                self.images.insert(name.to_string(), *image);
+                self.choose_image(name, *image);
                 let message = format!("Container image \"{reference}\" already present on machine");
                 (ImageState::Ready, (Kind::Normal, "Pulled", message))
             }
@@ -68,6 +74,23 @@ impl Worker {
             record.image_state = image_state;
             record.spec_image = reference;
         }
+    }
+
+    /// Remembers only which image it is, because its configuration may be large and all containers may use it.
+    fn choose_image(&mut self, container: &str, mut image: Image) {
+        (image.config, image.layers) = (ImageConfig::default(), Vec::new());
+        self.images.insert(container.to_owned(), image);
+    }
+
+    /// The image for a container's next run; `None` if it was removed meanwhile.
+    pub(super) fn chosen_image(&self, container: &str) -> Option<Image> {
+        let chosen = self.images.get(container)?;
+        let stored = self.ctx.puller.images().find(&chosen.id).ok()??;
+        Some(Image {
+            config: stored.config,
+            layers: stored.layers,
+            ..chosen.clone()
+        })
     }
 
     fn pull(
@@ -115,7 +138,7 @@ impl Worker {
                     origin_message(&origin)
                 );
                 self.event(about, Kind::Normal, "Pulled", message);
-                self.images.insert(name.to_string(), image);
+                self.choose_image(name, image);
                 if let Some(record) = self.state.containers.get_mut(name) {
                     record.image_state = ImageState::Ready;
                 }
@@ -167,7 +190,7 @@ fn origin_message(origin: &PullOrigin) -> String {
 
 /// The credentials in the pod's `imagePullSecrets`. Records upstream's event if a Secret is missing.
 pub(super) async fn pod_keyring(ctx: &Context, pod: &Pod) -> Keyring {
-    let (secrets, mut missing) = pull_secrets(&ctx.client, pod).await;
+    let (secrets, mut missing) = pull_secrets(ctx, pod).await;
     let (keyring, unreadable) = keyring(&secrets);
     missing.extend(unreadable);
     if !missing.is_empty() {
@@ -183,7 +206,7 @@ pub(super) async fn pod_keyring(ctx: &Context, pod: &Pod) -> Keyring {
 
 /// The pod's `imagePullSecrets`, and the names of missing ones. Missing ones are no error: the pull is tried without
 /// them.
-async fn pull_secrets(client: &coracle_client::Client, pod: &Pod) -> (Vec<Secret>, Vec<String>) {
+async fn pull_secrets(ctx: &Context, pod: &Pod) -> (Vec<Secret>, Vec<String>) {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let names = pod
         .spec
@@ -191,13 +214,33 @@ async fn pull_secrets(client: &coracle_client::Client, pod: &Pod) -> (Vec<Secret
         .and_then(|s| s.image_pull_secrets.as_deref())
         .unwrap_or_default();
     let (mut secrets, mut missing) = (Vec::new(), Vec::new());
+    let containers =
+        crate::pod::state::containers(pod).count() + crate::pod::ephemeral::list(pod).count();
+    let limit = SMALL_BYTES * FULL_KEYRINGS_MAX / FULL_KEYRINGS_MAX.max(containers as u64);
+    let budget = Budget::new("the pod's pull secrets", limit);
     // Like upstream, the API accepts empty names; they refer to nothing.
-    for reference in names.iter().filter(|one| !one.name.is_empty()) {
-        match client.get::<Secret>(Some(namespace), &reference.name).await {
-            Ok(secret) => secrets.push(secret),
-            Err(error) => {
-                tracing::debug!(secret = reference.name, %error, "image pull secret not read");
-                missing.push(reference.name.clone());
+    let mut seen = BTreeSet::from([""]);
+    for name in names.iter().map(|one| one.name.as_str()) {
+        if !seen.insert(name) {
+            continue;
+        }
+        let read = match budget.charge(name.len() + ENTRY_BYTES) {
+            Ok(()) => sources::read::<Secret>(ctx, namespace, name, &budget).await,
+            Err(error) => Err(error.0),
+        };
+        match read {
+            Ok(Some(secret)) => secrets.push(secret),
+            Err(error) if budget.is_exceeded() => {
+                missing.push(format!("{name} and later ones: {error}"));
+                break;
+            }
+            other => {
+                tracing::debug!(
+                    secret = name,
+                    error = other.err(),
+                    "image pull secret not read"
+                );
+                missing.push(name.to_owned());
             }
         }
     }

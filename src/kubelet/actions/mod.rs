@@ -9,12 +9,12 @@ mod logs;
 mod mirror;
 mod resize;
 mod sandbox;
+mod sources;
 mod stop;
+mod volume_files;
 mod volumes;
 
 use crate::worker::Worker;
-use coracle_client::ClientError;
-use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 
 /// Back-off for volumes and sandboxes: half a second, doubling to about two minutes (upstream's
 /// `exponentialbackoff` for volume operations).
@@ -22,6 +22,11 @@ const RETRY_MS_FIRST: i64 = 500;
 const RETRY_MS_MAX: i64 = 122_000;
 /// Wait before configuring a container again whose ConfigMap or Secret is missing (upstream's sync after an error).
 const CONFIG_RETRY_MS: i64 = 10_000;
+/// The same for a container above a limit, because finding that out takes long.
+const TOO_LARGE_RETRY_MS: i64 = 60_000;
+/// Limits of the messages in a pod's status: each, and all together. Messages may quote expanded variables.
+const MESSAGE_BYTES_MAX: usize = 16 * 1024;
+const MESSAGES_BYTES_MAX: usize = 256 * 1024;
 
 fn retry_ms(failures: u32) -> i64 {
     RETRY_MS_FIRST
@@ -30,32 +35,11 @@ fn retry_ms(failures: u32) -> i64 {
 }
 
 impl Worker {
-    /// Fetches the ConfigMaps and Secrets the pod refers to. Missing ones are skipped.
-    async fn load_sources(&mut self) -> Result<(), ClientError> {
-        let (maps, secrets) = crate::spec::volumes::referenced(&self.pod);
-        let namespace = self.namespace().to_string();
-        let client = self.ctx.client.clone();
-        self.sources.config_maps.clear();
-        self.sources.secrets.clear();
-        for name in maps {
-            if let Some(map) = optional(client.get::<ConfigMap>(Some(&namespace), &name).await)? {
-                self.sources.config_maps.insert(name, map);
-            }
-        }
-        for name in secrets {
-            if let Some(secret) = optional(client.get::<Secret>(Some(&namespace), &name).await)? {
-                self.sources.secrets.insert(name, secret);
-            }
-        }
-        Ok(())
-    }
-}
-
-fn optional<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match result {
-        Ok(object) => Ok(Some(object)),
-        Err(ClientError::Status { code: 404, .. }) => Ok(None),
-        Err(error) => Err(error),
+    /// Cuts a message to one container's share of the status.
+    fn status_message(&self, message: &str) -> String {
+        let share = MESSAGES_BYTES_MAX / self.state.containers.len().max(1);
+        let end = message.floor_char_boundary(share.min(MESSAGE_BYTES_MAX));
+        message.get(..end).unwrap_or(message).to_owned()
     }
 }
 

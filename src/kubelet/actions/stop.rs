@@ -38,7 +38,7 @@ impl Worker {
     }
 
     pub(crate) async fn signal(&mut self, name: &str, attempt: u32, kill: bool) {
-        let Some((_, container)) = self.container(name) else {
+        let Some((init, container)) = self.container(name) else {
             return;
         };
         // Hooks end before the signal; this one has used up its time.
@@ -51,9 +51,8 @@ impl Worker {
         let Some(record) = self.state.containers.get_mut(name) else {
             return;
         };
-        let before = record.stop;
         record.stop = if kill {
-            StopProgress::Killed
+            StopProgress::Killed { at_ms: now_ms() }
         } else {
             StopProgress::SignalSent { at_ms: now_ms() }
         };
@@ -70,11 +69,10 @@ impl Worker {
         if let Err(error) = sent
             && !matches!(error, RuntimeError::NotRunning { .. })
         {
-            tracing::warn!(pod = %self.name(), container = name, signal, %error, "signal not sent; trying again");
-            if let Some(record) = self.state.containers.get_mut(name) {
-                record.stop = before;
-            }
-            self.pause();
+            // The step counts as done: shims of older versions refuse real-time signals however often they are asked.
+            tracing::warn!(pod = %self.name(), container = name, signal, %error, "signal not sent; SIGKILL follows");
+            let message = format!("Signal {signal} was not sent, SIGKILL follows: {error}");
+            self.event(Some((init, name)), Kind::Warning, "FailedKillPod", message);
         }
     }
 

@@ -1,27 +1,58 @@
 //! Creates volumes before the sandbox and updates them while the pod runs.
 
 use super::retry_ms;
+use super::volume_files::{Wanted, Written};
 use crate::events::Kind;
 use crate::images::{PullDecision, pull_decision};
 use crate::now_ms;
-use crate::pod::state::Volumes;
-use crate::spec::volumes::{Plan, VolumeSources, holds_files, plan};
+use crate::pod::record::Blocked;
+use crate::pod::state::{Volumes, containers};
+use crate::spec::volumes::Plan;
 use crate::volumes::{self, Ownership, VolumePath};
 use crate::worker::Worker;
-use coracle_image::Image;
+use coracle_image::{Image, ImageConfig};
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::fmt::Display;
 
-/// Volume name and message.
-type Failure = (String, String);
+/// Why a volume was not set up.
+pub struct Failure {
+    /// `*` if no single one is the cause.
+    pub volume: String,
+    pub message: String,
+    /// The pod is above a limit of the node's memory.
+    pub is_too_large: bool,
+}
+
+impl Failure {
+    pub fn new(volume: &str, why: impl Display) -> Failure {
+        Failure {
+            volume: volume.to_owned(),
+            message: why.to_string(),
+            is_too_large: false,
+        }
+    }
+
+    pub fn of_all(why: impl Display) -> Failure {
+        Failure::new("*", why)
+    }
+}
 
 impl Worker {
     pub(crate) async fn prepare_volumes(&mut self) {
-        match self.create_volumes().await {
+        let created = self.create_volumes().await;
+        self.show_too_large(
+            created
+                .as_ref()
+                .err()
+                .filter(|failure| failure.is_too_large),
+        );
+        match created {
             Ok(()) => self.state.volumes = Volumes::Ready,
             Err(failure) => {
+                if failure.is_too_large {
+                    self.volume_updates.clear();
+                }
                 let failures = match self.state.volumes {
                     Volumes::Retry { failures, .. } => failures + 1,
                     _ => 0,
@@ -35,7 +66,27 @@ impl Worker {
         }
     }
 
-    fn record_mount_failure(&self, (volume, message): &Failure) {
+    /// Shows in the status of the first container why the pod does not start. Other failures of volumes only have an
+    /// event, as in upstream.
+    fn show_too_large(&mut self, failure: Option<&Failure>) {
+        let first = containers(&self.pod).next();
+        if let Some(record) =
+            first.and_then(|(_, first)| self.state.containers.get_mut(&first.name))
+        {
+            record.blocked = failure.map(|failure| Blocked {
+                reason: "CreateContainerConfigError",
+                message: failure.message.clone(),
+                retry_ms: 0,
+            });
+        }
+    }
+
+    fn record_mount_failure(
+        &self,
+        Failure {
+            volume, message, ..
+        }: &Failure,
+    ) {
         let message = format!("MountVolume.SetUp failed for volume \"{volume}\" : {message}");
         self.event(None, Kind::Warning, "FailedMount", message);
     }
@@ -45,7 +96,11 @@ impl Worker {
         if pod_volumes(&pod).is_empty() {
             return Ok(());
         }
-        let plans = self.plans(&pod, |_| true).await?;
+        let Written {
+            mut paths,
+            versions,
+            others: plans,
+        } = self.write_volume_files(&pod, Wanted::All).await?;
         let mut images = BTreeMap::new();
         for (name, plan) in &plans {
             if let Plan::Image {
@@ -56,8 +111,15 @@ impl Worker {
                 let image = self
                     .volume_image(&pod, reference, pull_policy.as_deref())
                     .await
-                    .map_err(|message| (name.clone(), message))?;
-                images.insert(name.clone(), image);
+                    .map_err(|message| Failure::new(name, message))?;
+                // A volume needs only the layers.
+                images.insert(
+                    name.clone(),
+                    Image {
+                        config: ImageConfig::default(),
+                        ..image
+                    },
+                );
             }
         }
         let mounting = Box::pin(self.mount_drivers_volumes(&pod, &plans));
@@ -66,9 +128,7 @@ impl Worker {
         let in_memory = self.ctx.dirs.volumes_in_memory(&self.uid);
         let ownership = Ownership::of(&pod);
         let store = self.ctx.puller.images().clone();
-        let mount_points = volumes::mount_points::inside_volumes(&pod);
         let creating = tokio::task::spawn_blocking(move || {
-            let mut paths: BTreeMap<String, VolumePath> = BTreeMap::new();
             for (name, plan) in &plans {
                 if let Some(path) = drivers_volumes.get(name) {
                     paths.insert(name.clone(), path.clone());
@@ -76,27 +136,21 @@ impl Worker {
                 }
                 let at = on_disk.join(name);
                 let mut path = volumes::create(plan, &at, &in_memory.join(name), &ownership)
-                    .map_err(|e| (name.clone(), e.to_string()))?;
-                if let (Plan::Files { .. }, Some(points)) = (plan, mount_points.get(name)) {
-                    volumes::mount_points::create(&path.path, points)
-                        .map_err(|e| (name.clone(), e.to_string()))?;
-                }
+                    .map_err(|e| Failure::new(name, e))?;
                 if let Some(image) = images.get(name) {
                     path.layers = store
                         .root_fs(image, &at)
-                        .map_err(|e| (name.clone(), e.to_string()))?
+                        .map_err(|e| Failure::new(name, e))?
                         .lower;
                 }
                 paths.insert(name.clone(), path);
             }
             Ok(paths)
         });
-        let places = creating
-            .await
-            .unwrap_or_else(|e| Err(("*".to_string(), e.to_string())))?;
+        let places = creating.await.unwrap_or_else(|e| Err(Failure::of_all(e)))?;
         let watched = self.ctx.watched.clone();
         self.volume_updates
-            .volumes_created(&pod, places, &self.sources, &watched);
+            .volumes_created(&pod, places, &versions, &watched);
         Ok(())
     }
 
@@ -112,7 +166,7 @@ impl Worker {
             let Plan::Csi(planned) = plan else {
                 continue;
             };
-            let failed = |message: String| (name.clone(), message);
+            let failed = |message: String| Failure::new(name, message);
             // Boxed: few pods have such volumes, and the futures would enlarge every worker.
             let mounting = Box::pin(self.ctx.csi.mount(pod, planned)).await;
             let (path, requires_republish) = mounting.map_err(failed)?;
@@ -153,51 +207,6 @@ impl Worker {
         self.pause_until_ms = Some(now_ms() + retry_ms(self.unmount_failures));
         self.unmount_failures += 1;
         false
-    }
-
-    /// Looks up everything the `wanted` volumes refer to and plans how to create them.
-    async fn plans(
-        &mut self,
-        pod: &Arc<Pod>,
-        wanted: impl Fn(&Volume) -> bool,
-    ) -> Result<Vec<(String, Plan)>, Failure> {
-        let every = |e: coracle_client::ClientError| ("*".to_string(), e.to_string());
-        self.load_sources().await.map_err(every)?;
-        let client = self.ctx.client.clone();
-        let node_name = self.ctx.node_name.clone();
-        let claims = volumes::resolve_claims(&client, pod, &node_name)
-            .await
-            .map_err(every)?;
-        let tokens = self
-            .volume_updates
-            .tokens
-            .obtain(&client, pod, now_ms())
-            .await
-            .map_err(|e| {
-                let volume = pod_volumes(pod).iter().find(|v| v.projected.is_some());
-                let name = volume.map_or_else(|| "*".to_string(), |v| v.name.clone());
-                (name, format!("failed to fetch token: {e}"))
-            })?;
-        let trust_bundles = self
-            .volume_updates
-            .trust_bundles
-            .obtain(&client, pod, now_ms())
-            .await?;
-        let found = VolumeSources {
-            sources: &self.sources,
-            tokens,
-            trust_bundles,
-            claims: &claims,
-            node: &self.ctx.facts,
-        };
-        pod_volumes(pod)
-            .iter()
-            .filter(|volume| wanted(volume))
-            .map(|volume| {
-                let plan = plan(pod, volume, &found).map_err(|e| (volume.name.clone(), e.0))?;
-                Ok((volume.name.clone(), plan))
-            })
-            .collect()
     }
 
     /// The image of an image volume, pulled if its policy requires it.
@@ -250,37 +259,17 @@ impl Worker {
 
     async fn refresh_files(&mut self) {
         let pod = self.pod.clone();
-        let result = match self.plans(&pod, holds_files).await {
-            Ok(plans) => self.write_files(plans, &pod).await,
-            Err(failure) => Err(failure),
-        };
-        match result {
-            Ok(()) => self.volume_updates.files_written(&pod, &self.sources),
+        match self.write_volume_files(&pod, Wanted::Files).await {
+            Ok(written) => self.volume_updates.files_written(&pod, &written.versions),
             Err(failure) => {
                 self.volume_updates.retry_ms = Some(now_ms() + volumes::REFRESH_RETRY_MS);
                 // Keep the old content. Report a repeated failure only once.
-                if self.volume_updates.reported_failure.as_ref() != Some(&failure.1) {
+                if self.volume_updates.reported_failure.as_ref() != Some(&failure.message) {
                     self.record_mount_failure(&failure);
-                    self.volume_updates.reported_failure = Some(failure.1);
+                    self.volume_updates.reported_failure = Some(failure.message);
                 }
             }
         }
-    }
-
-    async fn write_files(&self, plans: Vec<(String, Plan)>, pod: &Pod) -> Result<(), Failure> {
-        let unused = PathBuf::new();
-        let in_memory = self.ctx.dirs.volumes_in_memory(&self.uid);
-        let ownership = Ownership::of(pod);
-        let written = tokio::task::spawn_blocking(move || {
-            plans.iter().try_for_each(|(name, plan)| {
-                volumes::create(plan, &unused, &in_memory.join(name), &ownership)
-                    .map(drop)
-                    .map_err(|e| (name.clone(), e.to_string()))
-            })
-        });
-        written
-            .await
-            .unwrap_or_else(|e| Err(("*".to_string(), e.to_string())))
     }
 
     /// Removes the volumes of a finished pod before the pod is deleted, as upstream's volume manager does.
@@ -309,7 +298,7 @@ impl Worker {
     }
 }
 
-fn pod_volumes(pod: &Pod) -> &[Volume] {
+pub fn pod_volumes(pod: &Pod) -> &[Volume] {
     pod.spec
         .as_ref()
         .and_then(|s| s.volumes.as_deref())

@@ -75,7 +75,7 @@ impl Csi {
         let spec = claim.spec.as_ref();
         let name = spec.and_then(|spec| spec.volume_name.as_deref());
         let name = name.unwrap_or_default();
-        let mut records = self.paths.records(&self.node_name).into_iter();
+        let mut records = self.paths.records(&self.node_name)?.into_iter();
         let is_its = |record: &super::paths::Record| {
             record.name == name && record.volume_lifecycle_mode == "Persistent" && record.is_ready
         };

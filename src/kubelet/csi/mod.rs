@@ -61,7 +61,13 @@ impl Csi {
         node_changed: Arc<tokio::sync::Notify>,
     ) -> Csi {
         let paths = Paths::new(directory);
-        let in_use = paths.records(&node_name);
+        let in_use = paths.records(&node_name).unwrap_or_else(|error| {
+            tracing::error!(
+                error,
+                "the volumes of storage drivers that are in use are unknown"
+            );
+            Vec::new()
+        });
         let in_use = in_use.into_iter().filter_map(|found| found.record.in_use());
         Csi {
             in_use: Mutex::new(in_use.collect()),
@@ -92,7 +98,7 @@ impl Csi {
 
     /// The record of the pod's volume at `path`. `None`: it does not belong to a driver.
     pub fn volume_at(&self, pod_uid: &str, path: &Path) -> Option<FoundRecord> {
-        let mut records = self.paths.records_of(pod_uid).into_iter();
+        let mut records = self.paths.records_of(pod_uid).ok()?.into_iter();
         records.find(|found| self.paths.target(pod_uid, &found.record) == path)
     }
 

@@ -15,19 +15,23 @@ use std::time::Duration;
 /// How long the Node object may take to list a volume as in use. It is written at once.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
+fn is_mounted(path: &Path) -> Result<bool, String> {
+    is_mount_point(path).map_err(|error| super::paths::cannot_read(path, &error))
+}
+
 impl Csi {
     /// Mounts the volume and returns its path on the host, and whether the driver wants to publish it again from time to
     /// time. One that an earlier process has mounted is found, without its
     /// driver.
     pub async fn mount(&self, pod: &Pod, volume: &CsiVolume) -> Result<(PathBuf, bool), String> {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-        let ready = self.paths.records_of(uid).into_iter().find(|found| {
+        let ready = self.paths.records_of(uid)?.into_iter().find(|found| {
             let record = &found.record;
             record.is_ready && record.name == volume.name && record.volume_handle == volume.handle
         });
         if let Some(found) = ready {
             let target = self.paths.target(uid, &found.record);
-            if is_mount_point(&target) {
+            if is_mounted(&target)? {
                 return Ok((target, found.record.requires_republish));
             }
         }
@@ -62,7 +66,7 @@ impl Csi {
     /// Publishes a volume again, with new tokens.
     pub async fn republish(&self, pod: &Pod, volume: &CsiVolume) -> Result<(), String> {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-        let mut records = self.paths.records_of(uid).into_iter();
+        let mut records = self.paths.records_of(uid)?.into_iter();
         let Some(found) = records.find(|found| found.record.name == volume.name) else {
             return Ok(());
         };
@@ -99,7 +103,7 @@ impl Csi {
         }
         if !staging.as_os_str().is_empty() && !record.is_ready {
             // An existing one may be mounted, and its server away.
-            if !is_mount_point(&staging) {
+            if !is_mounted(&staging)? {
                 create_directory(&staging)?;
             }
             context.secrets = self.secret(volume.stage_secret.as_ref()).await?;
@@ -127,7 +131,7 @@ impl Csi {
         }
         let paths = (staging.as_path(), target.as_path());
         driver.publish(volume, paths, &capability, &context).await?;
-        if !is_mount_point(&target) && fs::symlink_metadata(&target).is_err() {
+        if !is_mounted(&target)? && fs::symlink_metadata(&target).is_err() {
             return Err(format!(
                 "driver {} reported success, but there is nothing at {}",
                 volume.driver,

@@ -2,6 +2,7 @@
 //! directories of the host.
 
 use crate::spec::volumes::{CsiVolume, hexadecimal_hash};
+use crate::volumes::{if_found, is_mount_point};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -25,7 +26,7 @@ pub struct Record {
     #[serde(rename = "attachmentID")]
     pub attachment: String,
     pub is_block: bool,
-    /// The driver has published it, and everything else is done.
+    /// The driver has published it, and everything else is done. Upstream's kubelet does not write this field.
     pub is_ready: bool,
     /// The driver wants to publish it again from time to time (`requiresRepublish`).
     pub requires_republish: bool,
@@ -127,31 +128,64 @@ impl Paths {
     }
 
     /// All records of this node. Others may exist if several nodes share the directory, as in tests.
-    pub fn records(&self, node_name: &str) -> Vec<FoundRecord> {
-        let pods = names(&self.pods());
-        let all = pods.into_iter().flat_map(|uid| self.records_of(&uid));
-        all.filter(|found| found.record.node_name == node_name)
-            .collect()
+    pub fn records(&self, node_name: &str) -> Result<Vec<FoundRecord>, String> {
+        let mut all = Vec::new();
+        for uid in names(&self.pods())? {
+            all.extend(self.records_of(&uid)?);
+        }
+        all.retain(|found| found.record.node_name == node_name);
+        Ok(all)
     }
 
-    pub fn records_of(&self, uid: &str) -> Vec<FoundRecord> {
-        let directory = self.volumes(uid);
-        let read = |name: String| {
-            let text = fs::read(directory.join(name).join(RECORD)).ok()?;
-            let record = serde_json::from_slice(&text).ok()?;
-            Some(FoundRecord {
+    /// An error must not count as "no records": volumes without one are unstaged and removed.
+    pub fn records_of(&self, uid: &str) -> Result<Vec<FoundRecord>, String> {
+        let mut records = Vec::new();
+        for name in names(&self.volumes(uid))? {
+            let directory = self.volume(uid, &name);
+            let record = read_record(&directory)
+                .map_err(|error| cannot_read(&directory.join(RECORD), &error))?;
+            records.extend(record.map(|record| FoundRecord {
                 pod_uid: uid.to_owned(),
                 record,
-            })
-        };
-        names(&directory).into_iter().filter_map(read).collect()
+            }));
+        }
+        Ok(records)
     }
 }
 
-fn names(directory: &Path) -> Vec<String> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    names.collect()
+/// `None` if there is none, or it belongs to another kubelet on this host.
+fn read_record(directory: &Path) -> io::Result<Option<Record>> {
+    let Some(text) = if_found(fs::read(directory.join(RECORD)))? else {
+        return Ok(None);
+    };
+    let decoded = serde_json::from_slice(&text).and_then(|fields: serde_json::Value| {
+        let is_ours = fields.get("isReady").is_some();
+        is_ours.then(|| Record::deserialize(fields)).transpose()
+    });
+    match decoded {
+        // A power cut may empty a record, but it also ends the mount.
+        Err(_) if !is_mount_point(&directory.join("mount"))? => Ok(None),
+        decoded => Ok(decoded?),
+    }
+}
+
+/// The subdirectories.
+fn names(directory: &Path) -> Result<Vec<String>, String> {
+    let list = || -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in if_found(fs::read_dir(directory))?.into_iter().flatten() {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                names.extend(entry.file_name().into_string().ok());
+            }
+        }
+        Ok(names)
+    };
+    list().map_err(|error| cannot_read(directory, &error))
+}
+
+pub fn cannot_read(path: &Path, error: &io::Error) -> String {
+    format!("cannot read {}: {error}", path.display())
 }
 
 impl Record {
@@ -194,7 +228,13 @@ mod tests {
         paths.write("u", &record).unwrap();
         let other = Record::new(&volume, "there", String::new());
         paths.write("w", &other).unwrap();
-        let found = paths.records("here");
+        for (uid, text) in [("upstream", r#"{"nodeName": "here"}"#), ("power-cut", "")] {
+            fs::create_dir_all(paths.volume(uid, "pv")).unwrap();
+            fs::write(paths.volume(uid, "pv").join(RECORD), text).unwrap();
+        }
+        let found = paths.records("here").unwrap();
+        fs::create_dir_all(paths.volume("unreadable", "pv").join(RECORD)).unwrap();
+        assert!(paths.records("here").is_err());
         assert_eq!(found.len(), 1);
         assert_eq!((&*found[0].pod_uid, &found[0].record), ("u", &record));
         assert_eq!(other.in_use(), None);

@@ -1,8 +1,8 @@
 //! Unpublishes and unstages the volumes of a pod whose containers are gone.
 
 use super::Csi;
-use super::paths::{FoundRecord, Record};
-use crate::volumes::{is_mount_point, remove_left};
+use super::paths::{FoundRecord, Record, cannot_read};
+use crate::volumes::{if_found, remove_left};
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,10 @@ const ORPHAN_RETRY_MAX: Duration = Duration::from_mins(2);
 impl Csi {
     /// Removes all volumes of a pod. The first error comes with the volume's name; the others are tried all the same.
     pub async fn unmount_pod(&self, uid: &str) -> Result<(), (String, String)> {
-        let records = self.paths.records_of(uid);
+        let records = self
+            .paths
+            .records_of(uid)
+            .map_err(|error| ("*".to_owned(), error))?;
         if records.is_empty() {
             return Ok(());
         }
@@ -42,12 +45,12 @@ impl Csi {
         let is_same = |other: &Record| {
             other.driver_name == record.driver_name && other.volume_handle == record.volume_handle
         };
-        let all = self.paths.records(&self.node_name);
+        let all = self.paths.records(&self.node_name)?;
         let is_shared = all
             .iter()
             .any(|other| other.pod_uid != *pod_uid && is_same(&other.record));
         let staging = self.paths.staging(record);
-        if !is_shared && is_present(&staging) {
+        if !is_shared && is_present(&staging).map_err(|error| cannot_read(&staging, &error))? {
             driver.unstage(&record.volume_handle, &staging).await?;
             remove(staging).await?;
         }
@@ -60,7 +63,15 @@ impl Csi {
 
     /// Removes volumes of pods that are not among `alive`. Their drivers may register only later.
     pub async fn clear_orphans(self: Arc<Csi>, alive: HashSet<String>, stop: CancellationToken) {
-        let records = self.paths.records(&self.node_name).into_iter();
+        let records = match self.paths.records(&self.node_name) {
+            Ok(records) => records.into_iter(),
+            Err(error) => {
+                return tracing::warn!(
+                    error,
+                    "volumes of deleted pods not removed; the next start tries again"
+                );
+            }
+        };
         let uids = records.map(|found| found.pod_uid);
         let mut left: BTreeSet<String> = uids.filter(|uid| !alive.contains(uid)).collect();
         let mut pause = ORPHAN_RETRY_MIN;
@@ -97,8 +108,12 @@ async fn remove(path: PathBuf) -> Result<(), String> {
 }
 
 /// Looks only at the directory above, because the file system mounted at `path` may not answer.
-fn is_present(path: &Path) -> bool {
-    let above = path.parent().map(std::fs::read_dir);
-    let mut entries = above.into_iter().flatten().flatten().flatten();
-    is_mount_point(path) || entries.any(|entry| Some(&*entry.file_name()) == path.file_name())
+fn is_present(path: &Path) -> std::io::Result<bool> {
+    let above = if_found(std::fs::read_dir(path.parent().unwrap_or(path)))?;
+    for entry in above.into_iter().flatten() {
+        if Some(&*entry?.file_name()) == path.file_name() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

@@ -11,6 +11,7 @@ use crate::manager::Pods;
 use crate::stats::filesystem;
 use crate::{now_ms, volumes};
 use coracle_image::Images;
+use coracle_runtime::Runtime;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ const POD_LIST_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Removes unused images and directories. Shared with the eviction manager.
 pub struct Collector {
     pub images: Arc<Images>,
+    pub runtime: Arc<Runtime>,
     pub pods: Arc<Pods>,
     pub dirs: Dirs,
     pub settings: ImageGc,
@@ -90,6 +92,10 @@ impl Collector {
 
     /// Removes all unused images, whatever the thresholds.
     pub async fn remove_unused(&self) {
+        // Until then, every image looks unused.
+        if !self.pods.is_listed() {
+            return;
+        }
         let _only_one = self.state.lock().await;
         self.remove_images(u64::MAX).await;
     }
@@ -139,6 +145,10 @@ impl Collector {
             .filter_map(|entry| entry.file_name().into_string().ok())
             .collect();
         for uid in orphans(present, &self.pods.uids(), &mut state.suspects) {
+            // Containers may run without a worker, for example after its panic.
+            if self.runtime.has_sandbox(&uid) {
+                continue;
+            }
             let (dirs, orphan) = (self.dirs.clone(), uid.clone());
             let removing = tokio::task::spawn_blocking(move || volumes::remove_pod(&dirs, &orphan));
             match removing.await {

@@ -122,9 +122,9 @@ fn set(
     now: &Time,
 ) {
     let status = if verdict.is_true { "True" } else { "False" };
-    let old = list.iter().position(|c| c.type_ == kind);
+    let old = list.iter_mut().find(|c| c.type_ == kind);
     let last_transition_time = old
-        .map(|i| &list[i])
+        .as_deref()
         .filter(|c| c.status == status)
         .and_then(|c| c.last_transition_time.clone())
         .unwrap_or_else(|| now.clone());
@@ -138,7 +138,7 @@ fn set(
         observed_generation: generation,
     };
     match old {
-        Some(i) => list[i] = condition,
+        Some(old) => *old = condition,
         None => list.push(condition),
     }
 }

@@ -200,18 +200,16 @@ impl Health {
 
     /// The probes due at `now_ms`. They count as in progress until `record` is called.
     pub fn take_due(&mut self, now_ms: i64) -> Vec<Kind> {
-        let due: Vec<usize> = (0..self.checks.len())
-            .filter(|i| {
-                let progress = &self.checks[*i];
-                self.may_run(progress) && !progress.is_running && progress.due_ms <= now_ms
-            })
-            .collect();
-        due.into_iter()
-            .map(|i| {
-                self.checks[i].is_running = true;
-                self.checks[i].check.kind
-            })
-            .collect()
+        let mut checks = std::mem::take(&mut self.checks);
+        let mut due = Vec::new();
+        for progress in &mut checks {
+            if self.may_run(progress) && !progress.is_running && progress.due_ms <= now_ms {
+                progress.is_running = true;
+                due.push(progress.check.kind);
+            }
+        }
+        self.checks = checks;
+        due
     }
 
     /// Time of the next attempt; `None` while all remaining probes are in progress.

@@ -101,7 +101,7 @@ pub enum StopProgress {
     /// The stop signal was sent.
     SignalSent { at_ms: i64 },
     /// SIGKILL was sent.
-    Killed,
+    Killed { at_ms: i64 },
 }
 
 /// Why and until when a single container is being stopped.

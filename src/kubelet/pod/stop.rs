@@ -3,13 +3,17 @@
 //!
 //! Every stop takes the same steps ([`StopProgress`]): an event and the `preStop` hook, the stop signal when the hook
 //! is done and the container's turn has come, then SIGKILL after the grace period. The hook's time counts towards the
-//! grace period, but after the signal the container always gets at least two seconds.
+//! grace period, but after the signal the container always gets at least two seconds. No failure of a step
+//! holds up the next one.
 
 use super::decide::{Action, Decision, GRACE_S_MIN};
 use super::health;
 use super::record::{ContainerRecord, Run, StopProgress};
 use super::state::{PodState, Sandbox, containers, is_sidecar};
 use k8s_openapi::api::core::v1::Pod;
+
+/// If a container still runs this long after SIGKILL, the signal was not sent or its exit was missed.
+const KILL_TIMEOUT_MS: i64 = 10_000;
 
 /// Deletes a pod: stops all containers, removes sandbox and volumes, then confirms the deletion to the API.
 pub fn terminate(
@@ -82,6 +86,13 @@ pub fn stop_for_restart(pod: &Pod, state: &PodState, now_ms: i64, decision: &mut
 
 /// Runs the hooks of all containers at once, then signals main containers first and sidecars in reverse start order.
 fn stop_all(pod: &Pod, state: &PodState, deadline_ms: i64, now_ms: i64, decision: &mut Decision) {
+    let is_stuck = |record: &ContainerRecord| matches!(record.stop, StopProgress::Killed { at_ms } if now_ms >= at_ms.saturating_add(KILL_TIMEOUT_MS));
+    let running = || state.containers.values().filter(|r| r.is_running());
+    let is_killed = |record: &ContainerRecord| matches!(record.stop, StopProgress::Killed { .. });
+    if running().all(is_killed) && running().any(is_stuck) {
+        // This kills the pod's whole cgroup.
+        return decision.act(Action::RemoveSandbox);
+    }
     let sidecars: Vec<&str> = containers(pod)
         .filter(|(init, c)| *init && is_sidecar(c))
         .map(|(_, c)| c.name.as_str())
@@ -133,15 +144,17 @@ fn next_step(
             decision.act(Action::Stop { container, attempt });
         }
         StopProgress::Hook | StopProgress::SignalDue => decision.wake(deadline_ms),
-        StopProgress::SignalSent { at_ms } => {
-            let kill_ms = deadline_ms.max(at_ms.saturating_add(least_ms));
+        StopProgress::SignalSent { at_ms } | StopProgress::Killed { at_ms } => {
+            let kill_ms = match record.stop {
+                StopProgress::Killed { .. } => at_ms.saturating_add(KILL_TIMEOUT_MS),
+                _ => deadline_ms.max(at_ms.saturating_add(least_ms)),
+            };
             if now_ms >= kill_ms {
                 decision.act(Action::Kill { container, attempt });
             } else {
                 decision.wake(kill_ms);
             }
         }
-        StopProgress::Killed => {}
     }
 }
 

@@ -187,13 +187,13 @@ pub fn encode(service: &str) -> Vec<u8> {
 /// Decodes the status number of `HealthCheckResponse { ServingStatus status = 1; }` with its prefix. Pure; accepts any
 /// bytes.
 pub fn decode(framed: &[u8]) -> Result<u64, &'static str> {
-    let (prefix, rest) = framed
-        .split_at_checked(PREFIX_BYTES)
+    let ([compressed, length @ ..], rest) = framed
+        .split_first_chunk::<PREFIX_BYTES>()
         .ok_or("the response has no message")?;
-    if prefix[0] != 0 {
+    if *compressed != 0 {
         return Err("the response is compressed, which was not requested");
     }
-    let length = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]) as usize;
+    let length = u32::from_be_bytes(*length) as usize;
     let mut message = rest.get(..length).ok_or("the response is truncated")?;
     let mut status = 0;
     while !message.is_empty() {

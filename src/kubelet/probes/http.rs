@@ -230,7 +230,7 @@ async fn read(mut body: Incoming) -> Result<Vec<u8>, String> {
         };
         if let Ok(data) = frame.map_err(|e| root_cause(&e))?.into_data() {
             let free = BODY_BYTES_MAX - bytes.len();
-            bytes.extend_from_slice(&data[..data.len().min(free)]);
+            bytes.extend(data.iter().take(free));
         }
     }
     Ok(bytes)

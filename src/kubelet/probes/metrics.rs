@@ -52,18 +52,26 @@ impl ContainerMetrics {
 
     /// Counts a probe. Probes that could not run are ignored.
     pub fn count(&self, kind: Kind, outcome: &Outcome, took: Duration) {
-        let Some(at) = Kind::ALL.iter().position(|of| *of == kind) else {
+        let mut tallies = self.tallies.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some((tally, _)) = tallies
+            .iter_mut()
+            .zip(Kind::ALL)
+            .find(|(_, of)| *of == kind)
+        else {
             return;
         };
-        let mut tallies = self.tallies.lock().unwrap_or_else(PoisonError::into_inner);
-        let tally = &mut tallies[at];
         match outcome {
             Outcome::Success | Outcome::Warning(_) => {
                 tally.successful += 1;
                 let seconds = took.as_secs_f64();
                 tally.seconds += seconds;
-                match BOUNDS.iter().position(|bound| seconds <= *bound) {
-                    Some(bucket) => tally.buckets[bucket] += 1,
+                match tally
+                    .buckets
+                    .iter_mut()
+                    .zip(BOUNDS)
+                    .find(|(_, bound)| seconds <= *bound)
+                {
+                    Some((bucket, _)) => *bucket += 1,
                     None => tally.above += 1,
                 }
             }

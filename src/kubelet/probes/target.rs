@@ -1,10 +1,13 @@
 //! A probe's target, parsed from its spec once per run of a container.
 
 use super::url::{Url, request_target};
-use crate::spec::env::expand;
+use crate::spec::budget::Budget;
+use crate::spec::command::probe_command;
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use std::collections::BTreeMap;
+
+/// Linux' default limit for all arguments of a program.
+const COMMAND_BYTES_MAX: u64 = 2 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
@@ -31,13 +34,9 @@ impl Target {
     /// The error is upstream's message for an invalid probe.
     pub fn of(probe: &Probe, container: &Container, pod_ip: &str) -> Result<Target, String> {
         if let Some(exec) = &probe.exec {
-            let variables = static_variables(container);
-            let command = exec.command.iter().flatten();
-            return Ok(Target::Exec {
-                command: command
-                    .map(|argument| expand(argument, &variables))
-                    .collect(),
-            });
+            let budget = Budget::new("the arguments of the probe", COMMAND_BYTES_MAX);
+            let command = probe_command(container, exec, &budget).map_err(|error| error.0)?;
+            return Ok(Target::Exec { command });
         }
         if let Some(get) = &probe.http_get {
             return http_get(get, container, host_or_pod_ip(get.host.as_deref(), pod_ip));
@@ -83,13 +82,6 @@ pub fn http_get(get: &HTTPGetAction, container: &Container, host: &str) -> Resul
         },
         headers: headers.map(|h| (h.name.clone(), h.value.clone())).collect(),
     })
-}
-
-/// Variables for a probe's command: only those with a literal value; those with `valueFrom` are empty.
-fn static_variables(container: &Container) -> BTreeMap<String, String> {
-    let list = container.env.iter().flatten();
-    list.map(|v| (v.name.clone(), v.value.clone().unwrap_or_default()))
-        .collect()
 }
 
 /// A number, the name of one of the container's ports, or a number written as text.

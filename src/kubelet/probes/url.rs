@@ -32,8 +32,8 @@ impl Url {
         if location.bytes().any(|b| b.is_ascii_control()) {
             return Err(broken());
         }
-        let (scheme, rest) = match scheme_end(location) {
-            Some(at) => (Some(&location[..at]), &location[at + 1..]),
+        let (scheme, rest) = match split_scheme(location) {
+            Some((scheme, rest)) => (Some(scheme), rest),
             None => (None, location),
         };
         let is_https = match scheme.map(str::to_ascii_lowercase).as_deref() {
@@ -43,13 +43,13 @@ impl Url {
             Some(other) => return Err(format!("unsupported protocol scheme {other:?}")),
         };
         if let Some(rest) = rest.strip_prefix("//") {
-            let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-            let (host, port) = host_and_port(&rest[..end]).ok_or_else(broken)?;
+            let (authority, path) = split_authority(rest);
+            let (host, port) = host_and_port(authority).ok_or_else(broken)?;
             return Ok(Url {
                 is_https,
                 host: host.to_string(),
                 port: port.unwrap_or(if is_https { 443 } else { 80 }),
-                target: request_target(&without_dots(&rest[end..])),
+                target: request_target(&without_dots(path)),
             });
         }
         if scheme.is_some() {
@@ -61,8 +61,8 @@ impl Url {
             Some('/') => without_dots(rest),
             Some('?') => format!("{own_path}{rest}"),
             Some(_) => {
-                let directory = own_path.rfind('/').map_or("/", |at| &own_path[..=at]);
-                without_dots(&format!("{directory}{rest}"))
+                let directory = own_path.rsplit_once('/').map_or("", |(above, _)| above);
+                without_dots(&format!("{directory}/{rest}"))
             }
         };
         Ok(Url {
@@ -72,15 +72,23 @@ impl Url {
     }
 }
 
-/// The end of the URL scheme at the start of `text`.
-fn scheme_end(text: &str) -> Option<usize> {
-    let at = text.find(':')?;
-    let scheme = &text.as_bytes()[..at];
+/// The host with its port, and what follows them.
+fn split_authority(text: &str) -> (&str, &str) {
+    let split = text
+        .find(['/', '?', '#'])
+        .and_then(|end| text.split_at_checked(end));
+    split.unwrap_or((text, ""))
+}
+
+/// The URL scheme at the start of `text`, and what follows its colon.
+fn split_scheme(text: &str) -> Option<(&str, &str)> {
+    let (name, rest) = text.split_once(':')?;
+    let scheme = name.as_bytes();
     let is_scheme = scheme.first().is_some_and(u8::is_ascii_alphabetic)
         && scheme
             .iter()
             .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'-' | b'.'));
-    is_scheme.then_some(at)
+    is_scheme.then_some((name, rest))
 }
 
 fn host_and_port(authority: &str) -> Option<(&str, Option<u16>)> {
@@ -130,8 +138,8 @@ fn without_dots(text: &str) -> String {
 /// escaped.
 pub fn request_target(path: &str) -> String {
     let path = path.split('#').next().unwrap_or_default();
-    let path = match scheme_end(path).and_then(|at| path[at + 1..].strip_prefix("//")) {
-        Some(rest) => &rest[rest.find(['/', '?']).unwrap_or(rest.len())..],
+    let path = match split_scheme(path).and_then(|(_, rest)| rest.strip_prefix("//")) {
+        Some(rest) => split_authority(rest).1,
         None => path,
     };
     let mut target = String::with_capacity(path.len() + 1);
@@ -141,9 +149,8 @@ pub fn request_target(path: &str) -> String {
     let bytes = path.as_bytes();
     for (at, byte) in bytes.iter().enumerate() {
         let escaped = || {
-            bytes.len() > at + 2
-                && bytes[at + 1].is_ascii_hexdigit()
-                && bytes[at + 2].is_ascii_hexdigit()
+            let digits = bytes.get(at + 1..at + 3);
+            digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
         };
         let stays = match byte {
             b'%' => escaped(),
@@ -222,7 +229,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_said_makes_a_sendable_target(text in "\\PC*") {
+        fn whatever_is_said_makes_a_sendable_target(text in "(http://|[/:?#%.@\\[\\]]|\\PC){0,40}") {
             let target = request_target(&text);
             prop_assert!(target.starts_with('/') && target.bytes().all(|b| b.is_ascii_graphic()));
             if let Ok(url) = base().join(&text) {

@@ -1,6 +1,8 @@
 //! Builds the full specifications of a sandbox and of a container's run.
 
-use super::env::{Inputs, environment, expand};
+use super::budget::Budget;
+use super::env::{Inputs, environment};
+use super::expansion::{expand, unknown_variable};
 use super::pod_resources::limits_of;
 use super::security::SecurityPolicy;
 use super::{ConfigError, NodeInfo, Sources, command, hostname, resources, security};
@@ -10,6 +12,11 @@ use coracle_runtime::{ContainerSpec, Mount, Propagation, SandboxSpec};
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+
+/// Memory of a container without its variables, arguments and mounts, mostly its files in the run directory.
+const CONTAINER_BYTES: usize = 16 * 1024;
+/// A running probe's command exists in the probe, the attempt, and the request to the shim with its encoded form.
+const PROBE_COPIES: usize = 4;
 
 /// Fails if the pod's fully qualified host name is too long for the kernel.
 pub fn sandbox_spec(
@@ -85,6 +92,9 @@ pub struct DraftMount {
 /// Builds the part of a container's specification that needs no I/O.
 pub fn draft(inputs: &ContainerInputs) -> Result<Draft, ConfigError> {
     let hostname = hostname::kernel_hostname(inputs.pod, &inputs.node.name).map_err(ConfigError)?;
+    let budget = &inputs.sources.budget;
+    budget.charge(CONTAINER_BYTES)?;
+    charge_probes(inputs.container, budget)?;
     let (env, own) = environment(&Inputs {
         pod: inputs.pod,
         container: inputs.container,
@@ -100,10 +110,10 @@ pub fn draft(inputs: &ContainerInputs) -> Result<Draft, ConfigError> {
         .volume_mounts
         .iter()
         .flatten()
-        .map(|m| draft_mount(m, &own))
+        .map(|m| draft_mount(m, &own, budget))
         .collect::<Result<_, _>>()?;
     Ok(Draft {
-        args: command::args(inputs.container, inputs.image, &own)?,
+        args: command::args(inputs.container, inputs.image, &own, budget)?,
         env,
         working_dir: command::working_dir(inputs.container, inputs.image).into(),
         security: security::security(inputs.pod, inputs.container, inputs.image, inputs.policy)?,
@@ -121,13 +131,28 @@ pub fn draft(inputs: &ContainerInputs) -> Result<Draft, ConfigError> {
     })
 }
 
+fn charge_probes(container: &Container, budget: &Budget) -> Result<(), ConfigError> {
+    let probes = [
+        &container.startup_probe,
+        &container.liveness_probe,
+        &container.readiness_probe,
+    ];
+    for exec in probes.into_iter().flatten().flat_map(|probe| &probe.exec) {
+        let command = command::probe_command(container, exec, budget)?;
+        let bytes: usize = command.iter().map(String::len).sum();
+        budget.charge(bytes * (PROBE_COPIES - 1))?;
+    }
+    Ok(())
+}
+
 fn draft_mount(
     mount: &VolumeMount,
     variables: &BTreeMap<String, String>,
+    budget: &Budget,
 ) -> Result<DraftMount, ConfigError> {
     let sub_path = match (&mount.sub_path, &mount.sub_path_expr) {
         (Some(path), _) if !path.is_empty() => path.clone(),
-        (_, Some(expression)) => expand_all(expression, variables)?,
+        (_, Some(expression)) => expand_all(expression, variables, budget)?,
         _ => String::new(),
     };
     if sub_path.starts_with('/') || sub_path.split('/').any(|part| part == "..") {
@@ -160,36 +185,12 @@ fn draft_mount(
 fn expand_all(
     expression: &str,
     variables: &BTreeMap<String, String>,
+    budget: &Budget,
 ) -> Result<String, ConfigError> {
     match unknown_variable(expression, variables) {
         Some(name) => Err(ConfigError(format!("missing value for {name:?}"))),
-        None => Ok(expand(expression, variables)),
+        None => expand(expression, variables, budget, || "subPathExpr".to_owned()),
     }
-}
-
-/// The first `$(NAME)` without a value; `$$` is an escaped `$`.
-fn unknown_variable<'a>(
-    expression: &'a str,
-    variables: &BTreeMap<String, String>,
-) -> Option<&'a str> {
-    let mut rest = expression;
-    while let Some(at) = rest.find('$') {
-        let after = &rest[at + 1..];
-        if let Some(tail) = after.strip_prefix('$') {
-            rest = tail;
-        } else if let Some((name, tail)) = after
-            .strip_prefix('(')
-            .and_then(|tail| tail.split_once(')'))
-        {
-            if !variables.contains_key(name) {
-                return Some(name);
-            }
-            rest = tail;
-        } else {
-            rest = after;
-        }
-    }
-    None
 }
 
 /// Completes the draft with the volumes created on disk.

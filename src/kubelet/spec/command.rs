@@ -2,9 +2,10 @@
 //! <https://kubernetes.io/docs/tasks/inject-data-application/define-command-argument-container/>
 
 use super::ConfigError;
-use super::env::expand;
+use super::budget::{Budget, ENTRY_BYTES};
+use super::expansion::expand;
 use coracle_image::ImageConfig;
-use k8s_openapi::api::core::v1::Container;
+use k8s_openapi::api::core::v1::{Container, ExecAction};
 use std::collections::BTreeMap;
 
 /// The argument vector: `command` replaces ENTRYPOINT and CMD, `args` alone replaces CMD. `$(NAME)` is replaced by the
@@ -13,26 +14,25 @@ pub fn args(
     container: &Container,
     image: &ImageConfig,
     env: &BTreeMap<String, String>,
+    budget: &Budget,
 ) -> Result<Vec<String>, ConfigError> {
     let command = container.command.as_deref().unwrap_or_default();
     let arguments = container.args.as_deref().unwrap_or_default();
-    let expanded =
-        |list: &[String]| -> Vec<String> { list.iter().map(|a| expand(a, env)).collect() };
-    let vector: Vec<String> = if !command.is_empty() {
-        expanded(command)
-            .into_iter()
-            .chain(expanded(arguments))
-            .collect()
-    } else if !arguments.is_empty() {
-        image
-            .entrypoint
-            .iter()
-            .cloned()
-            .chain(expanded(arguments))
-            .collect()
-    } else {
-        image.entrypoint.iter().chain(&image.cmd).cloned().collect()
+    let of_image: [&[String]; 2] = match (command, arguments) {
+        ([], []) => [&image.entrypoint, &image.cmd],
+        ([], _) => [&image.entrypoint, &[]],
+        _ => [&[], &[]],
     };
+    let mut vector = Vec::new();
+    for argument in of_image.into_iter().flatten() {
+        budget.charge(argument.len() + ENTRY_BYTES)?;
+        vector.push(argument.clone());
+    }
+    for (field, list) in [("command", command), ("args", arguments)] {
+        for (at, argument) in list.iter().enumerate() {
+            vector.push(expand(argument, env, budget, || format!("{field}[{at}]"))?);
+        }
+    }
     if vector.is_empty() {
         return Err(ConfigError(format!(
             "no command specified: neither container \"{}\" nor its image defines one; set command in the pod's spec",
@@ -40,6 +40,25 @@ pub fn args(
         )));
     }
     Ok(vector)
+}
+
+/// The command of a probe. Only variables with a literal value are replaced; those with `valueFrom` are empty.
+pub fn probe_command(
+    container: &Container,
+    exec: &ExecAction,
+    budget: &Budget,
+) -> Result<Vec<String>, ConfigError> {
+    let variables = container.env.iter().flatten();
+    let variables = variables.map(|v| (v.name.clone(), v.value.clone().unwrap_or_default()));
+    let variables = variables.collect();
+    let arguments = exec.command.iter().flatten().enumerate();
+    arguments
+        .map(|(at, argument)| {
+            expand(argument, &variables, budget, || {
+                format!("command[{at}] of a probe")
+            })
+        })
+        .collect()
 }
 
 /// `workingDir`, else the image's, else `/`.
@@ -127,9 +146,17 @@ mod tests {
                 args: Some(strings(arguments)),
                 ..Container::default()
             };
-            assert_eq!(args(&container, &image, &env).unwrap(), strings(expected));
+            assert_eq!(
+                args(&container, &image, &env, &Budget::default()).unwrap(),
+                strings(expected)
+            );
         }
-        let nothing = args(&Container::default(), &ImageConfig::default(), &env);
+        let nothing = args(
+            &Container::default(),
+            &ImageConfig::default(),
+            &env,
+            &Budget::default(),
+        );
         assert!(nothing.unwrap_err().0.starts_with("no command specified"));
     }
 
@@ -142,6 +169,10 @@ mod tests {
             ("sigint", 2),
             ("9", 9),
             ("SIGRTMIN+3", 37),
+            ("RTMIN", 34),
+            ("SIGRTMAX-2", 62),
+            ("37", 37),
+            ("SIGRTMIN+31", 15),
             ("nonsense", 15),
             ("900", 15),
         ] {

@@ -1,6 +1,8 @@
 //! A container's environment variables.
 //! <https://kubernetes.io/docs/tasks/inject-data-application/define-environment-variable-container/>
 
+use super::budget::{Budget, ENTRY_BYTES};
+use super::expansion::{check_length, expand};
 use super::fields::{field, resource};
 use super::{ConfigError, NodeInfo, Sources};
 use coracle_image::ImageConfig;
@@ -8,6 +10,7 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, Container, EnvVarSource, FileKeySelector, Pod, Secret,
 };
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 /// Default PATH of container runtimes, if the image sets none.
 const PATH_DEFAULT: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -30,58 +33,96 @@ pub struct Inputs<'a> {
 pub fn environment(
     inputs: &Inputs,
 ) -> Result<(Vec<String>, BTreeMap<String, String>), ConfigError> {
-    let mut order: Vec<String> = Vec::new();
-    let mut all: BTreeMap<String, String> = BTreeMap::new();
-    let mut set = |name: &str, value: String| {
-        if all.insert(name.to_string(), value).is_none() {
-            order.push(name.to_string());
-        }
+    let budget = &inputs.sources.budget;
+    let mut variables = Variables {
+        order: Vec::new(),
+        own: BTreeMap::new(),
+        defaults: BTreeMap::new(),
+        budget,
     };
-    set("PATH", PATH_DEFAULT.to_string());
-    set("HOSTNAME", inputs.hostname.to_string());
-    if inputs.container.tty == Some(true) {
-        set("TERM", "xterm".to_string());
+    let terminal = (inputs.container.tty == Some(true)).then_some(("TERM", "xterm"));
+    let of_image = inputs.image.env.iter();
+    let of_image = of_image.map(|variable| variable.split_once('=').unwrap_or((variable, "")));
+    let usual = [("PATH", PATH_DEFAULT), ("HOSTNAME", inputs.hostname)];
+    for (name, value) in usual.into_iter().chain(terminal).chain(of_image) {
+        budget.charge(name.len() + value.len() + ENTRY_BYTES)?;
+        if variables.defaults.insert(name, value).is_none() {
+            variables.order.push(name.to_owned());
+        }
     }
-    for variable in &inputs.image.env {
-        let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
-        set(name, value.to_string());
-    }
-    let mut own: BTreeMap<String, String> = BTreeMap::new();
     for (name, value) in inputs.services {
-        own.insert(name.clone(), value.clone());
-        set(name, value.clone());
+        variables.copy("", name, value.as_bytes())?;
     }
-    for (name, value) in env_from(inputs)? {
-        own.insert(name.clone(), value.clone());
-        set(&name, value);
-    }
+    env_from(inputs, &mut variables)?;
+    let mut files = ParsedFiles::new();
     for variable in inputs.container.env.iter().flatten() {
-        let value = match (&variable.value, &variable.value_from) {
-            (_, Some(source)) => match value_from(inputs, source)? {
-                Some(value) => value,
-                None => continue,
-            },
-            (value, None) => expand(value.as_deref().unwrap_or_default(), &own),
-        };
-        own.insert(variable.name.clone(), value.clone());
-        set(&variable.name, value);
+        let name = &variable.name;
+        if let Some(source) = &variable.value_from {
+            if let Some(value) = value_from(inputs, source, &mut files)? {
+                variables.copy("", name, value.as_bytes())?;
+            }
+        } else {
+            let text = variable.value.as_deref().unwrap_or_default();
+            let value = expand(text, &variables.own, budget, || describe(name))?;
+            budget.charge(name.len())?;
+            variables.set(name.clone(), value);
+        }
     }
-    let list = order
-        .iter()
-        .map(|name| format!("{name}={}", all[name]))
-        .collect();
-    Ok((list, own))
+    Ok((variables.list()?, variables.own))
 }
 
-fn env_from(inputs: &Inputs) -> Result<Vec<(String, String)>, ConfigError> {
-    let mut variables = Vec::new();
+fn describe(name: &str) -> String {
+    format!("variable {name:.100}")
+}
+
+struct Variables<'a> {
+    /// The names, in the order in which they were first set.
+    order: Vec<String>,
+    own: BTreeMap<String, String>,
+    /// Those of the runtime and the image.
+    defaults: BTreeMap<&'a str, &'a str>,
+    budget: &'a Budget,
+}
+
+impl Variables<'_> {
+    fn copy(&mut self, prefix: &str, name: &str, value: &[u8]) -> Result<(), ConfigError> {
+        // Invalid bytes grow when they are replaced.
+        let value = String::from_utf8_lossy(value);
+        let bytes = prefix.len() + name.len() + value.len();
+        self.budget.charge(bytes + ENTRY_BYTES)?;
+        self.set(format!("{prefix}{name}"), value.into_owned());
+        Ok(())
+    }
+
+    fn set(&mut self, name: String, value: String) {
+        if !self.own.contains_key(&name) && !self.defaults.contains_key(name.as_str()) {
+            self.order.push(name.clone());
+        }
+        self.own.insert(name, value);
+    }
+
+    /// `NAME=value` for each. The length is checked only here, because a later source may override a long value.
+    fn list(&self) -> Result<Vec<String>, ConfigError> {
+        let values = self.order.iter().filter_map(|name| {
+            let own = self.own.get(name).map(String::as_str);
+            Some((name, own.or(self.defaults.get(name.as_str()).copied())?))
+        });
+        let list = values.map(|(name, value)| {
+            check_length(name.len() + 1 + value.len(), || describe(name))?;
+            Ok([name, "=", value].concat())
+        });
+        list.collect()
+    }
+}
+
+fn env_from(inputs: &Inputs, variables: &mut Variables) -> Result<(), ConfigError> {
     for source in inputs.container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
         if let Some(reference) = &source.config_map_ref {
             let optional = reference.optional == Some(true);
             if let Some(map) = config_map(inputs.sources, &reference.name, optional)? {
                 for (key, value) in map.data.iter().flatten() {
-                    variables.push((format!("{prefix}{key}"), value.clone()));
+                    variables.copy(prefix, key, value.as_bytes())?;
                 }
             }
         }
@@ -89,17 +130,23 @@ fn env_from(inputs: &Inputs) -> Result<Vec<(String, String)>, ConfigError> {
             let optional = reference.optional == Some(true);
             if let Some(secret) = secret(inputs.sources, &reference.name, optional)? {
                 for (key, value) in secret.data.iter().flatten() {
-                    let value = String::from_utf8_lossy(&value.0).into_owned();
-                    variables.push((format!("{prefix}{key}"), value));
+                    variables.copy(prefix, key, &value.0)?;
                 }
             }
         }
     }
-    Ok(variables)
+    Ok(())
 }
 
+/// The variables of files, by volume and path, so that each file is parsed once.
+type ParsedFiles = BTreeMap<(String, String), BTreeMap<String, String>>;
+
 /// `None` if an optional source is missing.
-fn value_from(inputs: &Inputs, source: &EnvVarSource) -> Result<Option<String>, ConfigError> {
+fn value_from(
+    inputs: &Inputs,
+    source: &EnvVarSource,
+    files: &mut ParsedFiles,
+) -> Result<Option<String>, ConfigError> {
     let namespace = inputs.pod.metadata.namespace.as_deref().unwrap_or_default();
     if let Some(reference) = &source.field_ref {
         return field(
@@ -144,7 +191,7 @@ fn value_from(inputs: &Inputs, source: &EnvVarSource) -> Result<Option<String>, 
         };
     }
     if let Some(reference) = &source.file_key_ref {
-        return from_file(inputs, reference);
+        return from_file(inputs, reference, files);
     }
     Err(ConfigError(
         "an environment variable's valueFrom has no supported source; use fieldRef, resourceFieldRef, configMapKeyRef, secretKeyRef or fileKeyRef"
@@ -152,7 +199,11 @@ fn value_from(inputs: &Inputs, source: &EnvVarSource) -> Result<Option<String>, 
     ))
 }
 
-fn from_file(inputs: &Inputs, reference: &FileKeySelector) -> Result<Option<String>, ConfigError> {
+fn from_file(
+    inputs: &Inputs,
+    reference: &FileKeySelector,
+    files: &mut ParsedFiles,
+) -> Result<Option<String>, ConfigError> {
     let optional = reference.optional == Some(true);
     let (volume, path, key) = (&reference.volume_name, &reference.path, &reference.key);
     let file = (volume.clone(), path.clone());
@@ -164,9 +215,14 @@ fn from_file(inputs: &Inputs, reference: &FileKeySelector) -> Result<Option<Stri
             "file {path:?} not found in volume {volume:?}"
         )));
     };
-    let mut variables = super::env_file::parse(text)
-        .map_err(|why| ConfigError(format!("file {path:?} of volume {volume:?}: {why}")))?;
-    match variables.remove(key) {
+    let variables = match files.entry(file) {
+        Entry::Occupied(parsed) => parsed.into_mut(),
+        Entry::Vacant(entry) => entry
+            .insert(super::env_file::parse(text).map_err(|why| {
+                ConfigError(format!("file {path:?} of volume {volume:?}: {why}"))
+            })?),
+    };
+    match variables.get(key).cloned() {
         None if !optional => Err(ConfigError(format!(
             "environment variable key {key:?} not found in file {path:?} of volume {volume:?}"
         ))),
@@ -196,65 +252,12 @@ pub fn secret<'a>(
     }
 }
 
-/// Replaces `$(NAME)` by the variable's value. Unknown names are kept; `$$` is an escaped `$`.
-pub fn expand(text: &str, variables: &BTreeMap<String, String>) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find('$') {
-        out.push_str(&rest[..at]);
-        let after = &rest[at + 1..];
-        if let Some(tail) = after.strip_prefix('$') {
-            out.push('$');
-            rest = tail;
-        } else if let Some(tail) = after.strip_prefix('(')
-            && let Some(end) = tail.find(')')
-        {
-            let name = &tail[..end];
-            if let Some(value) = variables.get(name) {
-                out.push_str(value);
-            } else {
-                out.push_str("$(");
-                out.push_str(name);
-                out.push(')');
-            }
-            rest = &tail[end + 1..];
-        } else {
-            out.push('$');
-            rest = after;
-        }
-    }
-    out.push_str(rest);
-    out
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::NodeIps;
     use serde_json::json;
-
-    #[test]
-    fn expansion_as_upstream() {
-        let variables = BTreeMap::from([
-            ("A".to_string(), "1".to_string()),
-            ("EMPTY".to_string(), String::new()),
-        ]);
-        for (text, expected) in [
-            ("$(A)", "1"),
-            ("x$(A)y$(A)", "x1y1"),
-            ("$$(A)", "$(A)"),
-            ("$$$(A)", "$1"),
-            ("$(B)", "$(B)"),
-            ("$(EMPTY)", ""),
-            ("$(A", "$(A"),
-            ("$", "$"),
-            ("$A", "$A"),
-            ("$$", "$"),
-        ] {
-            assert_eq!(expand(text, &variables), expected, "{text}");
-        }
-    }
 
     fn built(container: serde_json::Value, sources: &Sources) -> Result<Vec<String>, ConfigError> {
         let pod: Pod = serde_json::from_value(json!({
@@ -302,6 +305,7 @@ mod tests {
                 ("vol".to_string(), "f".to_string()),
                 "A='1'\n".to_string(),
             )]),
+            ..Sources::default()
         }
     }
 
@@ -370,5 +374,32 @@ mod tests {
             let container = json!({"name": "c", "env": [{"name": "V", "valueFrom": env}]});
             assert_eq!(built(container, &sources()).unwrap_err().0, expected);
         }
+    }
+
+    #[test]
+    fn variables_that_multiply_are_refused() {
+        let refusal = |field: &str, list: Vec<serde_json::Value>| {
+            let mut sources = sources();
+            let data = json!({"data": {"k": "x".repeat(100_000)}});
+            let large = serde_json::from_value(data).unwrap();
+            sources.config_maps.insert("large".to_owned(), large);
+            built(json!({"name": "c", field: list}), &sources)
+                .unwrap_err()
+                .0
+        };
+        let double =
+            |n: u32| json!({"name": format!("V{}", n + 1), "value": format!("$(V{n})$(V{n})")});
+        let message = refusal("env", (0..60).map(double).collect());
+        assert!(
+            message.starts_with("variable V15 is too large"),
+            "{message}"
+        );
+        let key = json!({"configMapKeyRef": {"name": "large", "key": "k"}});
+        let copy = |n: u32| json!({"name": format!("V{n}"), "valueFrom": key});
+        assert!(refusal("env", (0..200).map(copy).collect()).contains("16 MiB"));
+        let all = |n: u32| json!({"prefix": format!("P{n}"), "configMapRef": {"name": "large"}});
+        assert!(refusal("envFrom", (0..200).map(all).collect()).contains("16 MiB"));
+        let long = json!({"prefix": "P".repeat(40_000), "configMapRef": {"name": "large"}});
+        assert!(refusal("envFrom", vec![long]).contains("128 KiB"));
     }
 }

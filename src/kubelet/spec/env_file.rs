@@ -85,7 +85,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn anything_is_read_or_refused(text in "[A-Z='#\\n ]{0,40}") {
+        fn anything_is_read_or_refused(text in "([A-Z='#\\n ]|A='|\\PC){0,40}") {
             let _ = parse(&text);
         }
     }

@@ -74,10 +74,10 @@ pub fn resource(
             selector.resource
         ))
     })?;
-    let resources = container.resources.clone().unwrap_or_default();
+    let resources = container.resources.as_ref();
     let set = match kind {
-        "limits" => resources.limits,
-        "requests" => resources.requests,
+        "limits" => resources.and_then(|r| r.limits.as_ref()),
+        "requests" => resources.and_then(|r| r.requests.as_ref()),
         _ => {
             return Err(ConfigError(format!(
                 "unsupported container resource : {}",
@@ -86,7 +86,7 @@ pub fn resource(
         }
     };
     let is_cpu = name == "cpu";
-    let amount_nano = match set.and_then(|s| s.get(name).cloned()) {
+    let amount_nano = match set.and_then(|s| s.get(name)) {
         Some(quantity) => Quantity::parse(&quantity.0).map_err(ConfigError)?.nano,
         None if kind == "requests" => 0,
         None => match name {

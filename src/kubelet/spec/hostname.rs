@@ -21,11 +21,11 @@ pub fn hostname(pod: &Pod, node_name: &str) -> String {
         return given.to_string();
     }
     let name = pod.metadata.name.as_deref().unwrap_or_default();
-    let mut end = name.len().min(HOSTNAME_BYTES_MAX);
-    while !name.is_char_boundary(end) {
-        end -= 1;
-    }
-    name[..end].trim_end_matches(['-', '.']).to_string()
+    let start = name.get(..name.floor_char_boundary(HOSTNAME_BYTES_MAX));
+    start
+        .unwrap_or(name)
+        .trim_end_matches(['-', '.'])
+        .to_string()
 }
 
 fn hostname_override(pod: &Pod) -> Option<&str> {

@@ -4,10 +4,12 @@
 //! Outputs: [`coracle_runtime::ContainerSpec`] and [`coracle_runtime::SandboxSpec`], and plans for the volumes.
 //! Unsupported fields are errors with upstream's messages, never silently ignored.
 
+pub mod budget;
 pub mod build;
 pub mod command;
 pub mod env;
 pub mod env_file;
+pub mod expansion;
 pub mod fields;
 pub mod host_ports;
 pub mod hostname;
@@ -24,13 +26,15 @@ use coracle_network::PodCidr6;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use std::collections::BTreeMap;
 
-/// The existing ConfigMaps and Secrets a pod refers to.
+/// The existing ConfigMaps and Secrets that one container, or a pod's volumes, refer to.
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
     pub config_maps: BTreeMap<String, ConfigMap>,
     pub secrets: BTreeMap<String, Secret>,
-    /// Contents of files with environment variables, by volume and path; of one container at a time.
+    /// Contents of files with environment variables, by volume and path.
     pub env_files: BTreeMap<(String, String), String>,
+    /// Everything that is built from them and from the pod is charged here first.
+    pub budget: budget::Budget,
 }
 
 /// Properties of the node that specs depend on.

@@ -44,9 +44,7 @@ pub fn resolv_conf(pod: &Pod, host: &str, cluster: IpAddr) -> ResolvConf {
         resolver
             .searches
             .extend(config.searches.iter().flatten().cloned());
-        for option in config.options.iter().flatten() {
-            resolver.set(option);
-        }
+        resolver.set_options(config.options.as_deref().unwrap_or_default());
     }
     resolver.apply_limits();
     resolver
@@ -88,18 +86,25 @@ impl ResolvConf {
         }
     }
 
-    /// Sets an option, replacing one of the same name.
-    fn set(&mut self, option: &PodDNSConfigOption) {
-        let Some(name) = option.name.as_deref() else {
-            return;
-        };
-        let text = match option.value.as_deref() {
-            Some(value) if !value.is_empty() => format!("{name}:{value}"),
-            _ => name.to_owned(),
-        };
-        self.options
-            .retain(|one| one.split(':').next() != Some(name));
-        self.options.push(text);
+    /// Adds options; each replaces earlier ones of the same name.
+    fn set_options(&mut self, options: &[PodDNSConfigOption]) {
+        let mut names = BTreeSet::new();
+        let mut added = Vec::new();
+        for option in options.iter().rev() {
+            let Some(name) = option.name.as_deref().filter(|name| names.insert(*name)) else {
+                continue;
+            };
+            added.push(match option.value.as_deref() {
+                Some(value) if !value.is_empty() => format!("{name}:{value}"),
+                _ => name.to_owned(),
+            });
+        }
+        self.options.retain(|one| {
+            !one.split(':')
+                .next()
+                .is_some_and(|name| names.contains(name))
+        });
+        self.options.extend(added.into_iter().rev());
     }
 
     /// Removes duplicates and entries beyond the limits.
@@ -145,7 +150,7 @@ impl ResolvConf {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
+    #![allow(clippy::unwrap_used, clippy::string_slice)]
     use super::*;
     use serde_json::{Value, json};
 
@@ -208,5 +213,18 @@ mod tests {
         let full = of(&json!({"dnsConfig": {"searches": long}}));
         assert_eq!(full.searches.len(), 12);
         assert_eq!(full.omitted.len(), 1);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_file_of_the_host_gives_one_within_the_limits(
+            host in "(nameserver |search |options |\n| |\\PC){0,200}",
+        ) {
+            let mut resolver = ResolvConf::parse(&host);
+            resolver.apply_limits();
+            let written = ResolvConf::parse(&resolver.text());
+            proptest::prop_assert!(written.nameservers.len() <= NAMESERVERS_MAX);
+            proptest::prop_assert_eq!(written.searches, resolver.searches);
+        }
     }
 }

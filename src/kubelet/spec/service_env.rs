@@ -32,6 +32,13 @@ pub fn from_catalog(service: &catalog::Service) -> Option<Service> {
     (!ports.is_empty()).then_some(Service { address, ports })
 }
 
+impl Service {
+    /// At least the memory of its variables: at most five for each port, each with the service's name.
+    pub fn variable_bytes(&self, name: &str) -> usize {
+        (self.ports.len() + 1).saturating_mul(5 * (name.len() + 2 * super::budget::ENTRY_BYTES))
+    }
+}
+
 /// The variables, sorted by name. The boolean is true for services in the pod's own namespace, which override the API's
 /// own service of the same name.
 pub fn variables(services: impl Iterator<Item = (bool, String, Service)>) -> Vec<(String, String)> {

@@ -5,6 +5,7 @@
 use super::DefaultAndValidate;
 use super::mirror::{HASH, SEEN, SOURCE};
 use coracle_object::decode;
+use coracle_object::json_fields::{self, list};
 use k8s_openapi::api::core::v1::{Pod, Toleration};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -27,7 +28,9 @@ pub fn parse(
     } else {
         decode::yaml(text).map_err(|e| e.to_string())?.value
     };
-    if value["apiVersion"] != "v1" || value["kind"] != "Pod" {
+    if json_fields::text(&value, "/apiVersion") != "v1"
+        || json_fields::text(&value, "/kind") != "Pod"
+    {
         return Err("the file must contain one pod, with apiVersion v1 and kind Pod".to_string());
     }
     if let Some(object) = api_dependency(&value) {
@@ -36,14 +39,15 @@ pub fn parse(
         ));
     }
     let digest = Sha256::digest(format!("{value}\nhost:{node}\nfile:{}", path.display()));
-    let uid = digest[..UID_BYTES]
+    let uid = digest
         .iter()
+        .take(UID_BYTES)
         .fold(String::new(), |mut uid, byte| {
             let _ = write!(uid, "{byte:02x}");
             uid
         });
     let mut value = value;
-    let name = value["metadata"]["name"].as_str().unwrap_or_default();
+    let name = json_fields::text(&value, "/metadata/name");
     if name.is_empty() {
         return Err("metadata.name: Required value".to_string());
     }
@@ -107,11 +111,8 @@ fn api_dependency(pod: &Value) -> Option<&'static str> {
             return Some(object);
         }
     }
-    let items = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    for volume in items(&spec["volumes"]) {
-        let mut sources = items(&volume["projected"]["sources"]);
-        sources.push(volume);
-        for source in sources {
+    for volume in list(spec, "/volumes") {
+        for source in list(volume, "/projected/sources").iter().chain([volume]) {
             for (field, object) in [
                 ("secret", "a Secret"),
                 ("configMap", "a ConfigMap"),
@@ -127,14 +128,14 @@ fn api_dependency(pod: &Value) -> Option<&'static str> {
             }
         }
     }
-    for group in ["initContainers", "containers"] {
-        for container in items(&spec[group]) {
-            for from in items(&container["envFrom"]) {
+    for group in ["/initContainers", "/containers"] {
+        for container in list(spec, group) {
+            for from in list(container, "/envFrom") {
                 if filled(&from["configMapRef"]) || filled(&from["secretRef"]) {
                     return Some("ConfigMaps or Secrets");
                 }
             }
-            for variable in items(&container["env"]) {
+            for variable in list(container, "/env") {
                 let from = &variable["valueFrom"];
                 if filled(&from["configMapKeyRef"]) || filled(&from["secretKeyRef"]) {
                     return Some("ConfigMaps or Secrets");

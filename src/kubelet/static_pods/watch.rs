@@ -2,7 +2,7 @@
 
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tokio::net::unix::pipe::Receiver;
 
 /// Events that may change the set of files: closed after writing, moved, deleted, linked; and removal of the directory.
@@ -19,7 +19,7 @@ const EVENTS_BYTES: usize = 4096;
 /// Size of an event without its name: descriptor, mask, cookie and name length, four bytes each.
 const EVENT_BYTES: usize = 16;
 
-/// Watches one directory while it exists.
+/// Watches directories while they exist.
 #[derive(Default)]
 pub struct DirectoryWatch {
     notifier: Option<Receiver>,
@@ -28,13 +28,18 @@ pub struct DirectoryWatch {
 impl DirectoryWatch {
     /// Starts the watch; false if that failed.
     pub fn attach(&mut self, dir: &Path) -> bool {
+        self.attach_all(&[dir.to_owned()], EVENTS)
+    }
+
+    /// The same for some events in several directories.
+    pub fn attach_all(&mut self, dirs: &[PathBuf], events: AddWatchFlags) -> bool {
         if self.notifier.is_some() {
             return true;
         }
-        match begin(dir) {
+        match begin(dirs, events) {
             Ok(notifier) => self.notifier = Some(notifier),
             Err(error) => {
-                tracing::debug!(dir = %dir.display(), %error, "cannot watch directory; retrying");
+                tracing::debug!(?dirs, %error, "cannot watch directory; retrying");
             }
         }
         self.notifier.is_some()
@@ -49,10 +54,10 @@ impl DirectoryWatch {
         let mut block = [0u8; EVENTS_BYTES];
         while !lost {
             match notifier.try_read(&mut block) {
-                Ok(count) => lost = count == 0 || directory_gone(&block[..count]),
+                Ok(count) => lost = count == 0 || block.get(..count).is_none_or(directory_gone),
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
                 Err(error) => {
-                    tracing::warn!(%error, "watch of the static pod directory failed; restarting it");
+                    tracing::warn!(%error, "watch of a directory failed; restarting it");
                     lost = true;
                 }
             }
@@ -63,9 +68,11 @@ impl DirectoryWatch {
     }
 }
 
-fn begin(dir: &Path) -> std::io::Result<Receiver> {
+fn begin(dirs: &[PathBuf], events: AddWatchFlags) -> std::io::Result<Receiver> {
     let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
-    inotify.add_watch(dir, EVENTS | AddWatchFlags::IN_ONLYDIR)?;
+    for dir in dirs {
+        inotify.add_watch(dir, events | AddWatchFlags::IN_ONLYDIR)?;
+    }
     // An inotify descriptor can be read like a pipe.
     Receiver::from_owned_fd_unchecked(inotify.as_fd().try_clone_to_owned()?)
 }

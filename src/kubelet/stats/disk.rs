@@ -1,13 +1,14 @@
 //! Measures a directory's disk usage like du(1), with limits.
 
+use crate::walk::walk;
 use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The walk stops after this many entries and reports a lower bound. That takes about a second of one core, and a pod
 /// with so many files is over any reasonable inode limit of a board.
-const ENTRIES_MAX: u64 = 200_000;
+const ENTRIES_MAX: usize = 200_000;
 /// Maximum number of hard-linked files remembered so that each counts once; further ones may count repeatedly.
 const LINKS_MAX: usize = 4096;
 /// Unit of `st_blocks`, inode(7).
@@ -37,15 +38,16 @@ pub fn measure(root: &Path) -> DiskUse {
     };
     let device = top.dev();
     let mut links: HashSet<u64> = HashSet::new();
-    let mut waiting: Vec<PathBuf> = vec![root.to_path_buf()];
-    while let Some(path) = waiting.pop() {
-        if found.inodes >= ENTRIES_MAX {
-            break;
-        }
-        // Files may disappear during the walk.
-        let Ok(entry) = fs::symlink_metadata(&path) else {
-            continue;
-        };
+    let is_inside =
+        |entry: &fs::DirEntry| entry.metadata().is_ok_and(|found| found.dev() == device);
+    // Files may disappear during the walk.
+    let below = top
+        .is_dir()
+        .then(|| walk(root, is_inside))
+        .into_iter()
+        .flatten();
+    let below = below.filter_map(|entry| entry.ok()?.metadata().ok());
+    for entry in std::iter::once(top).chain(below).take(ENTRIES_MAX) {
         if entry.dev() != device {
             continue;
         }
@@ -61,12 +63,6 @@ pub fn measure(root: &Path) -> DiskUse {
         found.bytes = found
             .bytes
             .saturating_add(entry.blocks().saturating_mul(BLOCK_BYTES));
-        if entry.is_dir() {
-            let free = usize::try_from(ENTRIES_MAX).unwrap_or(usize::MAX) - waiting.len().min(1);
-            let entries = fs::read_dir(&path).into_iter().flatten().flatten();
-            waiting.extend(entries.take(free).map(|entry| entry.path()));
-            waiting.truncate(free);
-        }
     }
     found
 }

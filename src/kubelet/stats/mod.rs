@@ -16,7 +16,7 @@ mod sampler;
 pub mod summary;
 mod types;
 
-pub use disk::DiskUse;
+pub use disk::{DiskUse, measure};
 pub use node::{Filesystem, NodeFiles, filesystem, meminfo, same_filesystem};
 pub use sampler::Stats;
 pub use types::{ContainerUsage, PodDisk, PodUsage};

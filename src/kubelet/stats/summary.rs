@@ -5,6 +5,7 @@ use super::claims::Claim;
 use super::disk::DiskUse;
 use super::node::Filesystem;
 use super::types::{Interface, PodDisk, PodUsage, Sample};
+use coracle_object::json_fields::FieldsMut;
 use coracle_runtime::CgroupUsage;
 use serde_json::{Map, Value, json};
 
@@ -68,17 +69,23 @@ pub fn summary(node_name: &str, sample: &Sample, disks: Option<(&Disks, &[PodDis
         },
     });
     if let Some((disks, _)) = disks {
-        node_value["network"] = network(&time, &node.interfaces);
-        node_value["fs"] = filesystem(&time, &disks.node, None);
+        node_value.set("network", network(&time, &node.interfaces));
+        node_value.set("fs", filesystem(&time, &disks.node, None));
         let image_use = DiskUse {
             bytes: disks.image_bytes,
             inodes: 0,
         };
-        node_value["runtime"] = json!({
-            "imageFs": filesystem(&time, &disks.images, Some(image_use)),
-            "containerFs": filesystem(&time, &disks.node, None),
-        });
-        node_value["rlimit"] = json!({"time": time, "maxpid": node.pids_max, "curproc": node.pids});
+        node_value.set(
+            "runtime",
+            json!({
+                "imageFs": filesystem(&time, &disks.images, Some(image_use)),
+                "containerFs": filesystem(&time, &disks.node, None),
+            }),
+        );
+        node_value.set(
+            "rlimit",
+            json!({"time": time, "maxpid": node.pids_max, "curproc": node.pids}),
+        );
     }
     let pods: Vec<Value> = sample
         .pods
@@ -120,8 +127,11 @@ fn pod(time: &str, pod: &PodUsage, disk: Option<(&Disks, Option<&PodDisk>)>) -> 
                 let of = |list: &std::collections::BTreeMap<String, DiskUse>| {
                     list.get(&container.name).copied().unwrap_or_default()
                 };
-                value["rootfs"] = filesystem(time, &disks.node, Some(of(&disk.root_fs)));
-                value["logs"] = filesystem(time, &disks.node, Some(of(&disk.logs)));
+                value.set(
+                    "rootfs",
+                    filesystem(time, &disks.node, Some(of(&disk.root_fs))),
+                );
+                value.set("logs", filesystem(time, &disks.node, Some(of(&disk.logs))));
             }
             value
         })
@@ -137,7 +147,7 @@ fn pod(time: &str, pod: &PodUsage, disk: Option<(&Disks, Option<&PodDisk>)>) -> 
     });
     if let Some((disks, found)) = disk {
         if !pod.interfaces.is_empty() {
-            value["network"] = network(time, &pod.interfaces);
+            value.set("network", network(time, &pod.interfaces));
         }
         if let Some(found) = found {
             let volumes: Vec<Value> = found
@@ -146,13 +156,16 @@ fn pod(time: &str, pod: &PodUsage, disk: Option<(&Disks, Option<&PodDisk>)>) -> 
                 .chain(&found.memory_volumes)
                 .map(|(name, held)| {
                     let mut volume = filesystem(time, &disks.node, Some(*held));
-                    volume["name"] = name.as_str().into();
+                    volume.set("name", name.as_str());
                     volume
                 })
                 .chain(claimed(time, &disks.claimed, &pod.uid))
                 .collect();
-            value["volume"] = volumes.into();
-            value["ephemeral-storage"] = filesystem(time, &disks.node, Some(found.total()));
+            value.set("volume", volumes);
+            value.set(
+                "ephemeral-storage",
+                filesystem(time, &disks.node, Some(found.total())),
+            );
         }
     }
     value
@@ -166,9 +179,9 @@ fn claimed<'a>(
     let its = all.iter().filter(move |one| one.pod_uid == pod_uid);
     its.map(move |one| {
         let mut volume = filesystem(time, &one.disk, None);
-        volume["name"] = one.name.as_str().into();
+        volume.set("name", one.name.as_str());
         let (namespace, name) = &one.claim;
-        volume["pvcRef"] = json!({"name": name, "namespace": namespace});
+        volume.set("pvcRef", json!({"name": name, "namespace": namespace}));
         volume
     })
 }
@@ -176,7 +189,7 @@ fn claimed<'a>(
 fn cpu(time: &str, total_ns: u64, rate: Option<u64>) -> Value {
     let mut value = json!({"time": time, "usageCoreNanoSeconds": total_ns});
     if let Some(rate) = rate {
-        value["usageNanoCores"] = rate.into();
+        value.set("usageNanoCores", rate);
     }
     value
 }
@@ -191,7 +204,10 @@ fn cgroup_memory(time: &str, usage: &CgroupUsage) -> Value {
         "majorPageFaults": usage.major_page_faults,
     });
     if let Some(limit) = usage.memory_limit_bytes {
-        value["availableBytes"] = limit.saturating_sub(usage.working_set_bytes()).into();
+        value.set(
+            "availableBytes",
+            limit.saturating_sub(usage.working_set_bytes()),
+        );
     }
     value
 }

@@ -3,12 +3,13 @@
 //! The files are in a directory `..2026_01_31_12_00_00.<number>`. The symlink `..data` points to it, and the files the
 //! pod sees (`key`) are symlinks to `..data/key`. An update writes a new directory and replaces `..data` by a rename.
 
-use super::{Ownership, VolumeError, create_dir, disk, set_mode};
+use super::{Ownership, VolumeError, create_dir, disk, if_found, set_mode};
 use crate::spec::volumes::File;
+use crate::walk::walk;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown, symlink};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 const DATA: &str = "..data";
 const DATA_NEXT: &str = "..data_tmp";
@@ -25,7 +26,7 @@ pub fn write(
     if !dir.is_dir() {
         create_dir(dir, VOLUME_MODE)?;
     }
-    let old = fs::read_link(dir.join(DATA)).ok();
+    let old = if_found(fs::read_link(dir.join(DATA))).map_err(disk("read", &dir.join(DATA)))?;
     remove_leftovers(dir, old.as_deref())?;
     let old_names = match &old {
         Some(old) => top_names(&dir.join(old)),
@@ -97,9 +98,14 @@ fn write_one(content: &Path, path: &str, file: &File) -> Result<(), VolumeError>
 
 /// True if a content directory has exactly these files.
 fn has_files(content: &Path, files: &BTreeMap<String, File>) -> bool {
-    let mut present = Vec::new();
-    list_files(content, content, &mut present);
-    present.len() == files.len()
+    let mut present = 0;
+    for entry in walk(content, |_| true) {
+        match entry.and_then(|entry| entry.file_type()) {
+            Ok(kind) => present += usize::from(!kind.is_dir()),
+            Err(_) => return false,
+        }
+    }
+    present == files.len()
         && files.iter().all(|(path, file)| {
             let path = content.join(path);
             fs::metadata(&path).is_ok_and(|found| {
@@ -107,17 +113,6 @@ fn has_files(content: &Path, files: &BTreeMap<String, File>) -> bool {
                     && file.user.is_none_or(|user| user == found.uid())
             }) && fs::read(&path).is_ok_and(|bytes| bytes == file.bytes)
         })
-}
-
-fn list_files(root: &Path, at: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(at).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            list_files(root, &path, found);
-        } else if let Ok(below) = path.strip_prefix(root) {
-            found.push(below.to_path_buf());
-        }
-    }
 }
 
 fn top_names(content: &Path) -> BTreeSet<String> {
@@ -203,5 +198,18 @@ mod tests {
         assert_eq!(fs::read_to_string(dir.path().join("a")).unwrap(), "1");
         write(&BTreeMap::new(), dir.path(), &nobody).unwrap();
         assert!(!names(dir.path()).contains(&"a".to_string()));
+    }
+
+    #[test]
+    fn an_unreadable_link_does_not_make_the_content_a_leftover() {
+        let dir = tempfile::tempdir().unwrap();
+        let (content, nobody) = (files(&[("a", "1", 0o644)]), Ownership::default());
+        write(&content, dir.path(), &nobody).unwrap();
+        let link = dir.path().join(DATA);
+        let current = dir.path().join(fs::read_link(&link).unwrap());
+        fs::remove_file(&link).unwrap();
+        fs::write(&link, "").unwrap();
+        assert!(write(&content, dir.path(), &nobody).is_err());
+        assert!(current.join("a").exists());
     }
 }

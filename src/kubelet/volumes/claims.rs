@@ -2,22 +2,35 @@
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#claims-as-volumes>
 
 use super::VolumePath;
+use crate::spec::budget::Budget;
 use coracle_client::{Client, ClientError};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+/// How much more memory than its JSON a persistent volume and its plan take.
+const DECODED_GROWTH: usize = 8;
+
 /// By volume: its persistent volume, or why it is not available yet.
 pub type Claims = BTreeMap<String, Result<PersistentVolume, String>>;
 
 /// Resolves all claims of `pod`.
-pub async fn resolve(client: &Client, pod: &Pod, node_name: &str) -> Result<Claims, ClientError> {
+pub async fn resolve(
+    client: &Client,
+    pod: &Pod,
+    node_name: &str,
+    budget: &Budget,
+) -> Result<Claims, String> {
     let mut claims = Claims::new();
     for volume in pod.spec.iter().flat_map(|s| s.volumes.iter().flatten()) {
         let Some(name) = claim_name(pod, volume) else {
             continue;
         };
-        let found = resolve_claim(client, pod, volume, &name, node_name).await?;
+        let found = resolve_claim(client, pod, volume, &name, node_name).await;
+        let found = found.map_err(|error| error.to_string())?;
+        let json = serde_json::to_vec(&found).map_err(|error| error.to_string())?;
+        let bytes = size_of::<PersistentVolume>() + DECODED_GROWTH * json.len();
+        budget.charge(bytes).map_err(|error| error.0)?;
         claims.insert(volume.name.clone(), found);
     }
     Ok(claims)

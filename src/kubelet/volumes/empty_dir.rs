@@ -54,7 +54,7 @@ fn mount_filesystem(
     mode: u32,
     ownership: &Ownership,
 ) -> Result<(), VolumeError> {
-    if is_mount_point(path) {
+    if is_mount_point(path).map_err(disk("look at", path))? {
         return Ok(());
     }
     create_dir(path, mode)?;

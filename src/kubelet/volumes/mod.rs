@@ -29,7 +29,8 @@ pub use mount_table::is_mount_point;
 pub use object_versions::ObjectVersionWatcher;
 pub use ownership::Ownership;
 pub use remove::{remove_dir, remove_left, remove_pod, remove_tree, remove_volumes};
-pub use updates::{REFRESH_RETRY_MS, VolumeUpdates};
+pub use tokens::token_bytes;
+pub use updates::{REFRESH_RETRY_MS, SourceVersions, VolumeUpdates};
 
 use super::spec::build::DraftMount;
 use super::spec::volumes::Plan;
@@ -87,6 +88,14 @@ fn disk(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> VolumeEr
         what: action,
         path,
         cause,
+    }
+}
+
+/// `None` if the file does not exist. Other errors say nothing about that, and stay errors.
+pub fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
     }
 }
 
@@ -166,6 +175,14 @@ fn create_dir(path: &Path, mode: u32) -> Result<(), VolumeError> {
 fn set_mode(path: &Path, mode: u32) -> Result<(), VolumeError> {
     fs::set_permissions(path, fs::Permissions::from_mode(mode))
         .map_err(disk("set the mode of", path))
+}
+
+/// The memory that [`mounts`] takes: each mount has a copy of its volume's paths.
+pub fn mount_bytes(drafts: &[DraftMount], volumes: &BTreeMap<String, VolumePath>) -> usize {
+    let sources = drafts.iter().filter_map(|draft| volumes.get(&draft.volume));
+    let paths = sources.flat_map(|volume| volume.layers.iter().chain([&volume.path]));
+    let sizes = paths.map(|path| path.as_os_str().len() + size_of::<Mount>());
+    sizes.fold(0, usize::saturating_add)
 }
 
 /// The mounts of one container. Creates and checks sub paths, so that an error is reported before the start; the shim

@@ -1,7 +1,9 @@
 //! Reads mount points from `/proc/self/mountinfo`, proc_pid_mountinfo(5).
 
+use super::if_found;
 use coracle_runtime::mount_info;
 use std::ffi::OsString;
+use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
@@ -17,38 +19,37 @@ pub struct MountPoint {
 }
 
 /// True if a filesystem is mounted exactly at `path`. Does not touch that filesystem, whose server may be away.
-pub fn is_mount_point(path: &Path) -> bool {
-    let path = resolve(path);
-    path.is_some_and(|path| mount_points().iter().any(|point| point.path == path))
+pub fn is_mount_point(path: &Path) -> io::Result<bool> {
+    let Some(path) = resolve(path)? else {
+        return Ok(false);
+    };
+    Ok(mount_points()?.iter().any(|point| point.path == path))
 }
 
-/// Resolves links above the last part of the path.
-fn resolve(path: &Path) -> Option<PathBuf> {
-    match (path.parent(), path.file_name()) {
-        (Some(parent), Some(name)) => Some(parent.canonicalize().ok()?.join(name)),
-        _ => path.canonicalize().ok(),
-    }
+/// Resolves links above the last part of the path. `None` if a directory above it is missing.
+fn resolve(path: &Path) -> io::Result<Option<PathBuf>> {
+    let resolved = match (path.parent(), path.file_name()) {
+        (Some(parent), Some(name)) => parent.canonicalize().map(|parent| parent.join(name)),
+        _ => path.canonicalize(),
+    };
+    if_found(resolved)
 }
 
 /// Mount points at and below `root`, the latest first: the order to unmount in.
-pub fn at_and_below(root: &Path) -> Vec<MountPoint> {
-    let Some(root) = resolve(root) else {
-        return Vec::new();
+pub fn at_and_below(root: &Path) -> io::Result<Vec<MountPoint>> {
+    let Some(root) = resolve(root)? else {
+        return Ok(Vec::new());
     };
-    let mut found: Vec<MountPoint> = mount_points()
-        .into_iter()
+    let latest_first = mount_points()?.into_iter().rev();
+    Ok(latest_first
         .filter(|point| point.path.starts_with(&root))
-        .collect();
-    found.reverse();
-    found
+        .collect())
 }
 
-fn mount_points() -> Vec<MountPoint> {
-    let table = std::fs::read(TABLE).unwrap_or_default();
-    table
-        .split(|byte| *byte == b'\n')
-        .filter_map(parse_mount_point)
-        .collect()
+fn mount_points() -> io::Result<Vec<MountPoint>> {
+    let table = std::fs::read(TABLE)?;
+    let lines = table.split(|byte| *byte == b'\n');
+    Ok(lines.filter_map(parse_mount_point).collect())
 }
 
 fn parse_mount_point(line: &[u8]) -> Option<MountPoint> {
@@ -63,6 +64,7 @@ fn parse_mount_point(line: &[u8]) -> Option<MountPoint> {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
     use super::*;
 
     #[test]
@@ -76,7 +78,11 @@ mod tests {
         let memory = b"37 35 0:5 / /v rw - tmpfs tmpfs rw";
         assert!(parse_mount_point(memory).is_some_and(|point| point.is_in_memory));
         assert_eq!(parse_mount_point(b""), None);
-        assert!(is_mount_point(Path::new("/proc")));
-        assert!(!is_mount_point(Path::new("/proc/self/net")));
+        assert!(is_mount_point(Path::new("/proc")).unwrap());
+        assert!(!is_mount_point(Path::new("/proc/self/net")).unwrap());
+        assert!(!is_mount_point(Path::new("/proc/missing/below")).unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("loop", directory.path().join("loop")).unwrap();
+        assert!(at_and_below(&directory.path().join("loop/below")).is_err());
     }
 }

@@ -2,10 +2,12 @@
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/#configure-volume-permission-and-ownership-change-policy-for-pods>
 
 use super::{VolumeError, disk, set_mode};
+use crate::walk::walk;
 use k8s_openapi::api::core::v1::Pod;
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt, lchown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Masks of upstream's `volume_linux.go`.
 const READ_WRITE: u32 = 0o660;
@@ -47,16 +49,21 @@ impl Ownership {
                 return Ok(());
             }
         }
-        let mut left: Vec<PathBuf> = vec![root.to_path_buf()];
-        while let Some(directory) = left.pop() {
-            for entry in fs::read_dir(&directory).map_err(disk("list", &directory))? {
-                let path = entry.map_err(disk("list", &directory))?.path();
-                let is_directory = fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir());
-                change_group(&path, group, mask)?;
-                if is_directory {
-                    left.push(path);
+        let mut too_deep = None;
+        for entry in walk(root, |_| true) {
+            let changed = entry.map_err(disk("list", root));
+            match changed.and_then(|entry| change_group(&entry.path(), group, mask)) {
+                // A container made it, so it must not keep the next one from starting.
+                Err(VolumeError::Disk { cause, .. })
+                    if cause.kind() == ErrorKind::InvalidFilename =>
+                {
+                    too_deep = Some(cause);
                 }
+                changed => changed?,
             }
+        }
+        if let Some(error) = too_deep {
+            tracing::warn!(volume = %root.display(), %error, "fsGroup not applied to the deepest files");
         }
         change_group(root, group, mask)
     }
@@ -66,7 +73,7 @@ fn change_group(path: &Path, group: u32, mask: u32) -> Result<(), VolumeError> {
     let found = match fs::symlink_metadata(path) {
         Ok(found) => found,
         // A user of the volume has deleted it meanwhile.
-        Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(()),
         Err(cause) => return Err(disk("look at", path)(cause)),
     };
     if found.gid() != group {

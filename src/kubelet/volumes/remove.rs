@@ -22,7 +22,8 @@ pub fn remove_tree(directory: &Path) -> Result<(), VolumeError> {
 }
 
 fn unmount_below(directory: &Path) -> Result<(), VolumeError> {
-    let points = at_and_below(directory);
+    let mounted = || at_and_below(directory).map_err(disk("find the mounts in", directory));
+    let points = mounted()?;
     if points.is_empty() {
         return Ok(());
     }
@@ -38,7 +39,7 @@ fn unmount_below(directory: &Path) -> Result<(), VolumeError> {
                 .map_err(disk("unmount", path))?;
         }
     }
-    match at_and_below(directory).first() {
+    match mounted()?.first() {
         Some(point) => Err(VolumeError::Mounted {
             path: point.path.display().to_string(),
         }),
@@ -66,9 +67,14 @@ pub fn remove_dir(dir: &Path) -> Result<(), VolumeError> {
 /// Removes all files of a pod.
 pub fn remove_pod(dirs: &Dirs, uid: &str) -> Result<(), VolumeError> {
     remove_volumes(dirs, uid)?;
-    remove_dir(&dirs.termination_messages(uid))?;
+    // Mounts are rare here, so the mount table is read only after a failure.
+    let remove = |directory: &Path| remove_dir(directory).or_else(|_| remove_tree(directory));
+    remove(&dirs.termination_messages(uid))?;
+    for directory in dirs.pod_logs_in_memory(uid) {
+        remove(&directory)?;
+    }
+    remove(&dirs.pod_logs(uid))?;
+    // After the logs, because the links of existing logs are restored.
     dirs.collected_logs.remove_pod(uid);
-    remove_dir(&dirs.logs_in_memory.join(uid))?;
-    remove_dir(&dirs.pod_logs(uid))?;
-    remove_dir(&dirs.pod(uid))
+    remove(&dirs.pod(uid))
 }

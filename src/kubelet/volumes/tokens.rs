@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 /// Renew a token after this share of its lifetime, and at the latest after a day (upstream's token manager).
 const RENEW_AT_PERCENT: i64 = 80;
 const AGE_MS_MAX: i64 = 24 * 60 * 60 * 1000;
+/// Charged for each token. More than its size, because each also takes a request and a signature.
+const TOKEN_BYTES: usize = 16 * 1024;
 
 #[derive(Debug, Clone)]
 struct Token {
@@ -59,6 +61,14 @@ impl Tokens {
     pub fn renew_ms(&self) -> Option<i64> {
         self.tokens.values().map(|token| token.renew_ms).min()
     }
+}
+
+/// At least the memory of the tokens that a pod's volumes ask for.
+pub fn token_bytes(pod: &Pod) -> usize {
+    let tokens = required_tokens(pod).into_iter();
+    tokens
+        .map(|token| TOKEN_BYTES + 2 * token.audience.len())
+        .sum()
 }
 
 fn renew_ms(now_ms: i64, expires_ms: i64) -> i64 {

@@ -1,6 +1,8 @@
 //! Root certificates of ClusterTrustBundles for projected volumes. They are read again from time to time.
 //! <https://kubernetes.io/docs/concepts/storage/projected-volumes/#clustertrustbundle>
 
+use crate::Context;
+use crate::spec::budget::{Budget, PAGE_BYTES};
 use crate::spec::volumes::{BundleQuery, SourceKey, projected_sources};
 use coracle_client::{Client, ClientError, ListParams};
 use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
@@ -10,10 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Roots change rarely, and old and new ones are valid together for long.
 const REFRESH_MS: i64 = 10 * 60 * 1000;
 
-/// The bundles of one pod.
+/// When one pod's bundles are due.
 #[derive(Debug, Default)]
 pub struct TrustBundles {
-    texts: BTreeMap<SourceKey, String>,
     refresh_ms: Option<i64>,
 }
 
@@ -21,20 +22,25 @@ impl TrustBundles {
     /// Reads all bundles that the pod's volumes contain. An error comes with the name of the volume.
     pub async fn obtain(
         &mut self,
-        client: &Client,
+        ctx: &Context,
         pod: &Pod,
         now_ms: i64,
-    ) -> Result<&BTreeMap<SourceKey, String>, (String, String)> {
+        budget: &Budget,
+    ) -> Result<BTreeMap<SourceKey, String>, (String, String)> {
+        let mut texts = BTreeMap::new();
         for (key, source) in projected_sources(pod) {
             let Some(wanted) = &source.cluster_trust_bundle else {
                 continue;
             };
-            let text = read(client, wanted).await;
+            let _permit = ctx.memory.reads.acquire().await;
+            let text = read(&ctx.client, wanted).await;
             let text = text.map_err(|why| (key.0.clone(), why))?;
-            self.texts.insert(key, text);
+            let charged = budget.charge(text.len() + PAGE_BYTES);
+            charged.map_err(|error| (key.0.clone(), error.0))?;
+            texts.insert(key, text);
             self.refresh_ms = Some(now_ms.saturating_add(REFRESH_MS));
         }
-        Ok(&self.texts)
+        Ok(texts)
     }
 
     /// When to read them again; `None`: there are none.

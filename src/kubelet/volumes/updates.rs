@@ -31,6 +31,22 @@ type PodMetadata = (
     Option<BTreeMap<String, String>>,
 );
 
+/// The versions of the ConfigMaps and Secrets that files were made from.
+pub struct SourceVersions(BTreeMap<(Kind, String), Option<String>>);
+
+impl SourceVersions {
+    pub fn of(sources: &Sources) -> SourceVersions {
+        let maps = sources.config_maps.iter();
+        let maps = maps.map(|(name, map)| (Kind::ConfigMap, name, &map.metadata));
+        let secrets = sources.secrets.iter();
+        let secrets = secrets.map(|(name, secret)| (Kind::Secret, name, &secret.metadata));
+        let all = maps.chain(secrets);
+        let all =
+            all.map(|(kind, name, meta)| ((kind, name.clone()), meta.resource_version.clone()));
+        SourceVersions(all.collect())
+    }
+}
+
 #[derive(Default)]
 pub struct VolumeUpdates {
     pub places: BTreeMap<String, VolumePath>,
@@ -53,7 +69,7 @@ impl VolumeUpdates {
         &mut self,
         pod: &Pod,
         paths: BTreeMap<String, VolumePath>,
-        sources: &Sources,
+        sources: &SourceVersions,
         watched: &ObjectVersionWatcher,
     ) {
         self.places = paths;
@@ -77,19 +93,10 @@ impl VolumeUpdates {
     }
 
     /// Records that the files match the API.
-    pub fn files_written(&mut self, pod: &Pod, sources: &Sources) {
+    pub fn files_written(&mut self, pod: &Pod, sources: &SourceVersions) {
         for follower in &mut self.followers {
             let (kind, _, name) = &follower.subscription.key;
-            let version = match kind {
-                Kind::ConfigMap => {
-                    let found = sources.config_maps.get(name);
-                    found.and_then(|o| o.metadata.resource_version.clone())
-                }
-                Kind::Secret => {
-                    let found = sources.secrets.get(name);
-                    found.and_then(|o| o.metadata.resource_version.clone())
-                }
-            };
+            let version = sources.0.get(&(*kind, name.clone())).cloned().flatten();
             follower.written = Some(version);
         }
         self.shown = Some(pod_metadata(pod));

@@ -30,7 +30,7 @@ pub fn failure(message: &str) -> Value {
 
 /// The error message; `None` for success. For clients that do not understand a `Status` here.
 pub fn error_message(status: &[u8]) -> Option<String> {
-    let status: Value = serde_json::from_slice(status).ok()?;
+    let status: &Value = &serde_json::from_slice(status).ok()?;
     let message = status["message"].as_str()?;
     (status["status"] != "Success").then(|| message.to_owned())
 }

@@ -149,7 +149,8 @@ impl Simulation {
                 format!("stop {container}")
             }
             Action::Kill { container, .. } => {
-                state.containers.get_mut(&container).unwrap().stop = StopProgress::Killed;
+                state.containers.get_mut(&container).unwrap().stop =
+                    StopProgress::Killed { at_ms: now_ms };
                 format!("kill {container}")
             }
             Action::RemoveContainer { container, attempt } => {

@@ -33,6 +33,20 @@ fn deletion_stops_then_kills_then_confirms() {
 }
 
 #[test]
+fn a_container_that_outlives_sigkill_goes_with_its_sandbox() {
+    let mut simulation = Simulation::new(json!({"containers": [{"name": "a"}]}));
+    simulation.settle();
+    simulation.take_actions();
+    simulation.delete(3);
+    for expected in ["stop a", "kill a"] {
+        simulation.now_ms = simulation.settle().unwrap();
+        assert_eq!(simulation.take_actions(), expected);
+    }
+    simulation.settle();
+    assert_eq!(simulation.take_actions(), "remove sandbox, clean, delete");
+}
+
+#[test]
 fn deletion_during_init_and_of_a_pod_that_never_ran() {
     let mut simulation =
         Simulation::new(json!({"initContainers": [{"name": "i"}], "containers": [{"name": "a"}]}));
@@ -204,7 +218,8 @@ mod properties {
                 simulation.settle();
                 for name in NAMES {
                     if simulation.state.containers[name].is_running() {
-                        prop_assert_eq!(simulation.state.containers[name].stop, StopProgress::Killed, "{}", name);
+                        let is_killed = matches!(simulation.state.containers[name].stop, StopProgress::Killed { .. });
+                        prop_assert!(is_killed, "{}", name);
                         simulation.exit_container(name, 137);
                     }
                 }

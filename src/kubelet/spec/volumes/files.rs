@@ -2,8 +2,10 @@
 
 use super::{ConfigError, File, VolumeSources};
 use crate::pod::state::containers;
+use crate::spec::budget::{Budget, INODE_BYTES, PAGE_BYTES};
 use crate::spec::env::{config_map, secret};
 use crate::spec::fields::{field, resource};
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Container, DownwardAPIVolumeFile, KeyToPath, Pod, Secret, Volume, VolumeProjection,
 };
@@ -90,14 +92,17 @@ pub fn plan(
     volume: &Volume,
     found: &VolumeSources,
 ) -> Result<Option<BTreeMap<String, File>>, ConfigError> {
-    let mut files = Files::default();
+    let mut files = Files {
+        by_path: BTreeMap::new(),
+        budget: &found.sources.budget,
+    };
     if let Some(source) = &volume.config_map {
         let usual = FileDefaults::new(source.default_mode, source.default_user);
         let optional = source.optional == Some(true);
         if let Some(map) = config_map(found.sources, &source.name, optional)? {
             let items = source.items.as_deref();
             files.add(
-                &map_data(map),
+                Data::ConfigMap(map),
                 items,
                 optional,
                 usual,
@@ -111,7 +116,7 @@ pub fn plan(
         if let Some(secret) = secret(found.sources, name, optional)? {
             let items = source.items.as_deref();
             files.add(
-                &secret_data(secret),
+                Data::Secret(secret),
                 items,
                 optional,
                 usual,
@@ -130,7 +135,7 @@ pub fn plan(
                 if let Some(map) = config_map(found.sources, &source.name, optional)? {
                     let items = source.items.as_deref();
                     files.add(
-                        &map_data(map),
+                        Data::ConfigMap(map),
                         items,
                         optional,
                         usual,
@@ -142,7 +147,7 @@ pub fn plan(
                 if let Some(secret) = secret(found.sources, &source.name, optional)? {
                     let items = source.items.as_deref();
                     let missing = missing_secret_key(&source.name);
-                    files.add(&secret_data(secret), items, optional, usual, &missing)?;
+                    files.add(Data::Secret(secret), items, optional, usual, &missing)?;
                 }
             } else if let Some(source) = &part.downward_api {
                 let items = source.items.as_deref().unwrap_or_default();
@@ -168,23 +173,42 @@ pub fn plan(
     } else {
         return Ok(None);
     }
-    Ok(Some(files.0))
+    Ok(Some(files.by_path))
 }
 
-fn map_data(map: &ConfigMap) -> BTreeMap<&str, &[u8]> {
-    let text = map
-        .data
-        .iter()
-        .flatten()
-        .map(|(k, v)| (k.as_str(), v.as_bytes()));
-    let binary = map.binary_data.iter().flatten();
-    text.chain(binary.map(|(k, v)| (k.as_str(), v.0.as_slice())))
-        .collect()
+/// An object whose keys become files.
+#[derive(Clone, Copy)]
+enum Data<'a> {
+    ConfigMap(&'a ConfigMap),
+    Secret(&'a Secret),
 }
 
-fn secret_data(secret: &Secret) -> BTreeMap<&str, &[u8]> {
-    let data = secret.data.iter().flatten();
-    data.map(|(k, v)| (k.as_str(), v.0.as_slice())).collect()
+type Keys<'a, V> = Option<&'a BTreeMap<String, V>>;
+
+impl<'a> Data<'a> {
+    fn maps(self) -> (Keys<'a, String>, Keys<'a, ByteString>) {
+        match self {
+            Data::ConfigMap(map) => (map.data.as_ref(), map.binary_data.as_ref()),
+            Data::Secret(secret) => (None, secret.data.as_ref()),
+        }
+    }
+
+    fn entries(self) -> impl Iterator<Item = (&'a String, &'a [u8])> {
+        let (text, binary) = self.maps();
+        let text = text.into_iter().flatten().map(|(k, v)| (k, v.as_bytes()));
+        text.chain(
+            binary
+                .into_iter()
+                .flatten()
+                .map(|(k, v)| (k, v.0.as_slice())),
+        )
+    }
+
+    fn get(self, key: &str) -> Option<&'a [u8]> {
+        let (text, binary) = self.maps();
+        let binary = binary.and_then(|map| map.get(key)).map(|v| v.0.as_slice());
+        binary.or_else(|| Some(text?.get(key)?.as_bytes()))
+    }
 }
 
 fn missing_key(name: &str) -> String {
@@ -195,21 +219,23 @@ fn missing_secret_key(name: &str) -> String {
     format!("references non-existent secret key in {name}")
 }
 
-#[derive(Default)]
-struct Files(BTreeMap<String, File>);
+struct Files<'a> {
+    by_path: BTreeMap<String, File>,
+    budget: &'a Budget,
+}
 
-impl Files {
+impl Files<'_> {
     fn add(
         &mut self,
-        data: &BTreeMap<&str, &[u8]>,
+        data: Data,
         items: Option<&[KeyToPath]>,
         optional: bool,
         usual: FileDefaults,
         missing: &str,
     ) -> Result<(), ConfigError> {
         let Some(items) = items.filter(|items| !items.is_empty()) else {
-            for (key, bytes) in data {
-                self.insert(key, bytes.to_vec(), usual)?;
+            for (key, bytes) in data.entries() {
+                self.insert(key, bytes, usual)?;
             }
             return Ok(());
         };
@@ -220,7 +246,7 @@ impl Files {
                         mode: item.mode.unwrap_or(usual.mode),
                         user: item.user.or(usual.user),
                     };
-                    self.insert(&item.path, bytes.to_vec(), own)?;
+                    self.insert(&item.path, bytes, own)?;
                 }
                 None if optional => {}
                 None => return Err(ConfigError(format!("{missing}: {}", item.key))),
@@ -251,7 +277,7 @@ impl Files {
                 mode: item.mode.unwrap_or(usual.mode),
                 user: item.user.or(usual.user),
             };
-            self.insert(&item.path, text.into_bytes(), own)?;
+            self.insert(&item.path, text.as_bytes(), own)?;
         }
         Ok(())
     }
@@ -279,12 +305,12 @@ impl Files {
             },
             user,
         };
-        self.insert(path, text.as_bytes().to_vec(), own)
+        self.insert(path, text.as_bytes(), own)
     }
 
     /// Adds a file. Its path must stay inside the volume: relative, without `..`, and not one of the writer's own
     /// names.
-    fn insert(&mut self, path: &str, bytes: Vec<u8>, own: FileDefaults) -> Result<(), ConfigError> {
+    fn insert(&mut self, path: &str, bytes: &[u8], own: FileDefaults) -> Result<(), ConfigError> {
         let bad = path.is_empty()
             || path.starts_with('/')
             || path.starts_with("..")
@@ -303,12 +329,15 @@ impl Files {
                 )));
             }
         };
+        let inodes = path.split('/').count().saturating_mul(INODE_BYTES);
+        self.budget
+            .charge(inodes.saturating_add(bytes.len().next_multiple_of(PAGE_BYTES)))?;
         let file = File {
-            bytes,
+            bytes: bytes.to_vec(),
             mode: own.mode.unsigned_abs() & 0o777,
             user,
         };
-        self.0.insert(path.to_string(), file);
+        self.by_path.insert(path.to_string(), file);
         Ok(())
     }
 }

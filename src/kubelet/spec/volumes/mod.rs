@@ -13,7 +13,7 @@ mod trust_bundles;
 pub use csi::{AccessMode, CsiVolume, SecretName, hexadecimal_hash};
 pub use files::{SourceKey, TokenRequirement, projected_sources, required_tokens};
 pub use nfs::NfsShare;
-pub use references::{referenced, referenced_by_volumes, volume_images};
+pub use references::{referenced, referenced_by_container, referenced_by_volumes, volume_images};
 pub use trust_bundles::{BundleQuery, trust_bundles};
 
 use super::{ConfigError, NodeInfo, Sources};
@@ -120,6 +120,16 @@ pub fn plan(pod: &Pod, volume: &Volume, found: &VolumeSources) -> Result<Plan, C
             volume.name
         ))),
     }
+}
+
+/// The memory that a volume takes without its files. A mount is copied into the namespace of every later pod.
+pub fn overhead_bytes(volume: &Volume) -> usize {
+    let medium = volume.empty_dir.as_ref().and_then(|e| e.medium.as_deref());
+    let is_mount = medium.is_some_and(|medium| !medium.is_empty())
+        || volume.nfs.is_some()
+        || volume.csi.is_some()
+        || volume.image.is_some();
+    if is_mount { 32 * 1024 } else { 4 * 1024 }
 }
 
 /// True for volumes with files from the API, which are updated while the pod runs.

@@ -1,6 +1,6 @@
 //! Finds the objects and images a pod refers to.
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Container, EnvFromSource, EnvVar, Pod};
 
 /// ConfigMaps and Secrets used by a pod's volumes, each list sorted.
 pub fn referenced_by_volumes(pod: &Pod) -> (Vec<String>, Vec<String>) {
@@ -25,10 +25,23 @@ pub fn referenced_by_volumes(pod: &Pod) -> (Vec<String>, Vec<String>) {
 pub fn referenced(pod: &Pod) -> (Vec<String>, Vec<String>) {
     let (mut maps, mut secrets) = referenced_by_volumes(pod);
     let debug = crate::pod::ephemeral::list(pod).map(|e| (&e.env_from, &e.env));
-    for (env_from, env) in crate::pod::state::containers(pod)
-        .map(|(_, c)| (&c.env_from, &c.env))
-        .chain(debug)
-    {
+    let others = crate::pod::state::containers(pod).map(|(_, c)| (&c.env_from, &c.env));
+    let (of_maps, of_secrets) = referenced_by_variables(others.chain(debug));
+    maps.extend(of_maps);
+    secrets.extend(of_secrets);
+    (sorted_unique(maps), sorted_unique(secrets))
+}
+
+/// ConfigMaps and Secrets used by one container's environment.
+pub fn referenced_by_container(container: &Container) -> (Vec<String>, Vec<String>) {
+    referenced_by_variables(std::iter::once((&container.env_from, &container.env)))
+}
+
+fn referenced_by_variables<'a>(
+    containers: impl Iterator<Item = (&'a Option<Vec<EnvFromSource>>, &'a Option<Vec<EnvVar>>)>,
+) -> (Vec<String>, Vec<String>) {
+    let (mut maps, mut secrets) = (Vec::new(), Vec::new());
+    for (env_from, env) in containers {
         for from in env_from.iter().flatten() {
             maps.extend(from.config_map_ref.iter().map(|c| c.name.clone()));
             secrets.extend(from.secret_ref.iter().map(|s| s.name.clone()));

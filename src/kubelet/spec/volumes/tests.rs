@@ -168,3 +168,15 @@ fn tokens_claims_and_owners() {
     assert_eq!(made(of_pod).unwrap(), share(&[], false));
     assert_eq!(made(claim("waits")).unwrap_err().0, "not bound");
 }
+
+#[test]
+fn files_are_charged_as_tmpfs_stores_them() {
+    let volume = |count: usize, directory: &str| {
+        let item = |n| json!({"key": "a", "path": format!("{directory}{n}")});
+        let items: Vec<_> = (0..count).map(item).collect();
+        made(json!({"name": "v", "configMap": {"name": "cm", "items": items}}))
+    };
+    assert!(volume(3000, "").is_ok());
+    assert!(volume(4000, "").unwrap_err().0.contains("16 MiB"));
+    assert!(volume(20, &"d/".repeat(1000)).is_err());
+}

@@ -8,7 +8,7 @@ mod mount_call;
 pub mod program;
 
 use super::helper::{self, Ended};
-use super::{VolumeError, create_dir, mount_table};
+use super::{VolumeError, create_dir, disk, mount_table};
 use crate::spec::volumes::NfsShare;
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const MODE: u32 = 0o700;
 
 /// Mounts the share at `path`, unless an earlier process has done that.
 pub fn mount(share: &NfsShare, path: &Path) -> Result<(), VolumeError> {
-    if mount_table::is_mount_point(path) {
+    if mount_table::is_mount_point(path).map_err(disk("look at", path))? {
         return Ok(());
     }
     create_dir(path, MODE)?;
