@@ -301,11 +301,12 @@ impl Worker {
         }
         crash::point(|| format!("before {name}"));
         match action {
-            Action::PrepareVolumes => self.prepare_volumes().await,
+            // Boxed, because these futures would enlarge every worker.
+            Action::PrepareVolumes => Box::pin(self.prepare_volumes()).await,
             Action::CreateSandbox => self.create_sandbox().await,
             Action::EnsureImage { container } => self.ensure_image(&container),
             Action::StartContainer { container, attempt } => {
-                self.start_container(&container, attempt).await;
+                Box::pin(self.start_container(&container, attempt)).await;
             }
             Action::BeginStop {
                 container,
