@@ -54,7 +54,7 @@ mod host;
 mod image;
 mod impersonation;
 mod ingress_args;
-pub mod json_path;
+
 mod kubeconfig;
 mod kustomize;
 mod label;

@@ -126,29 +126,21 @@ fn unsupported_field(field: &str, has_only_the_usual: bool) -> String {
 
 /// Splits at commas that are not escaped with a backslash.
 fn split_terms(text: &str) -> Vec<&str> {
-    let (mut parts, mut start, mut escaped) = (Vec::new(), 0, false);
-    for (at, c) in text.char_indices() {
-        match c {
-            _ if escaped => escaped = false,
-            '\\' => escaped = true,
-            ',' => {
-                parts.push(&text[start..at]);
-                start = at + 1;
-            }
-            _ => {}
-        }
-    }
-    parts.push(&text[start..]);
-    parts
+    let mut escaped = false;
+    let is_separator = |c: char| {
+        let separates = !escaped && c == ',';
+        escaped = !escaped && c == '\\';
+        separates
+    };
+    text.split(is_separator).collect()
 }
 
 fn split_term(part: &str) -> Option<(&str, bool, &str)> {
-    let at = part.find('=')?;
-    let value = part[at + 1..].strip_prefix('=').unwrap_or(&part[at + 1..]);
-    match part[..at].strip_suffix('!') {
+    let (field, value) = part.split_once('=')?;
+    match field.strip_suffix('!') {
         // `a!==b` parses as `a!=` with the value `=b`; upstream rejects the unescaped `=` below.
-        Some(field) => Some((field.trim(), false, &part[at + 1..])),
-        None => Some((part[..at].trim(), true, value)),
+        Some(field) => Some((field.trim(), false, value)),
+        None => Some((field.trim(), true, value.strip_prefix('=').unwrap_or(value))),
     }
 }
 

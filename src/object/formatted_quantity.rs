@@ -72,18 +72,19 @@ const UNIT: i128 = 1_000_000_000;
 /// Canonical form: no fraction, the largest possible suffix.
 impl fmt::Display for FormattedQuantity {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const SUFFIXES: [&str; 7] = ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
         let nano = self.quantity.nano;
         // As upstream, numbers below 1024 and fractions use decimal suffixes.
         if !self.binary || nano % UNIT != 0 || (nano / UNIT).abs() < 1024 {
             return self.quantity.fmt(out);
         }
-        let (mut amount, mut step) = (nano / UNIT, 0);
-        while amount % 1024 == 0 && step + 1 < SUFFIXES.len() {
-            amount /= 1024;
-            step += 1;
+        let (mut amount, mut suffix) = (nano / UNIT, "");
+        for larger in ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"] {
+            if amount % 1024 != 0 {
+                break;
+            }
+            (amount, suffix) = (amount / 1024, larger);
         }
-        write!(out, "{amount}{}", SUFFIXES[step])
+        write!(out, "{amount}{suffix}")
     }
 }
 

@@ -86,10 +86,15 @@ pub fn present(object: &Value, pointer: &str) -> bool {
 
 /// The names that lead to a field: `"spec"` or `["spec", "replicas"]`.
 pub trait FieldPath {
+    fn find(self, object: &Value) -> &Value;
     fn find_or_insert(self, object: &mut Value) -> &mut Value;
 }
 
 impl FieldPath for &str {
+    fn find(self, object: &Value) -> &Value {
+        &object[self]
+    }
+
     fn find_or_insert(self, object: &mut Value) -> &mut Value {
         if !object.is_object() {
             *object = Value::Object(Map::new());
@@ -102,14 +107,34 @@ impl FieldPath for &str {
 }
 
 impl FieldPath for &String {
+    fn find(self, object: &Value) -> &Value {
+        &object[self]
+    }
+
     fn find_or_insert(self, object: &mut Value) -> &mut Value {
         self.as_str().find_or_insert(object)
     }
 }
 
 impl<const N: usize> FieldPath for [&str; N] {
+    fn find(self, object: &Value) -> &Value {
+        self.into_iter().fold(object, |value, name| &value[name])
+    }
+
     fn find_or_insert(self, object: &mut Value) -> &mut Value {
         (self.into_iter()).fold(object, |value, name| name.find_or_insert(value))
+    }
+}
+
+/// Replaces `&value["a"]["b"]`, which the lint against indexing cannot tell from an assignment.
+pub trait Fields {
+    /// The field, or null if it is missing.
+    fn field(&self, path: impl FieldPath) -> &Value;
+}
+
+impl Fields for Value {
+    fn field(&self, path: impl FieldPath) -> &Value {
+        path.find(self)
     }
 }
 
@@ -128,6 +153,25 @@ impl FieldsMut for Value {
     fn field_mut(&mut self, path: impl FieldPath) -> &mut Value {
         path.find_or_insert(self)
     }
+}
+
+/// Estimates the memory of a value. Short values take up to a hundred times the bytes of their text.
+pub fn memory_bytes(value: &Value) -> usize {
+    /// A name, its hash and its place in the index.
+    const FIELD_BYTES: usize = 64;
+    /// The first allocation of a map has room for three fields.
+    const MAP_BYTES: usize = 256;
+    let inner = match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(memory_bytes).sum(),
+        Value::Object(fields) if !fields.is_empty() => {
+            let field =
+                |(name, value): (&String, _)| FIELD_BYTES + name.len() + memory_bytes(value);
+            MAP_BYTES + fields.iter().map(field).sum::<usize>()
+        }
+        _ => 0,
+    };
+    size_of::<Value>() + inner
 }
 
 /// Whether arrays and objects are nested more than `levels` deep. Stops at that depth.

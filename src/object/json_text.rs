@@ -38,8 +38,8 @@ pub fn until_quote(json: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut at = 0;
     loop {
         at += memchr::memchr2(b'"', b'\\', json.get(at..)?)?;
-        if json[at] == b'"' {
-            return Some((&json[..at], &json[at + 1..]));
+        if let (content, [b'"', rest @ ..]) = json.split_at_checked(at)? {
+            return Some((content, rest));
         }
         at += 2;
     }
@@ -57,7 +57,7 @@ fn from_field<'j>(object: &'j [u8], name: &str) -> Option<&'j [u8]> {
     let mut rest = after(object, b'{')?;
     loop {
         let key = value(rest)?;
-        rest = after(&rest.trim_ascii_start()[key.len()..], b':')?;
+        rest = after(rest.trim_ascii_start().get(key.len()..)?, b':')?;
         let is_escaped = || key.contains(&b'\\');
         let content = key.get(1..key.len() - 1)?;
         // An escaped key is longer than what it stands for.
@@ -69,7 +69,7 @@ fn from_field<'j>(object: &'j [u8], name: &str) -> Option<&'j [u8]> {
         if is_it {
             return Some(rest);
         }
-        rest = after(&rest.trim_ascii_start()[value(rest)?.len()..], b',')?;
+        rest = after(rest.trim_ascii_start().get(value(rest)?.len()..)?, b',')?;
     }
 }
 
@@ -89,7 +89,7 @@ fn value(json: &[u8]) -> Option<&[u8]> {
             json.iter().position(is_end).unwrap_or(json.len())
         }
     };
-    Some(&json[..end])
+    json.get(..end)
 }
 
 /// The position after the string that begins at `start`.

@@ -1,6 +1,7 @@
 //! Label selectors: equality, sets, existence and numeric comparison.
 
 use super::names::{check_label_value, check_qualified};
+use crate::json_fields::FieldsMut;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -146,7 +147,7 @@ impl LabelSelector {
             };
             let mut expression = json!({"key": key, "operator": operator});
             if !values.is_empty() {
-                expression["values"] = json!(values);
+                expression.set("values", json!(values));
             }
             if let Some(list) = selector
                 .entry("matchExpressions")

@@ -14,6 +14,7 @@ pub mod interner;
 pub mod ip_family;
 pub mod join_token;
 pub mod json_fields;
+pub mod json_path;
 pub mod json_text;
 pub mod names;
 pub mod node_selector;
@@ -32,3 +33,6 @@ pub mod yaml;
 
 mod field_selector;
 mod label_selector;
+
+#[cfg(test)]
+mod any_text_tests;

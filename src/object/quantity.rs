@@ -32,11 +32,8 @@ impl Quantity {
         if text.len() > TEXT_LENGTH_MAX {
             return Err(format!("must be no more than {TEXT_LENGTH_MAX} bytes"));
         }
-        let (negative, rest) = match text.as_bytes().first() {
-            Some(b'-') => (true, &text[1..]),
-            Some(b'+') => (false, &text[1..]),
-            _ => (false, text),
-        };
+        let negative = text.starts_with('-');
+        let rest = text.strip_prefix(['+', '-']).unwrap_or(text);
         let end = rest
             .find(|c: char| !c.is_ascii_digit() && c != '.')
             .unwrap_or(rest.len());
@@ -150,16 +147,17 @@ fn parse_suffix(suffix: &str) -> Result<(u32, i32), String> {
 /// Canonical decimal form: no fraction, the largest possible suffix.
 impl fmt::Display for Quantity {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const SUFFIXES: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
         if self.nano == 0 {
             return out.write_str("0");
         }
-        let (mut amount, mut step) = (self.nano, 0);
-        while amount % 1000 == 0 && step + 1 < SUFFIXES.len() {
-            amount /= 1000;
-            step += 1;
+        let (mut amount, mut suffix) = (self.nano, "n");
+        for larger in ["u", "m", "", "k", "M", "G", "T", "P", "E"] {
+            if amount % 1000 != 0 {
+                break;
+            }
+            (amount, suffix) = (amount / 1000, larger);
         }
-        write!(out, "{amount}{}", SUFFIXES[step])
+        write!(out, "{amount}{suffix}")
     }
 }
 

@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/policy/resource-quotas/>
 
 use super::formatted_quantity::FormattedQuantity;
-use super::json_fields::{integer, list, map, present, text};
+use super::json_fields::{Fields, FieldsMut, integer, list, map, present, text};
 use super::selector::LabelSelector;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -107,7 +107,7 @@ pub fn usage(group: &str, plural: &str, object: &Value, now: i64) -> ResourceAmo
     match plural {
         "pods" if !is_finished(object, now) => add_pod_usage(object, &mut amounts),
         "persistentvolumeclaims" => {
-            let request = amount(&object["spec"]["resources"]["requests"]["storage"]);
+            let request = amount(object.field(["spec", "resources", "requests", "storage"]));
             let class = text(object, "/spec/storageClassName");
             if let Some(request) = request {
                 amounts.insert("requests.storage".into(), request);
@@ -128,7 +128,7 @@ pub fn usage(group: &str, plural: &str, object: &Value, now: i64) -> ResourceAmo
                     .count()
             };
             let kind = text(object, "/spec/type");
-            let unallocated = object["spec"]["allocateLoadBalancerNodePorts"] == false;
+            let unallocated = *object.field(["spec", "allocateLoadBalancerNodePorts"]) == false;
             let node_ports = match kind {
                 "LoadBalancer" if unallocated => named(),
                 "NodePort" | "LoadBalancer" => ports.len(),
@@ -159,7 +159,9 @@ fn is_finished(pod: &Value, now: i64) -> bool {
         return true;
     }
     let deleted = super::time::unix_seconds(text(pod, "/metadata/deletionTimestamp"));
-    let grace = pod["metadata"]["deletionGracePeriodSeconds"].as_i64();
+    let grace = pod
+        .field(["metadata", "deletionGracePeriodSeconds"])
+        .as_i64();
     match (deleted, grace) {
         (Some(deleted), Some(grace)) => now > deleted.saturating_add(grace),
         _ => false,
@@ -270,7 +272,8 @@ fn in_scope(quota: &Value, group: &str, plural: &str, object: &Value) -> bool {
 }
 
 fn scope_matches(requirement: &Value, pod: &Value) -> bool {
-    let ends = pod["spec"]["activeDeadlineSeconds"]
+    let ends = pod
+        .field(["spec", "activeDeadlineSeconds"])
         .as_i64()
         .is_some_and(|n| n >= 0);
     let best_effort = text(pod, "/status/qosClass") == "BestEffort";
@@ -286,11 +289,11 @@ fn scope_matches(requirement: &Value, pod: &Value) -> bool {
                 labels.insert("PriorityClass".to_owned(), class.to_owned());
             }
             let mut expression = requirement.clone();
-            expression["key"] = "PriorityClass".into();
+            expression.set("key", "PriorityClass");
             LabelSelector::from_json(&json!({"matchExpressions": [expression]}))
                 .is_ok_and(|selector| selector.matches(&labels))
         }
-        "CrossNamespacePodAffinity" => selects_other_namespaces(&pod["spec"]["affinity"]),
+        "CrossNamespacePodAffinity" => selects_other_namespaces(pod.field(["spec", "affinity"])),
         _ => false,
     }
 }
@@ -316,7 +319,8 @@ pub fn missing_resources<'a>(
     pod: &Value,
     names: impl Iterator<Item = &'a String>,
 ) -> Option<String> {
-    let own = |side: &str, resource: &str| !pod["spec"]["resources"][side][resource].is_null();
+    let own =
+        |side: &str, resource: &str| !pod.field(["spec", "resources", side, resource]).is_null();
     let mut missing: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for name in names.filter(|name| COMPUTE_RESOURCES.contains(&name.as_str())) {
         let (side, resource) = name.split_once('.').unwrap_or(("requests", name));
@@ -325,7 +329,7 @@ pub fn missing_resources<'a>(
         }
         for group in ["/spec/containers", "/spec/initContainers"] {
             for container in list(pod, group) {
-                if container["resources"][side][resource].is_null() {
+                if container.field(["resources", side, resource]).is_null() {
                     missing
                         .entry(name)
                         .or_default()

@@ -7,7 +7,8 @@ use sha2::{Digest, Sha256};
 /// The hash of a kind that is stored in this version, as upstream computes it.
 pub fn hash(group: &str, version: &str, kind: &str) -> String {
     let identity = format!("{group}/{version}/{kind}");
-    STANDARD.encode(&Sha256::digest(identity)[..8])
+    let digest: [u8; 32] = Sha256::digest(identity).into();
+    STANDARD.encode(&digest[..8])
 }
 
 #[cfg(test)]

@@ -25,6 +25,12 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, TextError> {
     }
 }
 
+/// Splits before the first character that does not match.
+pub fn split_while(text: &str, matches: impl Fn(char) -> bool) -> (&str, &str) {
+    let rest = text.trim_start_matches(matches);
+    (text.strip_suffix(rest).unwrap_or_default(), rest)
+}
+
 /// Whether the bytes start with a byte order mark.
 pub fn has_byte_order_mark(bytes: &[u8]) -> bool {
     matches!(

@@ -1,9 +1,9 @@
 //! `-o custom-columns`: a table whose columns are JSONPath expressions.
 //! <https://kubernetes.io/docs/reference/kubectl/#custom-columns>
 
-use crate::cli::json_path::{Template, go_text};
 use crate::cli::print::object_format::{FormatError, read_template};
 use crate::cli::print::table::render;
+use crate::object::json_path::{Template, go_text};
 use serde_json::Value;
 
 /// The table's columns: headers with the paths of their values.

@@ -1,6 +1,6 @@
 //! `--sort-by`: sorts objects by a field. Numbers and quantities (`100m`, `1Gi`) count by value, as in kubectl.
 
-use crate::cli::json_path::Template;
+use crate::object::json_path::Template;
 use crate::object::quantity::Quantity;
 use serde_json::Value;
 use std::cmp::Ordering;

@@ -1,9 +1,9 @@
 //! The formats of `-o` in which verbs print objects: name, yaml, json and JSONPath templates.
 
 use super::{document, output};
-use crate::cli::json_path::Template;
 use crate::cli::manifest::read_file;
-use serde_json::Value;
+use crate::object::json_path::{Template, escape_html};
+use serde_json::{Value, json};
 use std::io::IsTerminal;
 use std::path::Path;
 
@@ -73,7 +73,7 @@ impl ObjectFormat {
             ObjectFormat::Yaml => document::yaml(object)?,
             ObjectFormat::Json => document::json(object)?,
             ObjectFormat::JsonPath(format) => format.run(Template::text, object)?,
-            ObjectFormat::JsonPathAsJson(format) => format.run(Template::json, object)?,
+            ObjectFormat::JsonPathAsJson(format) => format.run(results_as_json, object)?,
         })
     }
 
@@ -119,6 +119,16 @@ impl TemplateFormat {
     }
 }
 
+/// The selected values as JSON: a list for each part of the template.
+fn results_as_json(template: &Template, object: &Value) -> Result<String, String> {
+    let mut output = String::new();
+    for values in template.results(object)? {
+        let list = document::json(&json!(values)).map_err(|error| error.to_string())?;
+        output.push_str(&escape_html(&list));
+    }
+    Ok(output)
+}
+
 /// Reads the file of `jsonpath-file=` or `custom-columns-file=`.
 pub fn read_template(path: &str) -> Result<String, FormatError> {
     if path.is_empty() {
@@ -132,7 +142,6 @@ pub fn read_template(path: &str) -> Result<String, FormatError> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn objects_are_printed_in_each_format() {
@@ -177,6 +186,16 @@ mod tests {
         assert!(
             error.ends_with("array index out of bounds: index 0, length 0"),
             "{error}"
+        );
+    }
+
+    #[test]
+    fn selected_values_become_json() {
+        let path = Template::parse("{.items[*].n}").unwrap();
+        let list = json!({"items": [{"n": 3}, {"n": 10}]});
+        assert_eq!(
+            results_as_json(&path, &list).unwrap(),
+            "[\n    3,\n    10\n]\n"
         );
     }
 }

@@ -1,7 +1,7 @@
 //! Parses `wait --for`, and checks whether an object meets the condition.
 
-use crate::cli::json_path::{Template, go_text};
 use crate::object::json_fields::{integer, list, text};
+use crate::object::json_path::{Template, go_text};
 use serde_json::Value;
 
 #[derive(Debug, Clone, PartialEq)]

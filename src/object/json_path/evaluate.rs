@@ -6,16 +6,17 @@ use super::text::{go_text, go_type};
 use serde_json::Value;
 use std::cmp::Ordering;
 
-/// Most values that one evaluation may visit, because nested ranges and `..` multiply. 5000 pods have about a million.
-const VALUES_MAX: usize = 4_000_000;
+/// Deepest nesting of ranges, which are evaluated by recursion.
+const RANGES_MAX: usize = 64;
+/// Bytes of text that count as one visited value.
+const BYTES_PER_VISIT: usize = 64;
 
 pub type Values<'a> = Vec<&'a Value>;
 
-#[derive(Default)]
 pub struct Evaluation<'a> {
     /// One list of values for each action.
-    pub results: Vec<Values<'a>>,
-    visited: usize,
+    results: Vec<Values<'a>>,
+    visits_left: usize,
     /// How many ranges are open.
     ranges: usize,
     /// The latest `end`; what follows a range continues behind it.
@@ -23,8 +24,24 @@ pub struct Evaluation<'a> {
 }
 
 impl<'a> Evaluation<'a> {
+    /// Returns one list of values for each action.
+    pub fn of(
+        actions: &'a [Action],
+        object: &'a Value,
+        visits_max: usize,
+    ) -> Result<Vec<Values<'a>>, String> {
+        let mut evaluation = Evaluation {
+            results: Vec::new(),
+            visits_left: visits_max,
+            ranges: 0,
+            last_end: 0,
+        };
+        evaluation.run(actions, 0, &[object])?;
+        Ok(evaluation.results)
+    }
+
     /// Evaluates the actions from `start` on, up to the `end` of the current range.
-    pub fn run(
+    fn run(
         &mut self,
         actions: &'a [Action],
         start: usize,
@@ -41,6 +58,11 @@ impl<'a> Evaluation<'a> {
             if !action.contains(&Step::Range) {
                 self.results.push(found);
                 continue;
+            }
+            if self.ranges == RANGES_MAX {
+                return Err(format!(
+                    "ranges are nested more than {RANGES_MAX} levels deep"
+                ));
             }
             self.ranges += 1;
             if found.is_empty() {
@@ -59,8 +81,8 @@ impl<'a> Evaluation<'a> {
     }
 
     fn visit(&mut self, values: usize) -> Result<(), String> {
-        self.visited += values;
-        if self.visited > VALUES_MAX {
+        self.visits_left = self.visits_left.saturating_sub(values);
+        if self.visits_left == 0 {
             return Err("the template selects too many values".to_owned());
         }
         Ok(())
@@ -68,6 +90,7 @@ impl<'a> Evaluation<'a> {
 
     fn action(&mut self, action: &'a [Step], input: Values<'a>) -> Result<Values<'a>, String> {
         let mut values = input;
+        self.visit(values.len().max(1))?;
         for step in action {
             values = self.step(step, values)?;
             self.visit(values.len() + 1)?;
@@ -80,7 +103,10 @@ impl<'a> Evaluation<'a> {
             Step::Text(text) => vec![text],
             Step::Literal(value) => input.iter().map(|_| value).collect(),
             Step::Field(name) => input.iter().filter_map(|value| value.get(name)).collect(),
-            Step::Wildcard => input.into_iter().flat_map(children).collect(),
+            Step::Wildcard => {
+                self.check_children(&input)?;
+                input.into_iter().flat_map(children).collect()
+            }
             Step::Recursive => {
                 let mut found = Vec::new();
                 for value in input {
@@ -88,7 +114,12 @@ impl<'a> Evaluation<'a> {
                 }
                 found
             }
-            Step::Slice(slice) => select(slice, &input)?,
+            Step::Slice(slice) => {
+                if !slice.single {
+                    self.check_children(&input)?;
+                }
+                select(slice, &input)?
+            }
             Step::Union(members) => {
                 let mut found = Vec::new();
                 for member in members {
@@ -106,6 +137,17 @@ impl<'a> Evaluation<'a> {
         })
     }
 
+    /// Fails before the children of the values are collected if they are too many. A union can select a list many times.
+    fn check_children(&mut self, values: &[&Value]) -> Result<(), String> {
+        let counts = values.iter().map(|value| match value {
+            Value::Array(items) => items.len(),
+            Value::Object(fields) => fields.len(),
+            _ => 0,
+        });
+        let count = counts.fold(0, usize::saturating_add);
+        self.visit(if count < self.visits_left { 0 } else { count })
+    }
+
     /// Collects a value and all values in it, except numbers, truth values and whatever is empty.
     fn descend(&mut self, value: &'a Value, found: &mut Values<'a>) -> Result<(), String> {
         self.visit(1)?;
@@ -121,12 +163,17 @@ impl<'a> Evaluation<'a> {
     fn filter(&mut self, filter: &'a Filter, input: &[&'a Value]) -> Result<Values<'a>, String> {
         let mut found = Vec::new();
         for value in input {
-            let items = value.as_array().ok_or_else(|| {
+            let Some(items) = value.as_array() else {
                 let value = go_text(value);
-                format!("{value} is not array or slice and cannot be filtered")
-            })?;
+                self.visit(value.len() / BYTES_PER_VISIT)?;
+                return Err(format!(
+                    "{value} is not array or slice and cannot be filtered"
+                ));
+            };
             for item in items {
                 let left = self.action(&filter.left, vec![item]);
+                // The limit ends the evaluation, unlike other errors of the left side.
+                self.visit(0)?;
                 let Some((operator, right)) = &filter.comparison else {
                     // A path that does not fit the item counts as present, as in kubectl.
                     if left.map_or(true, |values| !values.is_empty()) {
@@ -139,6 +186,8 @@ impl<'a> Evaluation<'a> {
                     continue;
                 }
                 let right = self.action(right, vec![item])?;
+                let text = left.first().and_then(|left| left.as_str());
+                self.visit(text.map_or(0, str::len) / BYTES_PER_VISIT)?;
                 match (left.as_slice(), right.as_slice()) {
                     ([left], [right]) if compare(left, operator, right)? => found.push(item),
                     (_, []) | ([_], [_]) => {}
@@ -202,7 +251,13 @@ fn select<'a>(slice: &Slice, input: &[&'a Value]) -> Result<Values<'a>, String> 
         let step = usize::try_from(step).ok().filter(|step| *step > 0);
         let step = step.ok_or("step must be > 0")?;
         let bounds = usize::try_from(from).unwrap_or(0)..usize::try_from(to).unwrap_or(0);
-        found.extend(items[bounds].iter().step_by(step));
+        found.extend(
+            items
+                .iter()
+                .take(bounds.end)
+                .skip(bounds.start)
+                .step_by(step),
+        );
     }
     Ok(found)
 }

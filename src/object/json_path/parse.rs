@@ -175,32 +175,26 @@ fn word(text: &str) -> (Step, &str) {
 
 fn number(text: &str) -> Result<(Step, &str), String> {
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
-    let end = digits.find(|letter: char| letter != '.' && !letter.is_ascii_digit());
-    let rest = &digits[end.unwrap_or(digits.len())..];
-    let number = &text[..text.len() - rest.len()];
+    let rest = digits.trim_start_matches(|letter: char| letter == '.' || letter.is_ascii_digit());
+    let number = text.strip_suffix(rest).unwrap_or(text);
     let whole = number.parse::<i64>().ok().map(Number::from);
     let parsed = whole.or_else(|| number.parse().ok().and_then(Number::from_f64));
     let parsed = parsed.ok_or_else(|| format!("cannot parse number {number}"))?;
     Ok((Step::Literal(Value::Number(parsed)), rest))
 }
 
-/// Position of the closing quote. As in kubectl, a quote after a backslash never closes.
-fn closing_quote(text: &str, quote: char) -> Option<usize> {
+/// Splits at the closing quote. As in kubectl, a quote after a backslash never closes.
+fn split_at_quote(text: &str, quote: char) -> Option<(&str, &str)> {
     let mut before = None;
-    text.char_indices().find_map(|(index, letter)| {
-        let closes = letter == quote && before != Some('\\');
-        before = Some(letter);
-        closes.then_some(index)
-    })
+    text.split_once(|letter| before.replace(letter) != Some('\\') && letter == quote)
 }
 
 fn quoted(text: &str, quote: char) -> Result<(Step, &str), String> {
-    let end = closing_quote(text, quote).filter(|end| !text[..*end].contains('\n'));
-    let end = end.ok_or("unterminated quoted string")?;
-    let inside = &text[..end];
+    let parts = split_at_quote(text, quote).filter(|(inside, _)| !inside.contains('\n'));
+    let (inside, rest) = parts.ok_or("unterminated quoted string")?;
     let unescaped = unescape(inside, quote)
         .ok_or_else(|| format!("unquote string {quote}{inside}{quote} error invalid syntax"))?;
-    Ok((Step::Text(json!(unescaped)), &text[end + 1..]))
+    Ok((Step::Text(json!(unescaped)), rest))
 }
 
 /// Resolves Go's escape sequences.
@@ -236,14 +230,14 @@ fn unescape(text: &str, quote: char) -> Option<String> {
                 continue;
             }
         };
-        let code = rest.get(..digits)?;
+        let (code, after) = rest.split_at_checked(digits)?;
         // `from_str_radix` would accept a sign.
         let code = code
             .chars()
             .all(|digit| digit.is_digit(radix))
             .then_some(code)?;
         plain.push(char::from_u32(u32::from_str_radix(code, radix).ok()?)?);
-        rest = &rest[digits..];
+        rest = after;
     }
     plain.push_str(rest);
     Some(plain)
@@ -251,10 +245,10 @@ fn unescape(text: &str, quote: char) -> Option<String> {
 
 /// Parses what follows a `[`: a union, a quoted name or a slice.
 fn bracket(text: &str, depth: usize) -> Result<(Vec<Step>, &str), String> {
-    let end = text.find([']', '\n']);
-    let end = end.filter(|end| text[*end..].starts_with(']'));
-    let end = end.ok_or("unterminated array")?;
-    let (inside, rest) = (&text[..end], &text[end + 1..]);
+    let parts = text
+        .split_once(']')
+        .filter(|(inside, _)| !inside.contains('\n'));
+    let (inside, rest) = parts.ok_or("unterminated array")?;
     if inside.contains(',') {
         let members = inside
             .split(',')
@@ -287,13 +281,13 @@ fn slice(text: &str) -> Result<Slice, String> {
     let mut count = 0;
     for part in text.split(':') {
         let digits = part.strip_prefix('-').unwrap_or(part);
-        if count == numbers.len() || !digits.chars().all(|digit| digit.is_ascii_digit()) {
+        let place = numbers.get_mut(count).ok_or_else(invalid)?;
+        if !digits.chars().all(|digit| digit.is_ascii_digit()) {
             return Err(invalid());
         }
         if !part.is_empty() {
             let number = part.parse();
-            numbers[count] =
-                Some(number.map_err(|_| format!("array index {part} is not a number"))?);
+            *place = Some(number.map_err(|_| format!("array index {part} is not a number"))?);
         }
         count += 1;
     }
@@ -308,8 +302,7 @@ fn slice(text: &str) -> Result<Slice, String> {
 
 /// Parses what follows a `[?(`.
 fn filter(text: &str, depth: usize) -> Result<(Step, &str), String> {
-    let end = filter_end(text).ok_or("unterminated filter")?;
-    let (inside, rest) = (&text[..end], &text[end + 1..]);
+    let (inside, rest) = split_filter(text).ok_or("unterminated filter")?;
     let rest = rest.strip_prefix(']').ok_or("unclosed array expect ]")?;
     let is_sign = |letter: char| matches!(letter, '!' | '<' | '>' | '=');
     let sides = inside
@@ -334,16 +327,18 @@ fn filter(text: &str, depth: usize) -> Result<(Step, &str), String> {
     Ok((Step::Filter(filter), rest))
 }
 
-/// Position of the first `)` outside of the first quoted text.
-fn filter_end(text: &str) -> Option<usize> {
-    let open = text.find(['"', '\'', ')', '\n'])?;
-    let quote = text[open..].chars().next()?;
-    match quote {
-        ')' => return Some(open),
-        '\n' => return None,
-        _ => {}
-    }
-    let after = open + 1 + closing_quote(&text[open + 1..], quote)? + 1;
-    let end = after + text[after..].find(')')?;
-    (!text[..end].contains('\n')).then_some(end)
+/// Splits at the first `)` outside of the first quoted text.
+fn split_filter(text: &str) -> Option<(&str, &str)> {
+    let mut letters = text.chars();
+    let rest = match letters.find(|letter| matches!(letter, '"' | '\'' | ')'))? {
+        ')' => letters.as_str(),
+        quote => {
+            split_at_quote(letters.as_str(), quote)?
+                .1
+                .split_once(')')?
+                .1
+        }
+    };
+    let inside = text.strip_suffix(rest)?.strip_suffix(')')?;
+    (!inside.contains('\n')).then_some((inside, rest))
 }

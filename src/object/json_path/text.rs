@@ -1,6 +1,6 @@
 //! Values as text, as Go prints them.
 
-use crate::object::yaml::sorted;
+use crate::yaml::sorted;
 use serde_json::Value;
 
 /// A value in a template's output: null, lists and maps as JSON on one line.

@@ -8,10 +8,12 @@ mod evaluate;
 mod parse;
 mod text;
 
-use crate::cli::print::document;
 use evaluate::{Evaluation, Values};
-use serde_json::{Value, json};
-pub use text::go_text;
+use serde_json::Value;
+pub use text::{escape_html, go_text};
+
+/// Most values that a template may visit, because nested ranges and `..` multiply. 5000 pods have about a million.
+const VISITS_MAX: usize = 4_000_000;
 
 /// A parsed template.
 #[derive(Debug, Clone, PartialEq)]
@@ -39,10 +41,18 @@ impl Template {
     }
 
     /// The values that each part of the template selects.
-    fn results<'a>(&'a self, object: &'a Value) -> Result<Vec<Values<'a>>, String> {
-        let mut evaluation = Evaluation::default();
-        evaluation.run(&self.0, 0, &[object])?;
-        Ok(evaluation.results)
+    pub fn results<'a>(&'a self, object: &'a Value) -> Result<Vec<Values<'a>>, String> {
+        Evaluation::of(&self.0, object, VISITS_MAX)
+    }
+
+    /// The first value that the template selects. Fails if it has to visit more than `visits_max` values.
+    pub fn first<'a>(
+        &'a self,
+        object: &'a Value,
+        visits_max: usize,
+    ) -> Result<Option<&'a Value>, String> {
+        let results = Evaluation::of(&self.0, object, visits_max)?;
+        Ok(results.first().and_then(|values| values.first().copied()))
     }
 
     /// All values that the template selects.
@@ -56,16 +66,6 @@ impl Template {
         for values in self.results(object)? {
             let texts: Vec<String> = values.into_iter().map(text::template_text).collect();
             output.push_str(&texts.join(" "));
-        }
-        Ok(output)
-    }
-
-    /// The selected values as JSON: a list for each part of the template.
-    pub fn json(&self, object: &Value) -> Result<String, String> {
-        let mut output = String::new();
-        for values in self.results(object)? {
-            let list = document::json(&json!(values)).map_err(|error| error.to_string())?;
-            output.push_str(&text::escape_html(&list));
         }
         Ok(output)
     }

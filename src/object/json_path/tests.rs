@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 use super::*;
 use proptest::prelude::*;
-use std::time::{Duration, Instant};
+use serde_json::json;
 
 fn list() -> Value {
     json!({"kind": "List", "items": [
@@ -132,31 +132,33 @@ fn single_paths_need_no_braces() {
 }
 
 #[test]
-fn selected_values_become_json() {
-    let path = Template::parse("{.items[*].n}").unwrap();
-    assert_eq!(path.json(&list()).unwrap(), "[\n    3,\n    10\n]\n");
-}
-
-#[test]
 fn multiplying_templates_end() {
-    let started = Instant::now();
-    let template = format!("{{{}}}", "..[*]".repeat(40));
-    let _ = Template::parse(&template)
-        .unwrap()
-        .text(&json!([[[[[[[[[1]]]]]]]]]));
-    let template = "{range .items[*]}".repeat(400);
-    let _ = Template::parse(&template).unwrap().text(&list());
-    assert!(started.elapsed() < Duration::from_secs(10));
+    let too_many = "the template selects too many values";
+    let copies = format!("[{}0]", "0,".repeat(3000));
+    let object = json!({"a": [vec![0; 100_000]]});
+    for (template, expected) in [
+        (format!("{{.a{copies}[*]}}"), too_many),
+        (format!("{{.a{copies}.*}}"), too_many),
+        (format!("{{.a{copies}..x}}"), too_many),
+        (format!("{{.a{copies}[?(@.x)]}}"), too_many),
+        (
+            "{range @}".repeat(7000),
+            "ranges are nested more than 64 levels deep",
+        ),
+    ] {
+        let template = Template::parse(&template).unwrap();
+        assert_eq!(template.first(&object, 50_000), Err(expected.to_owned()));
+    }
 }
 
 proptest! {
     #[test]
     fn any_text_is_parsed_or_refused(
-        text in "(\\{|\\}|range|end|\\.\\.|\\[\\?\\(|\\)\\]|[a.,\\[\\]'\"()@=<*$\\\\0:\n-]| |é){0,24}|.{0,12}"
+        text in "(\\{|\\}|range|end|\\.\\.|\\[\\?\\(|\\)\\]|[a.,\\[\\]'\"()@=<*$\\\\0:\n-]| |é){0,24}|\\PC*"
     ) {
         if let Ok(template) = Template::parse(&text) {
             let _ = template.text(&list());
-            let _ = template.json(&list());
+
         }
         let _ = Template::parse_path(&text);
     }
