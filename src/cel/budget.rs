@@ -1,4 +1,6 @@
-//! Upstream's limits on the estimated costs of rules.
+//! Upstream's limits on the estimated costs of rules, and our limit on compiling.
+
+use std::cell::Cell;
 
 /// The estimated cost that a single rule may have, times how often it runs.
 pub const RULE_COST_MAX: u64 = 10_000_000;
@@ -24,4 +26,33 @@ pub fn over_budget(name: &str, cost: u64, limit: u64) -> Option<String> {
     Some(format!(
         "{name} exceeds budget by factor of {factor} (try simplifying the rule, or adding maxItems, maxProperties, and maxLength where arrays, maps, and strings are declared)"
     ))
+}
+
+/// Steps that compiling one definition or policy may take. They last a second or two, and a step keeps about one byte.
+const COMPILE_STEPS_MAX: usize = 32 << 20;
+/// The steps of a node of a syntax tree.
+pub(crate) const NODE_STEPS: usize = 200;
+/// The steps of a byte of an expression, a regular expression or an error.
+pub(crate) const BYTE_STEPS: usize = 8;
+
+/// Limits the time and memory for compiling the expressions and regular expressions of one definition or policy. Upstream
+/// limits only each expression.
+#[derive(Debug, Default)]
+pub struct CompileBudget(Cell<usize>);
+
+impl CompileBudget {
+    /// Estimates the memory of what was compiled.
+    pub fn bytes(&self) -> usize {
+        self.0.get().min(COMPILE_STEPS_MAX)
+    }
+
+    pub(crate) fn spend(&self, steps: usize) -> Result<(), String> {
+        self.0.set(self.0.get().saturating_add(steps));
+        if self.0.get() > COMPILE_STEPS_MAX {
+            return Err(format!(
+                "the expressions and patterns of this object exceed the limit of {COMPILE_STEPS_MAX} steps for compiling"
+            ));
+        }
+        Ok(())
+    }
 }

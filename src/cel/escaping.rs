@@ -13,7 +13,7 @@ const ESCAPES: [(&str, &str); 4] = [
 
 /// The name of a property in expressions, or `None` if it has characters that cannot be escaped.
 pub fn escape(name: &str) -> Option<Cow<'_, str>> {
-    if name.is_empty() || name.as_bytes()[0].is_ascii_digit() {
+    if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
         return None;
     }
     if !name
@@ -28,19 +28,10 @@ pub fn escape(name: &str) -> Option<Cow<'_, str>> {
     if !ESCAPES.iter().any(|(text, _)| name.contains(text)) {
         return Some(name.into());
     }
-    let mut escaped = String::new();
-    let mut rest = name;
-    while let Some(next) = rest.chars().next() {
-        let escape = ESCAPES.iter().find(|(text, _)| rest.starts_with(text));
-        if let Some((text, word)) = escape {
-            escaped = escaped + "__" + word + "__";
-            rest = &rest[text.len()..];
-        } else {
-            escaped.push(next);
-            rest = &rest[1..];
-        }
-    }
-    Some(escaped.into())
+    // Underscores come first, because the other escapes add some.
+    let escape =
+        |name: String, (text, word): &(&str, &str)| name.replace(text, &format!("__{word}__"));
+    Some(ESCAPES.iter().fold(name.to_owned(), escape).into())
 }
 
 /// The property that a name in an expression means, or `None` if no property is escaped to it. Reserved words may stand
@@ -59,20 +50,21 @@ pub fn unescape(written: &str) -> Option<Cow<'_, str>> {
     }
     let mut name = String::new();
     let mut rest = written;
-    while let Some((start, word)) = next_escape(rest) {
-        let (text, _) = ESCAPES.iter().find(|(_, other)| *other == word)?;
-        name = name + &rest[..start] + text;
-        rest = &rest[start + word.len() + 4..];
+    while let Some(character) = rest.chars().next() {
+        let escape = ESCAPES.iter().find_map(|(text, word)| {
+            let after = rest
+                .strip_prefix("__")?
+                .strip_prefix(word)?
+                .strip_prefix("__")?;
+            Some((text, after))
+        });
+        if let Some((text, after)) = escape {
+            name.push_str(text);
+            rest = after;
+        } else {
+            name.push(character);
+            rest = rest.strip_prefix(character)?;
+        }
     }
-    name.push_str(rest);
     (escape(&name)? == written).then_some(name.into())
-}
-
-/// Finds `__word__`, and returns its place and the word.
-fn next_escape(text: &str) -> Option<(usize, &str)> {
-    let starts = (0..text.len()).filter(|start| text[*start..].starts_with("__"));
-    starts.into_iter().find_map(|start| {
-        let (word, _) = text[start + 2..].split_once("__")?;
-        (!word.is_empty() && !word.contains('_')).then_some((start, word))
-    })
 }

@@ -4,7 +4,7 @@
 //! let ty = Type::from_schema(&schema, is_resource_root)?;      // None: expressions cannot see such values
 //! let rule = Program::rule("self.min <= self.max", &ty, OldSelf::Required)?;  // Err: "compilation failed: ERROR: …"
 //! over_budget("estimated rule cost", rule.max_cost() * cardinality, RULE_COST_MAX)  // Some: "… exceeds budget by factor of …"
-//! let Evaluation { result, cost } = rule.is_satisfied(&object, old_object);   // Ok(bool), or a fault such as "no such key: min"
+//! let Evaluation { result, .. } = rule.is_satisfied(&object, old_object);   // Ok(bool), or a fault such as "no such key: min"
 //! ```
 //!
 //! [`admission`] has the expressions of webhooks and policies, which see several variables.
@@ -25,7 +25,7 @@ mod program;
 mod schema_type;
 mod syntax;
 
-pub use budget::{OBJECT_COST_MAX, RULE_COST_MAX, SCHEMA_COST_MAX, over_budget};
+pub use budget::{CompileBudget, OBJECT_COST_MAX, RULE_COST_MAX, SCHEMA_COST_MAX, over_budget};
 pub use library::authorization::{
     AccessRequest, AccessTarget, Authorizer, Decision, ResourceAccess, ServiceAccount,
 };

@@ -1,5 +1,6 @@
 //! Compiles and runs the expressions of validation rules.
 
+use crate::budget::CompileBudget;
 use crate::checker::static_type::{BOOL, STRING, StaticType, Substitution};
 use crate::checker::{self, Declaration, Environment};
 use crate::cost::estimate::Estimator;
@@ -40,8 +41,10 @@ pub struct Program {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Evaluation<T> {
     pub result: Result<T, Fault>,
-    /// To subtract from `OBJECT_COST_MAX`.
+    /// As upstream counts it.
     pub cost: u64,
+    /// To subtract from `OBJECT_COST_MAX`: the cost, or more if the evaluation did work that has none.
+    pub charge: u64,
 }
 
 /// Why an expression has no result.
@@ -58,7 +61,17 @@ pub enum Fault {
 impl Program {
     /// Checks a `rule`, which must be a bool. The error has upstream's words and shows the place.
     pub fn rule(source: &str, self_type: &Type, old_self: OldSelf) -> Result<Program, String> {
-        let program = Program::compile(source, self_type, old_self, &BOOL);
+        Program::rule_within(source, self_type, old_self, &CompileBudget::default())
+    }
+
+    /// The same for one of several rules that share a budget.
+    pub fn rule_within(
+        source: &str,
+        self_type: &Type,
+        old_self: OldSelf,
+        budget: &CompileBudget,
+    ) -> Result<Program, String> {
+        let program = Program::compile(source, self_type, old_self, &BOOL, budget);
         program.map_err(|fault| match fault {
             Refusal::Invalid(errors) => format!("compilation failed: {errors}"),
             Refusal::WrongResult => "cel expression must evaluate to a bool".into(),
@@ -67,8 +80,13 @@ impl Program {
     }
 
     /// Checks a `messageExpression`, which must be a string.
-    pub fn message(source: &str, self_type: &Type, old_self: OldSelf) -> Result<Program, String> {
-        let program = Program::compile(source, self_type, old_self, &STRING);
+    pub fn message(
+        source: &str,
+        self_type: &Type,
+        old_self: OldSelf,
+        budget: &CompileBudget,
+    ) -> Result<Program, String> {
+        let program = Program::compile(source, self_type, old_self, &STRING, budget);
         program.map_err(|fault| match fault {
             Refusal::Invalid(errors) => format!("messageExpression compilation failed: {errors}"),
             Refusal::WrongResult => "messageExpression must evaluate to a string".into(),
@@ -83,6 +101,7 @@ impl Program {
         self_type: &Type,
         old_self: OldSelf,
         result: &StaticType,
+        budget: &CompileBudget,
     ) -> Result<Program, Refusal> {
         let known: StaticType = self_type.into();
         let old = match old_self {
@@ -98,12 +117,13 @@ impl Program {
             ..Environment::default()
         };
         let (mut root, types) =
-            checker::check_source(source, &environment).map_err(Refusal::Invalid)?;
-        if !Substitution::default().is_exact(&types[root.id as usize], result) {
+            checker::check_source(source, &environment, budget).map_err(Refusal::Invalid)?;
+        let found = types.get(root.id as usize);
+        if !found.is_some_and(|found| Substitution::default().is_exact(found, result)) {
             return Err(Refusal::WrongResult);
         }
         let max_cost = Estimator::cost_max(&root, &types, self_type);
-        constants::mark(&mut root).map_err(Refusal::Constant)?;
+        constants::mark(&mut root, budget).map_err(Refusal::Constant)?;
         Ok(Program {
             uses_old_self: uses_old_self(&mut root),
             root,
@@ -161,6 +181,7 @@ impl Program {
         Evaluation {
             result,
             cost: evaluator.meter.cost,
+            charge: evaluator.take_cost(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::escaping;
 use serde_json::{Map, Value};
+use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 /// The size of the largest request, which limits values whose schema does not.
@@ -81,17 +82,18 @@ impl Type {
     }
 
     fn common(self) -> Type {
-        let index = match self.0.kind {
-            TypeKind::Bool => 0,
-            TypeKind::Int => 1,
-            TypeKind::Double => 2,
-            TypeKind::String if self.0.elements_max == REQUEST_BYTES_MAX - 2 => 3,
+        let [boolean, int, double, string] = &*COMMON;
+        let common = match self.0.kind {
+            TypeKind::Bool => boolean,
+            TypeKind::Int => int,
+            TypeKind::Double => double,
+            TypeKind::String if self.0.elements_max == REQUEST_BYTES_MAX - 2 => string,
             _ => return self,
         };
         if self.0.is_nullable {
             self
         } else {
-            COMMON[index].clone()
+            common.clone()
         }
     }
 
@@ -188,7 +190,7 @@ impl Type {
             return None;
         };
         let index = properties.binary_search_by(|property| (*property.name).cmp(name));
-        index.ok().map(|index| &properties[index].value)
+        Some(&properties.get(index.ok()?)?.value)
     }
 
     /// The type of a list's items or a map's values.
@@ -246,7 +248,7 @@ fn list_kind(schema: &Value) -> ListKind {
 
 /// The properties that expressions can see, and the smallest size of the object in JSON.
 fn properties(schema: &Value, is_resource_root: bool) -> (Box<[Property]>, u64) {
-    let required: Vec<&str> = schema
+    let required: BTreeSet<&str> = schema
         .get("required")
         .and_then(Value::as_array)
         .map(|names| names.iter().filter_map(Value::as_str).collect())
@@ -260,7 +262,7 @@ fn properties(schema: &Value, is_resource_root: bool) -> (Box<[Property]>, u64) 
     let mut size_min = 2;
     let mut properties = Vec::new();
     let mut add = |name: &str, schema: &Value, value: Type| {
-        if required.contains(&name) && schema.get("default").is_none_or(Value::is_null) {
+        if required.contains(name) && schema.get("default").is_none_or(Value::is_null) {
             size_min += name.len() as u64 + value.0.size_min + 4;
         }
         if escaping::escape(name).is_some() {
@@ -279,8 +281,9 @@ fn properties(schema: &Value, is_resource_root: bool) -> (Box<[Property]>, u64) 
         }
     }
     if !is_complete {
-        add("apiVersion", &Value::Null, COMMON[3].clone());
-        add("kind", &Value::Null, COMMON[3].clone());
+        let [.., string] = &*COMMON;
+        add("apiVersion", &Value::Null, string.clone());
+        add("kind", &Value::Null, string.clone());
         add(
             "metadata",
             &Value::Null,

@@ -95,7 +95,7 @@ pub struct Activation<'a> {
 impl<'a> Activation<'a> {
     /// `budget`: the cost that all expressions together may have.
     pub fn new(bindings: &Bindings<'a>, variables: &'a Variables, budget: u64) -> Activation<'a> {
-        let composition = Composition::new(&variables.0);
+        let composition = Composition::new(&variables.definitions);
         Activation {
             evaluator: Evaluator::new(bindings.variables(), composition, CALL_COST_MAX),
             budget,

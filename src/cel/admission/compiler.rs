@@ -1,5 +1,7 @@
 //! Compiles expressions that see several variables.
 
+use super::reservation::Reservation;
+use crate::budget::{CompileBudget, NODE_STEPS};
 use crate::checker::messages::VARIABLES;
 use crate::checker::static_type::{BOOL, STRING, StaticType, Substitution};
 use crate::checker::{self, Declaration, Environment};
@@ -59,11 +61,15 @@ pub enum CompileError {
 pub struct Program {
     pub(super) source: Box<str>,
     pub(super) root: Expression,
+    _memory: Reservation,
 }
 
 /// The expressions behind `variables.x`.
 #[derive(Debug, Default)]
-pub struct Variables(pub(super) Vec<Definition>);
+pub struct Variables {
+    pub(super) definitions: Vec<Definition>,
+    _memory: Vec<Reservation>,
+}
 
 /// Compiles the expressions of one policy, which share its variables.
 #[derive(Debug)]
@@ -72,6 +78,8 @@ pub struct Compiler {
     params: StaticType,
     fields: Vec<(Box<str>, StaticType)>,
     definitions: Vec<Definition>,
+    memory: Vec<Reservation>,
+    budget: CompileBudget,
 }
 
 impl Default for Compiler {
@@ -81,6 +89,8 @@ impl Default for Compiler {
             params: StaticType::Dyn,
             fields: Vec::new(),
             definitions: Vec::new(),
+            memory: Vec::new(),
+            budget: CompileBudget::default(),
         }
     }
 }
@@ -149,7 +159,10 @@ impl Compiler {
     ) -> Result<(), CompileError> {
         let compiled = self.check(source, Output::Any, declarations);
         let (expression, kind, depth, result) = match compiled {
-            Ok((root, kind, depth)) => (Ok(root), kind.of_composed(), depth, Ok(())),
+            Ok((root, kind, depth, memory)) => {
+                self.memory.push(memory);
+                (Ok(root), kind.of_composed(), depth, Ok(()))
+            }
             Err(error) => (Err(error.to_string()), StaticType::Dyn, 0, Err(error)),
         };
         self.fields.push((name.into(), kind));
@@ -167,24 +180,30 @@ impl Compiler {
         output: Output,
         declarations: Declarations,
     ) -> Result<Program, CompileError> {
-        let (root, _, _) = self.check(source, output, declarations)?;
+        let (root, _, _, memory) = self.check(source, output, declarations)?;
         Ok(Program {
             source: source.into(),
             root,
+            _memory: memory,
         })
     }
 
-    /// Returns the expression, its type and its depth.
+    /// Returns the expression, its type, its depth and its share of the memory.
     fn check(
         &self,
         source: &str,
         output: Output,
         declarations: Declarations,
-    ) -> Result<(Expression, StaticType, u32), CompileError> {
+    ) -> Result<(Expression, StaticType, u32, Reservation), CompileError> {
         let environment = self.environment(declarations);
-        let (mut root, types) =
-            checker::check_source(source, &environment).map_err(CompileError::Invalid)?;
-        let kind = types[root.id as usize].clone();
+        let (mut root, types) = checker::check_source(source, &environment, &self.budget)
+            .map_err(CompileError::Invalid)?;
+        let memory = Reservation::new(types.len() * NODE_STEPS + source.len())
+            .map_err(CompileError::Invalid)?;
+        let kind = types
+            .get(root.id as usize)
+            .cloned()
+            .unwrap_or(StaticType::Error);
         output.check(&kind)?;
         let depth = self.depth(&mut root);
         if depth > DEPTH_MAX {
@@ -192,11 +211,15 @@ impl Compiler {
                 "expression recursion limit exceeded: {DEPTH_MAX}"
             )));
         }
-        constants::mark(&mut root).map_err(CompileError::Constant)?;
-        Ok((root, kind, depth))
+        constants::mark(&mut root, &self.budget).map_err(CompileError::Constant)?;
+        Ok((root, kind, depth, memory))
     }
 
     /// How many levels the evaluator descends.
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "the checker has found the variable"
+    )]
     fn depth(&self, expression: &mut Expression) -> u32 {
         let own = match &expression.kind {
             Kind::Fold(_) | Kind::Bind(_) | Kind::List(_) | Kind::Map(_) | Kind::Message(_) => 2,
@@ -212,7 +235,10 @@ impl Compiler {
     }
 
     pub fn into_variables(self) -> Variables {
-        Variables(self.definitions)
+        Variables {
+            definitions: self.definitions,
+            _memory: self.memory,
+        }
     }
 }
 

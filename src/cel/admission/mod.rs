@@ -10,6 +10,7 @@
 mod activation;
 mod compiler;
 mod match_conditions;
+mod reservation;
 
 pub use activation::{Activation, Bindings, EvaluationError};
 pub use compiler::{CompileError, Compiler, Declarations, Output, Program, Variables};

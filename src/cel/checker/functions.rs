@@ -2,6 +2,7 @@
 
 use crate::checker::static_type::{StaticType, Substitution};
 use crate::cost::Cost;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 const FUNCTIONS: &str = include_str!("functions.txt");
@@ -37,6 +38,7 @@ pub struct Overload {
 }
 
 /// A line of the table: cost, names, arguments and result.
+#[derive(Clone, Copy)]
 struct Line {
     cost: &'static str,
     names: &'static str,
@@ -44,8 +46,16 @@ struct Line {
     result: &'static str,
 }
 
-static LINES: LazyLock<Box<[Line]>> =
-    LazyLock::new(|| FUNCTIONS.lines().filter_map(read_line).collect());
+/// The lines of each function, by its name.
+static LINES: LazyLock<BTreeMap<&str, Vec<Line>>> = LazyLock::new(|| {
+    let mut lines: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for line in FUNCTIONS.lines().filter_map(read_line) {
+        for name in line.names.split('|') {
+            lines.entry(name).or_default().push(line);
+        }
+    }
+    lines
+});
 
 fn read_line(line: &'static str) -> Option<Line> {
     let (cost, signature) = line.split_once(' ')?;
@@ -60,24 +70,19 @@ fn read_line(line: &'static str) -> Option<Line> {
 }
 
 pub fn is_declared(name: &str) -> bool {
-    LINES
-        .iter()
-        .any(|line| line.names.split('|').any(|other| other == name))
+    LINES.contains_key(name)
 }
 
 /// All names, for tests.
 #[cfg(test)]
 pub fn names() -> impl Iterator<Item = &'static str> {
-    LINES.iter().flat_map(|line| line.names.split('|'))
+    LINES.keys().copied()
 }
 
 /// The signatures of a function, with new type variables.
 pub fn overloads(name: &str, types: &mut Substitution) -> Vec<Overload> {
     let mut overloads = Vec::new();
-    for line in &**LINES {
-        if !line.names.split('|').any(|other| other == name) {
-            continue;
-        }
+    for line in LINES.get(name).into_iter().flatten() {
         let class = CLASSES
             .iter()
             .find(|(class, _)| line.arguments.contains(class));
@@ -117,29 +122,17 @@ struct Signature<'t> {
 impl Signature<'_> {
     /// Types separated by commas that are not within parentheses.
     fn list(&mut self, text: &'static str) -> Vec<StaticType> {
-        let mut list = Vec::new();
         let mut depth = 0;
-        let mut start = 0;
-        for (at, byte) in text.bytes().enumerate() {
-            match byte {
-                b'(' => depth += 1,
-                b')' => depth -= 1,
-                b',' if depth == 0 => {
-                    list.push(self.read(text[start..at].trim()));
-                    start = at + 1;
-                }
-                _ => {}
-            }
-        }
-        if !text.is_empty() {
-            list.push(self.read(text[start..].trim()));
-        }
-        list
+        let parts = text.split_terminator(|letter| {
+            depth += i32::from(letter == '(') - i32::from(letter == ')');
+            letter == ',' && depth == 0
+        });
+        parts.map(|part| self.read(part.trim())).collect()
     }
 
     fn read(&mut self, text: &'static str) -> StaticType {
         if let Some((name, parameters)) = text.split_once('(') {
-            let mut parameters = self.list(&parameters[..parameters.len() - 1]);
+            let mut parameters = self.list(parameters.strip_suffix(')').unwrap_or(parameters));
             let last = parameters.pop().unwrap_or(StaticType::Dyn);
             return match name {
                 "list" => StaticType::list(last),

@@ -1,5 +1,6 @@
 //! Finds faults in literals before an expression runs, as upstream's validators.
 
+use crate::budget::CompileBudget;
 use crate::checker::static_type::{StaticType, Substitution};
 use crate::library::{self, time};
 use crate::pattern;
@@ -9,9 +10,14 @@ use crate::syntax::source::SourceError;
 pub struct LiteralChecks<'c> {
     pub types: &'c [StaticType],
     pub positions: &'c [u32],
+    pub budget: &'c CompileBudget,
     pub errors: Vec<SourceError>,
 }
 
+#[expect(
+    clippy::indexing_slicing,
+    reason = "nodes have their places, and the checker has counted the arguments"
+)]
 impl LiteralChecks<'_> {
     fn error(&mut self, expression: &Expression, message: String) {
         self.errors.push(SourceError {
@@ -124,7 +130,9 @@ impl LiteralChecks<'_> {
         let (index, is_valid) = match (name, text(0), text(1)) {
             ("duration", Some(text), _) => (0, time::parse_duration(text).is_some()),
             ("timestamp", Some(text), _) => (0, time::parse_rfc3339(text).is_some()),
-            ("matches" | ".matches", _, Some(text)) => (1, pattern::check(text).is_ok()),
+            ("matches" | ".matches", _, Some(text)) => {
+                (1, pattern::check(text, self.budget).is_ok())
+            }
             (".format", Some(format), _) => {
                 self.check_format(format, &arguments[0], &arguments[1]);
                 return;

@@ -7,6 +7,7 @@ mod macros;
 pub mod messages;
 pub mod static_type;
 
+use crate::budget::{BYTE_STEPS, CompileBudget, NODE_STEPS};
 use crate::checker::functions::Overload;
 use crate::checker::literal_checks::LiteralChecks;
 use crate::checker::static_type::{BOOL, INT, STRING, StaticType, Substitution};
@@ -40,6 +41,8 @@ pub const TYPE_NAMES: [(&str, &str); 15] = [
 
 /// The most levels of a type such as `list(list(int))`.
 pub const TYPE_DEPTH_MAX: u32 = 200;
+/// Messages are cut here, because they show types of any size.
+const MESSAGE_BYTES_MAX: usize = 1024;
 
 /// What the names in an expression mean.
 #[derive(Default)]
@@ -73,14 +76,23 @@ pub struct Checker<'c> {
 pub fn check_source(
     source: &str,
     environment: &Environment,
+    budget: &CompileBudget,
 ) -> Result<(Expression, Vec<StaticType>), String> {
-    let invalid = |errors| source::display(source, errors);
+    let invalid = |errors| {
+        let text = source::display(source, errors);
+        budget.spend(text.len() * BYTE_STEPS).err().unwrap_or(text)
+    };
+    budget.spend(source.len() * BYTE_STEPS)?;
     let parsed = parser::parse(source).map_err(|error| invalid(vec![error]))?;
+    budget.spend(parsed.positions.len() * NODE_STEPS)?;
     let mut root = parsed.root;
-    let types = check(&mut root, &parsed.positions, environment).map_err(invalid)?;
+    let (types, steps) = check(&mut root, &parsed.positions, environment);
+    budget.spend(steps)?;
+    let types = types.map_err(invalid)?;
     let mut checks = LiteralChecks {
         types: &types,
         positions: &parsed.positions,
+        budget,
         errors: Vec::new(),
     };
     checks.check(&root, false);
@@ -91,12 +103,12 @@ pub fn check_source(
     }
 }
 
-/// Returns the types of all nodes by ID.
+/// Returns the types of all nodes by ID, and the steps that it took.
 fn check(
     expression: &mut Expression,
     positions: &[u32],
     environment: &Environment,
-) -> Result<Vec<StaticType>, Vec<SourceError>> {
+) -> (Result<Vec<StaticType>, Vec<SourceError>>, usize) {
     let mut checker = Checker {
         environment,
         positions,
@@ -110,21 +122,27 @@ fn check(
     for kind in &mut types {
         *kind = checker.substitution.apply(kind, true);
     }
-    if checker.substitution.is_exhausted() {
-        return Err(vec![SourceError {
+    let result = if checker.substitution.is_exhausted() {
+        Err(vec![SourceError {
             position: 0,
             message: "the types of the expression are too large".into(),
-        }]);
-    }
-    if checker.errors.is_empty() {
+        }])
+    } else if checker.errors.is_empty() {
         Ok(types)
     } else {
         Err(checker.errors)
-    }
+    };
+    (result, checker.substitution.steps())
 }
 
 impl Checker<'_> {
-    pub fn error(&mut self, id: u32, message: String) -> StaticType {
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "the parser gives each node its place"
+    )]
+    pub fn error(&mut self, id: u32, mut message: String) -> StaticType {
+        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+        message.shrink_to_fit();
         self.errors.push(SourceError {
             position: self.positions[id as usize],
             message,
@@ -139,6 +157,10 @@ impl Checker<'_> {
         );
     }
 
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "the parser gives each node its place"
+    )]
     pub fn check(&mut self, expression: &mut Expression) -> StaticType {
         let id = expression.id;
         let found = match &mut expression.kind {
@@ -190,6 +212,7 @@ impl Checker<'_> {
         }
     }
 
+    #[expect(clippy::indexing_slicing, reason = "the places were just found")]
     pub fn resolve(&self, name: &str) -> Option<(Kind, StaticType)> {
         let first = name.split('.').next().unwrap_or_default();
         let local = self.scope.iter().rposition(|(other, _)| **other == *first);
@@ -222,7 +245,10 @@ impl Checker<'_> {
             _ => (&operand, false),
         };
         let field = match target {
-            StaticType::Map(inner) => inner[1].clone(),
+            StaticType::Map(inner) => {
+                let [_, value] = &**inner;
+                value.clone()
+            }
             StaticType::Object(object) => {
                 let name = escaping::unescape(&select.field);
                 let property = name.as_deref().and_then(|name| object.property(name));
@@ -259,7 +285,7 @@ impl Checker<'_> {
 
     pub fn call(&mut self, id: u32, call: &mut Call) -> StaticType {
         if let Some(method) = call.name.strip_prefix('.')
-            && let Some(target) = call.arguments[0].qualified_name()
+            && let Some(target) = call.arguments.first().and_then(Expression::qualified_name)
         {
             let name = format!("{target}.{method}");
             if functions::is_declared(&name) && self.has_function(&name) {
@@ -310,7 +336,9 @@ impl Checker<'_> {
             });
         }
         let result = result.unwrap_or_else(|| self.no_overload(id, &call.name, arguments));
-        call.function = library::find(&format!("{}:{result}", call.name)).or(call.function);
+        if let StaticType::Named(name) = result {
+            call.function = library::find(&format!("{}:{name}", call.name)).or(call.function);
+        }
         result
     }
 

@@ -6,7 +6,11 @@ use std::fmt;
 use std::rc::Rc;
 
 /// Steps after which an expression is refused. Types can grow exponentially with the length of an expression.
-const STEPS_MAX: u32 = 2_000_000;
+const STEPS_MAX: u32 = 1_000_000;
+/// The same for one operation on types. It limits the size of every type.
+const OPERATION_STEPS_MAX: u32 = 2000;
+/// Levels that the type of `variables.x` keeps, so that it stays small. Deeper values are `dyn`.
+const COMPOSED_DEPTH_MAX: u32 = 8;
 /// Levels of types within types, and of what is known about their variables, after which an expression is refused.
 const DEPTH_MAX: u32 = 500;
 
@@ -109,14 +113,17 @@ impl StaticType {
             }
             StaticType::Optional(value) => format!("optional_type({})", value.declared_name()),
             StaticType::Type(inner) => format!("type({})", inner.declared_name()),
-            StaticType::Message(name) => name.to_string(),
-            StaticType::Object(_) => self.to_string(),
+            StaticType::Message(_) | StaticType::Object(_) => self.to_string(),
             _ => self.runtime_name().to_owned(),
         }
     }
 
     /// The type of `variables.x` for an expression of this type. Upstream keeps scalars, lists and maps.
     pub fn of_composed(&self) -> StaticType {
+        self.cut_to(COMPOSED_DEPTH_MAX)
+    }
+
+    fn cut_to(&self, levels: u32) -> StaticType {
         const SCALARS: [&str; 8] = [
             "bool",
             "bytes",
@@ -130,9 +137,10 @@ impl StaticType {
         match self {
             StaticType::Null => StaticType::Null,
             StaticType::Named(name) if SCALARS.contains(name) => self.clone(),
-            StaticType::List(element) => StaticType::list(element.of_composed()),
-            StaticType::Map(inner) => {
-                StaticType::map(inner[0].of_composed(), inner[1].of_composed())
+            StaticType::List(element) if levels > 0 => StaticType::list(element.cut_to(levels - 1)),
+            StaticType::Map(inner) if levels > 0 => {
+                let [key, value] = &**inner;
+                StaticType::map(key.cut_to(0), value.cut_to(levels - 1))
             }
             _ => StaticType::Dyn,
         }
@@ -168,9 +176,12 @@ impl fmt::Display for StaticType {
             StaticType::Null => f.write_str("null"),
             StaticType::Named(name) => f.write_str(name),
             StaticType::Object(_) => f.write_str("object"),
-            StaticType::Message(name) => f.write_str(name),
+            StaticType::Message(name) => write!(f, "{name:.256}"),
             StaticType::List(element) => write!(f, "list({element})"),
-            StaticType::Map(inner) => write!(f, "map({}, {})", inner[0], inner[1]),
+            StaticType::Map(inner) => {
+                let [key, value] = &**inner;
+                write!(f, "map({key}, {value})")
+            }
             StaticType::Optional(value) => write!(f, "optional_type({value})"),
             StaticType::Type(inner) => write!(f, "type({inner})"),
             StaticType::Variable(number) => write!(f, "_var{number}"),
@@ -185,7 +196,10 @@ pub struct Substitution {
     /// Earlier values, to take back what a failed attempt learnt.
     history: Vec<(u32, Option<StaticType>)>,
     steps: u32,
+    /// `steps` when the current operation began.
+    operation_start: u32,
     depth: u32,
+    is_exhausted: bool,
 }
 
 impl Substitution {
@@ -196,14 +210,23 @@ impl Substitution {
 
     /// Whether types have grown too large. All results are then meaningless.
     pub fn is_exhausted(&self) -> bool {
-        self.steps > STEPS_MAX
+        self.is_exhausted
+    }
+
+    pub fn steps(&self) -> usize {
+        self.steps as usize
     }
 
     /// Runs a step that may lead to others. Returns `otherwise` if there were too many.
     fn step<T>(&mut self, otherwise: T, run: impl FnOnce(&mut Self) -> T) -> T {
+        if self.depth == 0 {
+            self.operation_start = self.steps;
+        }
         self.steps = self.steps.saturating_add(1);
-        if self.is_exhausted() || self.depth == DEPTH_MAX {
-            self.steps = u32::MAX;
+        self.is_exhausted |= self.steps > STEPS_MAX
+            || self.steps - self.operation_start > OPERATION_STEPS_MAX
+            || self.depth == DEPTH_MAX;
+        if self.is_exhausted {
             return otherwise;
         }
         self.depth += 1;
@@ -212,6 +235,10 @@ impl Substitution {
         result
     }
 
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "`new_variable` gives each variable its place"
+    )]
     fn known(&self, variable: &StaticType) -> Option<StaticType> {
         let StaticType::Variable(number) = variable else {
             return None;
@@ -219,6 +246,10 @@ impl Substitution {
         self.known[*number as usize].clone()
     }
 
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "`new_variable` gives each variable its place"
+    )]
     fn learn(&mut self, variable: &StaticType, value: StaticType) {
         if let StaticType::Variable(number) = variable {
             let earlier = self.known[*number as usize].replace(value);
@@ -231,6 +262,10 @@ impl Substitution {
         self.are_assignable(std::slice::from_ref(a), std::slice::from_ref(b))
     }
 
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "`new_variable` gives each variable its place"
+    )]
     pub fn are_assignable(&mut self, a: &[StaticType], b: &[StaticType]) -> bool {
         let mark = self.history.len();
         if self.unify_all(a, b) {

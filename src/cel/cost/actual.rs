@@ -1,25 +1,27 @@
 //! The cost of a call with known arguments. <https://github.com/google/cel-go/blob/master/interpreter/runtimecost.go>
 
 use crate::cost::{AUTHORIZATION, Cost, LIST, PATTERN, TRAVERSAL, scale, selector};
-use crate::evaluator::value::Value;
+use crate::evaluator::meter::Meter;
+use crate::evaluator::value::{Result, Value};
 
 /// `costs` are those of all signatures that the arguments could have before they were known.
-pub fn cost(costs: &[Cost], arguments: &[Value], result: &Value) -> u64 {
+pub fn cost(meter: &mut Meter, costs: &[Cost], arguments: &[Value], result: &Value) -> Result<u64> {
     match costs {
         [first, rest @ ..] if rest.iter().all(|cost| cost == first) => {
-            one_cost(*first, arguments, result)
+            one_cost(meter, *first, arguments, result)
         }
-        _ => 1,
+        _ => Ok(1),
     }
 }
 
-fn one_cost(cost: Cost, arguments: &[Value], result: &Value) -> u64 {
+fn one_cost(meter: &mut Meter, cost: Cost, arguments: &[Value], result: &Value) -> Result<u64> {
+    let argument = |index: usize| arguments.get(index).unwrap_or(&Value::Null);
     let size = |index: usize| arguments.get(index).map_or(1, Value::size);
     let read = |index: usize| scale(size(index), TRAVERSAL);
     let list = |size: u64, factor: f64| ((size as f64 * factor) as u64).saturating_add(1 + LIST);
-    match cost {
+    Ok(match cost {
         Cost::One | Cost::Dyn | Cost::Lists | Cost::Items | Cost::Values => 1,
-        Cost::Equality if is_small(&arguments[0]) => 1,
+        Cost::Equality if is_small(argument(0)) => 1,
         Cost::Equality | Cost::Comparison | Cost::Affix => scale(size(0).min(size(1)), TRAVERSAL),
         Cost::Concatenation => scale(size(0).saturating_add(size(1)), TRAVERSAL),
         Cost::InList => size(1),
@@ -30,7 +32,7 @@ fn one_cost(cost: Cost, arguments: &[Value], result: &Value) -> u64 {
         Cost::Matches | Cost::Find => {
             scale(size(0).saturating_add(1), TRAVERSAL).saturating_mul(scale(size(1), PATTERN))
         }
-        Cost::Search => traversal(&arguments[0]),
+        Cost::Search => traversal(meter, argument(0))?,
         Cost::Replace | Cost::Split | Cost::ParseTwice => scale(size(0), 2.0 * TRAVERSAL),
         Cost::Join => scale(result.size(), 2.0 * TRAVERSAL),
         Cost::Slice | Cost::Range | Cost::Reverse => list(result.size(), 1.0),
@@ -39,26 +41,26 @@ fn one_cost(cost: Cost, arguments: &[Value], result: &Value) -> u64 {
             _ => list(size(0), 1.0),
         },
         Cost::Sort | Cost::Distinct => {
-            list(size(0).saturating_mul(size(0)), comparison(&arguments[0]))
+            list(size(0).saturating_mul(size(0)), comparison(argument(0)))
         }
-        Cost::SortBy => list(size(1).saturating_mul(size(1)), comparison(&arguments[1])),
+        Cost::SortBy => list(size(1).saturating_mul(size(1)), comparison(argument(1))),
         Cost::Sets => size(0).saturating_mul(size(1)).saturating_add(1),
         Cost::SetsTwice => size(0)
             .saturating_mul(size(1))
             .saturating_mul(2)
             .saturating_add(1),
-        Cost::ContainsIp => scale(2 * size(0), TRAVERSAL) + text(&arguments[1]),
-        Cost::ContainsCidr => scale(2 * size(0), TRAVERSAL) + read(0) + 1 + text(&arguments[1]),
+        Cost::ContainsIp => scale(2 * size(0), TRAVERSAL) + text(argument(1)),
+        Cost::ContainsCidr => scale(2 * size(0), TRAVERSAL) + read(0) + 1 + text(argument(1)),
         Cost::Authorization => AUTHORIZATION,
         Cost::Selector => selector(size(1)),
         Cost::Validate => {
-            let pattern = match &arguments[0] {
+            let pattern = match argument(0) {
                 Value::Format(format) => format.pattern_length,
                 _ => 1,
             };
             scale(size(1).saturating_add(1), TRAVERSAL).saturating_mul(scale(pattern, PATTERN))
         }
-    }
+    })
 }
 
 /// Comparing such values costs 1, whatever they hold.
@@ -94,21 +96,31 @@ fn comparison(list: &Value) -> f64 {
     }
 }
 
-/// The cost of reading a value with all that is in it.
-fn traversal(value: &Value) -> u64 {
+/// The cost of reading a value with all that is in it. Lists can share their items, so there may be 2⁶⁰ of them.
+fn traversal(meter: &mut Meter, value: &Value) -> Result<u64> {
+    meter.step(1)?;
     let read = |length: usize| (length as f64 * TRAVERSAL) as u64;
-    match value {
+    Ok(match value {
         Value::String(text) => read(text.len()),
-        Value::Bytes(bytes) => read(bytes.len()),
-        Value::List(list) => list.iter().flatten().map(|item| traversal(&item)).sum(),
+        Value::Bytes(bytes) => {
+            meter.read(bytes.len())?;
+            read(bytes.len())
+        }
+        Value::List(list) => list
+            .iter()
+            .flatten()
+            .map(|item| traversal(meter, &item))
+            .sum::<Result<u64>>()?,
         Value::Map(map) => {
-            let values = map.keys().into_iter().map(|key| (map.get(&key), key));
-            values
-                .map(|(value, key)| {
-                    traversal(&key) + value.ok().flatten().map_or(0, |value| traversal(&value))
-                })
-                .sum()
+            let mut sum = 0;
+            for key in map.keys() {
+                sum += traversal(meter, &key)?;
+                if let Ok(Some(value)) = map.get(&key) {
+                    sum += traversal(meter, &value)?;
+                }
+            }
+            sum
         }
         _ => 1,
-    }
+    })
 }

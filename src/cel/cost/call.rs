@@ -32,6 +32,10 @@ impl Argument<'_> {
 }
 
 /// The cost without that of the arguments. The size is `None` for results without one.
+#[expect(
+    clippy::indexing_slicing,
+    reason = "the checker has counted the arguments"
+)]
 pub fn estimate(cost: Cost, arguments: &[Argument]) -> (Range, Option<Range>) {
     let size = |index: usize| {
         arguments
@@ -184,7 +188,7 @@ pub fn estimate(cost: Cost, arguments: &[Argument]) -> (Range, Option<Range>) {
 
 /// The type of both arguments if a library declares it. Their comparison has costs of its own.
 fn library_type(arguments: &[Argument]) -> Option<&'static str> {
-    match (arguments[0].kind, arguments[1].kind) {
+    match (arguments.first()?.kind, arguments.get(1)?.kind) {
         (StaticType::Named(a), StaticType::Named(b)) if a == b && a.contains('.') => Some(a),
         _ => None,
     }

@@ -62,6 +62,10 @@ pub struct Estimator<'e> {
     pub scope: Vec<Estimate>,
 }
 
+#[expect(
+    clippy::indexing_slicing,
+    reason = "nodes and variables have their places, and the checker has counted the arguments"
+)]
 impl<'e> Estimator<'e> {
     /// The most that an expression costs.
     pub fn cost_max(expression: &Expression, types: &'e [StaticType], root: &'e Type) -> u64 {

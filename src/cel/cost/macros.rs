@@ -7,6 +7,10 @@ use crate::cost::range::Range;
 use crate::schema_type::TypeKind;
 use crate::syntax::expression::{Bind, BindKind, Expression, Fold, FoldKind};
 
+#[expect(
+    clippy::indexing_slicing,
+    reason = "the parser gives each node its place"
+)]
 impl Estimator<'_> {
     /// What is known about the variables of a macro on a list or map.
     pub fn variables(&self, fold: &Fold, range: &Estimate) -> Vec<Estimate> {

@@ -43,6 +43,10 @@ impl<'a> Evaluator<'a> {
     }
 
     #[inline(never)]
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "the checker has found the variable"
+    )]
     pub(crate) fn composed(&mut self, index: usize) -> Result<Value<'a>> {
         self.meter.charge(ACCESS_COST)?;
         if let Some(value) = &self.composition.values[index] {

@@ -1,5 +1,6 @@
 //! Marks the parts of an expression that upstream computes once: literals of lists and maps, and converted literals.
 
+use crate::budget::CompileBudget;
 use crate::evaluator::Evaluator;
 use crate::evaluator::composition::Composition;
 use crate::evaluator::value::Error;
@@ -23,13 +24,14 @@ const CONVERSIONS: [&str; 10] = [
 const COST_MAX: u64 = 1_000_000;
 
 /// Fails if a constant has no value, such as `int('a')`.
-pub fn mark(expression: &mut Expression) -> Result<(), String> {
-    expression.visit_children(&mut mark)?;
+pub fn mark(expression: &mut Expression, budget: &CompileBudget) -> Result<(), String> {
+    expression.visit_children(&mut |child| mark(child, budget))?;
     if let Kind::Call(call) = &expression.kind
         && matches!(&*call.name, ".find" | ".findAll")
-        && let Kind::Literal(Literal::String(text)) = &call.arguments[1].kind
+        && let Some(argument) = call.arguments.get(1)
+        && let Kind::Literal(Literal::String(text)) = &argument.kind
     {
-        pattern::check(text)?;
+        pattern::check(text, budget)?;
     }
     let is_constant = match &expression.kind {
         Kind::List(elements) => elements.iter().all(|element| element.value.is_constant()),

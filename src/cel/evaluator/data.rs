@@ -7,6 +7,9 @@ use crate::schema_type::{Type, TypeKind};
 use base64::Engine;
 use serde_json::Value as Json;
 
+/// The longest text that is read as a time or duration.
+const TIME_BYTES_MAX: usize = 256;
+
 /// The value of a JSON node.
 pub fn value<'a>(json: &'a Json, declared: &'a Type) -> Result<Value<'a>> {
     if json.is_null() {
@@ -65,6 +68,7 @@ fn formatted<'a>(kind: &TypeKind, text: &str) -> Result<Value<'a>> {
                 "byte formatted string",
             )
         }
+        _ if text.len() > TIME_BYTES_MAX => (None, "string"),
         TypeKind::Duration => (
             time::parse_schema_duration(text).map(Value::Duration),
             "duration",
@@ -73,7 +77,7 @@ fn formatted<'a>(kind: &TypeKind, text: &str) -> Result<Value<'a>> {
         TypeKind::DateTime => (time::parse_date_time(text), "date-time formatted string"),
         _ => (None, "string"),
     };
-    value.ok_or_else(|| Error::new(format!("Invalid {format} {text}")))
+    value.ok_or_else(|| Error::new(format!("Invalid {format} {text:.256}")))
 }
 
 /// JSON without a schema.

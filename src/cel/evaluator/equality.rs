@@ -7,12 +7,15 @@ use crate::library::conversions::to_text;
 use crate::schema_type::{ListKind, Type, TypeKind};
 use serde_json::Value as Json;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 /// Whether two values are equal. Values of different types are not, except numbers.
 pub fn equal<'a>(meter: &mut Meter, a: &Value<'a>, b: &Value<'a>) -> Result<bool> {
     meter.step(1)?;
+    if matches!(a, Value::Url(_) | Value::Semver(_)) {
+        meter.read(a.text_bytes())?;
+    }
     Ok(match (a, b) {
         (Value::Null, Value::Null) | (Value::Optional(None), Value::Optional(None)) => true,
         (Value::Bool(a), Value::Bool(b)) => a == b,
@@ -24,7 +27,10 @@ pub fn equal<'a>(meter: &mut Meter, a: &Value<'a>, b: &Value<'a>) -> Result<bool
             meter.read(a.len().min(b.len()))?;
             **a == **b
         }
-        (Value::Bytes(a), Value::Bytes(b)) => a == b,
+        (Value::Bytes(a), Value::Bytes(b)) => {
+            meter.read(a.len() + b.len())?;
+            a == b
+        }
         (Value::Duration(a), Value::Duration(b)) => a == b,
         (Value::Timestamp(a, _), Value::Timestamp(b, _)) => a == b,
         (Value::List(a), Value::List(b)) => equal_lists(meter, a, b)?,
@@ -61,7 +67,7 @@ fn equal_lists<'a>(meter: &mut Meter, a: &List<'a>, b: &List<'a>) -> Result<bool
     for (place, item) in a.iter().enumerate() {
         places.insert(identity(meter, &item?, a.kind())?, place);
     }
-    let mut seen = vec![false; a.len()];
+    let mut seen = BTreeSet::new();
     for item in b.iter() {
         let item = item?;
         let place = places.get(&identity(meter, &item, a.kind())?);
@@ -71,9 +77,9 @@ fn equal_lists<'a>(meter: &mut Meter, a: &List<'a>, b: &List<'a>) -> Result<bool
         if !equal(meter, &other?, &item)? {
             return Ok(false);
         }
-        seen[place] = true;
+        seen.insert(place);
     }
-    Ok(places.values().all(|place| seen[*place]))
+    Ok(seen.len() == places.len())
 }
 
 /// What identifies an item of a set, or of a list with keys.
@@ -130,7 +136,9 @@ fn equal_maps<'a>(meter: &mut Meter, a: &Map<'a>, b: &Map<'a>) -> Result<bool> {
         }
         return Ok(true);
     }
+    meter.step(a.len() as u64)?;
     for key in a.keys() {
+        meter.read(key.text_bytes())?;
         let (Some(a), Some(b)) = (a.get(&key)?, b.get(&key)?) else {
             return Ok(false);
         };
@@ -148,6 +156,7 @@ fn equal_fields(
     b: Option<&Json>,
     declared: Option<&Type>,
 ) -> Result<bool> {
+    meter.node()?;
     let null = Json::Null;
     let b = b.unwrap_or(&null);
     if a.is_null() || b.is_null() {

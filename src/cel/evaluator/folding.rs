@@ -1,7 +1,7 @@
 //! Evaluates the macros on lists and maps. Costs are those of the expressions that upstream expands them to.
 
-use crate::evaluator::Evaluator;
 use crate::evaluator::value::{Error, Key, Result, Value};
+use crate::evaluator::{ARGUMENT_BYTES_PER_STEP, Evaluator, MAP_BYTES};
 use crate::syntax::expression::{Fold, FoldKind};
 use std::collections::BTreeMap;
 
@@ -23,7 +23,10 @@ impl<'a> Evaluator<'a> {
             FoldKind::Exists => Found::Decision(Ok(false)),
             FoldKind::ExistsOne => Found::Count(0),
             FoldKind::List => Found::List(Vec::new()),
-            FoldKind::Map | FoldKind::MapEntry => Found::Map(BTreeMap::new()),
+            FoldKind::Map | FoldKind::MapEntry => {
+                self.meter.allocate(MAP_BYTES)?;
+                Found::Map(BTreeMap::new())
+            }
         };
         let depth = self.scope.len();
         let result = self.visit(fold, &range, &mut found);
@@ -54,6 +57,7 @@ impl<'a> Evaluator<'a> {
                 }
             }
             Value::Map(map) => {
+                self.meter.allocate(map.len() * size_of::<Value>())?;
                 for key in map.keys() {
                     let go_on = if has_two {
                         let value = map.get(&key)?.unwrap_or(Value::Null);
@@ -94,9 +98,15 @@ impl<'a> Evaluator<'a> {
             }
         }
         let depth = self.scope.len();
+        self.meter
+            .step((value.copied_bytes() / ARGUMENT_BYTES_PER_STEP) as u64)?;
         self.scope.extend(key);
         self.scope.push(value);
+        let allocations = self.meter.allocations();
         let result = self.step(fold, found);
+        if matches!(found, Found::Decision(_) | Found::Count(_)) {
+            self.meter.free_since(allocations);
+        }
         self.scope.truncate(depth);
         result.map(|()| true)
     }
@@ -159,7 +169,8 @@ impl<'a> Evaluator<'a> {
             Ok(())
         };
         if fold.kind == FoldKind::Map {
-            let key = self.scope[self.scope.len() - 2].clone();
+            let key = self.scope.iter().nth_back(1).cloned();
+            let key = key.ok_or_else(Error::no_overload)?;
             self.meter.charge(1)?;
             return insert(&key, value);
         }
@@ -168,6 +179,8 @@ impl<'a> Evaluator<'a> {
         };
         for key in map.keys() {
             if let Some(value) = map.get(&key)? {
+                self.meter.keep(&key)?;
+                self.meter.keep(&value)?;
                 insert(&key, value)?;
             }
         }

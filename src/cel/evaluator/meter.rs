@@ -1,6 +1,6 @@
 //! Limits on what an evaluation may do.
 
-use crate::evaluator::value::{Error, Result};
+use crate::evaluator::value::{Error, Result, Value};
 
 /// Steps that an evaluation may take. Upstream's cost does not see all work: `size(text)` costs 1, however long the text is.
 /// A step is a comparison, a few states of a regular expression, or the reading of a few bytes.
@@ -9,8 +9,10 @@ const STEPS_MAX: u64 = 1 << 22;
 const STEPS_PER_COST: u64 = 4;
 const BYTES_PER_STEP: usize = 32;
 const STATES_PER_STEP: u64 = 16;
-/// Bytes that an evaluation may allocate, counted without what it frees. Upstream's cost allows about 10 MB.
-const ALLOCATED_BYTES_MAX: usize = 32 * 1024 * 1024;
+const NODES_PER_STEP: u64 = 8;
+/// Bytes that an evaluation may allocate. Only what the condition of a macro allocates is counted as freed. Upstream's cost
+/// allows about 10 MB.
+const ALLOCATED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Counts what an evaluation does, and ends it at the limits.
 #[derive(Debug)]
@@ -19,6 +21,7 @@ pub struct Meter {
     pub cost: u64,
     pub cost_max: u64,
     steps: u64,
+    nodes: u64,
     allocated: usize,
     /// The part of `allocated` that other expressions will use again.
     retained: usize,
@@ -30,6 +33,7 @@ impl Meter {
             cost: 0,
             cost_max,
             steps: 0,
+            nodes: 0,
             allocated: 0,
             retained: 0,
         }
@@ -42,7 +46,12 @@ impl Meter {
 
     /// Retains what was allocated since then.
     pub fn retain_since(&mut self, (allocated, retained): (usize, usize)) {
-        self.retained = retained + (self.allocated - allocated);
+        self.retained = retained.saturating_add(self.allocated.saturating_sub(allocated));
+    }
+
+    /// Counts what was allocated since then as freed, unless it is retained.
+    pub fn free_since(&mut self, (allocated, retained): (usize, usize)) {
+        self.allocated = allocated.saturating_add(self.retained.saturating_sub(retained));
     }
 
     /// Returns the cost so far, and counts anew for the next expression.
@@ -68,6 +77,17 @@ impl Meter {
         } else {
             Ok(())
         }
+    }
+
+    /// Before a node of the syntax tree is evaluated. Many nodes have no cost.
+    pub fn node(&mut self) -> Result<()> {
+        self.nodes += 1;
+        self.step(u64::from(self.nodes.is_multiple_of(NODES_PER_STEP)))
+    }
+
+    /// Before a value becomes an item of a list.
+    pub fn keep(&mut self, value: &Value) -> Result<()> {
+        self.allocate(size_of::<Value>() + value.copied_bytes())
     }
 
     /// Before bytes are read.

@@ -14,6 +14,7 @@ use crate::evaluator::composition::Composition;
 use crate::evaluator::equality::equal;
 use crate::evaluator::meter::Meter;
 use crate::evaluator::value::{Error, Key, List, Map, Result, Text, Value};
+use crate::library::Function;
 use crate::schema_type::Type;
 use crate::syntax::expression::{
     Bind, BindKind, Call, Element, Entry, Expression, INDEX, Kind, Literal, Message,
@@ -24,6 +25,10 @@ use std::collections::BTreeMap;
 
 const LIST_COST: u64 = 10;
 const MAP_COST: u64 = 30;
+/// The smallest allocation of a map that has entries: a node of a B-tree.
+const MAP_BYTES: usize = 11 * (size_of::<Key>() + size_of::<Value>());
+/// Bytes of arguments that count as a step. Functions that do more than scan a text count further steps.
+const ARGUMENT_BYTES_PER_STEP: usize = 256;
 /// The most values within each other. Expressions can nest them deeper than their text.
 const DEPTH_MAX: u16 = 300;
 
@@ -61,11 +66,21 @@ impl<'a> Evaluator<'a> {
     }
 
     pub fn evaluate(&mut self, expression: &'a Expression) -> Result<Value<'a>> {
+        self.meter.node()?;
         let value = self.evaluate_kind(expression)?;
         if value.depth() > DEPTH_MAX {
             return Err(Error::Limit);
         }
+        if let bytes @ 1.. = value.copied_bytes() {
+            self.meter.allocate(bytes)?;
+        }
         Ok(value)
+    }
+
+    /// Before a function or a search gets a value.
+    fn scan(&mut self, value: &Value) -> Result<()> {
+        self.meter
+            .step((value.text_bytes() / ARGUMENT_BYTES_PER_STEP) as u64)
     }
 
     fn evaluate_kind(&mut self, expression: &'a Expression) -> Result<Value<'a>> {
@@ -76,7 +91,10 @@ impl<'a> Evaluator<'a> {
             Kind::Composed(index) => self.composed(*index),
             Kind::Local(index) => {
                 self.meter.charge(1)?;
-                Ok(self.scope[*index].clone())
+                self.scope
+                    .get(*index)
+                    .cloned()
+                    .ok_or_else(Error::no_overload)
             }
             Kind::Select(select) => self.select(select),
             Kind::Call(call) => self.call(call),
@@ -170,8 +188,19 @@ impl<'a> Evaluator<'a> {
             self.meter.charge(u64::from(value.is_err()))?;
             arguments.push(value?);
         }
-        let result = function(&mut self.meter, &arguments)?;
-        let cost = actual::cost(&call.costs, &arguments, &result);
+        self.apply(call, function, &arguments)
+    }
+
+    #[inline(never)]
+    fn apply(
+        &mut self,
+        call: &Call,
+        function: Function,
+        arguments: &[Value<'a>],
+    ) -> Result<Value<'a>> {
+        arguments.iter().try_for_each(|value| self.scan(value))?;
+        let result = function(&mut self.meter, arguments)?;
+        let cost = actual::cost(&mut self.meter, &call.costs, arguments, &result)?;
         self.meter.charge(cost)?;
         Ok(result)
     }
@@ -208,6 +237,7 @@ impl<'a> Evaluator<'a> {
             };
         }
         let key = self.evaluate(index)?;
+        self.scan(&key)?;
         if !index.is_attribute() {
             self.meter.charge(1)?;
         }
@@ -238,6 +268,7 @@ impl<'a> Evaluator<'a> {
     ) -> Result<Value<'a>> {
         let value = self.evaluate(value)?;
         let range_value = self.evaluate(range)?;
+        self.scan(&value)?;
         let is_in = match &range_value {
             Value::Map(map) => map.get(&value)?.is_some(),
             Value::List(list) => contains(&mut self.meter, list, &value)?,
@@ -245,7 +276,7 @@ impl<'a> Evaluator<'a> {
         };
         let result = Value::Bool(is_in);
         if !(range.is_constant() && matches!(range_value, Value::List(_))) {
-            let cost = actual::cost(&call.costs, &[value, range_value], &result);
+            let cost = actual::cost(&mut self.meter, &call.costs, &[value, range_value], &result)?;
             self.meter.charge(cost)?;
         }
         Ok(result)
@@ -283,7 +314,7 @@ impl<'a> Evaluator<'a> {
         let is_presence =
             matches!(&branch.kind, Kind::Select(select) if select.mode == SelectMode::Presence);
         if branch.is_attribute() && !is_presence && !matches!(branch.kind, Kind::Conditional(_)) {
-            self.meter.cost -= 1;
+            self.meter.cost = self.meter.cost.saturating_sub(1);
         }
         Ok(value)
     }
@@ -315,6 +346,7 @@ impl<'a> Evaluator<'a> {
         let mut map = BTreeMap::new();
         for entry in entries {
             let key = self.evaluate(&entry.key)?;
+            self.scan(&key)?;
             let key = Key::new(&key)
                 .ok_or_else(|| Error::new(format!("unsupported key type: {}", key.type_name())))?;
             match self.element(&entry.value, entry.is_optional)? {
@@ -323,7 +355,8 @@ impl<'a> Evaluator<'a> {
             };
         }
         self.meter.charge(MAP_COST)?;
-        self.meter.allocate(map.len() * 2 * size_of::<Value>())?;
+        self.meter
+            .allocate(MAP_BYTES + map.len() * 2 * size_of::<Value>())?;
         Ok(Value::map(map))
     }
 
@@ -336,7 +369,8 @@ impl<'a> Evaluator<'a> {
             }
         }
         self.meter.charge(MESSAGE)?;
-        self.meter.allocate(fields.len() * 2 * size_of::<Value>())?;
+        self.meter
+            .allocate(MAP_BYTES + fields.len() * 2 * size_of::<Value>())?;
         Ok(Value::Message(&message.name, Map::built(fields)))
     }
 
@@ -355,7 +389,7 @@ impl<'a> Evaluator<'a> {
                 return Ok(Value::NONE);
             };
             // Upstream evaluates the target again for `value()`.
-            self.meter.charge(self.meter.cost - cost)?;
+            self.meter.charge(self.meter.cost.saturating_sub(cost))?;
             target = (*value).clone();
         }
         self.scope.push(target);

@@ -8,6 +8,8 @@ use serde_json::Value as Json;
 
 /// Whole numbers below this are exact as doubles.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
+/// The smallest allocation of an object that has fields.
+const OBJECT_BYTES: usize = 4 * size_of::<Json>();
 /// The message whose fields are no path into an object.
 const JSON_PATCH: &str = "JSONPatch";
 
@@ -69,6 +71,7 @@ fn fields(meter: &mut Meter, map: &Map, path: impl Fn(&str) -> Option<String>) -
     if let Map::Data(entries, _) = map {
         return copy_entries(meter, entries);
     }
+    meter.allocate(OBJECT_BYTES)?;
     let mut entries = serde_json::Map::new();
     for key in map.keys() {
         let Value::String(name) = &key else {
@@ -102,6 +105,7 @@ fn copy(meter: &mut Meter, json: &Json) -> Result<Json> {
 }
 
 fn copy_entries(meter: &mut Meter, entries: &serde_json::Map<String, Json>) -> Result<Json> {
+    meter.allocate(OBJECT_BYTES)?;
     let mut copied = serde_json::Map::new();
     for (name, value) in entries {
         meter.allocate(name.len())?;

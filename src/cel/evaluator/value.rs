@@ -15,6 +15,9 @@ use std::net::IpAddr;
 use std::ops::Deref;
 use std::rc::Rc;
 
+/// Messages are cut here, because they show values of any size.
+const MESSAGE_BYTES_MAX: usize = 4096;
+
 /// Why an expression has no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -27,7 +30,9 @@ pub enum Error {
 }
 
 impl Error {
-    pub fn new(message: impl Into<Box<str>>) -> Error {
+    pub fn new(message: impl Into<String>) -> Error {
+        let mut message = message.into();
+        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
         Error::Message(message.into())
     }
 
@@ -218,6 +223,30 @@ impl<'a> Value<'a> {
                 entries.depth
             }
             Value::Optional(Some(value)) => value.depth().saturating_add(1),
+            _ => 0,
+        }
+    }
+
+    /// What making the value has allocated without being counted. Strings, lists and maps are borrowed or counted.
+    pub fn copied_bytes(&self) -> usize {
+        match self {
+            Value::Bytes(bytes) => bytes.len(),
+            Value::Authorization(authorization) => {
+                size_of::<Authorization>() + authorization.bytes()
+            }
+            Value::Optional(Some(value)) => size_of::<Value>() + value.copied_bytes(),
+            _ => 0,
+        }
+    }
+
+    /// The bytes of text in the value itself, which a function may read or copy.
+    pub fn text_bytes(&self) -> usize {
+        match self {
+            Value::String(text) => text.len(),
+            Value::Url(url) => url.bytes(),
+            Value::Semver(version) => version.bytes(),
+            Value::Authorization(authorization) => authorization.bytes(),
+            Value::Optional(Some(value)) => value.text_bytes(),
             _ => 0,
         }
     }

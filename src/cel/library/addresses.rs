@@ -1,16 +1,20 @@
 //! IP addresses and networks.
 
-use super::Function;
 use super::strings::string;
+use super::{Function, argument};
 use crate::evaluator::value::{Error, Result, Value};
 use std::net::IpAddr;
 
 pub fn find(name: &str) -> Option<Function> {
     Some(match name {
-        "ip" => |_, arguments| parse_ip(string(&arguments[0])?).map(Value::Ip),
-        "isIP" => |_, arguments| Ok(Value::Bool(parse_ip(string(&arguments[0])?).is_ok())),
+        "ip" => |_, arguments| parse_ip(string(argument(arguments, 0)?)?).map(Value::Ip),
+        "isIP" => |_, arguments| {
+            Ok(Value::Bool(
+                parse_ip(string(argument(arguments, 0)?)?).is_ok(),
+            ))
+        },
         "ip.isCanonical" => |_, arguments| {
-            let text = string(&arguments[0])?;
+            let text = string(argument(arguments, 0)?)?;
             Ok(Value::Bool(parse_ip(text)?.to_string() == text))
         },
         ".family" => |_, arguments| {
@@ -37,11 +41,15 @@ pub fn find(name: &str) -> Option<Function> {
                 !is_broadcast && !is_other && !is_link_local_unicast(address),
             ))
         },
-        "cidr" => |_, arguments| parse_cidr(string(&arguments[0])?),
-        "isCIDR" => |_, arguments| Ok(Value::Bool(parse_cidr(string(&arguments[0])?).is_ok())),
+        "cidr" => |_, arguments| parse_cidr(string(argument(arguments, 0)?)?),
+        "isCIDR" => |_, arguments| {
+            Ok(Value::Bool(
+                parse_cidr(string(argument(arguments, 0)?)?).is_ok(),
+            ))
+        },
         ".containsIP" => |_, arguments| {
-            let (network, length) = network(&arguments[0])?;
-            let address = match &arguments[1] {
+            let (network, length) = network(argument(arguments, 0)?)?;
+            let address = match argument(arguments, 1)? {
                 Value::Ip(address) => *address,
                 text => parse_ip(string(text)?)?,
             };
@@ -50,8 +58,8 @@ pub fn find(name: &str) -> Option<Function> {
             ))
         },
         ".containsCIDR" => |_, arguments| {
-            let (outer, length) = network(&arguments[0])?;
-            let inner = match &arguments[1] {
+            let (outer, length) = network(argument(arguments, 0)?)?;
+            let inner = match argument(arguments, 1)? {
                 Value::String(text) => parse_cidr(text)?,
                 value => value.clone(),
             };
@@ -60,10 +68,12 @@ pub fn find(name: &str) -> Option<Function> {
                 length <= inner_length && masked(inner, length) == masked(outer, length),
             ))
         },
-        ".ip" => |_, arguments| Ok(Value::Ip(network(&arguments[0])?.0)),
-        ".prefixLength" => |_, arguments| Ok(Value::Int(network(&arguments[0])?.1.into())),
+        ".ip" => |_, arguments| Ok(Value::Ip(network(argument(arguments, 0)?)?.0)),
+        ".prefixLength" => {
+            |_, arguments| Ok(Value::Int(network(argument(arguments, 0)?)?.1.into()))
+        }
         ".masked" => |_, arguments| {
-            let (address, length) = network(&arguments[0])?;
+            let (address, length) = network(argument(arguments, 0)?)?;
             Ok(masked(address, length).map_or(Value::Null, |address| Value::Cidr(address, length)))
         },
         _ => return None,
@@ -71,7 +81,7 @@ pub fn find(name: &str) -> Option<Function> {
 }
 
 fn address(arguments: &[Value]) -> Result<IpAddr> {
-    match &arguments[0] {
+    match argument(arguments, 0)? {
         Value::Ip(address) => Ok(*address),
         _ => Err(Error::no_overload()),
     }

@@ -1,7 +1,7 @@
 //! Asks the API server whether somebody may do something: `authorizer.group('apps').resource('deployments').check('get')`.
 
-use super::Function;
-use super::strings::string;
+use super::strings::{new_text, string};
+use super::{Function, argument};
 use crate::evaluator::value::{Error, Result, Value};
 use coracle_object::names;
 use std::fmt;
@@ -75,6 +75,27 @@ impl fmt::Debug for Subject<'_> {
 }
 
 impl Authorization<'_> {
+    /// The length of its texts.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Authorization::Authorizer(_) => 0,
+            Authorization::Path(_, text) | Authorization::Group(_, text) => text.len(),
+            Authorization::Resource(_, access) => [
+                &access.group,
+                &access.resource,
+                &access.subresource,
+                &access.namespace,
+                &access.name,
+                &access.field_selector,
+                &access.label_selector,
+            ]
+            .map(String::len)
+            .iter()
+            .sum(),
+            Authorization::Decision(decision) => decision.reason.len(),
+        }
+    }
+
     pub fn type_name(&self) -> &'static str {
         match self {
             Authorization::Authorizer(_) => "kubernetes.authorization.Authorizer",
@@ -95,17 +116,20 @@ impl<'a> From<Authorization<'a>> for Value<'a> {
 pub fn find(name: &str) -> Option<Function> {
     Some(match name {
         ".path" => |_, arguments| {
-            let path = not_blank("path", string(&arguments[1])?)?;
-            Ok(Authorization::Path(subject(&arguments[0])?.clone(), path).into())
+            let path = not_blank("path", string(argument(arguments, 1)?)?)?;
+            Ok(Authorization::Path(subject(argument(arguments, 0)?)?.clone(), path).into())
         },
         ".group" => |_, arguments| {
-            let group = string(&arguments[1])?.to_owned();
-            Ok(Authorization::Group(subject(&arguments[0])?.clone(), group).into())
+            let group = string(argument(arguments, 1)?)?.to_owned();
+            Ok(Authorization::Group(subject(argument(arguments, 0)?)?.clone(), group).into())
         },
         ".serviceAccount" => |_, arguments| {
-            let account = service_account(string(&arguments[1])?, string(&arguments[2])?)?;
+            let account = service_account(
+                string(argument(arguments, 1)?)?,
+                string(argument(arguments, 2)?)?,
+            )?;
             let subject = Subject {
-                authorizer: subject(&arguments[0])?.authorizer,
+                authorizer: subject(argument(arguments, 0)?)?.authorizer,
                 service_account: Some(account),
             };
             Ok(Authorization::Authorizer(subject).into())
@@ -116,13 +140,13 @@ pub fn find(name: &str) -> Option<Function> {
         ".name" => |_, arguments| refine(arguments, |access| &mut access.name),
         ".fieldSelector" => |_, arguments| refine(arguments, |access| &mut access.field_selector),
         ".labelSelector" => |_, arguments| refine(arguments, |access| &mut access.label_selector),
-        ".check" => |_, arguments| check(&arguments[0], string(&arguments[1])?),
+        ".check" => |_, arguments| check(argument(arguments, 0)?, string(argument(arguments, 1)?)?),
         ".allowed" => |_, arguments| Ok(Value::Bool(decision(arguments)?.is_allowed)),
         ".errored" => |_, arguments| Ok(Value::Bool(decision(arguments)?.error.is_some())),
-        ".reason" => |_, arguments| Ok(Value::text(&*decision(arguments)?.reason)),
-        ".error" => |_, arguments| {
+        ".reason" => |meter, arguments| new_text(meter, &decision(arguments)?.reason),
+        ".error" => |meter, arguments| {
             let error = decision(arguments)?.error.as_deref();
-            Ok(Value::text(error.unwrap_or_default()))
+            new_text(meter, error.unwrap_or_default())
         },
         _ => return None,
     })
@@ -143,7 +167,7 @@ fn subject<'v, 'a>(value: &'v Value<'a>) -> Result<&'v Subject<'a>> {
 }
 
 fn decision<'v>(arguments: &'v [Value]) -> Result<&'v Decision> {
-    match authorization(&arguments[0])? {
+    match authorization(argument(arguments, 0)?)? {
         Authorization::Decision(decision) => Ok(decision),
         _ => Err(Error::no_overload()),
     }
@@ -173,12 +197,12 @@ fn resource<'a>(
     _: &mut crate::evaluator::meter::Meter,
     arguments: &[Value<'a>],
 ) -> Result<Value<'a>> {
-    let Authorization::Group(subject, group) = authorization(&arguments[0])? else {
+    let Authorization::Group(subject, group) = authorization(argument(arguments, 0)?)? else {
         return Err(Error::no_overload());
     };
     let access = ResourceAccess {
         group: group.clone(),
-        resource: not_blank("resource", string(&arguments[1])?)?,
+        resource: not_blank("resource", string(argument(arguments, 1)?)?)?,
         ..ResourceAccess::default()
     };
     Ok(Authorization::Resource(subject.clone(), access).into())
@@ -189,11 +213,11 @@ fn refine<'a>(
     arguments: &[Value<'a>],
     field: fn(&mut ResourceAccess) -> &mut String,
 ) -> Result<Value<'a>> {
-    let Authorization::Resource(subject, access) = authorization(&arguments[0])? else {
+    let Authorization::Resource(subject, access) = authorization(argument(arguments, 0)?)? else {
         return Err(Error::no_overload());
     };
     let mut access = access.clone();
-    string(&arguments[1])?.clone_into(field(&mut access));
+    string(argument(arguments, 1)?)?.clone_into(field(&mut access));
     Ok(Authorization::Resource(subject.clone(), access).into())
 }
 

@@ -1,35 +1,35 @@
 //! Conversions between types, and `size` and `type`.
 
-use super::{Function, time};
+use super::{Function, argument, time};
 use crate::evaluator::meter::Meter;
 use crate::evaluator::value::{Error, Result, Value};
 
 pub fn find(name: &str) -> Option<Function> {
     Some(match name {
-        "size" | ".size" => |meter, arguments| match &arguments[0] {
+        "size" | ".size" => |meter, arguments| match argument(arguments, 0)? {
             Value::String(text) => {
                 meter.read(text.len())?;
-                Ok(Value::Int(arguments[0].size() as i64))
+                Ok(Value::Int(argument(arguments, 0)?.size() as i64))
             }
             Value::Bytes(_) | Value::List(_) | Value::Map(_) => {
-                Ok(Value::Int(arguments[0].size() as i64))
+                Ok(Value::Int(argument(arguments, 0)?.size() as i64))
             }
             _ => Err(Error::no_overload()),
         },
-        "type" => |_, arguments| Ok(Value::Type(arguments[0].type_name())),
-        "dyn" => |_, arguments| Ok(arguments[0].clone()),
-        "bool" => |_, arguments| convert(&arguments[0], "bool", to_bool),
-        "bytes" => |meter, arguments| match &arguments[0] {
+        "type" => |_, arguments| Ok(Value::Type(argument(arguments, 0)?.type_name())),
+        "dyn" => |_, arguments| Ok(argument(arguments, 0)?.clone()),
+        "bool" => |_, arguments| convert(argument(arguments, 0)?, "bool", to_bool),
+        "bytes" => |meter, arguments| match argument(arguments, 0)? {
             Value::String(text) => {
                 meter.allocate(text.len())?;
                 Ok(Value::Bytes(text.as_bytes().into()))
             }
             value => convert(value, "bytes", |_| None),
         },
-        "double" => |_, arguments| convert(&arguments[0], "double", to_double),
+        "double" => |_, arguments| convert(argument(arguments, 0)?, "double", to_double),
         "duration" => |_, arguments| {
             convert(
-                &arguments[0],
+                argument(arguments, 0)?,
                 "google.protobuf.Duration",
                 |value| match value {
                     Value::String(text) => time::parse_duration(text).map(Value::Duration).map(Ok),
@@ -37,11 +37,15 @@ pub fn find(name: &str) -> Option<Function> {
                 },
             )
         },
-        "int" => |_, arguments| convert(&arguments[0], "int", to_int),
-        "uint" => |_, arguments| convert(&arguments[0], "uint", to_uint),
-        "timestamp" => {
-            |_, arguments| convert(&arguments[0], "google.protobuf.Timestamp", to_timestamp)
-        }
+        "int" => |_, arguments| convert(argument(arguments, 0)?, "int", to_int),
+        "uint" => |_, arguments| convert(argument(arguments, 0)?, "uint", to_uint),
+        "timestamp" => |_, arguments| {
+            convert(
+                argument(arguments, 0)?,
+                "google.protobuf.Timestamp",
+                to_timestamp,
+            )
+        },
         "string" => to_string,
         _ => return None,
     })
@@ -138,10 +142,10 @@ fn to_timestamp<'a>(value: &Value<'a>) -> Option<Result<Value<'a>>> {
 }
 
 fn to_string<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
-    if let Value::String(_) = &arguments[0] {
-        return Ok(arguments[0].clone());
+    if let Value::String(_) = argument(arguments, 0)? {
+        return Ok(argument(arguments, 0)?.clone());
     }
-    let text = to_text(&arguments[0])?;
+    let text = to_text(argument(arguments, 0)?)?;
     meter.allocate(text.len())?;
     Ok(Value::text(text))
 }

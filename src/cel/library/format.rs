@@ -1,7 +1,7 @@
 //! Named formats such as `format.dns1123Label()`.
 
 use super::strings::string;
-use super::{Function, time, url};
+use super::{Function, argument, time, url};
 use crate::evaluator::value::{Error, Result, Value};
 use coracle_object::names;
 
@@ -73,7 +73,8 @@ fn as_prefix(text: &str) -> String {
 fn check_dns1035_label(text: &str) -> std::result::Result<(), String> {
     const RULE: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character (e.g. 'my-name',  or 'abc-123', regex used for validation is '[a-z]([-a-z0-9]*[a-z0-9])?')";
     if text.len() <= 63 {
-        let is_valid = names::check_label(text).is_ok() && text.as_bytes()[0].is_ascii_lowercase();
+        let is_valid =
+            names::check_label(text).is_ok() && text.starts_with(|c: char| c.is_ascii_lowercase());
         return when(is_valid, RULE);
     }
     names::check_label(text)
@@ -106,7 +107,7 @@ fn find_format(name: &str) -> Option<&'static Format> {
 pub fn find(name: &str) -> Option<Function> {
     Some(match name {
         "format.named" => |_, arguments| {
-            let format = find_format(string(&arguments[0])?);
+            let format = find_format(string(argument(arguments, 0)?)?);
             Ok(format.map_or(Value::NONE, |format| Value::Format(format).some()))
         },
         ".validate" => validate,
@@ -132,10 +133,10 @@ fn validate<'a>(
     meter: &mut crate::evaluator::meter::Meter,
     arguments: &[Value<'a>],
 ) -> Result<Value<'a>> {
-    let Value::Format(format) = &arguments[0] else {
+    let Value::Format(format) = argument(arguments, 0)? else {
         return Err(Error::no_overload());
     };
-    let text = string(&arguments[1])?;
+    let text = string(argument(arguments, 1)?)?;
     meter.allocate(text.len())?;
     Ok(match (format.check)(text) {
         Ok(()) => Value::NONE,

@@ -1,6 +1,6 @@
 //! Functions on lists, also as sets.
 
-use super::{Function, operators, strings};
+use super::{Function, argument, operators, strings};
 use crate::evaluator::contains;
 use crate::evaluator::equality::{compare, equal};
 use crate::evaluator::meter::Meter;
@@ -17,28 +17,32 @@ pub fn find(name: &str) -> Option<Function> {
         ".sum:duration" => |meter, arguments| sum(meter, arguments, Value::Duration(0)),
         ".min" => |meter, arguments| extreme(meter, arguments, "min", Ordering::Less),
         ".max" => |meter, arguments| extreme(meter, arguments, "max", Ordering::Greater),
-        ".indexOf" => |meter, arguments| match &arguments[0] {
-            Value::List(list) => position(meter, list, &arguments[1], false),
+        ".indexOf" => |meter, arguments| match argument(arguments, 0)? {
+            Value::List(list) => position(meter, list, argument(arguments, 1)?, false),
             _ => strings::index_of(meter, arguments),
         },
-        ".lastIndexOf" => |meter, arguments| match &arguments[0] {
-            Value::List(list) => position(meter, list, &arguments[1], true),
+        ".lastIndexOf" => |meter, arguments| match argument(arguments, 0)? {
+            Value::List(list) => position(meter, list, argument(arguments, 1)?, true),
             _ => strings::last_index_of(meter, arguments),
         },
         ".slice" => slice,
         ".flatten" => flatten,
-        ".sort" => |meter, arguments| sort_by(meter, &arguments[0], &arguments[0]),
-        ".@sortByAssociatedKeys" => |meter, arguments| sort_by(meter, &arguments[0], &arguments[1]),
+        ".sort" => {
+            |meter, arguments| sort_by(meter, argument(arguments, 0)?, argument(arguments, 0)?)
+        }
+        ".@sortByAssociatedKeys" => {
+            |meter, arguments| sort_by(meter, argument(arguments, 0)?, argument(arguments, 1)?)
+        }
         "lists.range" => range,
         ".reverse" => |meter, arguments| {
-            let mut items = items(meter, &arguments[0])?;
+            let mut items = items(meter, argument(arguments, 0)?)?;
             items.reverse();
             Ok(Value::list(items))
         },
         ".distinct" => distinct,
-        "sets.contains" => {
-            |meter, arguments| is_superset(meter, &arguments[0], &arguments[1]).map(Value::Bool)
-        }
+        "sets.contains" => |meter, arguments| {
+            is_superset(meter, argument(arguments, 0)?, argument(arguments, 1)?).map(Value::Bool)
+        },
         "sets.equivalent" => |meter, arguments| {
             let [a, b] = arguments else {
                 return Err(Error::no_overload());
@@ -62,14 +66,23 @@ fn list<'v, 'a>(value: &'v Value<'a>) -> Result<&'v List<'a>> {
 /// A copy of the items.
 fn items<'a>(meter: &mut Meter, value: &Value<'a>) -> Result<Vec<Value<'a>>> {
     let list = list(value)?;
-    meter.allocate(list.len() * size_of::<Value>())?;
-    list.iter().collect()
+    copy(meter, list.iter())
+}
+
+pub fn copy<'a>(
+    meter: &mut Meter,
+    items: impl Iterator<Item = Result<Value<'a>>>,
+) -> Result<Vec<Value<'a>>> {
+    items
+        .map(|item| item.and_then(|item| meter.keep(&item).map(|()| item)))
+        .collect()
 }
 
 fn is_sorted<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
     let mut previous: Option<Value<'a>> = None;
-    for item in list(&arguments[0])?.iter() {
+    for item in list(argument(arguments, 0)?)?.iter() {
         let item = item?;
+        meter.step(1)?;
         if let Some(previous) = &previous
             && compare(meter, previous, &item)?.is_gt()
         {
@@ -82,7 +95,8 @@ fn is_sorted<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>
 
 fn sum<'a>(meter: &mut Meter, arguments: &[Value<'a>], zero: Value<'a>) -> Result<Value<'a>> {
     let mut total: Option<Value<'a>> = None;
-    for item in list(&arguments[0])?.iter() {
+    for item in list(argument(arguments, 0)?)?.iter() {
+        meter.step(1)?;
         total = Some(match total {
             None => item?,
             Some(total) => operators::add(meter, &total, &item?)?,
@@ -98,8 +112,9 @@ fn extreme<'a>(
     wanted: Ordering,
 ) -> Result<Value<'a>> {
     let mut best: Option<Value<'a>> = None;
-    for item in list(&arguments[0])?.iter() {
+    for item in list(argument(arguments, 0)?)?.iter() {
         let item = item?;
+        meter.step(1)?;
         let is_better = match &best {
             None => true,
             Some(best) => compare(meter, &item, best)? == wanted,
@@ -141,10 +156,8 @@ fn slice<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
     } else if *end > length as i64 {
         format!("list is length {length}")
     } else {
-        meter.allocate((end - start) as usize * size_of::<Value>())?;
         let range = *start as usize..*end as usize;
-        let items: Result<Vec<_>> = range.filter_map(|index| list.get(index)).collect();
-        return items.map(Value::list);
+        return copy(meter, range.filter_map(|index| list.get(index))).map(Value::list);
     };
     Err(Error::new(format!("cannot slice({start}, {end}), {fault}")))
 }
@@ -156,7 +169,7 @@ fn flatten<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> 
         Some(_) => return Err(Error::new("level must be non-negative")),
     };
     let mut flat = Vec::new();
-    flatten_into(meter, list(&arguments[0])?, depth, &mut flat)?;
+    flatten_into(meter, list(argument(arguments, 0)?)?, depth, &mut flat)?;
     Ok(Value::list(flat))
 }
 
@@ -167,10 +180,11 @@ fn flatten_into<'a>(
     flat: &mut Vec<Value<'a>>,
 ) -> Result<()> {
     for item in list.iter() {
+        meter.step(1)?;
         match item? {
             Value::List(inner) if depth > 0 => flatten_into(meter, &inner, depth - 1, flat)?,
             item => {
-                meter.allocate(size_of::<Value>())?;
+                meter.keep(&item)?;
                 flat.push(item);
             }
         }
@@ -188,24 +202,18 @@ fn sort_by<'a>(meter: &mut Meter, list: &Value<'a>, keys: &Value<'a>) -> Result<
         if pairs.iter().any(|(key, _)| key.type_name() != kind) {
             return Err(Error::new("list elements must have the same type"));
         }
-        compare(meter, first, first)?;
     }
-    let mut fault = None;
-    pairs.sort_by(|(a, _), (b, _)| {
-        if fault.is_some() {
-            return Ordering::Equal;
+    // Sorting may panic if the order is inconsistent, so whatever can fail happens before it.
+    let rounds = u64::from(pairs.len().checked_ilog2().unwrap_or(0));
+    for (key, _) in &pairs {
+        for _ in 0..=rounds {
+            compare(meter, key, key)?;
         }
-        compare(meter, a, b).unwrap_or_else(|error| {
-            fault = Some(error);
-            Ordering::Equal
-        })
-    });
-    match fault {
-        Some(error) => Err(error),
-        None => Ok(Value::list(
-            pairs.into_iter().map(|(_, item)| item).collect(),
-        )),
     }
+    pairs.sort_by(|(a, _), (b, _)| compare(&mut Meter::new(0), a, b).unwrap_or(Ordering::Equal));
+    Ok(Value::list(
+        pairs.into_iter().map(|(_, item)| item).collect(),
+    ))
 }
 
 fn range<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
@@ -219,7 +227,7 @@ fn range<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
 
 fn distinct<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
     let mut unique: Vec<Value<'a>> = Vec::new();
-    'items: for item in items(meter, &arguments[0])? {
+    'items: for item in items(meter, argument(arguments, 0)?)? {
         for other in &unique {
             if equal(meter, other, &item)? {
                 continue 'items;
@@ -240,8 +248,9 @@ fn is_superset<'a>(meter: &mut Meter, set: &Value<'a>, subset: &Value<'a>) -> Re
 }
 
 fn intersects<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
-    for item in list(&arguments[0])?.iter() {
-        if contains(meter, list(&arguments[1])?, &item?)? {
+    for item in list(argument(arguments, 0)?)?.iter() {
+        meter.step(1)?;
+        if contains(meter, list(argument(arguments, 1)?)?, &item?)? {
             return Ok(Value::Bool(true));
         }
     }

@@ -1,6 +1,6 @@
 //! Arithmetic and comparison.
 
-use super::Function;
+use super::{Function, argument, lists};
 use crate::evaluator::equality::{compare, equal, identity};
 use crate::evaluator::meter::Meter;
 use crate::evaluator::value::{Error, List, Result, Text, Value};
@@ -17,16 +17,19 @@ pub fn find(name: &str) -> Option<Function> {
             _ => Err(Error::no_overload()),
         },
         "-_" => negate,
-        "_==_" => |meter, arguments| equal(meter, &arguments[0], &arguments[1]).map(Value::Bool),
+        "_==_" => |meter, arguments| {
+            equal(meter, argument(arguments, 0)?, argument(arguments, 1)?).map(Value::Bool)
+        },
         "_!=_" => |meter, arguments| {
-            equal(meter, &arguments[0], &arguments[1]).map(|is_equal| Value::Bool(!is_equal))
+            equal(meter, argument(arguments, 0)?, argument(arguments, 1)?)
+                .map(|is_equal| Value::Bool(!is_equal))
         },
         "_<_" => |meter, arguments| order(meter, arguments, Ordering::is_lt),
         "_<=_" => |meter, arguments| order(meter, arguments, Ordering::is_le),
         "_>=_" => |meter, arguments| order(meter, arguments, Ordering::is_ge),
         "_>_" => |meter, arguments| order(meter, arguments, Ordering::is_gt),
-        "_+_" => |meter, arguments| add(meter, &arguments[0], &arguments[1]),
-        "_-_" => |_, arguments| subtract(&arguments[0], &arguments[1]),
+        "_+_" => |meter, arguments| add(meter, argument(arguments, 0)?, argument(arguments, 1)?),
+        "_-_" => |_, arguments| subtract(argument(arguments, 0)?, argument(arguments, 1)?),
         "_*_" => multiply,
         "_/_" => divide,
         "_%_" => remainder,
@@ -57,7 +60,8 @@ fn order<'a>(
     arguments: &[Value<'a>],
     is: fn(Ordering) -> bool,
 ) -> Result<Value<'a>> {
-    compare(meter, &arguments[0], &arguments[1]).map(|order| Value::Bool(is(order)))
+    compare(meter, argument(arguments, 0)?, argument(arguments, 1)?)
+        .map(|order| Value::Bool(is(order)))
 }
 
 fn negate<'a>(_: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
@@ -101,11 +105,7 @@ fn shift<'a>(at: DateTime, zone: i32, nanoseconds: i64) -> Result<Value<'a>> {
 
 /// Sets are united. In lists with keys, items of the second list replace those with the same keys.
 fn add_lists<'a>(meter: &mut Meter, a: &List<'a>, b: &List<'a>) -> Result<Value<'a>> {
-    meter.allocate((a.len() + b.len()) * size_of::<Value>())?;
-    let mut items: Vec<Value<'a>> = Vec::with_capacity(a.len() + b.len());
-    for item in a.iter() {
-        items.push(item?);
-    }
+    let mut items = lists::copy(meter, a.iter())?;
     let declared: Option<&'a Type> = match a {
         List::Data(_, declared) => Some(declared),
         List::Built(_, declared) => *declared,
@@ -119,6 +119,7 @@ fn add_lists<'a>(meter: &mut Meter, a: &List<'a>, b: &List<'a>) -> Result<Value<
     }
     for item in b.iter() {
         let item = item?;
+        meter.keep(&item)?;
         if matches!(kind, ListKind::Atomic) {
             items.push(item);
             continue;
@@ -127,8 +128,8 @@ fn add_lists<'a>(meter: &mut Meter, a: &List<'a>, b: &List<'a>) -> Result<Value<
         let place = *places.entry(identity(meter, &item, kind)?).or_insert(next);
         if place == next {
             items.push(item);
-        } else if matches!(kind, ListKind::Map(_)) {
-            items[place] = item;
+        } else if let (ListKind::Map(_), Some(old)) = (kind, items.get_mut(place)) {
+            *old = item;
         }
     }
     Ok(Value::typed_list(items, declared))

@@ -1,14 +1,14 @@
 //! Optional values.
 
-use super::{Function, time};
+use super::{Function, argument, time};
 use crate::evaluator::meter::Meter;
 use crate::evaluator::value::{Error, Result, Value};
 
 pub fn find(name: &str) -> Option<Function> {
     Some(match name {
-        "optional.of" => |_, arguments| Ok(arguments[0].clone().some()),
+        "optional.of" => |_, arguments| Ok(argument(arguments, 0)?.clone().some()),
         "optional.ofNonZeroValue" => |_, arguments| {
-            let value = &arguments[0];
+            let value = argument(arguments, 0)?;
             Ok(if is_zero(value) {
                 Value::NONE
             } else {
@@ -17,12 +17,12 @@ pub fn find(name: &str) -> Option<Function> {
         },
         "optional.none" => |_, _| Ok(Value::NONE),
         "optional.unwrap" | ".unwrapOpt" => unwrap,
-        ".value" => |_, arguments| match &arguments[0] {
+        ".value" => |_, arguments| match argument(arguments, 0)? {
             Value::Optional(Some(value)) => Ok((**value).clone()),
             Value::Optional(None) => Err(Error::new("optional.none() dereference")),
             _ => Err(Error::no_overload()),
         },
-        ".hasValue" => |_, arguments| match &arguments[0] {
+        ".hasValue" => |_, arguments| match argument(arguments, 0)? {
             Value::Optional(value) => Ok(Value::Bool(value.is_some())),
             _ => Err(Error::no_overload()),
         },
@@ -50,7 +50,7 @@ fn is_zero(value: &Value) -> bool {
 }
 
 fn unwrap<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
-    let Value::List(list) = &arguments[0] else {
+    let Value::List(list) = argument(arguments, 0)? else {
         return Err(Error::no_overload());
     };
     meter.allocate(list.len() * size_of::<Value>())?;
@@ -70,7 +70,7 @@ fn unwrap<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
 }
 
 fn item<'a>(arguments: &[Value<'a>], place: fn(usize) -> usize) -> Result<Value<'a>> {
-    let Value::List(list) = &arguments[0] else {
+    let Value::List(list) = argument(arguments, 0)? else {
         return Err(Error::no_overload());
     };
     Ok(list

@@ -1,7 +1,7 @@
 //! Resource quantities such as `1.5Gi`.
 
-use super::Function;
 use super::strings::string;
+use super::{Function, argument};
 use crate::evaluator::value::{Error, Result, Value};
 pub use coracle_object::quantity::Quantity;
 use std::cmp::Ordering;
@@ -11,23 +11,33 @@ const NANO: i128 = 1_000_000_000;
 pub fn find(name: &str) -> Option<Function> {
     Some(match name {
         "quantity" => |_, arguments| {
-            let quantity = Quantity::parse(string(&arguments[0])?);
+            let quantity = Quantity::parse(string(argument(arguments, 0)?)?);
             quantity.map(Value::Quantity).map_err(Error::new)
         },
-        "isQuantity" => {
-            |_, arguments| Ok(Value::Bool(Quantity::parse(string(&arguments[0])?).is_ok()))
-        }
-        "sign" => |_, arguments| Ok(Value::Int(quantity(&arguments[0])?.nano.signum() as i64)),
-        ".isInteger" => |_, arguments| Ok(Value::Bool(whole(quantity(&arguments[0])?).is_some())),
+        "isQuantity" => |_, arguments| {
+            Ok(Value::Bool(
+                Quantity::parse(string(argument(arguments, 0)?)?).is_ok(),
+            ))
+        },
+        "sign" => |_, arguments| {
+            Ok(Value::Int(
+                quantity(argument(arguments, 0)?)?.nano.signum() as i64
+            ))
+        },
+        ".isInteger" => |_, arguments| {
+            Ok(Value::Bool(
+                whole(quantity(argument(arguments, 0)?)?).is_some(),
+            ))
+        },
         ".asInteger" => |_, arguments| {
-            let number = whole(quantity(&arguments[0])?);
+            let number = whole(quantity(argument(arguments, 0)?)?);
             number
                 .map(Value::Int)
                 .ok_or_else(|| Error::new("cannot convert value to integer"))
         },
         ".asApproximateFloat" => |_, arguments| {
             Ok(Value::Double(
-                quantity(&arguments[0])?.nano as f64 / NANO as f64,
+                quantity(argument(arguments, 0)?)?.nano as f64 / NANO as f64,
             ))
         },
         ".add" => |_, arguments| add(arguments, 1),
@@ -56,9 +66,12 @@ fn whole(quantity: Quantity) -> Option<i64> {
 }
 
 fn add<'a>(arguments: &[Value<'a>], sign: i128) -> Result<Value<'a>> {
-    let (a, b) = (quantity(&arguments[0])?, quantity(&arguments[1])?);
+    let (a, b) = (
+        quantity(argument(arguments, 0)?)?,
+        quantity(argument(arguments, 1)?)?,
+    );
     Ok(Value::Quantity(Quantity {
-        nano: a.nano.saturating_add(sign * b.nano),
+        nano: a.nano.saturating_add(b.nano.saturating_mul(sign)),
     }))
 }
 

@@ -1,14 +1,15 @@
 //! Semantic versions. <https://semver.org>
 
-use super::Function;
 use super::strings::string;
+use super::{Function, argument};
 use crate::evaluator::meter::Meter;
 use crate::evaluator::value::{Error, Result, Value};
 use std::cmp::Ordering;
 
 /// Versions are ordered without their build metadata, which is not kept.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Eq)]
 pub struct Semver {
+    bytes: usize,
     numbers: [u64; 3],
     prerelease: Vec<Identifier>,
 }
@@ -20,6 +21,13 @@ enum Identifier {
     Text(String),
 }
 
+impl Semver {
+    /// What a comparison reads at most.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
 impl Ord for Semver {
     fn cmp(&self, other: &Semver) -> Ordering {
         // A version without a prerelease comes after those with one.
@@ -27,6 +35,12 @@ impl Ord for Semver {
         (self.numbers.cmp(&other.numbers))
             .then_with(|| rank(self).cmp(&rank(other)))
             .then_with(|| self.prerelease.cmp(&other.prerelease))
+    }
+}
+
+impl PartialEq for Semver {
+    fn eq(&self, other: &Semver) -> bool {
+        self.cmp(other).is_eq()
     }
 }
 
@@ -73,6 +87,7 @@ fn parse(text: &str) -> Option<Semver> {
         });
     }
     Some(Semver {
+        bytes: text.len(),
         numbers,
         prerelease: identifiers,
     })
@@ -97,8 +112,8 @@ fn normalize(text: &str) -> Option<String> {
 }
 
 fn read(meter: &mut Meter, arguments: &[Value]) -> Result<Option<Semver>> {
-    let text = string(&arguments[0])?;
-    meter.allocate(text.len() * 4)?;
+    let text = string(argument(arguments, 0)?)?;
+    meter.allocate(text.len() + 2 * size_of::<Identifier>() * text.matches('.').count())?;
     Ok(match arguments.get(1) {
         Some(Value::Bool(true)) => normalize(text).and_then(|text| parse(&text)),
         _ => parse(text),
@@ -122,8 +137,13 @@ pub fn find(name: &str) -> Option<Function> {
 }
 
 fn part<'a>(arguments: &[Value<'a>], index: usize) -> Result<Value<'a>> {
-    match &arguments[0] {
-        Value::Semver(version) => Ok(Value::Int(version.numbers[index] as i64)),
+    match argument(arguments, 0)? {
+        Value::Semver(version) => Ok(Value::Int(
+            version
+                .numbers
+                .get(index)
+                .map_or(0, |number| *number as i64),
+        )),
         _ => Err(Error::no_overload()),
     }
 }

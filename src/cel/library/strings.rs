@@ -1,6 +1,6 @@
 //! Functions on strings. Positions count characters, not bytes.
 
-use super::{Function, text_format};
+use super::{Function, argument, text_format};
 use crate::evaluator::meter::Meter;
 use crate::evaluator::value::{Error, Result, Text, Value};
 use crate::pattern::{self, Pattern};
@@ -59,7 +59,7 @@ fn int(value: &Value) -> Result<i64> {
     }
 }
 
-fn new_text<'a>(meter: &mut Meter, text: &str) -> Result<Value<'a>> {
+pub fn new_text<'a>(meter: &mut Meter, text: &str) -> Result<Value<'a>> {
     meter.allocate(text.len())?;
     Ok(Value::text(text))
 }
@@ -69,7 +69,10 @@ fn test<'a>(
     arguments: &[Value<'a>],
     is: fn(&str, &str) -> bool,
 ) -> Result<Value<'a>> {
-    let (text, part) = (string(&arguments[0])?, string(&arguments[1])?);
+    let (text, part) = (
+        string(argument(arguments, 0)?)?,
+        string(argument(arguments, 1)?)?,
+    );
     meter.read(text.len() + part.len())?;
     Ok(Value::Bool(is(text, part)))
 }
@@ -79,18 +82,25 @@ fn change<'a>(
     arguments: &[Value<'a>],
     change: fn(&str) -> String,
 ) -> Result<Value<'a>> {
-    let text = string(&arguments[0])?;
+    let text = string(argument(arguments, 0)?)?;
     meter.allocate(text.len())?;
-    Ok(Value::text(change(text)))
+    let changed = change(text);
+    meter.allocate(changed.len().saturating_sub(text.len()))?;
+    Ok(Value::text(changed))
 }
 
 fn text_and_pattern<'v>(
     meter: &mut Meter,
     arguments: &'v [Value],
 ) -> Result<(&'v str, Arc<Pattern>)> {
-    let (text, pattern) = (string(&arguments[0])?, string(&arguments[1])?);
+    let (text, pattern) = (
+        string(argument(arguments, 0)?)?,
+        string(argument(arguments, 1)?)?,
+    );
     meter.read(pattern.len())?;
-    let pattern = pattern::get(pattern).map_err(Error::new)?;
+    let (pattern, steps) = pattern::find(pattern);
+    meter.step(steps)?;
+    let pattern = pattern.map_err(Error::new)?;
     meter.search(pattern.states, text.len() + 1)?;
     Ok((text, pattern))
 }
@@ -101,6 +111,8 @@ fn find_all<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>>
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let mut found = Vec::new();
     for part in pattern.find_iter(text).take(limit) {
+        // The search for one match may read to the end of the text, but hardly ever does.
+        meter.search(pattern.states, text.len() / 32)?;
         meter.allocate(part.len() + size_of::<Value>())?;
         found.push(Value::text(part));
     }
@@ -121,16 +133,25 @@ fn byte_of(text: &str, index: i64) -> Result<usize> {
         .ok_or_else(|| out_of_range(index))
 }
 
+/// The text between two results of `byte_of`.
+fn part_of(text: &str, start: usize, end: usize) -> Result<&str> {
+    text.get(start..end)
+        .ok_or_else(|| out_of_range(start as i64))
+}
+
 fn char_at<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
-    let text = string(&arguments[0])?;
+    let text = string(argument(arguments, 0)?)?;
     meter.read(text.len())?;
-    let start = byte_of(text, int(&arguments[1])?)?;
-    let character = text[start..].chars().next();
+    let start = byte_of(text, int(argument(arguments, 1)?)?)?;
+    let character = part_of(text, start, text.len())?.chars().next();
     Ok(Value::text(character.map(String::from).unwrap_or_default()))
 }
 
 fn substring<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
-    let (text, start) = (string(&arguments[0])?, int(&arguments[1])?);
+    let (text, start) = (
+        string(argument(arguments, 0)?)?,
+        int(argument(arguments, 1)?)?,
+    );
     meter.read(text.len())?;
     let end = arguments.get(2).map(int).transpose()?;
     if let Some(end) = end
@@ -142,12 +163,15 @@ fn substring<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>
     }
     let start = byte_of(text, start)?;
     let end = end.map_or(Ok(text.len()), |end| byte_of(text, end))?;
-    new_text(meter, &text[start..end])
+    new_text(meter, part_of(text, start, end)?)
 }
 
 /// Searches from a character on, or backwards.
 fn search<'a>(meter: &mut Meter, arguments: &[Value<'a>], is_last: bool) -> Result<Value<'a>> {
-    let (text, part) = (string(&arguments[0])?, string(&arguments[1])?);
+    let (text, part) = (
+        string(argument(arguments, 0)?)?,
+        string(argument(arguments, 1)?)?,
+    );
     meter.read(text.len())?;
     meter.read(part.len())?;
     let length = text.chars().count() as i64;
@@ -165,17 +189,17 @@ fn search<'a>(meter: &mut Meter, arguments: &[Value<'a>], is_last: bool) -> Resu
     let start = byte_of(text, from)?;
     let found = if is_last {
         // The part may extend beyond the character at which the search begins.
-        let mut end = (start + part.len()).min(text.len());
-        while !text.is_char_boundary(end) {
-            end -= 1;
-        }
-        text[..end].rfind(part).filter(|at| *at <= start)
+        let end = text.floor_char_boundary(start + part.len());
+        part_of(text, 0, end)?.rfind(part).filter(|at| *at <= start)
     } else {
-        text[start..].find(part).map(|at| start + at)
+        part_of(text, start, text.len())?
+            .find(part)
+            .map(|at| start + at)
     };
-    Ok(Value::Int(
-        found.map_or(-1, |at| text[..at].chars().count() as i64),
-    ))
+    Ok(Value::Int(match found {
+        Some(at) => part_of(text, 0, at)?.chars().count() as i64,
+        None => -1,
+    }))
 }
 
 pub fn index_of<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
@@ -188,9 +212,9 @@ pub fn last_index_of<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<V
 
 fn replace<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
     let (text, old, new) = (
-        string(&arguments[0])?,
-        string(&arguments[1])?,
-        string(&arguments[2])?,
+        string(argument(arguments, 0)?)?,
+        string(argument(arguments, 1)?)?,
+        string(argument(arguments, 2)?)?,
     );
     let limit = arguments.get(3).map_or(Ok(-1), int)?;
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
@@ -201,7 +225,10 @@ fn replace<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> 
 }
 
 fn split<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
-    let (text, separator) = (string(&arguments[0])?, string(&arguments[1])?);
+    let (text, separator) = (
+        string(argument(arguments, 0)?)?,
+        string(argument(arguments, 1)?)?,
+    );
     let limit = arguments.get(2).map_or(Ok(-1), int)?;
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     meter.read(text.len())?;
@@ -213,18 +240,14 @@ fn split<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
     };
     if separator.is_empty() {
         // Without a separator, each character is a part.
-        let mut rest = text;
+        let mut rest = text.chars();
         for count in 1..=limit {
-            let Some(character) = rest.chars().next() else {
-                break;
-            };
-            let length = if count == limit {
-                rest.len()
-            } else {
-                character.len_utf8()
-            };
-            add(&rest[..length])?;
-            rest = &rest[length..];
+            let all = rest.as_str();
+            match rest.next() {
+                None => break,
+                Some(_) if count == limit => add(all)?,
+                Some(character) => add(character.encode_utf8(&mut [0; 4]))?,
+            }
         }
     } else if limit > 0 {
         text.splitn(limit, separator).try_for_each(add)?;
@@ -233,7 +256,7 @@ fn split<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
 }
 
 fn join<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
-    let Value::List(list) = &arguments[0] else {
+    let Value::List(list) = argument(arguments, 0)? else {
         return Err(Error::no_overload());
     };
     let separator = arguments.get(1).map_or(Ok(""), string)?;

@@ -1,5 +1,6 @@
 //! `'%d of %s'.format([1, 'a'])`, as in version 2 of CEL's strings extension.
 
+use super::argument;
 use super::conversions::{parse_double, to_text};
 use super::strings::{quote, string};
 use super::time;
@@ -33,27 +34,25 @@ fn next_part<'f>(format: &mut &'f str) -> std::result::Result<Option<Part<'f>>, 
     let mut rest = clause;
     let mut precision = PRECISION;
     if let Some(digits) = clause.strip_prefix('.') {
-        let end = digits
-            .find(|c: char| !c.is_ascii_digit())
-            .unwrap_or(digits.len());
-        if end == digits.len() {
+        rest = digits.trim_start_matches(|c: char| c.is_ascii_digit());
+        if rest.is_empty() {
             return Err("could not parse formatting clause: error while parsing precision: could not find end of precision specifier".into());
         }
-        let number = digits[..end]
-            .parse()
-            .ok()
+        let number = digits
+            .strip_suffix(rest)
+            .and_then(|number| number.parse().ok())
             .filter(|precision| *precision <= PRECISION_MAX);
         precision =
             number.ok_or("could not parse formatting clause: error while parsing precision")?;
-        rest = &digits[end..];
     }
-    let letter = rest.chars().next().ok_or("unexpected end of string")?;
+    let mut rest = rest.chars();
+    let letter = rest.next().ok_or("unexpected end of string")?;
     if !"sdfebxXo".contains(letter) {
         return Err(format!(
             "could not parse formatting clause: unrecognized formatting clause \"{letter}\""
         ));
     }
-    *format = &rest[1..];
+    *format = rest.as_str();
     Ok(Some(Part::Clause(letter, precision)))
 }
 
@@ -139,8 +138,8 @@ pub fn check(mut format: &str, types: &[&str]) -> std::result::Result<(), (Optio
 }
 
 pub fn format<'a>(meter: &mut Meter, arguments: &[Value<'a>]) -> Result<Value<'a>> {
-    let mut format = string(&arguments[0])?;
-    let Value::List(values) = &arguments[1] else {
+    let mut format = string(argument(arguments, 0)?)?;
+    let Value::List(values) = argument(arguments, 1)? else {
         return Err(Error::no_overload());
     };
     let mut output = String::new();
@@ -276,9 +275,11 @@ fn scientific(number: f64, precision: usize) -> String {
 /// `%s`. Within lists and maps, values look like literals.
 fn plain(meter: &mut Meter, output: &mut String, value: &Value, is_nested: bool) -> Result<()> {
     meter.step(1)?;
+    let before = output.len();
     match value {
         Value::Null => output.push_str("null"),
         Value::List(list) => {
+            meter.allocate(2 * list.len() + 2)?;
             output.push('[');
             for (index, item) in list.iter().enumerate() {
                 if index > 0 {
@@ -331,6 +332,10 @@ fn plain(meter: &mut Meter, output: &mut String, value: &Value, is_nested: bool)
             let _ = write!(output, "b{}", quote(&to_text(value)?));
         }
         _ => output.push_str(&to_text(value)?),
+    }
+    // A list may have the same item any number of times.
+    if is_nested && !matches!(value, Value::List(_)) {
+        meter.allocate(output.len() - before)?;
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use super::Function;
 use crate::evaluator::meter::Meter;
 use crate::evaluator::value::{Error, Result, Value};
+use coracle_object::text::split_while;
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
@@ -71,7 +72,7 @@ fn scaled(number: &str, unit: i64) -> Option<i64> {
     } else {
         whole.parse().ok()?
     };
-    let digits = &fraction[..fraction.len().min(18)];
+    let digits = fraction.get(..18).unwrap_or(fraction);
     if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
@@ -101,16 +102,12 @@ pub fn parse_schema_duration(text: &str) -> Option<i64> {
     }
     let mut total = None;
     let mut rest = text;
-    while let Some(start) = rest.find(|c: char| c.is_ascii_digit()) {
-        let number_end = rest[start..]
-            .find(|c: char| !c.is_ascii_digit())
-            .map_or(rest.len(), |end| start + end);
-        let number: i64 = rest[start..number_end].parse().ok()?;
-        let tail = rest[number_end..].trim_start();
-        let unit_end = tail
-            .find(|c: char| !c.is_alphabetic())
-            .unwrap_or(tail.len());
-        let unit = tail[..unit_end].to_lowercase();
+    while rest.contains(|c: char| c.is_ascii_digit()) {
+        let (_, tail) = split_while(rest, |c| !c.is_ascii_digit());
+        let (number, tail) = split_while(tail, |c| c.is_ascii_digit());
+        let number: i64 = number.parse().ok()?;
+        let (unit, tail) = split_while(tail.trim_start(), char::is_alphabetic);
+        let unit = unit.to_lowercase();
         let found = UNITS.iter().find(|(names, _)| {
             let long = names.rsplit(',').next().unwrap_or_default();
             names.split(',').any(|name| name == unit) || !unit.is_empty() && unit.starts_with(long)
@@ -122,7 +119,7 @@ pub fn parse_schema_duration(text: &str) -> Option<i64> {
                     .checked_add(total.unwrap_or(0))?,
             );
         }
-        rest = &tail[unit_end..];
+        rest = tail;
     }
     total
 }
@@ -157,14 +154,16 @@ fn parse_with_zone<'a>(text: &str, is_zone_optional: bool) -> Option<Value<'a>> 
     if !has_form {
         return None;
     }
-    let zone_start = text[19..]
+    let zone_start = text
+        .get(19..)?
         .find(['Z', '+', '-'])
         .map_or(text.len(), |start| 19 + start);
-    let zone = match &text[zone_start..] {
+    let (local, zone) = text.split_at_checked(zone_start)?;
+    let zone = match zone {
         "" if is_zone_optional => 0,
         zone => parse_zone(zone)?,
     };
-    let local: DateTime = text[..zone_start].parse().ok()?;
+    let local: DateTime = local.parse().ok()?;
     let at = shift(local, -zone)?;
     (at.year() > 0).then_some(Value::Timestamp(at, zone))
 }
@@ -174,7 +173,7 @@ fn parse_zone(text: &str) -> Option<i32> {
     if text == "Z" {
         return Some(0);
     }
-    let (hours, minutes) = text[1..].split_once(':')?;
+    let (hours, minutes) = text.get(1..)?.split_once(':')?;
     if hours.len() != 2 || minutes.len() != 2 {
         return None;
     }

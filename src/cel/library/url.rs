@@ -1,8 +1,9 @@
 //! URLs as Go's `net/url` reads them, which accepts more than browsers do.
 
-use super::Function;
-use super::strings::string;
+use super::strings::{new_text, string};
+use super::{Function, argument};
 use crate::evaluator::value::{Error, Key, List, Result, Value};
+use coracle_object::text::split_while;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::rc::Rc;
@@ -70,16 +71,16 @@ fn parse_parts(text: &str) -> std::result::Result<Url, String> {
 }
 
 fn split_scheme(text: &str) -> std::result::Result<(String, &str), String> {
-    let end = text.find(|c: char| !(c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.')));
-    match end {
-        Some(0) if text.starts_with(':') => Err("missing protocol scheme".into()),
-        Some(end) if text[end..].starts_with(':') && text.as_bytes()[0].is_ascii_alphabetic() => {
-            Ok((text[..end].to_ascii_lowercase(), &text[end + 1..]))
+    let (scheme, rest) = split_while(text, |c| {
+        c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.')
+    });
+    match rest.strip_prefix(':') {
+        None => Ok((String::new(), text)),
+        Some(_) if scheme.is_empty() => Err("missing protocol scheme".into()),
+        Some(rest) if scheme.starts_with(|c: char| c.is_ascii_alphabetic()) => {
+            Ok((scheme.to_ascii_lowercase(), rest))
         }
-        Some(end) if text[end..].starts_with(':') => {
-            Err("first path segment in URL cannot contain colon".into())
-        }
-        _ => Ok((String::new(), text)),
+        Some(_) => Err("first path segment in URL cannot contain colon".into()),
     }
 }
 
@@ -87,7 +88,7 @@ fn check_host(host: &str) -> std::result::Result<(), String> {
     let port = if let Some(address) = host.strip_prefix('[') {
         address.rsplit_once(']').ok_or("missing ']' in host")?.1
     } else {
-        host.find(':').map_or("", |colon| &host[colon..])
+        split_while(host, |c| c != ':').1
     };
     let is_valid = port.is_empty()
         || port
@@ -166,6 +167,18 @@ fn escape(path: &[u8]) -> String {
 }
 
 impl Url {
+    /// The length of the parts.
+    pub fn bytes(&self) -> usize {
+        let parts = [
+            &self.scheme,
+            &self.host,
+            &self.path,
+            &self.query,
+            &self.fragment,
+        ];
+        parts.into_iter().chain(&self.user).map(String::len).sum()
+    }
+
     /// The host without brackets, and the port.
     fn host_and_port(&self) -> (&str, &str) {
         if let Some(address) = self.host.strip_prefix('[') {
@@ -205,7 +218,7 @@ impl Url {
 pub fn find(name: &str) -> Option<Function> {
     Some(match name {
         "url" => |meter, arguments| {
-            let text = string(&arguments[0])?;
+            let text = string(argument(arguments, 0)?)?;
             meter.allocate(text.len())?;
             let url = parse(text).map_err(|fault| {
                 Error::new(format!(
@@ -215,18 +228,19 @@ pub fn find(name: &str) -> Option<Function> {
             Ok(Value::Url(Rc::new(url)))
         },
         "isURL" => |meter, arguments| {
-            let text = string(&arguments[0])?;
+            let text = string(argument(arguments, 0)?)?;
             meter.allocate(text.len())?;
             Ok(Value::Bool(parse(text).is_ok()))
         },
-        ".getScheme" => |_, arguments| Ok(Value::text(&*url(arguments)?.scheme)),
-        ".getHost" => |_, arguments| Ok(Value::text(&*url(arguments)?.host)),
-        ".getHostname" => |_, arguments| Ok(Value::text(url(arguments)?.host_and_port().0)),
-        ".getPort" => |_, arguments| Ok(Value::text(url(arguments)?.host_and_port().1)),
-        ".getEscapedPath" => |_, arguments| Ok(Value::text(&*url(arguments)?.path)),
+        ".getScheme" => |meter, arguments| new_text(meter, &url(arguments)?.scheme),
+        ".getHost" => |meter, arguments| new_text(meter, &url(arguments)?.host),
+        ".getHostname" => |meter, arguments| new_text(meter, url(arguments)?.host_and_port().0),
+        ".getPort" => |meter, arguments| new_text(meter, url(arguments)?.host_and_port().1),
+        ".getEscapedPath" => |meter, arguments| new_text(meter, &url(arguments)?.path),
         ".getQuery" => |meter, arguments| {
             let url = url(arguments)?;
-            meter.allocate(url.query.len() * 4)?;
+            let parameters = url.query.split('&').count();
+            meter.allocate(url.query.len() * 3 + parameters * 8 * size_of::<Value>())?;
             Ok(url.query())
         },
         _ => return None,
@@ -234,7 +248,7 @@ pub fn find(name: &str) -> Option<Function> {
 }
 
 fn url<'v>(arguments: &'v [Value]) -> Result<&'v Url> {
-    match &arguments[0] {
+    match argument(arguments, 0)? {
         Value::Url(url) => Ok(url),
         _ => Err(Error::no_overload()),
     }

@@ -6,7 +6,7 @@ use std::fmt::Write;
 const LAST: u32 = 0x10_ffff;
 
 /// Larger ranges are not searched for letters of the other case: they hold both cases of their alphabets.
-const FOLDED_RANGE_MAX: u32 = 1024;
+pub const FOLDED_RANGE_MAX: u32 = 1024;
 
 /// Ranges of code points, and Unicode classes by name.
 #[derive(Debug, Clone, Default)]

@@ -5,10 +5,11 @@ mod class;
 mod tests;
 mod translate;
 
+use crate::budget::{BYTE_STEPS, CompileBudget};
 use regex::{Regex, RegexBuilder};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
-use translate::translate;
+use translate::{FOLDED_MAX, translate};
 
 /// Maximum size of a compiled expression. Typical ones have less than a hundred states.
 const STATES_MAX: u64 = 50_000;
@@ -18,6 +19,16 @@ const BYTES_MAX: usize = 8 << 20;
 
 /// Compiled expressions that are remembered.
 const RECENT_MAX: usize = 64;
+/// The sum of their sizes, so that they take a few megabytes.
+const RECENT_STATES_MAX: u64 = 2 * STATES_MAX;
+/// What a search may remember of one expression, for each direction.
+const SEARCH_CACHE_BYTES: usize = 128 << 10;
+/// Steps of compiling: for any expression, and for each of its states.
+const COMPILE_STEPS: u64 = 500;
+const STEPS_PER_STATE: u64 = 4;
+/// Expressions with fewer states and groups, and without Unicode classes, are within the limits of the `regex` crate.
+const CERTAIN_STATES_MAX: u64 = 10_000;
+const CERTAIN_GROUPS_MAX: usize = 50;
 
 /// A compiled expression.
 #[derive(Debug)]
@@ -39,9 +50,13 @@ impl Pattern {
         }
         let regex = RegexBuilder::new(&translation.pattern)
             .size_limit(BYTES_MAX)
+            .dfa_size_limit(SEARCH_CACHE_BYTES)
             .build()
             .map_err(|problem| match problem {
                 regex::Error::CompiledTooBig(_) => "expression too large".to_owned(),
+                regex::Error::Syntax(text) if text.contains("nested") => {
+                    "expression nests too deeply".to_owned()
+                }
                 // The only other difference: names of Unicode classes.
                 _ => "it has a Unicode class that is not supported".to_owned(),
             })?;
@@ -50,6 +65,11 @@ impl Pattern {
             regex,
             states: translation.states,
         })
+    }
+
+    /// The states, and the text, which may have parts without states.
+    fn size(&self) -> u64 {
+        self.states.max(self.source.len() as u64)
     }
 
     pub fn is_match(&self, text: &str) -> bool {
@@ -63,12 +83,22 @@ impl Pattern {
 }
 
 /// Finds what is wrong with an expression.
-pub fn check(source: &str) -> Result<(), String> {
-    let translation = translate(source)?;
+pub fn check(source: &str, budget: &CompileBudget) -> Result<(), String> {
+    budget.spend(source.len() * BYTE_STEPS)?;
+    let translation = translate(source);
+    let folded = translation
+        .as_ref()
+        .map_or(FOLDED_MAX, |found| found.folded);
+    budget.spend(folded as usize)?;
+    let states = translation?.states;
     // Only these need to be compiled to find out.
-    let is_doubtful =
-        translation.states > STATES_MAX || source.contains("\\p") || source.contains("\\P");
+    let is_doubtful = states > CERTAIN_STATES_MAX
+        || source.matches('(').count() > CERTAIN_GROUPS_MAX
+        || source.contains("\\p")
+        || source.contains("\\P");
     if is_doubtful {
+        let size = states.min(STATES_MAX) + source.len() as u64;
+        budget.spend((COMPILE_STEPS + STEPS_PER_STATE * size) as usize)?;
         Pattern::compile(source)?;
     }
     Ok(())
@@ -79,19 +109,23 @@ pub fn get(source: &str) -> Result<Arc<Pattern>, String> {
     find(source).0
 }
 
-/// The same, and whether it had to be compiled.
-pub fn find(source: &str) -> (Result<Arc<Pattern>, String>, bool) {
+/// The same, and the steps that compiling it took.
+pub fn find(source: &str) -> (Result<Arc<Pattern>, String>, u64) {
     static RECENT: Mutex<VecDeque<Arc<Pattern>>> = Mutex::new(VecDeque::new());
     let recent = || RECENT.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(known) = recent().iter().find(|known| *known.source == *source) {
-        return (Ok(known.clone()), false);
+        return (Ok(known.clone()), 0);
     }
     let new = match Pattern::compile(source) {
         Ok(new) => Arc::new(new),
-        Err(problem) => return (Err(problem), true),
+        Err(problem) => return (Err(problem), STATES_MAX),
     };
     let mut recent = recent();
     recent.push_front(new.clone());
     recent.truncate(RECENT_MAX);
-    (Ok(new), true)
+    while recent.iter().map(|known| known.size()).sum::<u64>() > RECENT_STATES_MAX {
+        recent.pop_back();
+    }
+    let steps = COMPILE_STEPS + new.size();
+    (Ok(new), steps)
 }

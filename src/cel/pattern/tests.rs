@@ -79,17 +79,28 @@ fn refuses_like_go() {
     }
 }
 
+fn check(source: &str) -> Result<(), String> {
+    super::check(source, &CompileBudget::default())
+}
+
 #[test]
 fn costly_patterns_are_refused() {
     let large = "(.{500}){2}".repeat(100);
     assert!(check(&large).is_err());
     assert!(check(&"(".repeat(100_000)).is_err());
+    assert!(check(&"|".repeat(100_000)).is_err());
+    assert!(check(&format!("(?i)[{}]", "!-\u{400}".repeat(100))).is_err());
+    let nested = "(a|b".repeat(150) + &")*".repeat(150);
+    assert_eq!(
+        check(&nested),
+        Err("expression nests too deeply".to_owned())
+    );
     assert!(check(&"(?i)[a-z]{1000}".repeat(3)).is_ok());
 }
 
 proptest! {
     #[test]
-    fn what_is_accepted_compiles(pattern in r"([a-c.^$|()*+?{}\[\]\\0-9,:i-]|\\[a-zA-Z]|\(\?|ä){0,12}") {
+    fn what_is_accepted_compiles(pattern in r"([a-c.^$|()*+?{}\[\]\\0-9,:i-]|\\[a-zA-Z]|\(\?|ä|\PC){0,12}") {
         if check(&pattern).is_ok() {
             let compiled = get(&pattern);
             prop_assert!(compiled.is_ok(), "{compiled:?}");

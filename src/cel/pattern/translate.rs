@@ -14,6 +14,10 @@ const COPIES_MAX: u64 = 1000;
 
 /// Maximum number of groups inside each other. The `regex` crate stops at 250.
 const DEPTH_MAX: usize = 200;
+/// Longest pattern. Compiling takes up to a thousand times as much memory.
+const SOURCE_BYTES_MAX: usize = 16 * 1024;
+/// Most characters in ranges for which the other case is looked up.
+pub const FOLDED_MAX: u64 = 20_000;
 
 /// A translated pattern.
 #[derive(Debug)]
@@ -21,6 +25,8 @@ pub struct Translation {
     pub pattern: String,
     /// Roughly how many states the compiled expression has.
     pub states: u64,
+    /// For how many characters the other case was looked up.
+    pub folded: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -68,6 +74,7 @@ struct Parser<'p> {
     /// The innermost group is the last.
     groups: Vec<Group>,
     out: String,
+    folded: u64,
 }
 
 fn error<T>(problem: &str, part: &str) -> Result<T, String> {
@@ -76,12 +83,18 @@ fn error<T>(problem: &str, part: &str) -> Result<T, String> {
 
 /// Fails with Go's error.
 pub fn translate(pattern: &str) -> Result<Translation, String> {
+    if pattern.len() > SOURCE_BYTES_MAX {
+        return Err(format!(
+            "error parsing regexp: expression too large: more than {SOURCE_BYTES_MAX} bytes"
+        ));
+    }
     let mut parser = Parser {
         pattern,
         rest: pattern,
         flags: Flags::default(),
         groups: vec![Group::default()],
         out: String::with_capacity(pattern.len() * 2),
+        folded: 0,
     };
     let mut last_repetition = None;
     while let Some(first) = parser.rest.chars().next() {
@@ -101,13 +114,14 @@ pub fn translate(pattern: &str) -> Result<Translation, String> {
     Ok(Translation {
         pattern: parser.out,
         states: group.states,
+        folded: parser.folded,
     })
 }
 
 impl<'p> Parser<'p> {
     /// What was read since `before`.
     fn read_since(&self, before: &'p str) -> &'p str {
-        &before[..before.len() - self.rest.len()]
+        before.strip_suffix(self.rest).unwrap_or(before)
     }
 
     fn next(&mut self) -> Option<char> {
@@ -167,7 +181,7 @@ impl<'p> Parser<'p> {
         }
         let is_lazy = self.skip("?") != self.flags.is_lazy;
         if let Some(last) = last {
-            let both = &last[..last.len() - self.rest.len()];
+            let both = self.read_since(last);
             return error("invalid nested repetition operator", both);
         }
         let operator = self.read_since(before);
@@ -259,7 +273,7 @@ impl<'p> Parser<'p> {
         };
         group.push(None);
         outside.push(Some(Atom {
-            states: group.states + 1,
+            states: group.states.saturating_add(1),
             copies: group.copies.max(1),
         }));
         self.flags = group.outer;
@@ -318,7 +332,8 @@ impl<'p> Parser<'p> {
             _ => "",
         };
         if !assertion.is_empty() {
-            self.rest = &self.rest[2..];
+            self.next();
+            self.next();
             self.assertion(assertion);
         } else if self.skip("\\Q") {
             let quoted = self.rest;

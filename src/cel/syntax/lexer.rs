@@ -38,50 +38,45 @@ const SYMBOLS: [&str; 24] = [
 const WORDS: [&str; 4] = ["in", "true", "false", "null"];
 
 pub struct Lexer<'s> {
-    source: &'s str,
-    position: usize,
+    /// What is not read yet.
+    rest: &'s str,
+    source_bytes: usize,
 }
 
 impl<'s> Lexer<'s> {
     pub fn new(source: &'s str) -> Lexer<'s> {
         Lexer {
-            source,
-            position: 0,
+            rest: source,
+            source_bytes: source.len(),
         }
-    }
-
-    fn rest(&self) -> &'s str {
-        &self.source[self.position..]
     }
 
     fn skip_space(&mut self) {
         loop {
-            let rest = self.rest();
-            let trimmed = rest.trim_start_matches(['\t', ' ', '\r', '\n', '\u{c}']);
-            let comment = if trimmed.starts_with("//") {
-                trimmed.find('\n').unwrap_or(trimmed.len())
-            } else {
-                0
-            };
-            self.position += rest.len() - trimmed.len() + comment;
-            if comment == 0 {
+            self.rest = self
+                .rest
+                .trim_start_matches(['\t', ' ', '\r', '\n', '\u{c}']);
+            if !self.rest.starts_with("//") {
                 return;
             }
+            self.rest = self.rest.trim_start_matches(|c| c != '\n');
         }
     }
 
     pub fn next_token(&mut self) -> Result<Token<'s>, SourceError> {
         self.skip_space();
-        let rest = self.rest();
-        let position = self.position as u32;
-        let (kind, length) = scan(rest).ok_or_else(|| SourceError {
+        let rest = self.rest;
+        let position = (self.source_bytes - rest.len()) as u32;
+        let token =
+            scan(rest).and_then(|(kind, length)| Some((kind, rest.split_at_checked(length)?)));
+        let (kind, (text, after)) = token.ok_or_else(|| SourceError {
             position,
             message: unreadable(rest),
         })?;
-        self.position += length;
+        self.rest = after;
         Ok(Token {
             kind,
-            text: &rest[..length],
+            text,
             position,
         })
     }
@@ -112,7 +107,7 @@ fn scan(rest: &str) -> Option<(TokenKind, usize)> {
         return scan_string(rest, prefix);
     }
     if first == b'`' {
-        let name = count(&rest[1..], |byte| {
+        let name = count(rest.get(1..)?, |byte| {
             byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-' | b'/' | b' ')
         });
         return (name > 0 && bytes.get(name + 1) == Some(&b'`'))
@@ -120,7 +115,7 @@ fn scan(rest: &str) -> Option<(TokenKind, usize)> {
     }
     if first.is_ascii_alphabetic() || first == b'_' {
         let length = count(rest, |byte| byte.is_ascii_alphanumeric() || byte == b'_');
-        let is_word = WORDS.contains(&&rest[..length]);
+        let is_word = WORDS.contains(&rest.get(..length)?);
         return Some((
             if is_word {
                 TokenKind::Symbol
@@ -136,7 +131,13 @@ fn scan(rest: &str) -> Option<(TokenKind, usize)> {
 
 fn scan_number(rest: &str) -> (TokenKind, usize) {
     let bytes = rest.as_bytes();
-    let digits = |from: usize| count(&rest[from..], |byte| byte.is_ascii_digit());
+    let digits = |from: usize| {
+        bytes
+            .iter()
+            .skip(from)
+            .take_while(|byte| byte.is_ascii_digit())
+            .count()
+    };
     let hex = rest
         .strip_prefix("0x")
         .map_or(0, |hex| count(hex, |byte| byte.is_ascii_hexdigit()));
@@ -149,11 +150,7 @@ fn scan_number(rest: &str) -> (TokenKind, usize) {
         }
         if matches!(bytes.get(length), Some(b'e' | b'E')) {
             let sign = usize::from(matches!(bytes.get(length + 1), Some(b'+' | b'-')));
-            let exponent = if length + 1 + sign <= rest.len() {
-                digits(length + 1 + sign)
-            } else {
-                0
-            };
+            let exponent = digits(length + 1 + sign);
             if exponent > 0 {
                 length += 1 + sign + exponent;
                 kind = TokenKind::Double;
@@ -168,15 +165,15 @@ fn scan_number(rest: &str) -> (TokenKind, usize) {
 
 /// The prefix may hold `b` for bytes, then `r` for a raw string.
 fn scan_string(rest: &str, prefix: usize) -> Option<(TokenKind, usize)> {
-    let (kind, raw) = match &rest.as_bytes()[..prefix] {
+    let (letters, body) = rest.split_at_checked(prefix)?;
+    let (kind, raw) = match letters.as_bytes() {
         [] => (TokenKind::String, false),
         [b'r' | b'R'] => (TokenKind::String, true),
         [b'b' | b'B'] => (TokenKind::Bytes, false),
         [b'b' | b'B', b'r' | b'R'] => (TokenKind::Bytes, true),
         _ => return None,
     };
-    let body = &rest[prefix..];
-    let quote = &body[..1];
+    let quote = body.get(..1)?;
     let triple = quote.repeat(3);
     let is_triple = body.starts_with(&triple);
     let end = if is_triple { triple.as_str() } else { quote };

@@ -16,7 +16,9 @@ pub fn parse(token: &Token, negative: bool) -> Result<Literal, String> {
             }
             _ => Err("invalid double literal".into()),
         },
-        TokenKind::Bytes => Ok(Literal::Bytes(unescape(&token.text[1..], true)?.into())),
+        TokenKind::Bytes => Ok(Literal::Bytes(
+            unescape(token.text.trim_start_matches(['b', 'B']), true)?.into(),
+        )),
         _ => {
             let bytes = unescape(token.text, false)?;
             let text = String::from_utf8(bytes).map_err(|_| INVALID)?;
@@ -37,7 +39,7 @@ fn parse_int(text: &str, negative: bool) -> Option<Literal> {
 }
 
 fn parse_uint(text: &str) -> Option<Literal> {
-    let (digits, radix) = digits(&text[..text.len() - 1]);
+    let (digits, radix) = digits(text.strip_suffix(['u', 'U'])?);
     Some(Literal::Uint(u64::from_str_radix(digits, radix).ok()?))
 }
 
@@ -48,7 +50,9 @@ fn unescape(text: &str, is_bytes: bool) -> Result<Vec<u8>, String> {
     let is_triple =
         quoted.len() >= 6 && (quoted.starts_with("'''") || quoted.starts_with("\"\"\""));
     let quotes = if is_triple { 3 } else { 1 };
-    let body = &quoted[quotes..quoted.len() - quotes];
+    let body = quoted
+        .get(quotes..quoted.len().saturating_sub(quotes))
+        .ok_or(INVALID)?;
     // Line breaks are normalised.
     let body = body.replace("\r\n", "\n").replace('\r', "\n");
     if unraw.is_some() {
@@ -56,9 +60,9 @@ fn unescape(text: &str, is_bytes: bool) -> Result<Vec<u8>, String> {
     }
     let mut output = Vec::with_capacity(body.len());
     let mut rest = body.as_str();
-    while let Some(backslash) = rest.find('\\') {
-        output.extend_from_slice(&rest.as_bytes()[..backslash]);
-        rest = unescape_one(&rest[backslash + 1..], is_bytes, &mut output)?;
+    while let Some((before, escape)) = rest.split_once('\\') {
+        output.extend_from_slice(before.as_bytes());
+        rest = unescape_one(escape, is_bytes, &mut output)?;
     }
     output.extend_from_slice(rest.as_bytes());
     Ok(output)
@@ -70,8 +74,9 @@ fn unescape_one<'t>(
     is_bytes: bool,
     output: &mut Vec<u8>,
 ) -> Result<&'t str, String> {
-    let escape = text.chars().next().ok_or(INVALID)?;
-    let rest = &text[escape.len_utf8()..];
+    let mut characters = text.chars();
+    let escape = characters.next().ok_or(INVALID)?;
+    let rest = characters.as_str();
     let (digits, radix, length) = match escape {
         'x' | 'X' => (rest, 16, 2),
         'u' if !is_bytes => (rest, 16, 4),
@@ -82,7 +87,7 @@ fn unescape_one<'t>(
             return Ok(rest);
         }
     };
-    let code = digits.get(..length).ok_or(INVALID)?;
+    let (code, rest) = digits.split_at_checked(length).ok_or(INVALID)?;
     if !code.chars().all(|digit| digit.is_digit(radix)) {
         return Err(INVALID.into());
     }
@@ -93,7 +98,7 @@ fn unescape_one<'t>(
         let character = char::from_u32(code).ok_or("invalid unicode code point")?;
         output.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
     }
-    Ok(&digits[length..])
+    Ok(rest)
 }
 
 fn simple_escape(escape: char) -> Option<u8> {

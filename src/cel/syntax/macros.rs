@@ -58,6 +58,10 @@ pub fn call(
 }
 
 /// A call of a member function: `list.all(x, x > 0)` or `text.contains('a')`.
+#[expect(
+    clippy::indexing_slicing,
+    reason = "macros are found by the number of their arguments"
+)]
 pub fn member_call(
     parser: &mut Parser,
     position: u32,
@@ -91,6 +95,10 @@ pub fn member_call(
     Ok(parser.call(position, &format!(".{name}"), arguments))
 }
 
+#[expect(
+    clippy::indexing_slicing,
+    reason = "macros are found by the number of their arguments"
+)]
 fn fold_macro(
     parser: &mut Parser,
     position: u32,
@@ -126,6 +134,10 @@ fn fold_macro(
 }
 
 /// `sortBy` sorts by a list of keys that it computes first.
+#[expect(
+    clippy::indexing_slicing,
+    reason = "macros are found by the number of their arguments"
+)]
 fn bind_macro(
     parser: &mut Parser,
     position: u32,

@@ -7,6 +7,7 @@ use crate::syntax::expression::{
 };
 use crate::syntax::lexer::{Lexer, Token, TokenKind};
 use crate::syntax::source::SourceError;
+use std::convert::Infallible;
 
 /// Upstream's limit on code points.
 const LENGTH_MAX: usize = 100_000;
@@ -67,8 +68,11 @@ pub fn parse(source: &str) -> Result<Parsed, SourceError> {
         token,
         positions: Vec::new(),
         depth: 0,
+        heights: Vec::new(),
+        height_max: 0,
     };
     let root = parser.expression()?;
+    parser.check_depth()?;
     if parser.token.kind != TokenKind::End {
         return Err(parser.unexpected("<EOF>"));
     }
@@ -83,6 +87,10 @@ pub struct Parser<'s> {
     token: Token<'s>,
     positions: Vec<u32>,
     depth: u32,
+    /// The levels below each node. Chains in parentheses, as in `((a + b + c) + d + e) + f`, make a tree higher than `depth`,
+    /// and it is checked, evaluated and dropped by recursion.
+    heights: Vec<u32>,
+    height_max: u32,
 }
 
 type Parse<T> = Result<T, SourceError>;
@@ -109,7 +117,21 @@ impl<'s> Parser<'s> {
     pub fn node(&mut self, position: u32, kind: Kind) -> Expression {
         let id = self.positions.len() as u32;
         self.positions.push(position);
-        Expression { id, kind }
+        self.heights.push(0);
+        let mut node = Expression { id, kind };
+        let Ok(()) = node.visit_children::<Infallible>(&mut |child| {
+            self.raise(id, child);
+            Ok(())
+        });
+        node
+    }
+
+    /// Makes a node higher than its child.
+    #[expect(clippy::indexing_slicing, reason = "`node` gives each node its place")]
+    fn raise(&mut self, parent: u32, child: &Expression) {
+        let height = self.heights[parent as usize].max(self.heights[child.id as usize] + 1);
+        self.heights[parent as usize] = height;
+        self.height_max = self.height_max.max(height);
     }
 
     pub fn call(&mut self, position: u32, name: &str, arguments: Vec<Expression>) -> Expression {
@@ -123,6 +145,7 @@ impl<'s> Parser<'s> {
     }
 
     /// An error at a node that was parsed.
+    #[expect(clippy::indexing_slicing, reason = "`node` gives each node its place")]
     pub fn error_at<T>(&self, expression: &Expression, message: impl Into<String>) -> Parse<T> {
         Err(SourceError {
             position: self.positions[expression.id as usize],
@@ -142,6 +165,7 @@ impl<'s> Parser<'s> {
     }
 
     fn advance(&mut self) -> Parse<Token<'s>> {
+        self.check_depth()?;
         let next = self.lexer.next_token()?;
         Ok(std::mem::replace(&mut self.token, next))
     }
@@ -164,7 +188,11 @@ impl<'s> Parser<'s> {
     /// Counts a level of nesting. The caller takes the levels back when it returns.
     fn descend(&mut self) -> Parse<()> {
         self.depth += 1;
-        if self.depth > DEPTH_MAX {
+        self.check_depth()
+    }
+
+    fn check_depth(&self) -> Parse<()> {
+        if self.depth.max(self.height_max) > DEPTH_MAX {
             return Err(SourceError {
                 position: self.token.position,
                 message: format!("expression recursion limit exceeded: {DEPTH_MAX}"),
@@ -221,6 +249,7 @@ impl<'s> Parser<'s> {
     ) -> Expression {
         match (name, &mut left.kind) {
             ("&&", Kind::And(operands)) | ("||", Kind::Or(operands)) => {
+                self.raise(left.id, &right);
                 operands.push(right);
                 left
             }
@@ -312,7 +341,7 @@ impl<'s> Parser<'s> {
     fn field_name(&mut self) -> Parse<&'s str> {
         let name = match self.token.kind {
             TokenKind::Name => self.token.text,
-            TokenKind::QuotedName => &self.token.text[1..self.token.text.len() - 1],
+            TokenKind::QuotedName => self.token.text.trim_matches('`'),
             _ => return Err(self.unexpected("IDENTIFIER")),
         };
         self.advance()?;

@@ -32,29 +32,30 @@ pub fn display(source: &str, mut errors: Vec<SourceError>) -> String {
 }
 
 fn display_one(text: &mut String, source: &str, error: &SourceError) {
-    let before = source.get(..error.position as usize).unwrap_or(source);
-    let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
+    let parts = source.split_at_checked(error.position as usize);
+    let (before, after) = parts.unwrap_or((source, ""));
+    let left = before.rsplit('\n').next().unwrap_or_default();
     let line_number = before.matches('\n').count() + 1;
-    let column = before[line_start..].chars().count() + 1;
+    let column = left.chars().count() + 1;
     let _ = write!(
         text,
         "ERROR: <input>:{line_number}:{column}: {}",
         error.message
     );
-    let line = source[line_start..].split('\n').next().unwrap_or_default();
+    let line = [left, after.split('\n').next().unwrap_or_default()].concat();
     if line.len() > LINE_LENGTH_MAX {
         return;
     }
     let _ = write!(text, "\n | {}\n | ", line.replace('\t', " "));
     // Wide characters are marked with wide dots, so that the pointer stands below the place.
-    for character in before[line_start..].chars() {
+    for character in left.chars() {
         text.push(if character.is_ascii() {
             '.'
         } else {
             '\u{ff0e}'
         });
     }
-    let at = source[before.len()..].chars().next();
+    let at = after.chars().next();
     text.push(if at.is_none_or(|c| c.is_ascii()) {
         '^'
     } else {

@@ -119,11 +119,8 @@ fn evaluations_are_counted() {
     ] {
         let evaluation = compile(&schema, rule).is_satisfied(&object, None);
         assert_eq!(
-            evaluation,
-            Evaluation {
-                result: Ok(true),
-                cost
-            },
+            (evaluation.result, evaluation.cost),
+            (Ok(true), cost),
             "{rule}"
         );
     }
@@ -134,7 +131,7 @@ fn costly_evaluations_are_stopped() {
     let schema = json!({"type": "array", "items": {"type": "integer"}});
     let rule = compile(&schema, "self.all(x, self.all(y, x + y > 0)) || true");
     let numbers: Vec<u32> = (1..1000).collect();
-    let Evaluation { result, cost } = rule.is_satisfied(&json!(numbers), None);
+    let Evaluation { result, cost, .. } = rule.is_satisfied(&json!(numbers), None);
     assert_eq!(result, Err(Fault::CostExceeded));
     assert_eq!(
         Fault::CostExceeded.to_string(),

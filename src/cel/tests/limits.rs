@@ -26,6 +26,11 @@ fn long_and_deep_expressions() {
         ("self".to_owned() + &".a".repeat(5000), too_deep),
         ("1 + ".repeat(5000) + "1 == 1", too_deep),
         ("true ? true : ".repeat(5000) + "true", too_deep),
+        (nested("(", "1", &(" + 1".repeat(120) + ")"), 120), too_deep),
+        (
+            nested("(", "self", &(".a".repeat(120) + ")"), 120),
+            too_deep,
+        ),
         (
             "[1]".to_owned() + &".map(a, {a: a})".repeat(200) + " == []",
             "the types of the expression are too large",
@@ -50,6 +55,70 @@ fn long_and_deep_expressions() {
     );
     assert_eq!(run(&("!".repeat(90_000) + "true"), &json!({})), Ok(true));
     assert_eq!(run(&nested("(", "true", ")", 249), &json!({})), Ok(true));
+}
+
+/// Threads of the API server have 2 MiB of stack.
+#[test]
+fn the_deepest_expressions_fit_the_stack() {
+    let test = || {
+        for (open, middle, close) in [
+            ("(", "true", ")"),
+            ("false || true && !(", "true", ")"),
+            ("false || true && 1 == 1 + 1 * (", "1", ")"),
+            ("[", "1", "]"),
+            ("{1: ", "1", "}"),
+            ("dyn(", "1", ")"),
+            ("self[", "1", "]"),
+            ("[1].all(x, ", "true", ")"),
+            ("[1].sortBy(x, dyn(", "1", "))"),
+            ("{1: 1}.transformMap(k, v, ", "1", ")"),
+            ("false ? 1 : ", "1", ""),
+            ("", "1", " + 1"),
+            ("", "self", ".?a"),
+            ("", "[1]", ".map(x, x)"),
+            ("", "optional.of(1)", ".optMap(x, dyn([x]))"),
+        ] {
+            let is_too_deep = |depth: &usize| {
+                let rule = format!("dyn({}) == 1", nested(open, middle, close, *depth));
+                run(&rule, &json!({})).is_err_and(|fault| fault.contains("recursion limit"))
+            };
+            let depths: Vec<usize> = (0..300).collect();
+            let limit = depths.partition_point(|depth| !is_too_deep(depth));
+            assert!((30..=250).contains(&limit), "{open}{close}: {limit}");
+        }
+        // The deepest regular expression, at the end of a long chain.
+        let pattern = nested("(a|b", "", ")*", 60);
+        let rule = format!("'a'.matches('{pattern}'){}", " == true".repeat(240));
+        assert_eq!(run(&rule, &json!({})), Ok(true));
+    };
+    let thread = std::thread::Builder::new().stack_size(2 << 20);
+    thread.spawn(test).unwrap().join().unwrap();
+}
+
+/// Upstream's costs do not see this memory and time.
+#[test]
+fn copies_and_shared_items_are_counted() {
+    let shared = |start: &str, end: &str| {
+        let doubled = ".optMap(a, dyn([a, a]))".repeat(60);
+        format!("dyn(optional.of({start}){doubled}.optMap(a, {end})) == 1")
+    };
+    let each = |step: &str| format!("self.l.map(x, {step}) == []");
+    let text = "a".repeat(50_000);
+    let object = json!({"s": text, "l": vec![1; 3000]});
+    for rule in [
+        shared("1", "a.indexOf(dyn(2))"),
+        shared("[]", "a.flatten(100)"),
+        shared("self.s", "'%s'.format([a])"),
+        each(&format!("b'{text}'")),
+        each(&format!("[{}{{1: 1}}]", "{1: 1}, ".repeat(20))),
+        format!("[url('/' + self.s)].all(u, {})", each("u.getEscapedPath()")),
+        "self.s.findAll('.*[^a-z]|[a-z]') == []".to_owned(),
+    ] {
+        assert_eq!(run(&rule, &object), Err(EXCEEDED.into()), "{rule:.60}");
+    }
+    // What a condition allocates is free again for the next item.
+    let rule = "lists.range(50).all(x, lists.range(15000).size() > 0)";
+    assert_eq!(run(rule, &object), Ok(true));
 }
 
 #[test]
@@ -224,7 +293,7 @@ proptest! {
 
     /// Neither does any other text.
     #[test]
-    fn texts_end(source in r#"([a-z0-9.,:?(){}\[\]'"\\&|!=<>+*/% é`-]|self|true|0x){0,40}"#) {
+    fn texts_end(source in r#"([a-z0-9.,:?(){}\[\]'"\\&|!=<>+*/% é`-]|self|true|0x|\PC){0,40}"#) {
         let _ = Program::rule(&source, &Type::any(), OldSelf::Required);
     }
 

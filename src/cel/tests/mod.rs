@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod admission;
+mod any_arguments;
 mod costs;
 mod language;
 mod library;

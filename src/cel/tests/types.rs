@@ -203,7 +203,14 @@ fn optional_old_values_are_unwrapped() {
 #[test]
 fn messages_are_strings() {
     let declared = Type::from_schema(&schema(), false).unwrap();
-    let message = |source| Program::message(source, &declared, OldSelf::Required);
+    let message = |source| {
+        Program::message(
+            source,
+            &declared,
+            OldSelf::Required,
+            &crate::CompileBudget::default(),
+        )
+    };
     let program = message("'i is ' + string(self.i)").unwrap();
     let text = program.text(&json!({"i": 3}), None).result;
     assert_eq!(text, Ok("i is 3".into()));

@@ -1,7 +1,7 @@
 //! Escapes and classes in brackets.
 
-use super::{Parser, error};
-use crate::pattern::class::Class;
+use super::{FOLDED_MAX, Parser, error};
+use crate::pattern::class::{Class, FOLDED_RANGE_MAX};
 
 impl Parser<'_> {
     /// Reads `\d`, `\pL` or `\p{Greek}`; `None` if there is none.
@@ -14,13 +14,15 @@ impl Parser<'_> {
             return Ok(None);
         };
         if let Some(class) = Class::perl(letter) {
-            self.rest = &before[2..];
+            self.next();
+            self.next();
             return Ok(Some(class));
         }
         if !matches!(letter, b'p' | b'P') {
             return Ok(None);
         }
-        self.rest = &before[2..];
+        self.next();
+        self.next();
         let Some(first) = self.next() else {
             return error("invalid character class range", before);
         };
@@ -50,14 +52,10 @@ impl Parser<'_> {
         let is_octal = |c: char| matches!(c, '0'..='7');
         let found = match c {
             '0'..='7' if c == '0' || self.rest.starts_with(is_octal) => {
-                let digits = self
-                    .rest
-                    .chars()
-                    .take(2)
-                    .take_while(|c| is_octal(*c))
-                    .count();
-                self.rest = &self.rest[digits..];
-                u32::from_str_radix(&self.read_since(before)[1..], 8).ok()
+                for _ in 0..2 {
+                    self.rest = self.rest.strip_prefix(is_octal).unwrap_or(self.rest);
+                }
+                u32::from_str_radix(self.read_since(before).trim_start_matches('\\'), 8).ok()
             }
             'x' if self.skip("{") => {
                 let hex = self.rest.split('}').next().unwrap_or_default();
@@ -66,7 +64,7 @@ impl Parser<'_> {
             }
             'x' => {
                 let hex = self.rest.get(..2).unwrap_or_default();
-                self.rest = &self.rest[hex.len()..];
+                self.skip(hex);
                 u32::from_str_radix(hex, 16).ok().filter(|_| hex.len() == 2)
             }
             'a' => Some(7),
@@ -116,6 +114,12 @@ impl Parser<'_> {
                     return error("invalid character class range", self.read_since(range));
                 }
                 let (first, last) = (u32::from(first), u32::from(last));
+                if self.flags.ignores_case && last - first <= FOLDED_RANGE_MAX {
+                    self.folded += u64::from(last - first);
+                }
+                if self.folded > FOLDED_MAX {
+                    return error("expression too large", self.pattern);
+                }
                 class.add_range(first, last, self.flags.ignores_case);
             }
         }
