@@ -14,7 +14,17 @@ fn json_value() -> impl Strategy<Value = Value> {
         Just(Value::Null),
         any::<bool>().prop_map(Value::from),
         (-2..9i64).prop_map(Value::from),
-        select(vec!["", "a", "x y", "^a", "v1", "self == 1"]).prop_map(Value::from),
+        select(vec![
+            "",
+            "a",
+            "x y",
+            "^a",
+            "v1",
+            "self == 1",
+            "é__",
+            ".é['😀"
+        ])
+        .prop_map(Value::from),
         Just(json!(1.5)),
     ];
     leaf.prop_recursive(4, 24, 4, |inner| {
@@ -180,4 +190,85 @@ fn comparing_alternatives_is_bounded() {
     let errors = compiled.versions[0].validate(&widget(vec![1999; 100_000].into()), None);
     let problem = "it takes too long to compare the object with all alternatives of its schema";
     assert!(errors[0].message.ends_with(problem), "{errors:?}");
+}
+
+#[test]
+fn costly_definitions_are_refused() {
+    let with_fields = |count, field: &dyn Fn(usize) -> Value| {
+        let fields: Map<_, _> = (0..count).map(|i| (format!("f{i}"), field(i))).collect();
+        json!({"type": "object", "properties": fields})
+    };
+    let long_rule = json!({"rule": format!("{}true", "true&&".repeat(15_000))});
+    let branches: Vec<Value> = (0..100)
+        .map(|i| json!({"pattern": format!("(a{{30}}){{30}}{i}")}))
+        .collect();
+    for (schema, problem) in [
+        (
+            json!({"type": "string", "x-kubernetes-validations": vec![long_rule; 12]}),
+            "steps for compiling",
+        ),
+        (
+            json!({"type": "string", "pattern": "|".repeat(100_000)}),
+            "expression too large",
+        ),
+        (
+            with_fields(
+                200,
+                &|_| json!({"type": "string", "pattern": format!(r"\pL{{100}}(?{})", "i".repeat(16_000))}),
+            ),
+            "steps for compiling",
+        ),
+        (
+            json!({"type": "string", "default": "a".repeat(1 << 20), "anyOf": branches}),
+            "takes too long",
+        ),
+        (
+            json!({"type": "integer", "enum": vec![0; 200_000]}),
+            "more than 200000 JSON values",
+        ),
+        (
+            with_fields(1001, &|_| json!({"x-kubernetes-embedded-resource": true})),
+            "more than 1000 embedded",
+        ),
+        (
+            json!({"type": "array", "x-kubernetes-list-map-keys": vec!["a"; 101]}),
+            "more than 100 x-kubernetes-list-map-keys",
+        ),
+    ] {
+        let errors = lines(&check_definition(&definition(&schema), None));
+        assert!(
+            errors.iter().any(|error| error.contains(problem)),
+            "{problem}: {} errors",
+            errors.len()
+        );
+    }
+}
+
+#[test]
+fn a_stored_definition_above_a_limit_loads_and_can_be_deleted() {
+    let mut stored = definition(&json!({"type": "string"}));
+    let column = json!({"name": "A", "type": "string", "jsonPath": ".spec"});
+    stored["spec"]["versions"][0]["additionalPrinterColumns"] = vec![column; 65].into();
+    let problem =
+        "spec.versions[0].additionalPrinterColumns: Too many: 65: must have at most 64 items";
+    assert_eq!(lines(&check_definition(&stored, None)), [problem]);
+    assert_eq!(
+        Definition::compile(&stored).unwrap().versions[0]
+            .columns
+            .len(),
+        64
+    );
+    let mut changed = stored.clone();
+    changed["metadata"]["finalizers"] = json!([]);
+    assert_eq!(check_definition(&changed, Some(&stored)), []);
+    changed["spec"]["versions"][0]["served"] = false.into();
+    assert_eq!(lines(&check_definition(&changed, Some(&stored))), [problem]);
+}
+
+#[test]
+fn errors_about_large_values_are_bounded() {
+    let branches: Vec<Value> = (0..20_000).map(|i| json!({"enum": [i]})).collect();
+    let compiled = compiled(&json!({"type": "string", "anyOf": branches})).unwrap();
+    let errors = compiled.versions[0].validate(&widget("a".repeat(20_000).into()), None);
+    assert!(errors[0].message.contains("it takes too long"));
 }

@@ -1,9 +1,17 @@
 //! The columns that `kubectl get` prints.
 
 use crate::go_format;
-use crate::json_path::JsonPath;
+use coracle_object::json_fields::text;
+use coracle_object::json_path::Template;
 use coracle_object::time;
 use serde_json::{Value, json};
+
+/// Most columns of a version. Each is evaluated for each object of a list.
+pub const COLUMNS_MAX: usize = 64;
+/// A column with a longer path is left out.
+const PATH_BYTES_MAX: usize = 4096;
+/// A cell stays empty if its path visits more values.
+const VISITS_MAX: usize = 10_000;
 
 /// A column after the first, which is the object's name.
 #[derive(Debug, Clone)]
@@ -15,7 +23,7 @@ pub struct Column {
     pub description: Box<str>,
     /// 0: always shown; others: only with `-o wide`.
     pub priority: i32,
-    path: JsonPath,
+    path: Template,
 }
 
 /// The columns of a version, as its definition lists them. Without any, there is the age.
@@ -27,7 +35,15 @@ pub fn columns(version: &Value) -> Vec<Column> {
             let age = json!({"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp", "description": AGE});
             Column::new(&age).into_iter().collect()
         }
-        listed => listed.iter().map_while(Column::new).collect(),
+        listed => {
+            let is_short = |column: &&Value| text(column, "/jsonPath").len() <= PATH_BYTES_MAX;
+            listed
+                .iter()
+                .filter(is_short)
+                .take(COLUMNS_MAX)
+                .map_while(Column::new)
+                .collect()
+        }
     }
 }
 
@@ -47,13 +63,13 @@ impl Column {
             format: text("format").into(),
             description,
             priority: column["priority"].as_i64().unwrap_or_default() as i32,
-            path: JsonPath::parse(path)?,
+            path: Template::parse(&format!("{{{path}}}")).ok()?,
         })
     }
 
     /// The cell for an object; `now` in Unix seconds.
     pub fn cell(&self, object: &Value, now: i64) -> Value {
-        let Some(value) = self.path.first(object) else {
+        let Ok(Some(value)) = self.path.first(object, VISITS_MAX) else {
             return Value::Null;
         };
         match (&*self.value_type, value) {
@@ -123,5 +139,32 @@ mod tests {
         }
         assert_eq!(columns[0].cell(&json!({}), 0), null);
         assert_eq!(super::columns(&json!({})).len(), 1);
+    }
+
+    #[test]
+    fn paths_select_the_first_value() {
+        let object = json!({"a.b.c": 1, "parts": [{"name": "p", "n": 2}, {"name": "q", "n": 3}]});
+        let nested = format!(".a{}{}", "[?(@.a".repeat(20_000), ")]".repeat(20_000));
+        for (path, want) in [
+            (r".a\.b\.c", json!(["1", "p"])),
+            (".parts[*].name", json!(["p", "p"])),
+            (".parts[-1].name", json!(["q", "p"])),
+            (r#".parts[?(@.name == "q")].n"#, json!(["3", "p"])),
+            (".parts[7].name", json!([null, "p"])),
+            (
+                &format!(".parts{}", "..[0,0,0,0]".repeat(100)),
+                json!([null, "p"]),
+            ),
+            (r".metadata.labels.app\", json!([])),
+            (&nested, json!(["p"])),
+        ] {
+            let listed = [path, "..name"].map(|path| json!({"type": "string", "jsonPath": path}));
+            let columns = columns(&json!({"additionalPrinterColumns": listed}));
+            let cells: Value = columns
+                .iter()
+                .map(|column| column.cell(&object, 0))
+                .collect();
+            assert_eq!(cells, want, "{path:.60}");
+        }
     }
 }

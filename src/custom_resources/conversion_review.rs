@@ -4,6 +4,7 @@
 use crate::go_format;
 use crate::path::Path;
 use crate::structural::metadata::{check_annotations, check_labels};
+use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_schema::FieldError;
 use serde_json::{Map, Value, json};
 use std::fmt::Display;
@@ -43,16 +44,16 @@ impl ConversionWebhook {
     /// A request to convert objects to `api_version`.
     pub fn request(&self, uid: &str, api_version: &str, objects: Vec<Value>) -> Value {
         let mut request = json!({"uid": uid, "desiredAPIVersion": api_version});
-        request["objects"] = objects.into();
+        request.set("objects", objects);
         let mut review = json!({"kind": KIND});
-        review["apiVersion"] = format!("{GROUP}/{}", self.review_version).into();
-        review["request"] = request;
+        review.set("apiVersion", format!("{GROUP}/{}", self.review_version));
+        review.set("request", request);
         review
     }
 
     /// The error of a request that was not answered.
     pub fn failure(&self, request: &Value, cause: impl Display) -> String {
-        let webhook = webhook_of(&request["request"]["objects"][0]);
+        let webhook = webhook_of(first_object(&request["request"]));
         format!("{webhook} failed: {cause}")
     }
 
@@ -60,7 +61,7 @@ impl ConversionWebhook {
     pub fn accept(&self, request: &Value, answer: Value) -> Result<Vec<Value>, String> {
         let request = &request["request"];
         let originals = request["objects"].as_array().map_or(&[][..], Vec::as_slice);
-        let webhook = webhook_of(&request["objects"][0]);
+        let webhook = webhook_of(first_object(request));
         let mut objects = self
             .converted_objects(text(&request["uid"]), answer)
             .map_err(|problem| format!("{webhook} failed: {problem}"))?;
@@ -114,6 +115,10 @@ impl ConversionWebhook {
     }
 }
 
+fn first_object(request: &Value) -> &Value {
+    request["objects"].get(0).unwrap_or(&Value::Null)
+}
+
 /// How errors name the webhook: by the version and kind of the first object that it gets.
 fn webhook_of(object: &Value) -> String {
     format!("conversion webhook for {}", version_and_kind(object))
@@ -152,7 +157,7 @@ fn check_identity(
     }
     for (field, name) in [("name", "name"), ("namespace", "namespace"), ("uid", "UID")] {
         let [expected, received] =
-            [object, converted].map(|object| text(&object["metadata"][field]));
+            [object, converted].map(|object| text(object.field(["metadata", field])));
         if expected != received {
             return Err(format!(
                 "invalid object: must have the same {name}: {expected} != {received}"
@@ -188,7 +193,7 @@ fn restore_metadata(original: &Value, converted: &mut Value) -> Result<(), Strin
             }
         }
     }
-    converted["metadata"] = metadata;
+    converted.set("metadata", metadata);
     Ok(())
 }
 

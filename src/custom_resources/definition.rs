@@ -18,6 +18,8 @@ use crate::merge_type::MergeTypes;
 use crate::rules::Rules;
 use crate::structural::Builder;
 use crate::version::{FieldPath, ScalePaths, Shared, Version};
+use coracle_cel::CompileBudget;
+use coracle_object::json_fields::{Fields, memory_bytes};
 use serde_json::Value;
 use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
@@ -37,13 +39,15 @@ pub struct Definition {
     pub webhook: Option<ConversionWebhook>,
     /// All versions, also those that are not served. The preferred one is the first: `v1`, `v1beta1`, ….
     pub versions: Vec<Version>,
+    /// An estimate of its memory.
+    pub bytes: usize,
 }
 
 impl Definition {
     /// Compiles a definition that passed its checks. Its names are those that were accepted.
     pub fn compile(object: &Value) -> Result<Definition, String> {
         let spec = &object["spec"];
-        let accepted = &object["status"]["acceptedNames"];
+        let accepted = object.field(["status", "acceptedNames"]);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let texts = |value: &Value| value.as_array().into_iter().flatten().map(text).collect();
         let names = if text(&accepted["kind"]).is_empty() {
@@ -62,24 +66,31 @@ impl Definition {
             is_namespaced: spec["scope"] != "Cluster",
             webhook: ConversionWebhook::new(&spec["conversion"]),
             versions: Vec::new(),
+            bytes: 0,
         };
         let versions = spec["versions"].as_array().map_or(&[][..], Vec::as_slice);
         let mut builder = Builder::default();
         let mut roots = Vec::with_capacity(versions.len());
         for version in versions {
-            let schema = &version["schema"]["openAPIV3Schema"];
+            let schema = version.field(["schema", "openAPIV3Schema"]);
             let problem = |problem| format!("version {}: {problem}", version["name"]);
             roots.push((version, builder.add(schema).map_err(problem)?));
         }
         let schemas = builder.finish();
         let mut rules = Rules::default();
+        let budget = CompileBudget::default();
         let mut types = MergeTypes::default();
         let mut merge_ids = Vec::with_capacity(roots.len());
         for (version, root) in &roots {
             let schema = schemas.schema(*root).ok_or("a schema is missing")?;
-            rules.compile(schema, &version["schema"]["openAPIV3Schema"]);
+            rules.compile(
+                schema,
+                version.field(["schema", "openAPIV3Schema"]),
+                &budget,
+            );
             merge_ids.push(types.object(schema));
         }
+        definition.bytes = memory_bytes(spec) / 2 + budget.bytes();
         let shared = Arc::new(Shared {
             schemas,
             rules,

@@ -13,6 +13,8 @@ pub const ERRORS_MAX: usize = 100;
 
 /// Maximum length of a field's path and of a message, which may show values of any size.
 const TEXT_BYTES_MAX: usize = 16 * 1024;
+/// Characters of an invalid value that are shown, so that the problem behind it is not cut off.
+pub const SHOWN_MAX: usize = 8 * 1024;
 
 pub fn new(field: impl Display, reason: &'static str, message: String) -> FieldError {
     FieldError {
@@ -47,7 +49,8 @@ pub fn invalid(field: impl Display, value: &Value, detail: impl Display) -> Fiel
 
 /// An invalid value that is already in Go's notation.
 pub fn invalid_shown(field: impl Display, value: impl Display, detail: impl Display) -> FieldError {
-    let message = format!("Invalid value: {value}: {detail}");
+    let value = value.to_string();
+    let message = format!("Invalid value: {value:.SHOWN_MAX$}: {detail}");
     new(field, "FieldValueInvalid", message)
 }
 

@@ -4,6 +4,7 @@
 mod internet;
 
 use coracle_cel::pattern;
+use coracle_object::text::split_while;
 use jiff::civil::Date;
 
 enum Check {
@@ -115,7 +116,7 @@ fn is_base64(text: &str) -> bool {
 }
 
 fn is_date(text: &str) -> bool {
-    let is_digit = |at: usize| text.as_bytes()[at].is_ascii_digit();
+    let is_digit = |at: usize| text.as_bytes().get(at).is_some_and(u8::is_ascii_digit);
     text.len() == 10
         && [0, 1, 2, 3, 5, 6, 8, 9].into_iter().all(is_digit)
         && text.parse::<Date>().is_ok()
@@ -139,17 +140,16 @@ fn is_duration(text: &str) -> bool {
     }
     let mut rest = text;
     let mut has_unit = false;
-    while let Some(start) = rest.find(|c: char| c.is_ascii_digit()) {
-        rest = &rest[start..];
-        let digits = rest.len() - rest.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-        let number = &rest[..digits];
-        rest = rest[digits..].trim_start_matches([' ', '\t', '\n', '\r', '\u{c}']);
-        let is_letter = |c: char| c.is_ascii_alphabetic() || matches!(c, 'µ' | 'μ');
-        let unit = &rest[..rest.len() - rest.trim_start_matches(is_letter).len()];
+    while !rest.is_empty() {
+        let (_, after) = split_while(rest, |c| !c.is_ascii_digit());
+        let (number, after) = split_while(after, |c| c.is_ascii_digit());
+        let after = after.trim_start_matches([' ', '\t', '\n', '\r', '\u{c}']);
+        let (unit, after) =
+            split_while(after, |c| c.is_ascii_alphabetic() || matches!(c, 'µ' | 'μ'));
+        rest = after;
         if unit.is_empty() {
             continue;
         }
-        rest = &rest[unit.len()..];
         if number.parse::<i64>().is_err() {
             return false;
         }
@@ -286,5 +286,14 @@ mod tests {
             }
         }
         assert!(!is_known("int32") && !is_known(""));
+    }
+
+    proptest::proptest! {
+    #[test]
+    fn any_text_has_a_format_or_not(text in r"(\PC|[0-9a-fTXhs:/@.%<>\[\]= -]|é|2024-01-01|a://){0,14}") {
+        for (format, _) in FORMATS {
+            is_valid(format, &text);
+        }
+    }
     }
 }

@@ -21,7 +21,7 @@ mod errors;
 mod field_path;
 mod formats;
 mod go_format;
-mod json_path;
+
 mod merge_type;
 mod names;
 mod open_api;

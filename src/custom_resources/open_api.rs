@@ -3,6 +3,7 @@
 //! They are made from the stored definition when somebody reads them: compiled versions have no descriptions.
 
 use crate::structural::Builder;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_schema::openapi::{Definitions, META, Version, description, group_version_kind};
 use serde_json::{Map, Value, json};
 
@@ -43,12 +44,15 @@ pub fn open_api(definition: &Value, version: &str, format: Version) -> Vec<(Stri
     let fields = fields.filter_map(|field| field["jsonPath"].as_str()?.strip_prefix('.'));
     let fields: Vec<Value> = fields.map(|path| json!({"fieldPath": path})).collect();
     let extend = |schema: &mut Value, kind: &str| {
-        schema["x-kubernetes-group-version-kind"] = json!([group_version_kind(&api_version, kind)]);
+        schema.set(
+            "x-kubernetes-group-version-kind",
+            json!([group_version_kind(&api_version, kind)]),
+        );
         if !fields.is_empty() {
-            schema["x-kubernetes-selectable-fields"] = fields.clone().into();
+            schema.set("x-kubernetes-selectable-fields", fields.clone());
         }
     };
-    let mut object = publisher.object(&found["schema"]["openAPIV3Schema"]);
+    let mut object = publisher.object(found.field(["schema", "openAPIV3Schema"]));
     extend(&mut object, &kind);
     let mut list = json!({
         "type": "object",
@@ -103,7 +107,7 @@ impl Publisher {
 
     /// Adds the fields that every object has, with the definition's own descriptions if it has any.
     fn add_header(&self, schema: &mut Value) {
-        let given = schema["properties"].take();
+        let given = schema.field_mut("properties").take();
         let mut properties = match given {
             Value::Object(properties) => properties,
             _ => Map::new(),
@@ -122,15 +126,15 @@ impl Publisher {
                 if self.format == Version::V3 && name == "metadata" {
                     property = json!({"allOf": [property]});
                 }
-                property["description"] = text;
+                property.set("description", text);
             }
             properties.insert(name.to_owned(), property);
         }
-        schema["properties"] = properties.into();
+        schema.set("properties", properties);
     }
 
     fn schema(&self, mut published: Value) -> Value {
-        let is_true = |name: &str| published[name] == true;
+        let is_true = |name: &str| *published.field(name) == true;
         let (is_int_or_string, is_embedded) = (is_true(INT_OR_STRING), is_true(EMBEDDED));
         // In version 2, kubectl would refuse unknown fields next to known ones.
         let keeps_unknown = is_true(PRESERVE) && self.format == Version::V2;
@@ -157,14 +161,14 @@ impl Publisher {
         }
         if is_embedded && !keeps_unknown {
             self.add_header(&mut published);
-            let required = published["required"].take();
+            let required = published.field_mut("required").take();
             let mut required = required.as_array().cloned().unwrap_or_default();
             for name in ["kind", "apiVersion"] {
                 if !required.iter().any(|known| known == name) {
                     required.push(name.into());
                 }
             }
-            published["required"] = required.into();
+            published.set("required", required);
         }
         published
     }
@@ -218,7 +222,7 @@ fn simplify(schema: &mut Map<String, Value>) {
         required.retain(|name| {
             !name
                 .as_str()
-                .is_some_and(|name| nullable(&properties[name]))
+                .is_some_and(|name| nullable(properties.field(name)))
         });
         if required.is_empty() {
             schema.shift_remove("required");

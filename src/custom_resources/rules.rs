@@ -7,9 +7,11 @@ use crate::structural::{
     Additional, Schema, SchemaId, ValidationRule, ValueType, item_key, items_by_key,
 };
 use crate::{field_path, go_format};
-use coracle_cel::{Evaluation, Fault, OBJECT_COST_MAX, OldSelf, Program, Type};
+use coracle_cel::{CompileBudget, Evaluation, Fault, OBJECT_COST_MAX, OldSelf, Program, Type};
+use coracle_object::json_fields::Fields;
 use coracle_schema::FieldError;
 use serde_json::Value;
+use std::cell::Cell;
 use std::collections::HashMap;
 
 /// Upstream's `MaxEvaluatedMessageExpressionSizeBytes`.
@@ -42,8 +44,8 @@ pub fn old_self(rule: &ValidationRule) -> OldSelf {
 
 impl Rules {
     /// Compiles the rules of a schema and all schemas in it. `json` is its source.
-    pub fn compile(&mut self, schema: Schema<'_>, json: &Value) {
-        self.add(schema, json, None, true);
+    pub fn compile(&mut self, schema: Schema<'_>, json: &Value, budget: &CompileBudget) {
+        self.add(schema, json, None, true, budget);
     }
 
     /// `known`: the type of the values, if a schema around has rules. Otherwise it is only made when it is needed.
@@ -53,6 +55,7 @@ impl Rules {
         json: &Value,
         known: Option<&Type>,
         is_resource: bool,
+        budget: &CompileBudget,
     ) -> bool {
         if self.0.contains_key(&schema.id()) {
             return true;
@@ -64,27 +67,28 @@ impl Rules {
         let mut has_rules = !schema.validations().is_empty();
         for (name, property) in schema.properties() {
             if let Some(property) = property {
-                let json = &json["properties"][name];
+                let json = json.field(["properties", name]);
                 let known = of.and_then(|of| of.property(name));
-                has_rules |= self.add(property, json, known, property.is_embedded());
+                has_rules |= self.add(property, json, known, property.is_embedded(), budget);
             }
         }
         let element = of.and_then(Type::element);
         if let Additional::Schema(inner) = schema.additional() {
             let json = &json["additionalProperties"];
-            has_rules |= self.add(inner, json, element, inner.is_embedded());
+            has_rules |= self.add(inner, json, element, inner.is_embedded(), budget);
         }
         if let Some(inner) = schema.items() {
-            has_rules |= self.add(inner, &json["items"], element, inner.is_embedded());
+            has_rules |= self.add(inner, &json["items"], element, inner.is_embedded(), budget);
         }
         if has_rules {
             let rules = schema.validations().iter().filter_map(|rule| {
                 let of = of?;
                 let message = Some(&*rule.message_expression).filter(|source| !source.is_empty());
-                let message = message.map(|source| Program::message(source, of, old_self(rule)));
+                let message =
+                    message.map(|source| Program::message(source, of, old_self(rule), budget));
                 let field = field_path::resolve(schema, &rule.field_path, true);
                 Some(CompiledRule {
-                    program: Program::rule(&rule.rule, of, old_self(rule)),
+                    program: Program::rule_within(&rule.rule, of, old_self(rule), budget),
                     message,
                     cardinality_max: of.max_cardinality(),
                     field: field.map_or_else(|_| Box::default(), |field| field.notation.into()),
@@ -113,18 +117,19 @@ impl Rules {
         at: &Path<'_>,
     ) -> Vec<FieldError> {
         let pair = old.map(|old| Pair { old, new: value });
-        self.run(schema, value, old, at, pair)
+        self.run(schema, value, old, at, pair, &Cell::new(OBJECT_COST_MAX))
     }
 
-    /// Checks a default. With `old`, `oldSelf` has its value.
+    /// Checks a default. With `old`, `oldSelf` has its value. All defaults share the `budget`.
     pub fn check_default(
         &self,
         schema: Schema<'_>,
         value: &Value,
         old: Option<&Value>,
         at: &Path<'_>,
+        budget: &Cell<u64>,
     ) -> Vec<FieldError> {
-        self.run(schema, value, old, at, None)
+        self.run(schema, value, old, at, None, budget)
     }
 
     fn run(
@@ -134,11 +139,13 @@ impl Rules {
         old: Option<&Value>,
         at: &Path<'_>,
         pair: Option<Pair<'_>>,
+        budget: &Cell<u64>,
     ) -> Vec<FieldError> {
         let mut run = Run {
             rules: self,
-            budget: OBJECT_COST_MAX,
+            budget,
             errors: Vec::new(),
+            unchanged: HashMap::new(),
         };
         run.value(schema, value, old, at, pair);
         run.errors
@@ -155,8 +162,10 @@ struct Pair<'v> {
 /// The check of one object.
 struct Run<'r> {
     rules: &'r Rules,
-    budget: u64,
+    budget: &'r Cell<u64>,
     errors: Vec<FieldError>,
+    /// Whether values equal their old ones, by their addresses. All items of a list may ask about the list.
+    unchanged: HashMap<*const Value, bool>,
 }
 
 impl Run<'_> {
@@ -180,7 +189,9 @@ impl Run<'_> {
         }
         let old = old.filter(|old| !old.is_null());
         for (rule, source) in rules.iter().zip(schema.validations()) {
-            if !self.rule(rule, source, schema, value, old, at, pair) {
+            if self.errors.len() >= ERRORS_MAX
+                || !self.rule(rule, source, schema, value, old, at, pair)
+            {
                 return false;
             }
         }
@@ -246,8 +257,8 @@ impl Run<'_> {
         if uses_old && old.is_none() && source.optional_old_self != Some(true) {
             return true;
         }
-        let Evaluation { result, cost } = program.is_satisfied(value, old);
-        if !self.spend(cost) {
+        let Evaluation { result, charge, .. } = program.is_satisfied(value, old);
+        if !self.spend(charge) {
             let problem = "validation failed due to running out of cost budget, no further validation rules will be run";
             self.errors.push(errors::invalid_shown(at, shown, problem));
             return false;
@@ -270,7 +281,7 @@ impl Run<'_> {
             }
         };
         // What was wrong before may stay wrong as long as it does not change.
-        if is_satisfied || !uses_old && pair.is_some_and(|pair| pair.old == pair.new) {
+        if is_satisfied || !uses_old && pair.is_some_and(|pair| self.is_unchanged(pair)) {
             return true;
         }
         let within = at.field(&rule.field);
@@ -299,10 +310,15 @@ impl Run<'_> {
         true
     }
 
+    fn is_unchanged(&mut self, pair: Pair<'_>) -> bool {
+        let known = self.unchanged.entry(std::ptr::from_ref(pair.new));
+        *known.or_insert_with(|| pair.old == pair.new)
+    }
+
     /// Even a rule that costs nothing takes time.
     fn spend(&mut self, cost: u64) -> bool {
-        let left = self.budget.checked_sub(cost.max(1));
-        self.budget = left.unwrap_or_default();
+        let left = self.budget.get().checked_sub(cost.max(1));
+        self.budget.set(left.unwrap_or_default());
         left.is_some()
     }
 
@@ -317,8 +333,8 @@ impl Run<'_> {
         let Some(Ok(program)) = &rule.message else {
             return Ok(None);
         };
-        let Evaluation { result, cost } = program.text(value, old);
-        if !self.spend(cost) {
+        let Evaluation { result, charge, .. } = program.text(value, old);
+        if !self.spend(charge) {
             let problem = "messageExpression evaluation failed due to running out of cost budget, no further validation rules will be run";
             return Err(problem.into());
         }

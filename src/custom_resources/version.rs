@@ -7,10 +7,10 @@ use crate::columns::Column;
 use crate::path::Path;
 use crate::rules::Rules;
 use crate::structural::{
-    Schema, SchemaId, Table, UnknownFields, apply_defaults, check_list_types, metadata, prune,
-    remove_nulls,
+    DEFAULTS_BYTES_MAX, Schema, SchemaId, Table, UnknownFields, apply_defaults, check_list_types,
+    metadata, prune, remove_nulls,
 };
-use crate::validation::{Previous, validate};
+use crate::validation::{Previous, Steps, validate};
 use crate::{errors, go_format};
 use coracle_schema::{FieldError, Problems, Type, TypeId};
 use serde_json::{Map, Value};
@@ -166,11 +166,10 @@ impl Version {
     }
 
     /// Fills in defaults, also of objects that were stored before a default was added. A null that is not allowed
-    /// vanishes where a default exists.
-    pub fn default(&self, object: &mut Value) {
-        if let Some(schema) = self.schema() {
-            apply_defaults(schema, object);
-        }
+    /// vanishes where a default exists. Stops where they would take too much memory, and returns that problem.
+    pub fn default(&self, object: &mut Value) -> Option<String> {
+        let is_complete = apply_defaults(self.schema()?, object);
+        (!is_complete).then(|| format!("the defaults of its schema exceed the limit of {DEFAULTS_BYTES_MAX} bytes of memory"))
     }
 
     /// Checks an object against the schema, the rules of the `scale` subresource, embedded resources and list types, and
@@ -181,7 +180,7 @@ impl Version {
             return Vec::new();
         };
         let previous = old.map(|value| Previous { value, schema });
-        let mut errors = validate(schema, object, previous, None);
+        let mut errors = validate(schema, object, previous, None, &Steps::default());
         if let Some(scale) = &self.scale {
             scale.check_spec(object, &mut errors);
             scale.check_status(object, &mut errors);
@@ -199,7 +198,7 @@ impl Version {
             let previous = old
                 .get("status")
                 .map(|value| Previous { value, schema: of });
-            errors = validate(of, status, previous, None);
+            errors = validate(of, status, previous, None, &Steps::default());
         }
         if let Some(scale) = &self.scale {
             scale.check_status(object, &mut errors);

@@ -1,6 +1,7 @@
 //! The groups of the Kubernetes project itself are protected: their definitions must say who approved them.
 //! <https://github.com/kubernetes/enhancements/pull/1111>
 
+use coracle_object::json_fields::Fields;
 use serde_json::Value;
 
 /// The annotation with the approval: a URL, or `unapproved, …`.
@@ -16,7 +17,7 @@ pub enum Approval {
 
 /// `None`: the group is not protected. Otherwise also an explanation.
 pub fn approval(definition: &Value) -> Option<(Approval, String)> {
-    let group = definition["spec"]["group"].as_str()?;
+    let group = definition.field(["spec", "group"]).as_str()?;
     let is_protected = ["k8s.io", "kubernetes.io"].iter().any(|domain| {
         let parent = group.strip_suffix(domain);
         parent.is_some_and(|parent| parent.is_empty() || parent.ends_with('.'))
@@ -24,7 +25,9 @@ pub fn approval(definition: &Value) -> Option<(Approval, String)> {
     if !is_protected {
         return None;
     }
-    let annotation = definition["metadata"]["annotations"][ANNOTATION].as_str();
+    let annotation = definition
+        .field(["metadata", "annotations", ANNOTATION])
+        .as_str();
     let annotation = annotation.unwrap_or_default();
     let has_host = |url: &str| {
         let address = url.split_once("://").map(|(_, address)| address);

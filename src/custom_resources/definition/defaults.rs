@@ -2,6 +2,7 @@
 
 use super::nested_schemas::normalize_nested;
 use crate::path::Path;
+use coracle_object::json_fields::Fields;
 use serde_json::{Map, Value, json};
 
 /// The port of a webhook's service.
@@ -53,7 +54,7 @@ pub fn prepare_definition(object: &mut Value, old: Option<&Value>) {
         Some(old) => old["status"].clone(),
         None => json!({"conditions": null, "acceptedNames": {"plural": "", "kind": ""}}),
     };
-    let versions = object["spec"]["versions"].as_array();
+    let versions = object.field(["spec", "versions"]).as_array();
     let stored = versions
         .into_iter()
         .flatten()

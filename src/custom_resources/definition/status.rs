@@ -5,6 +5,7 @@
 use super::approval::{Approval, approval};
 use super::check::structural_errors;
 use super::webhook::has_valid_ca_bundle;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use serde_json::{Value, json};
 
 /// The status that follows from the other definitions of the group: accepted names and conditions. `now` is the time
@@ -61,7 +62,7 @@ struct Status<'a> {
 
 impl Status<'_> {
     fn condition(&self, name: &str) -> Option<&Value> {
-        let conditions = self.json["conditions"].as_array()?;
+        let conditions = self.json.field("conditions").as_array()?;
         conditions
             .iter()
             .find(|condition| condition["type"] == name)
@@ -84,7 +85,7 @@ impl Status<'_> {
             "reason": reason,
             "message": message,
         });
-        let conditions = &mut self.json["conditions"];
+        let conditions = self.json.field_mut("conditions");
         if let Value::Array(conditions) = conditions {
             match conditions.iter_mut().find(|old| old["type"] == name) {
                 Some(old) => *old = condition,
@@ -97,15 +98,16 @@ impl Status<'_> {
 
     /// Accepts the names that no definition of the group has yet.
     fn accept_names(&mut self, definition: &Value, others: &[&Value]) {
-        let requested = &definition["spec"]["names"];
-        if self.json["acceptedNames"] == *requested {
+        let requested = definition.field(["spec", "names"]);
+        if *self.json.field("acceptedNames") == *requested {
             return;
         }
-        let group = &definition["spec"]["group"];
-        let accepted_by = |definition: &Value| definition["status"]["acceptedNames"].clone();
+        let group = definition.field(["spec", "group"]);
+        let accepted_by =
+            |definition: &Value| definition.field(["status", "acceptedNames"]).clone();
         let others = others
             .iter()
-            .filter(|other| other["spec"]["group"] == *group);
+            .filter(|other| *other.field(["spec", "group"]) == *group);
         let mut taken: Vec<Value> = others.map(|other| accepted_by(other)).collect();
         taken.push(accepted_by(definition));
         let is_taken = |name: &Value, fields: [&str; 2]| {
@@ -119,7 +121,7 @@ impl Status<'_> {
         };
         const RESOURCES: [&str; 2] = ["plural", "singular"];
         const KINDS: [&str; 2] = ["kind", "listKind"];
-        let mut accepted = self.json["acceptedNames"].clone();
+        let mut accepted = self.json.field("acceptedNames").clone();
         if !accepted.is_object() {
             accepted = json!({});
         }
@@ -132,7 +134,7 @@ impl Status<'_> {
             ("kind", KINDS, "KindConflict"),
             ("listKind", KINDS, "ListKindConflict"),
         ] {
-            let (name, own) = (&requested[field], &accepted[field]);
+            let (name, own) = (&requested[field], accepted.field(field));
             if name == own {
                 continue;
             }
@@ -154,7 +156,7 @@ impl Status<'_> {
                         .as_object_mut()
                         .map(|names| names.shift_remove(field));
                 }
-                [] => accepted[field] = name.clone(),
+                [] => accepted.set(field, name.clone()),
                 [only] => conflict = Some((reason, only.clone())),
                 many => conflict = Some((reason, format!("[{}]", many.join(", ")))),
             }
@@ -165,9 +167,9 @@ impl Status<'_> {
                     .as_object_mut()
                     .map(|names| names.shift_remove("categories"));
             }
-            categories => accepted["categories"] = categories.clone(),
+            categories => accepted.set("categories", categories.clone()),
         }
-        self.json["acceptedNames"] = accepted;
+        self.json.set("acceptedNames", accepted);
         let (reason, message) = conflict.as_ref().map_or(
             ("NoConflicts", "no conflicts found"),
             |(reason, message)| (*reason, message.as_str()),
@@ -180,7 +182,7 @@ impl Status<'_> {
         if self.is_true("Established") {
             return;
         }
-        let webhook = &definition["spec"]["conversion"]["webhook"]["clientConfig"];
+        let webhook = definition.field(["spec", "conversion", "webhook", "clientConfig"]);
         let (is_true, reason, message) = if !self.is_true("NamesAccepted") {
             (false, "NotAccepted", "not all names are accepted")
         } else if has_valid_ca_bundle(webhook) {
@@ -203,7 +205,7 @@ impl Status<'_> {
             .collect();
         match shown.as_slice() {
             [] => {
-                if let Some(conditions) = self.json["conditions"].as_array_mut() {
+                if let Some(conditions) = self.json.field_mut("conditions").as_array_mut() {
                     conditions.retain(|condition| condition["type"] != NAME);
                 }
             }

@@ -95,7 +95,7 @@ fn check_review_versions(versions: &[Value], at: &Path<'_>, errors: &mut Vec<Fie
         return;
     }
     for (index, version) in versions.iter().enumerate() {
-        if versions[..index].contains(version) {
+        if versions.iter().take(index).any(|other| other == version) {
             errors.push(errors::invalid_text(
                 at.index(index),
                 version,

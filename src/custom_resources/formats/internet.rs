@@ -1,5 +1,6 @@
 //! Names and addresses of the Internet.
 
+use coracle_object::text::split_while;
 use std::net::Ipv6Addr;
 
 /// An IPv4 address. Leading zeros are decimal, as in old releases of Go.
@@ -130,16 +131,12 @@ pub fn is_uri(text: &str) -> bool {
     if text.is_empty() || text.chars().any(|c| c.is_ascii_control()) {
         return false;
     }
-    let scheme_end =
-        text.find(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '+' | '-' | '.'));
-    let (scheme, rest) = match scheme_end {
-        Some(0) if text.starts_with(':') => return false,
-        Some(end)
-            if text[end..].starts_with(':')
-                && text.starts_with(|c: char| c.is_ascii_alphabetic()) =>
-        {
-            (&text[..end], &text[end + 1..])
-        }
+    let (scheme, rest) = split_while(text, |c| {
+        c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.')
+    });
+    let (scheme, rest) = match rest.strip_prefix(':') {
+        Some(_) if scheme.is_empty() => return false,
+        Some(rest) if scheme.starts_with(|c: char| c.is_ascii_alphabetic()) => (scheme, rest),
         _ => ("", text),
     };
     if !rest.starts_with('/') {
@@ -169,8 +166,8 @@ fn is_host(host: &str) -> bool {
         Some(end) => host.split_at(end + 1),
         None => host.split_at(host.find(':').unwrap_or(host.len())),
     };
-    let is_port =
-        port.is_empty() || port.starts_with(':') && port[1..].bytes().all(|b| b.is_ascii_digit());
+    let is_port = port.is_empty()
+        || port.starts_with(':') && port.bytes().skip(1).all(|b| b.is_ascii_digit());
     let is_allowed = |c: char| {
         !c.is_ascii() || c.is_ascii_alphanumeric() || "-_.~!$&'()*+,;=:[]<>\"%".contains(c)
     };

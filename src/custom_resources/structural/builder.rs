@@ -5,7 +5,7 @@ use super::{
     ValueType,
 };
 use crate::formats;
-use coracle_object::json_fields::{DEPTH_MAX, exceeds_depth};
+use coracle_object::json_fields::{DEPTH_MAX, exceeds_depth, memory_bytes};
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -199,7 +199,10 @@ impl Builder {
 /// A step is the time to check a simple rule, or to find four names or values.
 fn weight(rules: &[Rule], properties: usize) -> u32 {
     let lists = rules.iter().map(|rule| match rule {
-        Rule::Enum(values) => values.len(),
+        Rule::Enum(values) => values
+            .iter()
+            .map(|value| 1 + memory_bytes(value) / 256)
+            .sum(),
         Rule::Required(names) => names.len(),
         _ => 0,
     });

@@ -1,16 +1,23 @@
 //! Fills in defaults, and removes nulls that a schema does not allow.
 
 use super::{Additional, Schema};
-use coracle_schema::OBJECT_BYTES_MAX;
+use coracle_object::json_fields::memory_bytes;
 use serde_json::{Map, Value};
 
-/// Fills in absent fields that have a default, and those that are null without being nullable. Stops when the object has
-/// become too large to be stored: a default for the items of a long list could take all memory.
-pub fn apply_defaults(schema: Schema<'_>, value: &mut Value) {
+/// The memory that the defaults of one object may take, about 100,000 fields. A default for the items of a long list could
+/// take all memory.
+pub const DEFAULTS_BYTES_MAX: usize = 16 << 20;
+/// The memory of a field besides its name and value.
+const FIELD_BYTES: usize = 96;
+
+/// Fills in absent fields that have a default, and those that are null without being nullable. Returns false if it has
+/// stopped at the limit.
+pub fn apply_defaults(schema: Schema<'_>, value: &mut Value) -> bool {
     let mut defaults = Defaults {
-        bytes_left: OBJECT_BYTES_MAX,
+        bytes_left: DEFAULTS_BYTES_MAX,
     };
     defaults.value(schema, value);
+    defaults.bytes_left > 0
 }
 
 struct Defaults {
@@ -20,7 +27,7 @@ struct Defaults {
 impl Defaults {
     /// A copy of a default for a field; the name is empty for an item.
     fn get(&mut self, name: &str, default: &Value) -> Value {
-        let bytes = name.len() + length_min(default);
+        let bytes = FIELD_BYTES + name.len() + memory_bytes(default);
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
         default.clone()
     }
@@ -61,27 +68,13 @@ impl Defaults {
     /// An item of a list, or a value of a map. These only have a default instead of a null.
     fn member(&mut self, schema: Schema<'_>, value: &mut Value) {
         if value.is_null()
+            && self.bytes_left > 0
             && !schema.is_nullable()
             && let Some(default) = schema.default()
         {
             *value = self.get("", default);
         }
         self.value(schema, value);
-    }
-}
-
-/// The bytes that a value has in JSON at least.
-fn length_min(value: &Value) -> usize {
-    match value {
-        Value::String(text) => text.len() + 2,
-        Value::Array(items) => 2 + items.iter().map(length_min).sum::<usize>(),
-        Value::Object(fields) => {
-            let fields = fields.iter();
-            2 + fields
-                .map(|(name, value)| name.len() + 3 + length_min(value))
-                .sum::<usize>()
-        }
-        _ => 1,
     }
 }
 

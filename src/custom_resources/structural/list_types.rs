@@ -34,7 +34,7 @@ fn check(schema: Schema<'_>, value: &Value, at: &Path<'_>, errors: &mut Vec<Fiel
                     repeated(items.iter())
                         .into_iter()
                         .take(ERRORS_MAX)
-                        .map(|index| errors::duplicate(at.index(index), &items[index])),
+                        .map(|(index, item)| errors::duplicate(at.index(index), item)),
                 ),
                 ListType::Map(keys) => check_keys(keys, items, at, errors),
             }
@@ -50,9 +50,9 @@ fn check(schema: Schema<'_>, value: &Value, at: &Path<'_>, errors: &mut Vec<Fiel
 
 fn check_keys(keys: &[Box<str>], items: &[Value], at: &Path<'_>, errors: &mut Vec<FieldError>) {
     let is_wrong = |item: &&Value| !item.is_object() && !item.is_null();
-    if let Some(index) = items.iter().position(|item| is_wrong(&item)) {
+    if let Some((index, item)) = items.iter().enumerate().find(|(_, item)| is_wrong(item)) {
         let detail = "must be an object for an array of list-type map";
-        errors.push(errors::invalid(at.index(index), &items[index], detail));
+        errors.push(errors::invalid(at.index(index), item, detail));
         return;
     }
     // Absent keys are equal, too.
@@ -65,8 +65,8 @@ fn check_keys(keys: &[Box<str>], items: &[Value], at: &Path<'_>, errors: &mut Ve
         given.into()
     };
     let found: Vec<Value> = items.iter().map(key_of).collect();
-    for index in repeated(found.iter()).into_iter().take(ERRORS_MAX) {
-        errors.push(errors::duplicate(at.index(index), &found[index]));
+    for (index, key) in repeated(found.iter()).into_iter().take(ERRORS_MAX) {
+        errors.push(errors::duplicate(at.index(index), key));
     }
 }
 
@@ -92,14 +92,14 @@ pub fn items_by_key<'v>(list: Schema<'_>, value: &'v Value) -> HashMap<Vec<&'v V
 }
 
 /// Where values appear for the second time.
-fn repeated<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<usize> {
+fn repeated<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<(usize, &'v Value)> {
     let mut times: HashMap<&Value, usize> = HashMap::new();
     let mut repeated = Vec::new();
     for (index, value) in values.enumerate() {
         let times = times.entry(value).or_default();
         *times += 1;
         if *times == 2 {
-            repeated.push(index);
+            repeated.push((index, value));
         }
     }
     repeated

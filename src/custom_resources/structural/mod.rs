@@ -11,7 +11,7 @@ pub mod metadata;
 mod pruning;
 
 pub use builder::{Builder, REASONS};
-pub use defaulting::{apply_defaults, remove_nulls};
+pub use defaulting::{DEFAULTS_BYTES_MAX, apply_defaults, remove_nulls};
 pub use list_types::{check_list_types, item_key, items_by_key};
 pub use pruning::{UnknownFields, prune};
 

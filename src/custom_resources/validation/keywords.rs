@@ -8,9 +8,6 @@ use coracle_schema::FieldError;
 use serde_json::{Number, Value};
 use std::collections::HashSet;
 
-/// What it costs at least to compile a regular expression.
-const COMPILATION_STEPS: u64 = 500;
-
 /// The largest integer that all JSON implementations represent exactly.
 const SAFE_INTEGER_MAX: f64 = 9_007_199_254_740_991.0;
 
@@ -94,15 +91,10 @@ pub fn matching_steps(schema: Schema<'_>, text: &str) -> u64 {
         let Rule::Pattern(source) = rule else {
             return 0;
         };
-        let (pattern, is_new) = pattern::find(source);
+        let (pattern, compiling) = pattern::find(source);
         let states = pattern.map_or(1, |pattern| pattern.states);
         let matching = states.saturating_mul(text.len() as u64) / BYTES_PER_STEP;
-        matching
-            + if is_new {
-                COMPILATION_STEPS + states
-            } else {
-                0
-            }
+        matching + compiling
     });
     steps.sum()
 }

@@ -8,13 +8,15 @@ mod outcome;
 #[cfg(test)]
 mod tests;
 
-use crate::errors;
+use crate::errors::{self, ERRORS_MAX};
 use crate::path::Path;
 use crate::structural::{Additional, Rule, Schema, item_key, items_by_key};
+use coracle_object::json_fields::memory_bytes;
 use coracle_schema::FieldError;
 use keywords::check_type;
 use outcome::{FieldLocation, Outcome};
 use serde_json::{Map, Value};
+use std::cell::Cell;
 
 /// Maximum number of schemas that the parts of a value are compared with. Schemas with many alternatives for each item
 /// of a long list need more, and would keep the server busy for minutes.
@@ -22,6 +24,19 @@ const STEPS_MAX: u64 = 5_000_000;
 
 /// What it costs to write an error that is probably not reported.
 const ERROR_STEPS: u64 = 8;
+
+/// Bytes that are read or compared in the time of one step.
+const BYTES_PER_STEP: usize = 256;
+
+/// The steps that are left for one object, or for all defaults of a definition.
+#[derive(Debug)]
+pub struct Steps(Cell<u64>);
+
+impl Default for Steps {
+    fn default() -> Steps {
+        Steps(Cell::new(STEPS_MAX))
+    }
+}
 
 /// A value before an update. What was wrong before may stay wrong as long as it does not change.
 #[derive(Debug, Clone, Copy)]
@@ -46,12 +61,14 @@ pub fn validate(
     value: &Value,
     previous: Option<Previous<'_>>,
     at: Option<&Path<'_>>,
+    steps: &Steps,
 ) -> Vec<FieldError> {
     let mut validator = Validator {
         base: at,
-        steps: STEPS_MAX,
+        steps: steps.0.get(),
     };
     let outcome = validator.value(schema, value, &Path::ROOT, previous);
+    steps.0.set(validator.steps);
     if validator.steps == 0 {
         let problem = "it takes too long to compare the object with all alternatives of its schema";
         return vec![errors::invalid_text(at.unwrap_or(&Path::ROOT), "", problem)];
@@ -88,8 +105,11 @@ impl<'v> Validator<'v> {
         previous: Option<Previous<'_>>,
     ) -> Outcome {
         let mut outcome = self.check(schema, value, at, previous);
-        if !outcome.is_valid() && previous.is_some_and(|previous| previous.value == value) {
-            outcome.errors.clear();
+        if let Some(previous) = previous.filter(|_| !outcome.is_valid()) {
+            self.spend((memory_bytes(value) / BYTES_PER_STEP) as u64);
+            if previous.value == value {
+                outcome.errors.clear();
+            }
         }
         outcome
     }
@@ -113,7 +133,11 @@ impl<'v> Validator<'v> {
             outcome.merge(self.branches(schema, value, at, previous));
             match value {
                 Value::String(text) => {
+                    self.spend((text.len() / BYTES_PER_STEP) as u64);
                     self.spend(keywords::matching_steps(schema, text));
+                    if self.steps == 0 {
+                        return outcome;
+                    }
                     outcome.merge(keywords::check_text(schema, text, location));
                 }
                 Value::Number(number) => {
@@ -129,8 +153,10 @@ impl<'v> Validator<'v> {
         }
         outcome.merge(keywords::check_enum(schema, value, location));
         if let Value::Object(fields) = value {
+            self.spend(fields.len() as u64 / 4);
             self.fields(schema, fields, at, previous, &mut outcome);
         }
+        self.spend(std::mem::take(&mut outcome.steps));
         outcome
     }
 
@@ -147,6 +173,10 @@ impl<'v> Validator<'v> {
         };
         let old_items = previous.map(|previous| items_by_key(previous.schema, previous.value));
         let old_items = old_items.unwrap_or_default();
+        let old_count = previous
+            .and_then(|previous| previous.value.as_array())
+            .map_or(0, Vec::len);
+        self.spend(old_count as u64 / 4);
         for (index, item) in items.iter().enumerate() {
             let previous = previous.and_then(|previous| {
                 Some(Previous {
@@ -178,7 +208,7 @@ impl<'v> Validator<'v> {
                     let previous = previous.and_then(|previous| previous.field(name));
                     outcome.merge(self.value(of, value, &at.entry(name), previous));
                 }
-                Additional::Allowed(false) => {
+                Additional::Allowed(false) if outcome.errors.len() < ERRORS_MAX => {
                     let problem =
                         format!("{}.{name} in body is a forbidden property", location.name());
                     outcome.fail(location.invalid(&name.as_str().into(), &problem));
@@ -197,7 +227,8 @@ impl<'v> Validator<'v> {
         }
         for rule in schema.rules() {
             if let Rule::Required(names) = rule {
-                for name in names.iter().filter(|name| !fields.contains_key(&***name)) {
+                let missing = names.iter().filter(|name| !fields.contains_key(&***name));
+                for name in missing.take(ERRORS_MAX) {
                     let here = at.entry(name);
                     outcome.fail(errors::required(self.location(&here).field(), ""));
                 }

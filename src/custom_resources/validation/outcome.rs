@@ -1,23 +1,29 @@
 //! Errors, and how many checks a value passed.
 
-use crate::errors::{self, ERRORS_MAX};
+use crate::errors::{self, ERRORS_MAX, SHOWN_MAX};
 use crate::go_format;
 use crate::path::Path;
 use coracle_schema::FieldError;
 use serde_json::Value;
 
+/// Bytes of an error that are written in the time of one step.
+const BYTES_PER_STEP: usize = 32;
+/// The steps of an error that may have been shortened from a whole object.
+const LONG_ERROR_STEPS: u64 = 20_000;
+
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub errors: Vec<FieldError>,
     pub matches: u64,
+    /// What writing the errors took, until the validator has counted it.
+    pub steps: u64,
 }
 
 impl Outcome {
     pub fn failed(error: FieldError) -> Outcome {
-        Outcome {
-            errors: vec![error],
-            matches: 0,
-        }
+        let mut outcome = Outcome::default();
+        outcome.fail(error);
+        outcome
     }
 
     pub fn is_valid(&self) -> bool {
@@ -26,6 +32,14 @@ impl Outcome {
 
     /// Adds an error, unless it is there already.
     pub fn fail(&mut self, error: FieldError) {
+        self.steps += match error.field.len() + error.message.len() {
+            SHOWN_MAX.. => LONG_ERROR_STEPS,
+            bytes => (bytes / BYTES_PER_STEP) as u64,
+        };
+        self.add(error);
+    }
+
+    fn add(&mut self, error: FieldError) {
         if self.errors.len() < ERRORS_MAX && !self.errors.contains(&error) {
             self.errors.push(error);
         }
@@ -33,10 +47,11 @@ impl Outcome {
 
     pub fn merge(&mut self, other: Outcome) {
         self.matches += other.matches;
+        self.steps += other.steps;
         if self.errors.is_empty() {
             self.errors = other.errors;
         } else {
-            other.errors.into_iter().for_each(|error| self.fail(error));
+            other.errors.into_iter().for_each(|error| self.add(error));
         }
     }
 }

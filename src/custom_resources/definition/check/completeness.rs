@@ -3,6 +3,7 @@
 use super::structural::{properties, schemas};
 use crate::errors::{self, ERRORS_MAX};
 use crate::path::Path;
+use coracle_object::json_fields::Fields;
 use coracle_schema::FieldError;
 use serde_json::Value;
 
@@ -65,7 +66,7 @@ fn branch(values: Part<'_>, structure: Part<'_>, errors: &mut Vec<FieldError>) {
             at: &values_at.key(name),
         };
         let structure = Part {
-            schema: &structure.schema["properties"][name],
+            schema: structure.schema.field(["properties", name]),
             at: &structure_at.key(name),
         };
         branch(values, structure, errors);

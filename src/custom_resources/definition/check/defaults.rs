@@ -1,5 +1,6 @@
 //! Whether defaults fit their schemas.
 
+use super::limits::Budget;
 use crate::errors::{self, ERRORS_MAX};
 use crate::path::Path;
 use crate::rules::Rules;
@@ -8,6 +9,7 @@ use crate::structural::metadata::{
 };
 use crate::structural::{Schema, UnknownFields, prune};
 use crate::validation::validate;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_schema::FieldError;
 use serde_json::{Value, json};
 
@@ -32,15 +34,16 @@ impl Inside<'_> {
 }
 
 /// Checks all defaults of a schema. The defaults in maps are forbidden elsewhere.
-pub fn check(schema: Schema<'_>, rules: &Rules, at: &Path<'_>) -> Vec<FieldError> {
+pub fn check(schema: Schema<'_>, rules: &Rules, budget: &Budget, at: &Path<'_>) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    find(schema, rules, at, Inside::Nothing, &mut errors);
+    find(schema, rules, budget, at, Inside::Nothing, &mut errors);
     errors
 }
 
 fn find(
     schema: Schema<'_>,
     rules: &Rules,
+    budget: &Budget,
     at: &Path<'_>,
     inside: Inside<'_>,
     errors: &mut Vec<FieldError>,
@@ -51,8 +54,8 @@ fn find(
     if let Some(default) = schema.default() {
         let at = at.field("default");
         errors.extend(match inside {
-            Inside::Nothing => check_default(schema, default, rules, &at),
-            _ => check_metadata(schema, default, inside, rules, &at),
+            Inside::Nothing => check_default(schema, default, rules, budget, &at),
+            _ => check_metadata(schema, default, inside, rules, budget, &at),
         });
     }
     let is_metadata = !matches!(inside, Inside::Nothing);
@@ -62,7 +65,7 @@ fn find(
         } else {
             Inside::Nothing
         };
-        find(items, rules, &at.field("items"), inner, errors);
+        find(items, rules, budget, &at.field("items"), inner, errors);
     }
     for (name, property) in schema.properties() {
         let Some(property) = property else { continue };
@@ -73,7 +76,7 @@ fn find(
             Inside::Nothing
         };
         let at = at.field("properties");
-        find(property, rules, &at.key(name), inner, errors);
+        find(property, rules, budget, &at.key(name), inner, errors);
     }
 }
 
@@ -81,6 +84,7 @@ fn check_default(
     schema: Schema<'_>,
     default: &Value,
     rules: &Rules,
+    budget: &Budget,
     at: &Path<'_>,
 ) -> Vec<FieldError> {
     let mut errors = Vec::new();
@@ -101,7 +105,7 @@ fn check_default(
     let mut found = Vec::new();
     check_embedded(schema, default, at, &mut found);
     if found.is_empty() {
-        found = check_value(schema, default, rules, at);
+        found = check_value(schema, default, rules, budget, at);
     }
     errors.extend(found);
     errors
@@ -111,13 +115,14 @@ fn check_value(
     schema: Schema<'_>,
     default: &Value,
     rules: &Rules,
+    budget: &Budget,
     at: &Path<'_>,
 ) -> Vec<FieldError> {
-    let mut errors = validate(schema, default, None, Some(at));
+    let mut errors = validate(schema, default, None, Some(at), &budget.steps);
     // A default stands for a new value as well as for one that stays.
     for old in [Some(default), None] {
         if errors.is_empty() {
-            errors = rules.check_default(schema, default, old, at);
+            errors = rules.check_default(schema, default, old, at, &budget.cost);
         }
     }
     errors
@@ -129,12 +134,13 @@ fn check_metadata(
     default: &Value,
     inside: Inside<'_>,
     rules: &Rules,
+    budget: &Budget,
     at: &Path<'_>,
 ) -> Vec<FieldError> {
     let mut resource = inside.surround(default.clone());
     for (name, value) in [("apiVersion", "validation/v1"), ("kind", "Validation")] {
-        if resource[name].is_null() {
-            resource[name] = value.into();
+        if resource.field(name).is_null() {
+            resource.set(name, value);
         }
     }
     let mut problems = Vec::new();
@@ -151,7 +157,7 @@ fn check_metadata(
         }
     }
     let shown = match problems.as_slice() {
-        [] => return check_value(schema, default, rules, at),
+        [] => return check_value(schema, default, rules, budget, at),
         [only] => only.clone(),
         many => format!("[{}]", many.join(", ")),
     };

@@ -3,6 +3,7 @@
 use super::structural::text;
 use crate::path::Path;
 use crate::{errors, go_format};
+use coracle_object::json_fields::Fields;
 use coracle_schema::FieldError;
 use serde_json::Value;
 
@@ -100,7 +101,7 @@ fn check_map(schema: &Value, keys: &[&str], at: &Path<'_>, errors: &mut Vec<Fiel
     }
     let shown = go_format::strings(keys);
     for (index, key) in keys.iter().enumerate() {
-        let property = &items["properties"][*key];
+        let property = items.field(["properties", *key]);
         if !property.is_object() {
             let detail = "entries must all be names of item properties";
             errors.push(errors::invalid_shown(keys_at, &shown, detail));
@@ -110,7 +111,7 @@ fn check_map(schema: &Value, keys: &[&str], at: &Path<'_>, errors: &mut Vec<Fiel
             let detail = "must be a scalar type if parent array's x-kubernetes-list-type is map";
             errors.push(errors::invalid_text(at.field("type"), of_items, detail));
         }
-        if keys[..index].contains(key) {
+        if keys.iter().take(index).any(|other| other == key) {
             let detail = "must not contain duplicate entries";
             errors.push(errors::invalid_shown(keys_at, &shown, detail));
         }
@@ -136,7 +137,7 @@ fn check_nulls(
     }
     let required = items["required"].as_array().map_or(&[][..], Vec::as_slice);
     for key in keys {
-        let property = &items["properties"][*key];
+        let property = items.field(["properties", *key]);
         if !property.is_object() {
             continue;
         }

@@ -6,6 +6,7 @@
 mod completeness;
 mod defaults;
 mod keywords;
+mod limits;
 mod list_and_map_types;
 mod names;
 mod rules;
@@ -16,16 +17,19 @@ mod subresources;
 #[cfg(test)]
 mod tests;
 
+use super::Definition;
 use super::approval::{ANNOTATION, Approval, approval};
 use super::nested_schemas::normalize_nested;
 use super::webhook::check_conversion;
 use crate::errors::{self, ERRORS_MAX};
 use crate::go_format;
 use crate::path::Path;
-use coracle_object::json_fields::{DEPTH_MAX, exceeds_depth};
+use coracle_cel::CompileBudget;
+use coracle_object::json_fields::{DEPTH_MAX, Fields, exceeds_depth};
 use coracle_object::names::check_subdomain;
 use coracle_schema::FieldError;
 use coracle_schema::field_error::IMMUTABLE;
+use limits::Budget;
 use schema::check_schema;
 use serde_json::Value;
 
@@ -35,6 +39,17 @@ pub fn check_definition(object: &Value, old: Option<&Value>) -> Vec<FieldError> 
         let problem = format!("must not be nested more than {DEPTH_MAX} levels deep");
         return vec![errors::forbidden("spec.versions", problem)];
     }
+    if let Some(error) = limits::check(object) {
+        // A definition that was stored before the limit existed can still be changed elsewhere, and deleted.
+        let is_old = |old: &Value| {
+            old["spec"] == object["spec"] && limits::check(old).as_ref() == Some(&error)
+        };
+        return if old.is_some_and(is_old) {
+            Vec::new()
+        } else {
+            vec![error]
+        };
+    }
     let mut errors = Vec::new();
     if old.is_none() {
         check_name(object, &mut errors);
@@ -42,7 +57,7 @@ pub fn check_definition(object: &Value, old: Option<&Value>) -> Vec<FieldError> 
     let is_established = old.is_some_and(is_established);
     errors.extend(check(object, is_established));
     if let Some(old) = old {
-        if !errors.is_empty() {
+        if !errors.is_empty() && limits::check(old).is_none() {
             let known = check(old, is_established);
             errors.retain(|error| !known.contains(error));
         }
@@ -63,9 +78,9 @@ fn check(object: &Value, is_established: bool) -> Vec<FieldError> {
     }
     check_spec(&spec, is_established, &at, &mut errors);
     let status = Path::ROOT.field("status");
-    let accepted = &object["status"]["acceptedNames"];
+    let accepted = object.field(["status", "acceptedNames"]);
     names::check_names(accepted, &status.field("acceptedNames"), &mut errors);
-    let stored = &object["status"]["storedVersions"];
+    let stored = object.field(["status", "storedVersions"]);
     check_stored_versions(
         stored,
         spec.versions,
@@ -81,11 +96,16 @@ fn check(object: &Value, is_established: bool) -> Vec<FieldError> {
             detail,
         ));
     }
+    if errors.is_empty()
+        && let Err(problem) = Definition::compile(object)
+    {
+        errors.push(errors::forbidden(at.field("versions"), problem));
+    }
     errors
 }
 
 fn is_established(definition: &Value) -> bool {
-    let conditions = definition["status"]["conditions"].as_array();
+    let conditions = definition.field(["status", "conditions"]).as_array();
     let mut conditions = conditions.into_iter().flatten();
     conditions.any(|condition| condition["type"] == "Established" && condition["status"] == "True")
 }
@@ -133,7 +153,7 @@ impl<'d> Spec<'d> {
 /// Finds keywords of the wrong type where the decoder allows any JSON.
 fn check_keyword_types(versions: &[Value], at: &Path<'_>, errors: &mut Vec<FieldError>) {
     for (index, version) in versions.iter().enumerate() {
-        let mut schema = version["schema"]["openAPIV3Schema"].clone();
+        let mut schema = version.field(["schema", "openAPIV3Schema"]).clone();
         let at = at.index(index);
         let at = at.field("schema");
         let result = normalize_nested(&mut schema, &at.field("openAPIV3Schema"));
@@ -180,7 +200,8 @@ fn check_spec(spec: &Spec<'_>, is_established: bool, at: &Path<'_>, errors: &mut
         &["Cluster", "Namespaced"],
         errors,
     );
-    check_versions(spec, at, errors);
+    let budget = Budget::default();
+    check_versions(spec, &budget, at, errors);
     let names_at = at.field("names");
     let names = &spec.json["names"];
     for name in ["plural", "singular", "kind", "listKind"] {
@@ -189,9 +210,15 @@ fn check_spec(spec: &Spec<'_>, is_established: bool, at: &Path<'_>, errors: &mut
         }
     }
     names::check_names(names, &names_at, errors);
-    let has_status = |version: &Value| version["subresources"]["status"].is_object();
+    let has_status = |version: &Value| version.field(["subresources", "status"]).is_object();
     let has_status = spec.versions.iter().any(has_status);
-    check_schema(spec.schema, has_status, &at.field("validation"), errors);
+    check_schema(
+        spec.schema,
+        has_status,
+        &budget,
+        &at.field("validation"),
+        errors,
+    );
     subresources::check_scale(spec.subresources, &at.field("subresources"), errors);
     subresources::check_columns(spec.columns, &at.field("additionalPrinterColumns"), errors);
     let fields_at = at.field("selectableFields");
@@ -204,10 +231,10 @@ fn check_spec(spec: &Spec<'_>, is_established: bool, at: &Path<'_>, errors: &mut
     );
 }
 
-fn check_versions(spec: &Spec<'_>, at: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn check_versions(spec: &Spec<'_>, budget: &Budget, at: &Path<'_>, errors: &mut Vec<FieldError>) {
     let versions_at = at.field("versions");
     for (index, version) in spec.versions.iter().enumerate() {
-        if !version["schema"]["openAPIV3Schema"].is_object() {
+        if !version.field(["schema", "openAPIV3Schema"]).is_object() {
             let at = versions_at.index(index);
             let at = at.field("schema");
             errors.push(errors::required(
@@ -217,6 +244,9 @@ fn check_versions(spec: &Spec<'_>, at: &Path<'_>, errors: &mut Vec<FieldError>) 
         }
     }
     for (index, version) in spec.versions.iter().enumerate() {
+        if errors.len() >= ERRORS_MAX {
+            return;
+        }
         let at = versions_at.index(index);
         let name = version["name"].as_str().unwrap_or_default();
         if let Err(rule) = crate::names::check_label(name) {
@@ -224,8 +254,8 @@ fn check_versions(spec: &Spec<'_>, at: &Path<'_>, errors: &mut Vec<FieldError>) 
         }
         check_deprecation(version, &at, errors);
         let schema = Spec::own(version, "schema", spec.schema);
-        let has_status = version["subresources"]["status"].is_object();
-        check_schema(schema, has_status, &at.field("schema"), errors);
+        let has_status = version.field(["subresources", "status"]).is_object();
+        check_schema(schema, has_status, budget, &at.field("schema"), errors);
         let subresources = Spec::own(version, "subresources", spec.subresources);
         subresources::check_scale(subresources, &at.field("subresources"), errors);
         let columns = Spec::own(version, "additionalPrinterColumns", spec.columns);
@@ -244,7 +274,8 @@ fn check_versions(spec: &Spec<'_>, at: &Path<'_>, errors: &mut Vec<FieldError>) 
         "[]apiextensions.CustomResourceDefinitionVersion{{{}}}",
         shown.join(", ")
     );
-    let is_repeated = |(index, name): (usize, &&str)| names[..index].contains(name);
+    let is_repeated =
+        |(index, name): (usize, &&str)| names.iter().take(index).any(|other| other == name);
     if names.iter().enumerate().any(is_repeated) {
         let detail = "must contain unique version names";
         errors.push(errors::invalid_shown(versions_at, &shown, detail));
@@ -332,7 +363,9 @@ fn check_approval(object: &Value, errors: &mut Vec<FieldError>) {
     match approval(object) {
         Some((Approval::Missing, reason)) => errors.push(errors::required(at, &reason)),
         Some((Approval::Invalid, reason)) => {
-            let annotation = object["metadata"]["annotations"][ANNOTATION].as_str();
+            let annotation = object
+                .field(["metadata", "annotations", ANNOTATION])
+                .as_str();
             let annotation = annotation.unwrap_or_default();
             errors.push(errors::invalid_text(at, annotation, reason));
         }
@@ -367,18 +400,23 @@ fn check_immutable(
 pub fn structural_errors(definition: &Value) -> Vec<FieldError> {
     let mut errors = Vec::new();
     let spec = Path::ROOT.field("spec");
-    if definition["spec"]["preserveUnknownFields"] == true {
+    if *definition.field(["spec", "preserveUnknownFields"]) == true {
         let at = spec.field("preserveUnknownFields");
         errors.push(errors::invalid(at, &true.into(), "must be false"));
     }
-    let versions = definition["spec"]["versions"].as_array();
+    let versions = definition.field(["spec", "versions"]).as_array();
     let at = spec.field("versions");
+    let budget = CompileBudget::default();
     for (index, version) in versions.into_iter().flatten().enumerate() {
         let at = at.index(index);
         let at = at.field("schema");
-        let schema = &version["schema"]["openAPIV3Schema"];
-        if schema.is_object() {
-            errors.extend(structural::check(schema, &at.field("openAPIV3Schema")));
+        let schema = version.field(["schema", "openAPIV3Schema"]);
+        if schema.is_object() && errors.len() < ERRORS_MAX {
+            errors.extend(structural::check(
+                schema,
+                &budget,
+                &at.field("openAPIV3Schema"),
+            ));
         }
     }
     errors

@@ -1,8 +1,9 @@
 //! `x-kubernetes-validations`: the texts of rules, their types, and what they may cost.
 
+use crate::errors::ERRORS_MAX;
 use crate::path::Path;
 use crate::rules::{CompiledRule, Rules};
-use crate::structural::{REASONS, Schema};
+use crate::structural::{REASONS, Schema, ValidationRule};
 use crate::{errors, field_path, go_format};
 use coracle_cel::{RULE_COST_MAX, SCHEMA_COST_MAX, over_budget};
 use coracle_schema::FieldError;
@@ -106,7 +107,7 @@ impl<'r> Costs<'r> {
         context: RuleContext<'_>,
         errors: &mut Vec<FieldError>,
     ) {
-        if schema.validations().is_empty() {
+        if schema.validations().is_empty() || errors.len() >= ERRORS_MAX {
             return;
         }
         let at = at.field(VALIDATIONS);
@@ -116,22 +117,24 @@ impl<'r> Costs<'r> {
             errors.push(errors::new(at, "InternalError", problem.into()));
             return;
         }
-        for (index, rule) in rules.iter().enumerate() {
-            self.check_rule(schema, rule, index, &at.index(index), context, errors);
+        for (index, (rule, source)) in rules.iter().zip(schema.validations()).enumerate() {
+            if errors.len() >= ERRORS_MAX {
+                return;
+            }
+            self.check_rule(rule, source, &at.index(index), context, errors);
         }
     }
 
     fn check_rule(
         &mut self,
-        schema: Schema<'_>,
         rule: &CompiledRule,
-        index: usize,
+        source: &ValidationRule,
         at: &Path<'_>,
         context: RuleContext<'_>,
         errors: &mut Vec<FieldError>,
     ) {
-        let source = &schema.validations()[index];
         let (rule_at, message_at) = (at.field("rule"), at.field("messageExpression"));
+
         let program = match &rule.program {
             Ok(program) => program,
             Err(problem) => {
@@ -181,6 +184,9 @@ pub fn check_rule_texts(
     let rules = schema[VALIDATIONS].as_array().into_iter().flatten();
     let at = at.field(VALIDATIONS);
     for (index, rule) in rules.enumerate() {
+        if errors.len() >= ERRORS_MAX {
+            return;
+        }
         check_text(rule, compiled, &at.index(index), errors);
     }
 }
@@ -242,7 +248,7 @@ fn check_text(
 }
 
 /// A rule as Go prints it.
-impl std::fmt::Display for crate::structural::ValidationRule {
+impl std::fmt::Display for ValidationRule {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let reason = match self.reason {
             Some(reason) => go_format::quoted(reason),

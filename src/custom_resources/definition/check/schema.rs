@@ -1,6 +1,7 @@
 //! The schema of a version: what its root may have, and then all rules in upstream's order.
 
 use super::keywords::Keywords;
+use super::limits::Budget;
 use super::rules::Costs;
 use super::{defaults, structural};
 use crate::errors;
@@ -44,6 +45,7 @@ const ALLOWED_AT_ROOT: [(&str, &str); 22] = [
 pub fn check_schema(
     validation: &Value,
     has_status: bool,
+    budget: &Budget,
     at: &Path<'_>,
     errors: &mut Vec<FieldError>,
 ) {
@@ -67,10 +69,10 @@ pub fn check_schema(
     let mut rules = Rules::default();
     let mut costs = None;
     if let Some(compiled) = compiled {
-        let mut problems = structural::check(schema, &at);
+        let mut problems = structural::check(schema, &budget.compiling, &at);
         if problems.is_empty() {
-            rules.compile(compiled, schema);
-            problems = defaults::check(compiled, &rules, &at);
+            rules.compile(compiled, schema, &budget.compiling);
+            problems = defaults::check(compiled, &rules, budget, &at);
         }
         if problems.is_empty() {
             costs = Some(Costs::new(&rules));

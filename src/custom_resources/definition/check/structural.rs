@@ -3,7 +3,8 @@
 use super::completeness;
 use crate::errors::{self, ERRORS_MAX};
 use crate::path::Path;
-use coracle_cel::pattern;
+use coracle_cel::{CompileBudget, pattern};
+use coracle_object::json_fields::Fields;
 use coracle_schema::FieldError;
 use serde_json::{Value, json};
 
@@ -16,9 +17,9 @@ enum Level {
 }
 
 /// Finds everything that is not structural, sorted by the text of the error.
-pub fn check(schema: &Value, at: &Path<'_>) -> Vec<FieldError> {
+pub fn check(schema: &Value, budget: &CompileBudget, at: &Path<'_>) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    structure(schema, Level::Root, at, &mut errors);
+    structure(schema, budget, Level::Root, at, &mut errors);
     completeness::check(schema, at, &mut errors);
     errors.sort_by_cached_key(|error| format!("{}: {}", error.field, error.message));
     errors
@@ -36,7 +37,13 @@ pub fn properties(schema: &Value) -> impl Iterator<Item = (&String, &Value)> {
     schema["properties"].as_object().into_iter().flatten()
 }
 
-fn structure(schema: &Value, level: Level, at: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn structure(
+    schema: &Value,
+    budget: &CompileBudget,
+    level: Level,
+    at: &Path<'_>,
+    errors: &mut Vec<FieldError>,
+) {
     if errors.len() >= ERRORS_MAX {
         return;
     }
@@ -47,13 +54,13 @@ fn structure(schema: &Value, level: Level, at: &Path<'_>, errors: &mut Vec<Field
     let is_int_or_string = is_true("x-kubernetes-int-or-string");
     let items = &schema["items"];
     if items.is_object() {
-        structure(items, Level::Item, &at.field("items"), errors);
+        structure(items, budget, Level::Item, &at.field("items"), errors);
     } else if given == "array" {
         errors.push(errors::required(at.field("items"), "must be specified"));
     }
     for (name, property) in properties(schema) {
         let at = at.field("properties");
-        structure(property, Level::Field, &at.key(name), errors);
+        structure(property, budget, Level::Field, &at.key(name), errors);
     }
     let additional = &schema["additionalProperties"];
     let additional_at = at.field("additionalProperties");
@@ -65,7 +72,7 @@ fn structure(schema: &Value, level: Level, at: &Path<'_>, errors: &mut Vec<Field
             ));
         }
         if additional.is_object() {
-            structure(additional, Level::Field, &additional_at, errors);
+            structure(additional, budget, Level::Field, &additional_at, errors);
         }
     }
     if is_int_or_string {
@@ -86,6 +93,7 @@ fn structure(schema: &Value, level: Level, at: &Path<'_>, errors: &mut Vec<Field
         .map_or(&[][..], |first| schemas(first, "anyOf"));
     values(
         schema,
+        budget,
         skips_any_of,
         is_int_or_string_pattern(first),
         at,
@@ -122,7 +130,7 @@ fn structure(schema: &Value, level: Level, at: &Path<'_>, errors: &mut Vec<Field
         header(schema, at, errors);
     }
     if level == Level::Root {
-        root_metadata(&schema["properties"]["metadata"], at, errors);
+        root_metadata(schema.field(["properties", "metadata"]), at, errors);
     }
     if is_embedded && !preserves_unknown && properties(schema).next().is_none() {
         let detail = "must not be empty if x-kubernetes-embedded-resource is true without x-kubernetes-preserve-unknown-fields";
@@ -138,7 +146,7 @@ fn header(schema: &Value, at: &Path<'_>, errors: &mut Vec<FieldError>) {
         ("apiVersion", "string"),
         ("metadata", "object"),
     ] {
-        let property = &schema["properties"][name];
+        let property = schema.field(["properties", name]);
         let given = text(property, "type");
         if property.is_object() && given != expected {
             let at = at.key(name);
@@ -175,6 +183,7 @@ fn is_int_or_string_pattern(any_of: &[Value]) -> bool {
 /// Checks `anyOf`, `allOf`, `oneOf`, `not` and `pattern`.
 fn values(
     schema: &Value,
+    budget: &CompileBudget,
     skips_any_of: bool,
     skips_first: bool,
     at: &Path<'_>,
@@ -186,14 +195,20 @@ fn values(
         }
         for (index, branch) in schemas(schema, name).iter().enumerate() {
             let skips_any_of = name == "allOf" && index == 0 && skips_first;
-            nested(branch, skips_any_of, &at.field(name).index(index), errors);
+            nested(
+                branch,
+                budget,
+                skips_any_of,
+                &at.field(name).index(index),
+                errors,
+            );
         }
     }
     if schema["not"].is_object() {
-        nested(&schema["not"], false, &at.field("not"), errors);
+        nested(&schema["not"], budget, false, &at.field("not"), errors);
     }
     let source = text(schema, "pattern");
-    if let Err(problem) = pattern::check(source) {
+    if let Err(problem) = pattern::check(source, budget) {
         let detail = format!("must be a valid regular expression, but isn't: {problem}");
         errors.push(errors::invalid_text(at.field("pattern"), source, detail));
     }
@@ -216,17 +231,23 @@ const FORBIDDEN: [(&str, &str); 12] = [
 ];
 
 /// Checks a branch of `anyOf` and the like, which only restricts values.
-fn nested(branch: &Value, skips_any_of: bool, at: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn nested(
+    branch: &Value,
+    budget: &CompileBudget,
+    skips_any_of: bool,
+    at: &Path<'_>,
+    errors: &mut Vec<FieldError>,
+) {
     if errors.len() >= ERRORS_MAX {
         return;
     }
-    values(branch, skips_any_of, false, at, errors);
+    values(branch, budget, skips_any_of, false, at, errors);
     if branch["items"].is_object() {
-        nested(&branch["items"], false, &at.field("items"), errors);
+        nested(&branch["items"], budget, false, &at.field("items"), errors);
     }
     for (name, property) in properties(branch) {
         let at = at.field("properties");
-        nested(property, false, &at.key(name), errors);
+        nested(property, budget, false, &at.key(name), errors);
     }
     for (name, state) in FORBIDDEN {
         let is_set = match branch.get(name) {
@@ -245,7 +266,7 @@ fn nested(branch: &Value, skips_any_of: bool, at: &Path<'_>, errors: &mut Vec<Fi
         let at = at.field("x-kubernetes-validations");
         errors.push(errors::forbidden(at, "must be empty to be structural"));
     }
-    if branch["properties"]["metadata"].is_object() {
+    if branch.field(["properties", "metadata"]).is_object() {
         let at = at.field("properties");
         let detail = "must not be specified in a nested context";
         errors.push(errors::forbidden(at.key("metadata"), detail));
