@@ -1,5 +1,6 @@
 //! What admission knows of a request (upstream's `admission.Attributes`).
 
+use coracle_object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -98,11 +99,11 @@ impl Attributes<'_> {
             ("namespace", self.namespace),
         ] {
             if !text.is_empty() {
-                request[field] = text.into();
+                request.set(field, text);
             }
         }
         if let Some(options) = self.options {
-            request["options"] = options.clone();
+            request.set("options", options.clone());
         }
         request
     }
@@ -113,13 +114,13 @@ impl UserInfo<'_> {
     fn to_value(self) -> Value {
         let mut user = json!({"username": self.name});
         if !self.uid.is_empty() {
-            user["uid"] = self.uid.into();
+            user.set("uid", self.uid);
         }
         if !self.groups.is_empty() {
-            user["groups"] = json!(self.groups);
+            user.set("groups", json!(self.groups));
         }
         if !self.extra.is_empty() {
-            user["extra"] = json!(self.extra);
+            user.set("extra", json!(self.extra));
         }
         user
     }

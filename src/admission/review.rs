@@ -4,7 +4,7 @@
 use crate::attributes::{Attributes, ResourceVersion};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{FieldsMut, list, text};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -40,9 +40,9 @@ impl ReviewVersion {
     /// The review of a request, whose objects have the version `matched`.
     pub fn ask(self, uid: &str, request: &Attributes<'_>, matched: &ResourceVersion) -> Value {
         let mut asked = request.to_request(matched);
-        asked["uid"] = uid.into();
-        asked["object"] = request.object.cloned().unwrap_or_default();
-        asked["oldObject"] = request.old_object.cloned().unwrap_or_default();
+        asked.set("uid", uid);
+        asked.set("object", request.object.cloned().unwrap_or_default());
+        asked.set("oldObject", request.old_object.cloned().unwrap_or_default());
         json!({"kind": KIND, "apiVersion": self.api_version(), "request": asked})
     }
 

@@ -5,6 +5,7 @@ use coracle_object::json_fields::{list, text};
 use coracle_schema::FieldError;
 use coracle_schema::field_error::Errors;
 use serde_json::Value;
+use std::collections::HashSet;
 
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const SCOPES: &[&str] = &["*", "Cluster", "Namespaced"];
@@ -55,6 +56,7 @@ fn validate_resources(resources: &Value, at: &str, errors: &mut Errors) {
     if names.is_empty() {
         errors.push(FieldError::required(at, ""));
     }
+    let mut wildcards = HashSet::new();
     for (index, name) in names.iter().enumerate() {
         let at = format!("{at}[{index}]");
         if name.is_empty() {
@@ -64,11 +66,12 @@ fn validate_resources(resources: &Value, at: &str, errors: &mut Errors) {
             continue;
         };
         for wider in [format!("{resource}/*"), format!("*/{part}")] {
-            if names[..index].contains(&wider.as_str()) {
+            if wildcards.contains(wider.as_str()) {
                 let detail = format!("if '{wider}' is present, must not specify {name}");
                 errors.push(FieldError::invalid(&at, &(*name).into(), detail));
             }
         }
+        wildcards.insert(*name);
     }
     if names.len() > 1 && names.contains(&"*/*") {
         let detail = "if '*/*' is present, must not specify other resources";

@@ -1,12 +1,13 @@
 //! Merges what an `applyConfiguration` returns into an object, like server-side apply but without owners.
 
+use coracle_object::json_fields::FieldsMut;
 use coracle_schema::{Shape, Type, ownership};
 use serde_json::Value;
 
 /// Keeps the object's version and kind. Fails for values that merge as a whole, because a patch that names some of their fields would remove the others.
 pub fn merge(kind: Type<'_>, object: &Value, mut patch: Value) -> Result<Value, String> {
     for name in ["apiVersion", "kind"] {
-        patch[name] = object[name].clone();
+        patch.set(name, object[name].clone());
     }
     ownership::check(kind, &patch)
         .map_err(|problem| format!("failed to convert patch object to typed object: {problem}"))?;

@@ -3,7 +3,7 @@
 use super::params::ParamKind;
 use crate::Matcher;
 use coracle_cel::admission::{Compiler, Declarations, MatchConditions};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use serde_json::Value;
 
 #[derive(Debug)]
@@ -19,11 +19,11 @@ pub struct Definition {
 
 impl Definition {
     pub fn from_json(mut policy: Value) -> Definition {
-        let spec = policy["spec"].take();
+        let spec = policy.field_mut("spec").take();
         Definition {
             name: text(&policy, "/metadata/name").to_owned(),
-            matcher: Matcher::of_policy(&spec["matchConstraints"]),
-            param_kind: ParamKind::from_json(&spec["paramKind"]),
+            matcher: Matcher::of_policy(spec.field("matchConstraints")),
+            param_kind: ParamKind::from_json(spec.field("paramKind")),
             ignores_failures: text(&spec, "/failurePolicy") == "Ignore",
             spec,
         }

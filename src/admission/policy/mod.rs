@@ -26,6 +26,7 @@ mod tests;
 
 use crate::{Attributes, ResourceVersion};
 use coracle_cel::Authorizer;
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::selector::LabelSelector;
 use serde_json::Value;
 
@@ -115,7 +116,7 @@ impl Request<'_> {
             return None;
         }
         let mut namespace = self.cluster.namespace(attributes.namespace)?;
-        if let Some(metadata) = namespace["metadata"].as_object_mut() {
+        if let Some(metadata) = namespace.field_mut("metadata").as_object_mut() {
             for hidden in ["managedFields", "ownerReferences"] {
                 metadata.shift_remove(hidden);
             }

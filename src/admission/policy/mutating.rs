@@ -9,7 +9,8 @@ use crate::Attributes;
 use coracle_cel::admission::{
     Activation, Bindings, CompileError, Declarations, MatchConditions, Output, Program, Variables,
 };
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{DEPTH_MAX, exceeds_depth, list, text};
+use coracle_schema::OBJECT_BYTES_MAX;
 use coracle_schema::patch::{self, PatchError};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -253,6 +254,7 @@ impl Changes<'_, '_> {
                     let merged = self.request.cluster.merge(version, &object, patch);
                     merged.map_err(|error| format!("error applying patch: {error}"))?
                 };
+                check_size(&changed, &self.budget)?;
                 self.request.cluster.complete(version, changed)
             });
             match changed {
@@ -290,6 +292,23 @@ impl Mutation {
         budget.spend(limit - activation.remaining_budget());
         patch.map_err(|error| error.to_string())
     }
+}
+
+/// Each mutation may add to what the one before has added, and copies the whole object.
+fn check_size(object: &Value, budget: &Budget) -> Result<(), String> {
+    if exceeds_depth(object, DEPTH_MAX) {
+        return Err(format!(
+            "the changed object is nested more than {DEPTH_MAX} levels deep"
+        ));
+    }
+    let bytes = object.to_string().len();
+    budget.spend(bytes as u64 / 4);
+    if bytes > OBJECT_BYTES_MAX {
+        return Err(format!(
+            "the changed object has more than {OBJECT_BYTES_MAX} bytes"
+        ));
+    }
+    Ok(())
 }
 
 /// A patch with a `test` that fails changes nothing.

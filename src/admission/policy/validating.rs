@@ -341,9 +341,9 @@ fn validations(
     let validations = list(&definition.spec, "/validations");
     let mut refusals = Vec::new();
     for (index, error) in failed {
-        let validation = &validations[index];
-        let computed = match (&error, &expressions.messages[index]) {
-            (None, Some(program)) => run(&mut messages, program),
+        let validation = validations.get(index).unwrap_or(&Value::Null);
+        let computed = match (&error, expressions.messages.get(index)) {
+            (None, Some(Some(program))) => run(&mut messages, program),
             _ => Ok(Ok(Value::Null)),
         };
         let error = error.or(computed
@@ -411,7 +411,8 @@ fn annotations(
             Ok(value) => {
                 let value = value.as_str().unwrap_or_default().trim();
                 if !value.is_empty() {
-                    let value = &value[..value.floor_char_boundary(ANNOTATION_BYTES_MAX)];
+                    let end = value.floor_char_boundary(ANNOTATION_BYTES_MAX);
+                    let value = value.get(..end).unwrap_or(value);
                     let key = text(annotation, "/key").to_owned();
                     findings.annotations.push((key, value.to_owned()));
                 }

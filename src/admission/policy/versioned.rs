@@ -24,6 +24,7 @@ impl Versioned {
 pub struct VersionCache(Vec<(ResourceVersion, Versioned)>);
 
 impl VersionCache {
+    #[expect(clippy::indexing_slicing, reason = "the place was just found or added")]
     pub fn get(&mut self, request: &Request<'_>, version: &ResourceVersion) -> &Versioned {
         let cached = self.0.iter().position(|(other, _)| other == version);
         let index = cached.unwrap_or_else(|| {
