@@ -1,5 +1,6 @@
 //! Runs the steps of a kustomization in kustomize's order.
 
+use crate::budget::Budget;
 use crate::files::{Directory, Files, Found, ResourceEntry};
 use crate::kustomization::Kustomization;
 use crate::resource::Resource;
@@ -9,6 +10,7 @@ use crate::{
     sort, value_path, yaml,
 };
 use anyhow::{Context, bail, ensure};
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::{documents, json_fields};
 use serde_json::Value;
 use std::io;
@@ -19,18 +21,38 @@ const LOCAL_CONFIG: &str = "config.kubernetes.io/local-config";
 /// Deepest nesting of lists in lists.
 const LIST_DEPTH_MAX: usize = 8;
 
+/// The memory for the objects of a build on a workstation.
+const BYTES_MAX: usize = 1 << 30;
+/// Longest name of an object that others may refer to. The API allows 253 bytes.
+const NAME_BYTES_MAX: usize = 1024;
+
 /// Builds the objects of the kustomization in the directory `path`, in the order in which they should be applied.
 /// `read` reads files and directories.
 pub fn build(
     path: &Path,
     read: &dyn Fn(&Path) -> io::Result<Found>,
 ) -> Result<Vec<Value>, anyhow::Error> {
-    let files = Files::new(read);
+    build_within(path, read, &Budget::new(BYTES_MAX))
+}
+
+/// The same with a limit of the caller's.
+pub fn build_within(
+    path: &Path,
+    read: &dyn Fn(&Path) -> io::Result<Found>,
+    budget: &Budget,
+) -> Result<Vec<Value>, anyhow::Error> {
+    let files = Files::new(read, budget);
     let directory = files.open(path)?;
     let mut kustomization = Kustomization::read(&directory)?;
     let sort_options = kustomization.sort_options.take();
     let mut set = accumulate(&kustomization, &directory, ResourceSet::default())?;
     names::append_hashes(&mut set.list);
+    ensure!(
+        set.list
+            .iter()
+            .all(|resource| resource.name().len() <= NAME_BYTES_MAX),
+        "a name is longer than {NAME_BYTES_MAX} bytes"
+    );
     references::update(&mut set.list)?;
     set.list
         .retain(|resource| !is_local_config(&resource.object));
@@ -50,9 +72,13 @@ fn accumulate(
     directory: &Directory,
     mut set: ResourceSet,
 ) -> Result<ResourceSet, anyhow::Error> {
+    let budget = directory.budget();
     for name in &kustomization.resources {
+        budget.visit(1, set.list.len())?;
         let resources = match directory.resource(name).context("accumulating resources")? {
-            ResourceEntry::File(text) => parse_resources(&text).with_context(|| name.clone())?,
+            ResourceEntry::File(text) => {
+                parse_resources(&text, budget).with_context(|| name.clone())?
+            }
             ResourceEntry::Base(base) => {
                 let inner = Kustomization::read(&base)?;
                 ensure!(
@@ -80,20 +106,23 @@ fn accumulate(
         set = accumulate(&inner, &component, set)?;
     }
     patches::apply(kustomization, directory, &mut set)?;
+    let changes = 1 + kustomization.replicas.len() + kustomization.images.len();
+    budget.visit(changes, set.list.len())?;
+    names::count_new_names(kustomization, &set.list, budget)?;
     namespace::apply(&kustomization.namespace, &mut set)?;
     names::apply_prefix_and_suffix(kustomization, &mut set.list);
-    labels::apply(kustomization, &mut set.list)?;
+    labels::apply(kustomization, &mut set.list, budget)?;
     patches::apply_json_6902(kustomization, directory, &mut set)?;
     replicas::apply(&kustomization.replicas, &mut set.list)?;
-    images::apply(&kustomization.images, &mut set.list)?;
+    images::apply(&kustomization.images, &mut set.list, budget)?;
     replacements::apply(&kustomization.replacements, directory, &mut set.list)?;
     Ok(set)
 }
 
 /// Reads the objects of a file, or strategic merge patches. Lists are replaced by their items.
-pub fn parse_resources(text: &str) -> Result<Vec<Resource>, anyhow::Error> {
+pub fn parse_resources(text: &str, budget: &Budget) -> Result<Vec<Resource>, anyhow::Error> {
     let mut resources = Vec::new();
-    for document in documents::read(text, yaml::decode)? {
+    for document in documents::read(text, |text| budget.keep(yaml::decode(text)?))? {
         flatten(document.value, LIST_DEPTH_MAX, &mut resources)
             .with_context(|| format!("line {}", document.line))?;
     }
@@ -111,7 +140,7 @@ fn flatten(mut object: Value, depth: usize, into: &mut Vec<Resource>) -> Result<
     ensure!(!kind.is_empty(), "missing kind in object");
     if kind.ends_with("List") && object.get("items").is_some() {
         ensure!(depth > 0, "lists are nested too deep");
-        return match object["items"].take() {
+        return match object.field_mut("items").take() {
             Value::Array(items) => items
                 .into_iter()
                 .try_for_each(|item| flatten(item, depth - 1, into)),

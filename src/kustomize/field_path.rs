@@ -1,6 +1,7 @@
 //! Changes the fields at a path such as `spec/template/spec/containers/image`, which passes through lists.
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
+use coracle_object::json_fields::DEPTH_MAX;
 use serde_json::{Value, json};
 
 /// What to do if a field of the path does not exist.
@@ -19,7 +20,12 @@ pub fn change(
     missing: Missing,
     change: &mut dyn FnMut(&mut Value) -> Result<(), anyhow::Error>,
 ) -> Result<(), anyhow::Error> {
-    walk(object, &split(path), missing, change)
+    let path = split(path);
+    ensure!(
+        path.len() <= DEPTH_MAX,
+        "the path has more than {DEPTH_MAX} levels"
+    );
+    walk(object, &path, missing, change)
 }
 
 fn split(path: &str) -> Vec<String> {

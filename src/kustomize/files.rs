@@ -1,5 +1,6 @@
 //! The files of a kustomization: its directory, the files in or below it, and the directories of its bases.
 
+use crate::budget::Budget;
 use anyhow::{Context, bail, ensure};
 use coracle_object::text;
 use std::cell::Cell;
@@ -49,12 +50,14 @@ pub struct Files<'a> {
     read: &'a dyn Fn(&Path) -> io::Result<Found>,
     bytes: Cell<usize>,
     directories: Cell<usize>,
+    budget: &'a Budget,
 }
 
 impl<'a> Files<'a> {
-    pub fn new(read: &'a dyn Fn(&Path) -> io::Result<Found>) -> Files<'a> {
+    pub fn new(read: &'a dyn Fn(&Path) -> io::Result<Found>, budget: &'a Budget) -> Files<'a> {
         Files {
             read,
+            budget,
             bytes: Cell::new(0),
             directories: Cell::new(0),
         }
@@ -117,6 +120,10 @@ pub enum ResourceEntry<'a> {
 }
 
 impl<'a> Directory<'a> {
+    pub fn budget(&self) -> &'a Budget {
+        self.files.budget
+    }
+
     /// Reads a file. Like kubectl, only in or below the directory, so that a kustomization does not depend on where
     /// it is.
     pub fn read(&self, name: &str) -> Result<Vec<u8>, anyhow::Error> {
@@ -146,11 +153,13 @@ impl<'a> Directory<'a> {
     }
 
     /// Whether a file exists here.
-    pub fn has_file(&self, name: &str) -> bool {
-        matches!(
-            (self.files.read)(&self.path.join(name)),
-            Ok(Found::File(..))
-        )
+    pub fn has_file(&self, name: &str) -> Result<bool, anyhow::Error> {
+        let path = self.path.join(name);
+        match (self.files.read)(&path) {
+            Ok(found) => Ok(matches!(found, Found::File(..))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(error).with_context(|| path.display().to_string()),
+        }
     }
 
     /// Opens an entry of `resources`: a file or a base.

@@ -7,7 +7,7 @@ use crate::resource_set::ResourceSet;
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use coracle_object::json_fields::map;
+use coracle_object::json_fields::{FieldsMut, map, memory_bytes};
 use coracle_object::text;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -34,6 +34,10 @@ pub fn run(
         let context = || format!("{kind} generator {:?}", args.name);
         let options = merged(&args.options, &kustomization.generator_options);
         let generated = generate(kind, args, &options, directory).with_context(context)?;
+        directory
+            .budget()
+            .allocate(memory_bytes(&generated.object))?;
+        directory.budget().visit(2, set.list.len())?;
         absorb(generated, &args.behavior, set).with_context(context)?;
     }
     Ok(())
@@ -63,36 +67,39 @@ fn generate(
     ensure!(!args.name.is_empty(), "a configmap must have a name");
     let mut object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": args.name}});
     if !args.namespace.is_empty() {
-        object["metadata"]["namespace"] = json!(args.namespace);
+        object.set(["metadata", "namespace"], json!(args.namespace));
     }
     for (field, texts) in [
         ("labels", &options.labels),
         ("annotations", &options.annotations),
     ] {
         if !texts.is_empty() {
-            object["metadata"][field] = json!(texts);
+            object.set(["metadata", field], json!(texts));
         }
     }
     if options.immutable {
-        object["immutable"] = json!(true);
+        object.set("immutable", json!(true));
     }
     let entries = read_entries(args, directory)?;
     if kind == "Secret" {
-        object["type"] = json!(if args.secret_type.is_empty() {
-            "Opaque"
-        } else {
-            &args.secret_type
-        });
-        object["data"] = json!({});
+        object.set(
+            "type",
+            json!(if args.secret_type.is_empty() {
+                "Opaque"
+            } else {
+                &args.secret_type
+            }),
+        );
+        object.set("data", json!({}));
         for (key, content) in entries {
-            object["data"][key] = json!(encode(&content));
+            object.set(["data", &key], json!(encode(&content)));
         }
     } else {
         ensure!(args.secret_type.is_empty(), "unknown field \"type\"");
         for (key, content) in entries {
             match String::from_utf8(content) {
-                Ok(text) => object["data"][key] = json!(text),
-                Err(error) => object["binaryData"][key] = json!(encode(error.as_bytes())),
+                Ok(text) => object.set(["data", &key], json!(text)),
+                Err(error) => object.set(["binaryData", &key], json!(encode(error.as_bytes()))),
             }
         }
     }
@@ -192,14 +199,15 @@ fn absorb(
         changes || matches!(behavior, "" | "create" | "unspecified"),
         "the behavior {behavior:?} is not one of create, merge and replace"
     );
-    let at = match set.positions(&id)[..] {
+    let mut found = set.known_as(&id);
+    let old = match &mut found[..] {
         [] if changes => bail!("id {id} does not exist; cannot merge or replace"),
         [] => return set.append(vec![generated]),
         [_] if !changes => bail!("id {id} exists; behavior must be merge or replace"),
-        [at] => at,
+        [old] => old,
         _ => bail!("found multiple objects that could accept merge of {id}"),
     };
-    let old = &set.list[at];
+
     for pointer in ["/metadata/labels", "/metadata/annotations"] {
         add_missing(&mut generated.object, &old.object, pointer);
     }
@@ -211,7 +219,7 @@ fn absorb(
     generated.set_name(old.name());
     generated.set_namespace(old.namespace());
     generated.continue_history(old);
-    set.list[at] = generated;
+    **old = generated;
     Ok(())
 }
 

@@ -221,11 +221,12 @@ impl Kustomization {
     /// Reads the kustomization of a directory.
     pub fn read(directory: &Directory) -> Result<Kustomization, anyhow::Error> {
         let path = directory.path.display();
-        let names: Vec<&str> = FILE_NAMES
-            .iter()
-            .copied()
-            .filter(|name| directory.has_file(name))
-            .collect();
+        let mut names = Vec::new();
+        for name in FILE_NAMES {
+            if directory.has_file(name)? {
+                names.push(name);
+            }
+        }
         match names[..] {
             [] => bail!(
                 "unable to find one of 'kustomization.yaml', 'kustomization.yml' or 'Kustomization' in directory '{path}'"

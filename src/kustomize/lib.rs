@@ -6,6 +6,7 @@
 //! <https://kubectl.docs.kubernetes.io/references/kustomize/kustomization/>
 
 mod accumulate;
+mod budget;
 mod field_path;
 mod field_specs;
 mod files;
@@ -30,7 +31,8 @@ mod sort;
 mod value_path;
 mod yaml;
 
-pub use accumulate::build;
+pub use accumulate::{build, build_within};
+pub use budget::Budget;
 pub use files::{Found, read_from_disk};
 pub use kustomization::FILE_NAMES;
 pub use sort::{is_needed_by_others, sort_objects};

@@ -1,12 +1,13 @@
 //! A name suffix that changes with the content of a ConfigMap or Secret, same as in kubectl and kustomize.
 
+use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_object::yaml::sorted;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 /// The hash of `kubectl create --append-hash`, which includes the name.
 pub fn with_name(object: &Value) -> String {
-    hash(object, &object["metadata"]["name"], &json!({}))
+    hash(object, object.field(["metadata", "name"]), &json!({}))
 }
 
 /// The hash of a kustomization's generators.
@@ -27,11 +28,11 @@ fn hash(object: &Value, name: &Value, no_data: &Value) -> String {
     let data = or(&object["data"], no_data);
     let mut hashed = json!({"kind": kind, "name": name, "data": data});
     if kind == "Secret" {
-        hashed["type"] = or(&object["type"], &json!(""));
+        hashed.set("type", or(&object["type"], &json!("")));
     }
     for field in ["binaryData", "stringData"] {
         if !object[field].is_null() {
-            hashed[field] = object[field].clone();
+            hashed.set(field, object[field].clone());
         }
     }
     // Go's JSON encoder escapes these characters; the hash needs the same bytes.

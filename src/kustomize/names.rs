@@ -1,8 +1,29 @@
 //! `namePrefix` and `nameSuffix`, and the hashes of generated names.
 
+use crate::budget::Budget;
 use crate::kustomization::Kustomization;
 use crate::name_hash;
-use crate::resource::Resource;
+use crate::resource::{Id, Resource};
+
+/// Counts the memory of new names and namespaces, and of the earlier ones that each object remembers.
+pub fn count_new_names(
+    kustomization: &Kustomization,
+    resources: &[Resource],
+    budget: &Budget,
+) -> Result<(), anyhow::Error> {
+    let parts = [
+        &kustomization.namespace,
+        &kustomization.name_prefix,
+        &kustomization.name_suffix,
+    ];
+    for part in parts.into_iter().filter(|part| !part.is_empty()) {
+        for resource in resources {
+            let id = resource.name().len() + resource.namespace().len() + resource.kind().len();
+            budget.allocate(size_of::<Id>() + id + 2 * part.len())?;
+        }
+    }
+    Ok(())
+}
 
 pub fn apply_prefix_and_suffix(kustomization: &Kustomization, resources: &mut [Resource]) {
     let (prefix, suffix) = (&kustomization.name_prefix, &kustomization.name_suffix);

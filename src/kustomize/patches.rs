@@ -1,5 +1,7 @@
 //! `patches`, `patchesStrategicMerge` and `patchesJson6902`.
 
+use crate::accumulate::parse_resources;
+use crate::budget::Budget;
 use crate::files::Directory;
 use crate::kustomization::{Kustomization, PatchEntry, PatchOptions};
 use crate::merge::merge;
@@ -8,6 +10,7 @@ use crate::resource_set::ResourceSet;
 use crate::selector::Selector;
 use anyhow::{Context, anyhow, bail, ensure};
 use coracle_object::decode;
+use coracle_object::json_fields::{Fields, FieldsMut, memory_bytes};
 use coracle_schema::patch;
 use serde_json::{Value, json};
 
@@ -16,15 +19,16 @@ pub fn apply(
     directory: &Directory,
     set: &mut ResourceSet,
 ) -> Result<(), anyhow::Error> {
+    let budget = directory.budget();
     for entry in &kustomization.patches_strategic_merge {
         // The patch itself, or the name of its file.
-        let patches = match crate::accumulate::parse_resources(entry) {
+        let patches = match parse_resources(entry, &budget.rest()) {
             Ok(patches) if !patches.is_empty() => patches,
-            _ => crate::accumulate::parse_resources(&directory.read_text(entry)?)
+            _ => parse_resources(&directory.read_text(entry)?, &budget.rest())
                 .with_context(|| entry.clone())?,
         };
         for patch in patches {
-            merge_by_id(patch, PatchOptions::default(), set)?;
+            merge_by_id(patch, PatchOptions::default(), set, budget)?;
         }
         set.remove_deleted();
     }
@@ -49,11 +53,12 @@ pub fn apply_json_6902(
             .as_ref()
             .filter(|target| !target.name.is_empty());
         let target = target.context("patchesJson6902: must specify the target name")?;
+        directory.budget().visit(1, set.list.len())?;
         let operations = decode::yaml(&text)?.value;
         let selector = Selector::new(target)?;
-        for at in selector.select(&set.list)? {
-            let resource = &mut set.list[at];
-            apply_operations(&operations, resource).with_context(|| source_of(entry))?;
+        for resource in selector.select(&mut set.list)? {
+            let apply = |resource: &mut _| apply_operations(&operations, resource);
+            count_growth(resource, directory.budget(), apply).with_context(|| source_of(entry))?;
         }
         set.remove_deleted();
     }
@@ -83,20 +88,23 @@ fn apply_entry(
     set: &mut ResourceSet,
 ) -> Result<(), anyhow::Error> {
     let text = text_of(entry, directory)?;
+    let budget = directory.budget();
+    budget.visit(1, set.list.len())?;
     let selector = entry.target.as_ref().map(Selector::new).transpose()?;
     if let Ok(operations) = decode::yaml(&text)
         && operations.value.is_array()
     {
         let selector = selector.context("must specify a target for JSON patch")?;
-        for at in selector.select(&set.list)? {
-            let resource = &mut set.list[at];
+        for resource in selector.select(&mut set.list)? {
             resource.remember_id();
-            apply_operations(&operations.value, resource)?;
+            count_growth(resource, budget, |resource| {
+                apply_operations(&operations.value, resource)
+            })?;
         }
         return Ok(());
     }
     let patches =
-        crate::accumulate::parse_resources(&text).context("unable to parse SM or JSON patch")?;
+        parse_resources(&text, &budget.rest()).context("unable to parse SM or JSON patch")?;
     ensure!(
         !patches.is_empty(),
         "unable to parse SM or JSON patch: it is empty"
@@ -104,16 +112,17 @@ fn apply_entry(
     let Some(selector) = selector else {
         return patches
             .into_iter()
-            .try_for_each(|patch| merge_by_id(patch, entry.options, set));
+            .try_for_each(|patch| merge_by_id(patch, entry.options, set, budget));
     };
     let [patch] = &patches[..] else {
         bail!(
             "Multiple Strategic-Merge Patches in one `patches` entry is not allowed to set `patches.target` field"
         );
     };
-    for at in selector.select(&set.list)? {
-        let resource = &mut set.list[at];
-        merge_into(resource, patch, entry.options)?;
+    for resource in selector.select(&mut set.list)? {
+        count_growth(resource, budget, |resource| {
+            merge_into(resource, patch, entry.options)
+        })?;
     }
     match set.duplicate() {
         Some(id) => bail!("may not add resource with an already registered id: {id}"),
@@ -126,15 +135,30 @@ fn merge_by_id(
     patch: Resource,
     options: PatchOptions,
     set: &mut ResourceSet,
+    budget: &Budget,
 ) -> Result<(), anyhow::Error> {
+    budget.visit(1, set.list.len())?;
     let id = patch.id();
-    match set.positions(&id)[..] {
-        [at] => merge_into(&mut set.list[at], &patch, options),
+    match &mut set.known_as(&id)[..] {
+        [resource] => count_growth(resource, budget, |resource| {
+            merge_into(resource, &patch, options)
+        }),
         [] => bail!("no resource matches strategic merge patch \"{id}\": no matches for Id {id}"),
         _ => bail!(
             "no resource matches strategic merge patch \"{id}\": multiple matches for Id {id}"
         ),
     }
+}
+
+/// Changes an object, and counts what it has gained.
+fn count_growth(
+    resource: &mut Resource,
+    budget: &Budget,
+    change: impl FnOnce(&mut Resource) -> Result<(), anyhow::Error>,
+) -> Result<(), anyhow::Error> {
+    let before = memory_bytes(&resource.object);
+    change(resource)?;
+    budget.allocate(memory_bytes(&resource.object).saturating_sub(before))
 }
 
 /// Merges a patch. The object keeps its name, namespace and kind, unless `options` allow the change.
@@ -145,8 +169,8 @@ fn merge_into(
 ) -> Result<(), anyhow::Error> {
     let (name, namespace) = (resource.name().to_owned(), resource.namespace().to_owned());
     let (api_version, kind) = (
-        resource.object["apiVersion"].clone(),
-        resource.object["kind"].clone(),
+        resource.object.field("apiVersion").clone(),
+        resource.object.field("kind").clone(),
     );
     if options.allow_name_change || options.allow_kind_change {
         resource.remember_id();
@@ -155,9 +179,9 @@ fn merge_into(
         return Ok(());
     };
     resource.object = merged;
-    resource.object["apiVersion"] = api_version;
+    resource.object.set("apiVersion", api_version);
     if !options.allow_kind_change {
-        resource.object["kind"] = kind;
+        resource.object.set("kind", kind);
     }
     if !options.allow_name_change {
         resource.set_name(&name);
@@ -168,7 +192,9 @@ fn merge_into(
 
 fn apply_operations(operations: &Value, resource: &mut Resource) -> Result<(), anyhow::Error> {
     let id = resource.id();
-    if resource.has_build_annotations() && resource.object["metadata"]["annotations"].is_null() {
+    if resource.has_build_annotations()
+        && resource.object.field(["metadata", "annotations"]).is_null()
+    {
         resource.set_metadata("annotations", json!({}));
     }
     let text = operations.to_string();

@@ -1,5 +1,6 @@
 //! `replacements`: copies the value of a field to fields of other objects.
 
+use crate::budget::{Budget, LEVEL_BYTES};
 use crate::files::Directory;
 use crate::kustomization::{
     FieldOptions, ObjectSelector, Replacement, ReplacementSource, ReplacementTarget,
@@ -9,22 +10,20 @@ use crate::value_path::{self, ValuePath};
 use crate::yaml;
 use anyhow::{Context, bail, ensure};
 use coracle_object::decode;
-use coracle_object::json_fields::{DEPTH_MAX, exceeds_depth};
+use coracle_object::json_fields::{DEPTH_MAX, exceeds_depth, memory_bytes};
 use serde_json::{Value, json};
 
 const DEFAULT_FIELD: &str = "metadata.name";
-/// Bytes that the replacements of one kustomization may copy, because each can double an object.
-const COPIED_BYTES_MAX: usize = 64 << 20;
 
 pub fn apply(
     replacements: &[Replacement],
     directory: &Directory,
     resources: &mut [Resource],
 ) -> Result<(), anyhow::Error> {
-    let mut copied = 0;
+    let budget = directory.budget();
     for replacement in replacements {
         if replacement.path.is_empty() {
-            apply_one(replacement, resources, &mut copied)?;
+            apply_one(replacement, resources, budget)?;
             continue;
         }
         ensure!(
@@ -42,7 +41,7 @@ pub fn apply(
         };
         for replacement in read().with_context(|| replacement.path.clone())? {
             ensure!(replacement.path.is_empty(), "unknown field `path`");
-            apply_one(&replacement, resources, &mut copied)?;
+            apply_one(&replacement, resources, budget)?;
         }
     }
     Ok(())
@@ -51,7 +50,7 @@ pub fn apply(
 fn apply_one(
     replacement: &Replacement,
     resources: &mut [Resource],
-    copied: &mut usize,
+    budget: &Budget,
 ) -> Result<(), anyhow::Error> {
     let source = replacement
         .source
@@ -59,8 +58,12 @@ fn apply_one(
         .filter(|_| !replacement.targets.is_empty())
         .context("replacements must specify a source and at least one target")?;
     let value = read_source(source, resources)?;
-    let size = value.to_string().len();
+
     for target in &replacement.targets {
+        budget.visit(
+            1 + target.field_paths.len() + target.reject.len(),
+            resources.len(),
+        )?;
         let mut paths = Vec::new();
         for path in &target.field_paths {
             paths.push(ValuePath::parse(path)?);
@@ -73,12 +76,7 @@ fn apply_one(
                 continue;
             }
             for path in &paths {
-                *copied += size;
-                ensure!(
-                    *copied <= COPIED_BYTES_MAX,
-                    "the replacements copy more than {COPIED_BYTES_MAX} bytes"
-                );
-                write_target(&value, path, &target.options, &mut resource.object)
+                write_target(&value, path, &target.options, &mut resource.object, budget)
                     .with_context(|| format!("replacement in {}", resource.id()))?;
             }
             ensure!(
@@ -171,10 +169,14 @@ fn write_target(
     path: &ValuePath,
     options: &FieldOptions,
     object: &mut Value,
+    budget: &Budget,
 ) -> Result<(), anyhow::Error> {
+    let created = if options.create { path.levels() } else { 0 };
+    let bytes = memory_bytes(value) + created * LEVEL_BYTES;
     let mut written = false;
     path.change(object, options.create, &mut |field| {
         written = true;
+        budget.allocate(bytes)?;
         write_field(value, options, field)
     })?;
     ensure!(written, "unable to find field {path} in replacement target");

@@ -4,6 +4,7 @@ use crate::field_specs::REPLICATED_KINDS;
 use crate::kustomization::Replica;
 use crate::resource::Resource;
 use anyhow::ensure;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use serde_json::{Value, json};
 
 pub fn apply(replicas: &[Replica], resources: &mut [Resource]) -> Result<(), anyhow::Error> {
@@ -17,10 +18,10 @@ pub fn apply(replicas: &[Replica], resources: &mut [Resource]) -> Result<(), any
                 continue;
             }
             found = true;
-            if resource.object["spec"].is_null() {
-                resource.object["spec"] = json!({});
+            if resource.object.field("spec").is_null() {
+                resource.object.set("spec", json!({}));
             }
-            if let Value::Object(spec) = &mut resource.object["spec"] {
+            if let Value::Object(spec) = resource.object.field_mut("spec") {
                 spec.insert("replicas".to_owned(), json!(replica.count));
             }
         }

@@ -1,7 +1,7 @@
 //! An object, with the names that it had before.
 
 use crate::scope::is_cluster_scoped;
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{FieldsMut, text};
 use serde_json::{Value, json};
 use std::fmt;
 
@@ -100,11 +100,11 @@ impl Resource {
     }
 
     pub fn set_metadata(&mut self, field: &str, value: Value) {
-        let metadata = &mut self.object["metadata"];
+        let metadata = self.object.field_mut("metadata");
         if !metadata.is_object() {
             *metadata = json!({});
         }
-        metadata[field] = value;
+        metadata.set(field, value);
     }
 
     pub fn set_name(&mut self, name: &str) {

@@ -35,11 +35,11 @@ impl ResourceSet {
             .find(|id| !seen.insert(id.clone()))
     }
 
-    /// The positions of the objects that have or had `id`.
-    pub fn positions(&self, id: &Id) -> Vec<usize> {
-        let known = |resource: &Resource| resource.is_known_as(|other| other == id);
-        (0..self.list.len())
-            .filter(|at| known(&self.list[*at]))
+    /// The objects that have or had `id`.
+    pub fn known_as(&mut self, id: &Id) -> Vec<&mut Resource> {
+        self.list
+            .iter_mut()
+            .filter(|resource| resource.is_known_as(|other| other == id))
             .collect()
     }
 

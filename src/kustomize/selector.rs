@@ -31,12 +31,15 @@ impl Selector<'_> {
         })
     }
 
-    /// The positions of the selected objects. Their names and namespaces may be the original or the current ones.
-    pub fn select(&self, resources: &[Resource]) -> Result<Vec<usize>, anyhow::Error> {
+    /// The selected objects. Their names and namespaces may be the original or the current ones.
+    pub fn select<'r>(
+        &self,
+        resources: &'r mut [Resource],
+    ) -> Result<Vec<&'r mut Resource>, anyhow::Error> {
         let mut found = Vec::new();
-        for (at, resource) in resources.iter().enumerate() {
+        for resource in resources {
             if self.matches_id(resource) && self.target.has_labels_of(resource)? {
-                found.push(at);
+                found.push(resource);
             }
         }
         Ok(found)

@@ -2,6 +2,7 @@
 
 use crate::pattern;
 use anyhow::{Context, bail, ensure};
+use coracle_object::json_fields::DEPTH_MAX;
 use regex::bytes::Regex;
 use serde_json::{Map, Value, json};
 use std::fmt;
@@ -36,16 +37,22 @@ type Change<'a> = &'a mut dyn FnMut(&mut Value) -> Result<(), anyhow::Error>;
 
 impl ValuePath {
     pub fn parse(text: &str) -> Result<ValuePath, anyhow::Error> {
-        let steps = split(text)
-            .into_iter()
-            .map(step)
-            .collect::<Result<Vec<_>, _>>();
+        let parts = split(text);
+        ensure!(
+            parts.len() <= DEPTH_MAX,
+            "a path has more than {DEPTH_MAX} levels"
+        );
+        let steps = parts.into_iter().map(step).collect::<Result<Vec<_>, _>>();
         let steps = steps.with_context(|| format!("the path {text:?}"))?;
         ensure!(!steps.is_empty(), "a path is empty");
         Ok(ValuePath {
             text: text.to_owned(),
             steps,
         })
+    }
+
+    pub fn levels(&self) -> usize {
+        self.steps.len()
     }
 
     /// The first value at the path.

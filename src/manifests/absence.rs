@@ -19,7 +19,15 @@ pub fn check_deleted(
     let entries = entries
         .map_err(|problem| format!("cannot read {path}: {problem}; the objects are kept"))?;
     let has_known = entries.iter().any(|one| known.contains(one.path.as_path()));
-    if has_known || folder.mount_point == mount_point {
+    if has_known {
+        return Ok(());
+    }
+    if folder.mount_point.is_empty() {
+        return Err(format!(
+            "cannot find the file system of {path}; the objects are kept"
+        ));
+    }
+    if folder.mount_point == mount_point {
         return Ok(());
     }
     Err(format!(
@@ -65,5 +73,15 @@ mod tests {
             let found = check_deleted(&folder, "/m", &known);
             assert_eq!(found.is_ok(), is_deleted, "{folder:?} {found:?}");
         }
+    }
+
+    #[test]
+    fn an_unknown_mount_proves_nothing() {
+        let folder = Folder {
+            path: "/m".into(),
+            mount_point: String::new(),
+            entries: Ok(Vec::new()),
+        };
+        assert!(check_deleted(&folder, "", &BTreeSet::new()).is_err());
     }
 }

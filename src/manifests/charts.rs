@@ -4,6 +4,7 @@ use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_kustomize::Found;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use flate2::{Compression, GzBuilder};
 use serde_json::Value;
 use std::io;
@@ -16,6 +17,8 @@ const ARCHIVE_BYTES_MAX: usize = 1 << 20;
 /// Most bytes of the files of a chart.
 const CHART_BYTES_MAX: usize = 16 << 20;
 const DEPTH_MAX: usize = 16;
+/// What a file or directory takes in an archive besides its content. Links can lead to the same directories again and again.
+const HEADER_BYTES: usize = 512;
 
 type Read<'a> = &'a dyn Fn(&Path) -> io::Result<Found>;
 
@@ -25,7 +28,7 @@ pub fn embed(object: &mut Value, directory: &Path, read: Read<'_>) -> Result<(),
     if object["kind"] != "HelmChart" || !group.starts_with("helm.cattle.io/") {
         return Ok(());
     }
-    let chart = object["spec"]["chart"].as_str().unwrap_or_default();
+    let chart = object.field(["spec", "chart"]).as_str().unwrap_or_default();
     let Some(path) = chart.strip_prefix("./") else {
         return Ok(());
     };
@@ -36,7 +39,7 @@ pub fn embed(object: &mut Value, directory: &Path, read: Read<'_>) -> Result<(),
         "the chart {} is larger than {ARCHIVE_BYTES_MAX} bytes: serve it from a repository or registry",
         path.display()
     );
-    object["spec"]["chartContent"] = STANDARD.encode(archive).into();
+    object.set(["spec", "chartContent"], STANDARD.encode(archive));
     Ok(())
 }
 
@@ -71,14 +74,18 @@ fn pack<W: io::Write>(
     names.sort();
     for file in names {
         let (path, name) = (directory.join(&file), name.join(&file));
-        match read(&path)? {
+        let found = read(&path)?;
+        *bytes += HEADER_BYTES;
+        if let Found::File(_, content) = &found {
+            *bytes += content.len();
+        }
+        ensure!(
+            *bytes <= CHART_BYTES_MAX,
+            "its files are larger than {CHART_BYTES_MAX} bytes"
+        );
+        match found {
             Found::Directory(_) => pack(tar, &path, &name, (depth - 1, bytes), read)?,
             Found::File(_, content) => {
-                *bytes += content.len();
-                ensure!(
-                    *bytes <= CHART_BYTES_MAX,
-                    "its files are larger than {CHART_BYTES_MAX} bytes"
-                );
                 let mut header = tar::Header::new_gnu();
                 header.set_size(content.len() as u64);
                 header.set_mode(0o644);

@@ -1,10 +1,15 @@
 //! Splits the text of a manifest into objects. Each keeps its place for error messages.
 
+use anyhow::Context;
+use coracle_kustomize::Budget;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_object::{decode, documents};
 use serde_json::Value;
 
 /// Deepest nesting of lists in lists.
 const LIST_DEPTH_MAX: usize = 8;
+/// Longest apiVersion and kind of a list, together.
+const TYPE_BYTES_MAX: usize = 512;
 
 /// An object and its source.
 #[derive(Debug, Clone, PartialEq)]
@@ -24,13 +29,16 @@ impl Document {
         location(&self.source, self.number, self.line)
     }
     pub fn api_version(&self) -> &str {
-        self.object["apiVersion"].as_str().unwrap_or_default()
+        self.object.field("apiVersion").as_str().unwrap_or_default()
     }
     pub fn kind(&self) -> &str {
-        self.object["kind"].as_str().unwrap_or_default()
+        self.object.field("kind").as_str().unwrap_or_default()
     }
     pub fn name(&self) -> &str {
-        self.object["metadata"]["name"].as_str().unwrap_or_default()
+        self.object
+            .field(["metadata", "name"])
+            .as_str()
+            .unwrap_or_default()
     }
 
     /// Replaces a list by its items, and checks that each object has a kind.
@@ -50,11 +58,20 @@ fn location(source: &str, number: usize, line: usize) -> String {
 
 /// Splits `text` into documents and parses them. Lists are replaced by their items.
 pub fn parse(source: &str, text: &str) -> Result<Vec<Document>, anyhow::Error> {
+    parse_within(source, text, &Budget::new(usize::MAX))
+}
+
+/// The same with a limit on the memory of the objects.
+pub fn parse_within(
+    source: &str,
+    text: &str,
+    budget: &Budget,
+) -> Result<Vec<Document>, anyhow::Error> {
     let mut documents = Vec::new();
     let raw = if text.trim_start().starts_with('{') {
-        json_documents(source, text)?
+        json_documents(source, text, budget)?
     } else {
-        yaml_documents(source, text)?
+        yaml_documents(source, text, budget)?
     };
     for document in raw {
         documents.extend(document.flatten()?);
@@ -62,11 +79,16 @@ pub fn parse(source: &str, text: &str) -> Result<Vec<Document>, anyhow::Error> {
     Ok(documents)
 }
 
-fn yaml_documents(source: &str, text: &str) -> Result<Vec<Document>, anyhow::Error> {
-    let read = documents::read(text, decode::strict_yaml).map_err(|error| {
-        let origin = location(source, error.number, error.line);
-        anyhow::anyhow!("error parsing {origin}: {}", error.problem)
-    })?;
+fn yaml_documents(
+    source: &str,
+    text: &str,
+    budget: &Budget,
+) -> Result<Vec<Document>, anyhow::Error> {
+    let read =
+        documents::read(text, |text| budget.keep(decode::strict_yaml(text)?)).map_err(|error| {
+            let origin = location(source, error.number, error.line);
+            anyhow::anyhow!("error parsing {origin}: {}", error.problem)
+        })?;
     let numbered = read.into_iter().zip(1..);
     Ok(numbered
         .map(|(document, number)| Document {
@@ -78,11 +100,27 @@ fn yaml_documents(source: &str, text: &str) -> Result<Vec<Document>, anyhow::Err
         .collect())
 }
 
-fn json_documents(source: &str, text: &str) -> Result<Vec<Document>, anyhow::Error> {
+fn json_documents(
+    source: &str,
+    text: &str,
+    budget: &Budget,
+) -> Result<Vec<Document>, anyhow::Error> {
     let mut documents = Vec::new();
+    // The decoder has no limit of its own, so the values are counted before they exist.
+    let value_bytes = text.bytes().map(|byte| match byte {
+        b'{' | b'[' => 4 * size_of::<Value>(),
+        b',' | b':' => size_of::<Value>(),
+        _ => 1,
+    });
+    budget
+        .allocate(value_bytes.fold(0, usize::saturating_add))
+        .with_context(|| source.to_owned())?;
+    let (mut line, mut counted) = (1, 0);
     let mut stream = serde_json::Deserializer::from_str(text).into_iter::<Value>();
     loop {
-        let line = text[..stream.byte_offset()].matches('\n').count() + 1;
+        let read = text.get(counted..stream.byte_offset()).unwrap_or_default();
+        line += read.matches('\n').count();
+        counted = stream.byte_offset();
         let Some(next) = stream.next() else {
             return Ok(documents);
         };
@@ -114,12 +152,14 @@ fn flatten(
         kind_of(&document.object)
     );
     for field in ["apiVersion", "kind"] {
-        let set = document.object[field]
+        let set = document
+            .object
+            .field(field)
             .as_str()
             .is_some_and(|text| !text.is_empty());
         anyhow::ensure!(set, "error validating {location}: {field} not set");
     }
-    let is_list = document.kind().ends_with("List") && document.object["items"].is_array();
+    let is_list = document.kind().ends_with("List") && document.object.field("items").is_array();
     if !is_list {
         into.push(document);
         return Ok(());
@@ -131,7 +171,12 @@ fn flatten(
         .unwrap_or_default()
         .to_owned();
     let api_version = document.api_version().to_owned();
-    if let Value::Array(items) = document.object["items"].take() {
+    // Each item gets a copy.
+    anyhow::ensure!(
+        api_version.len() + item_kind.len() <= TYPE_BYTES_MAX,
+        "{location}: apiVersion and kind are longer than {TYPE_BYTES_MAX} bytes"
+    );
+    if let Value::Array(items) = document.object.field_mut("items").take() {
         for mut object in items {
             // Items of a typed list (`PodList`) may omit apiVersion and kind.
             if let Value::Object(map) = &mut object
@@ -142,8 +187,9 @@ fn flatten(
                 map.entry("kind").or_insert(item_kind.clone().into());
             }
             let item = Document {
+                source: document.source.clone(),
                 object,
-                ..document.clone()
+                ..document
             };
             flatten(item, depth - 1, into)?;
         }

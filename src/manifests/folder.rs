@@ -3,9 +3,9 @@
 use crate::mounts::Mounts;
 use crate::writers;
 use crate::{charts, documents};
-use anyhow::{Context, ensure};
-use coracle_kustomize::{self as kustomize, Found};
-use coracle_object::{names, text};
+use anyhow::{Context, anyhow, ensure};
+use coracle_kustomize::{self as kustomize, Budget, Found};
+use coracle_object::{json_fields, names, text};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::cell::RefCell;
@@ -18,8 +18,10 @@ use std::path::{Path, PathBuf};
 const ENTRIES_MAX: usize = 1000;
 /// Most objects of an entry. Their names have to fit into one object, which has at most 3 MiB.
 const OBJECTS_MAX: usize = 10_000;
-/// Bytes of the files of one entry; its objects are in memory while they are applied.
+/// The memory of the objects of one entry, which are held while they are applied. Typical YAML takes five times its size.
 const ENTRY_BYTES_MAX: usize = 64 << 20;
+/// What each file and directory counts as. Links can lead to the same directories again and again.
+const PATH_BYTES: usize = 2048;
 /// Deepest directory in an entry.
 const DEPTH_MAX: usize = 16;
 /// Hex digits that tell names apart.
@@ -29,7 +31,7 @@ const NAME_HASH_DIGITS: usize = 8;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Folder {
     pub path: PathBuf,
-    /// Where the file system with the folder is mounted; empty if there is no folder.
+    /// Where the file system with the folder is mounted; empty if there is no folder, or if that is unknown.
     pub mount_point: String,
     /// The error says why the folder cannot be read. That does not mean that it is empty.
     pub entries: Result<Vec<Entry>, String>,
@@ -56,11 +58,19 @@ impl Reader {
     }
 
     pub fn read_folder(&self, path: &Path) -> Folder {
-        let entries = self.entries(path);
-        let real = path.canonicalize().unwrap_or_default();
+        let find_mount = || {
+            let real = path.canonicalize().unwrap_or_default();
+            Mounts::read().find(&real).1.to_owned()
+        };
+        let mount_point = find_mount();
+        let mut entries = self.entries(path);
+        // Otherwise the empty directory below a new mount would count as the mounted one.
+        if entries.is_ok() && find_mount() != mount_point {
+            entries = Err(anyhow!("its file system has changed while it was read"));
+        }
         Folder {
             path: path.to_owned(),
-            mount_point: Mounts::read().find(&real).1.to_owned(),
+            mount_point,
             entries: entries.map_err(|error| format!("{error:#}")),
         }
     }
@@ -119,11 +129,12 @@ impl Reader {
     /// Reads the objects of an entry, in the order in which they should be applied.
     pub fn objects(&self, path: &Path) -> Result<Vec<Value>, anyhow::Error> {
         let is_kustomization = kustomization_in(&[path.to_owned()]).is_some();
+        let budget = Budget::new(ENTRY_BYTES_MAX);
         let objects = match path.parent() {
-            Some(folder) if is_kustomization => self.build(folder)?,
+            Some(folder) if is_kustomization => self.build(folder, &budget)?,
             _ => {
                 let mut objects = Vec::new();
-                self.collect(path, DEPTH_MAX, &mut 0, &mut objects)?;
+                self.collect(path, DEPTH_MAX, &budget, &mut objects)?;
                 kustomize::sort_objects(objects)
             }
         };
@@ -143,31 +154,28 @@ impl Reader {
         &self,
         path: &Path,
         depth: usize,
-        bytes: &mut usize,
+        budget: &Budget,
         objects: &mut Vec<Value>,
     ) -> Result<(), anyhow::Error> {
         let name = path.display().to_string();
-        if path.is_dir() {
+        budget.allocate(PATH_BYTES).with_context(|| name.clone())?;
+        let Found::File(_, content) = self.read(path).with_context(|| name.clone())? else {
             ensure!(depth > 0, "{name}: directories are nested too deep");
             let paths = self.list(path).with_context(|| name.clone())?;
             if kustomization_in(&paths).is_some() {
-                objects.extend(self.build(path)?);
+                objects.extend(self.build(path, budget)?);
                 return Ok(());
             }
             return paths
                 .iter()
-                .try_for_each(|path| self.collect(path, depth - 1, bytes, objects));
-        }
-        let Found::File(_, content) = self.read(path).with_context(|| name.clone())? else {
-            return Ok(());
+                .try_for_each(|path| self.collect(path, depth - 1, budget, objects));
         };
-        *bytes += content.len();
-        ensure!(
-            *bytes <= ENTRY_BYTES_MAX,
-            "the files are larger than {ENTRY_BYTES_MAX} bytes"
-        );
+        // Comments and spaces take no memory, but time.
+        budget
+            .allocate(content.len() / 4)
+            .with_context(|| name.clone())?;
         let text = text::decode(content).with_context(|| name.clone())?;
-        for document in documents::parse(&name, &text)? {
+        for document in documents::parse_within(&name, &text, budget)? {
             let location = document.location();
             ensure!(
                 !document.name().is_empty(),
@@ -176,14 +184,17 @@ impl Reader {
             let mut object = document.object;
             let directory = path.parent().unwrap_or(path);
             charts::embed(&mut object, directory, &|path| self.read(path))
+                .and_then(|()| {
+                    budget.allocate(json_fields::text(&object, "/spec/chartContent").len())
+                })
                 .with_context(|| location)?;
             objects.push(object);
         }
         Ok(())
     }
 
-    fn build(&self, directory: &Path) -> Result<Vec<Value>, anyhow::Error> {
-        let objects = kustomize::build(directory, &|path| self.read(path));
+    fn build(&self, directory: &Path, budget: &Budget) -> Result<Vec<Value>, anyhow::Error> {
+        let objects = kustomize::build_within(directory, &|path| self.read(path), budget);
         objects.with_context(|| directory.display().to_string())
     }
 
@@ -238,9 +249,12 @@ pub fn object_name(file: &str) -> String {
         .replace(|letter: char| !fits(letter), "-");
     let mut similar: String = similar.chars().take(200).collect();
     similar = similar.trim_matches('-').to_owned();
-    let hash = &hex(file.as_bytes())[..NAME_HASH_DIGITS];
+    let hash: String = hex(file.as_bytes())
+        .chars()
+        .take(NAME_HASH_DIGITS)
+        .collect();
     if similar.is_empty() {
-        return hash.to_owned();
+        return hash;
     }
     format!("{similar}-{hash}")
 }
@@ -398,5 +412,41 @@ mod tests {
             names::check_subdomain(name).unwrap();
         }
         assert!(made.contains("a-b.yaml"));
+    }
+
+    #[test]
+    fn no_entry_runs_away() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        // Each level leads to the next one ten times.
+        for level in 0..12 {
+            fs::create_dir(dir.join(level.to_string())).unwrap();
+            for link in (0..10).filter(|_| level < 11) {
+                std::os::unix::fs::symlink(
+                    format!("../{}", level + 1),
+                    dir.join(format!("{level}/{link}")),
+                )
+                .unwrap();
+            }
+        }
+        let budget = Budget::new(1 << 20);
+        let error = Reader::default()
+            .collect(&dir.join("0"), DEPTH_MAX, &budget, &mut Vec::new())
+            .unwrap_err();
+        assert!(
+            format!("{error:#}").contains("bytes of memory"),
+            "{error:#}"
+        );
+
+        let lists = format!(
+            r#"{{"apiVersion": "v1", "kind": "A", "metadata": {{"name": "a"}}, "a": [{}0]}}"#,
+            "[0],".repeat(500_000)
+        );
+        fs::write(dir.join("a.json"), lists).unwrap();
+        let error = Reader::default().objects(&dir.join("a.json")).unwrap_err();
+        assert!(
+            format!("{error:#}").contains("bytes of memory"),
+            "{error:#}"
+        );
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! All fields are in `status`, which is no subresource, so that one write changes everything at once.
 
+use coracle_object::json_fields::{Fields, FieldsMut};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::fmt::Write;
@@ -101,8 +102,8 @@ impl ObjectId {
         ObjectId {
             api_version: text(&object["apiVersion"]),
             kind: text(&object["kind"]),
-            namespace: text(&object["metadata"]["namespace"]),
-            name: text(&object["metadata"]["name"]),
+            namespace: text(object.field(["metadata", "namespace"])),
+            name: text(object.field(["metadata", "name"])),
         }
     }
 
@@ -227,7 +228,7 @@ pub fn to_object(name: &str, resource_version: Option<&str>, status: &Status) ->
         "apiVersion": format!("{GROUP}/{VERSION}"), "kind": KIND, "metadata": {"name": name}, "status": status,
     });
     if let Some(version) = resource_version {
-        object["metadata"]["resourceVersion"] = version.into();
+        object.set(["metadata", "resourceVersion"], version);
     }
     object
 }

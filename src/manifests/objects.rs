@@ -7,13 +7,14 @@ use crate::manifest::{Manifest, ObjectId};
 use coracle_client::back_off::BackOff;
 use coracle_client::{Client, ClientError, DeleteParams, object_path};
 use coracle_kustomize::is_needed_by_others;
-use coracle_object::json_fields::{boolean, list, map, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, boolean, list, map, present, text};
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const APPLY: &str = "application/apply-patch+yaml";
 const JSON: &str = "application/json";
+const BEING_DELETED: &str = "is being deleted";
 const DEFINITION: &str = "CustomResourceDefinition";
 const FIELD_MANAGER: &str = "coracle-manifests";
 /// Names the Manifest that an object comes from.
@@ -155,9 +156,9 @@ impl<'a> Objects<'a> {
             }
         })?;
         // Other types than a map are errors, which the API reports.
-        let annotations = &mut object["metadata"]["annotations"];
+        let annotations = object.field_mut(["metadata", "annotations"]);
         if annotations.is_object() || annotations.is_null() {
-            annotations[ORIGIN] = self.entry.into();
+            annotations.set(ORIGIN, self.entry);
         }
         let uri = format!("{path}?fieldManager={FIELD_MANAGER}&force=true&fieldValidation=Strict");
         let content = Some((APPLY, &object));
@@ -195,7 +196,7 @@ impl<'a> Objects<'a> {
         let order =
             |id: &ObjectId| json!({"apiVersion": id.api_version, "kind": id.kind, "id": id});
         let sorted = coracle_kustomize::sort_objects(ids.iter().map(order).collect());
-        let read = |one: Value| serde_json::from_value(one["id"].clone()).ok();
+        let read = |one: Value| serde_json::from_value(one.field("id").clone()).ok();
         ids = sorted.into_iter().filter_map(read).collect();
         let mut left = Vec::new();
         while let Some(id) = ids.pop() {
@@ -208,9 +209,9 @@ impl<'a> Objects<'a> {
                 continue;
             }
             match self.remove_one(&id, others).await {
-                Ok(true) => {}
-                Ok(false) => {
-                    let error = ObjectError::waiting(&id, "is being deleted");
+                Ok(None) => {}
+                Ok(Some(why)) => {
+                    let error = ObjectError::waiting(&id, why);
                     left.push((id, error));
                 }
                 Err(error) => {
@@ -222,24 +223,25 @@ impl<'a> Objects<'a> {
         left
     }
 
-    /// Returns whether nothing is left to do.
+    /// Returns why the object still exists, unless nothing is left to do.
     async fn remove_one(
         &mut self,
         id: &ObjectId,
         others: &[&Manifest],
-    ) -> Result<bool, ClientError> {
+    ) -> Result<Option<&'static str>, ClientError> {
         let Some(path) = self.path(id).await? else {
-            return Ok(true);
+            return Ok(None);
         };
         let client = self.client.clone().with_metadata_only();
         let object = match client.send_value(Method::GET, &path, None).await {
             Ok(object) => object,
-            Err(error) if error.is_not_found() => return Ok(true),
+            Err(error) if error.is_not_found() => return Ok(None),
             Err(error) => return Err(error),
         };
         match fate(id, &object, self.entry, others) {
-            Fate::Keep => Ok(true),
-            Fate::Wait => Ok(false),
+            Fate::Keep => Ok(None),
+            Fate::Wait => Ok(Some(BEING_DELETED)),
+            Fate::Moving => Ok(Some("has moved to another file, which is not applied yet")),
             Fate::Delete => {
                 let options = DeleteParams {
                     precondition_uid: Some(text(&object, "/metadata/uid").to_owned()),
@@ -248,11 +250,16 @@ impl<'a> Objects<'a> {
                     ),
                     ..DeleteParams::default()
                 };
-                let content = Some((JSON, &options.to_value()));
+                let mut options = options.to_value();
+                // By default, Jobs and ReplicationControllers leave their pods behind.
+                options.set("propagationPolicy", "Background");
+                let content = Some((JSON, &options));
                 match self.client.send_value(Method::DELETE, &path, content).await {
                     // A `Status` if the object is gone, and otherwise the object.
-                    Ok(answer) => Ok(!present(&answer, "/metadata/deletionTimestamp")),
-                    Err(error) if error.is_not_found() => Ok(true),
+                    Ok(answer) => Ok(
+                        present(&answer, "/metadata/deletionTimestamp").then_some(BEING_DELETED)
+                    ),
+                    Err(error) if error.is_not_found() => Ok(None),
                     Err(error) => Err(error),
                 }
             }
@@ -266,6 +273,8 @@ enum Fate {
     Delete,
     /// It is being deleted.
     Wait,
+    /// Another entry has it, but has failed to apply it.
+    Moving,
     /// It is not ours any more, or must stay.
     Keep,
 }
@@ -286,6 +295,10 @@ fn fate(id: &ObjectId, object: &Value, entry: &str, others: &[&Manifest]) -> Fat
     let is_namespace = id.kind == "Namespace" && id.api_version == "v1";
     if is_namespace && (PERMANENT_NAMESPACES.contains(&id.name.as_str()) || is_used()) {
         return Fate::Keep;
+    }
+    let mut listed = others.iter().flat_map(|other| &other.status.objects);
+    if listed.any(|other| other.is_same(id)) {
+        return Fate::Moving;
     }
     Fate::Delete
 }
@@ -325,6 +338,7 @@ mod tests {
             (id("Namespace", "shop"), &mine, &alive, Fate::Keep),
             (id("Namespace", "default"), &mine, &alive, Fate::Keep),
             (id("Namespace", "b"), &mine, &alive, Fate::Delete),
+            (other.status.objects[0].clone(), &mine, &alive, Fate::Moving),
         ] {
             let object =
                 json!({"metadata": {"annotations": annotations, "deletionTimestamp": deleted}});

@@ -160,8 +160,11 @@ impl Sync {
                 let folders = paths.iter().map(|path| reader.read_folder(path));
                 (folders.collect(), reader.into_directories())
             });
-            // Fails only if the process ends.
-            let (folders, directories) = reading.await.unwrap_or_default();
+            let Ok((folders, directories)) = reading.await else {
+                // It has panicked, which does not mean that the folders are empty.
+                tokio::time::sleep(RETRY_MAX).await;
+                continue;
+            };
             if watch.set(directories) {
                 return folders;
             }

@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod limits;
 mod refusals;
 
 use crate::{Found, build, read_from_disk};
@@ -43,7 +44,7 @@ impl Files {
                 Some(digits) if path.extension().is_some_and(|end| end == "bin") => (0..digits
                     .len())
                     .step_by(2)
-                    .map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap())
+                    .map(|at| u8::from_str_radix(digits.get(at..at + 2).unwrap(), 16).unwrap())
                     .collect(),
                 _ => format!("{content}\n").into_bytes(),
             };

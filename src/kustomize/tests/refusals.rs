@@ -101,7 +101,7 @@ fn errors_name_the_cause() {
         let text = format!(
             "== k/kustomization.yaml\n{kustomization}\n== outside.yaml\n{}\n== k/nameless.yaml\nkind: A\n== k/broken.yaml\n{{kind: A, metadata: {{name: b}}}}\n---\na: [\n== other/kustomization.yaml\nresources: [../k]\n== plain/kustomization.yaml\nnamePrefix: a\n== k/{}",
             "a: b",
-            &CONFIG_MAP[3..]
+            CONFIG_MAP.trim_start_matches("== ")
         );
         let error = Files::parse(&text).build().expect_err(kustomization);
         assert!(
