@@ -15,7 +15,7 @@ use super::{
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{FieldsMut, list, text};
 use coracle_store::{Expect, Key, ListOptions, Op, Revision, Stored, Txn, TxnOutcome};
 use futures::future::try_join_all;
 use http::Response;
@@ -468,11 +468,11 @@ fn mark_deleted(kind: &Kind, object: &mut Value, requested: Option<i64>, now: Ti
         if earlier.is_none()
             && let Some(generation) = metadata.get("generation").and_then(Value::as_i64)
         {
-            metadata.insert("generation".into(), (generation + 1).into());
+            metadata.insert("generation".into(), generation.saturating_add(1).into());
         }
     }
     if is_core(kind, "namespaces") {
-        object["status"]["phase"] = "Terminating".into();
+        object.set(["status", "phase"], "Terminating");
     }
 }
 

@@ -162,3 +162,55 @@ async fn namespaces_end_by_finalize_and_some_are_protected() {
         .await;
     server.raft.close().await;
 }
+
+#[tokio::test]
+async fn jobs_and_replication_controllers_orphan_their_pods_by_default() {
+    let server = server().await;
+    let template = |restart: &str| {
+        let spec = json!({"restartPolicy": restart, "containers": [{"name": "a", "image": "a"}]});
+        json!({"metadata": {"labels": {"a": "b"}}, "spec": spec})
+    };
+    let selector = json!({"matchLabels": {"a": "b"}});
+    for (group, plural, spec, orphans) in [
+        (
+            "api",
+            "replicationcontrollers",
+            json!({"template": template("Always")}),
+            true,
+        ),
+        (
+            "apis/batch",
+            "jobs",
+            json!({"template": template("Never")}),
+            true,
+        ),
+        (
+            "apis/apps",
+            "replicasets",
+            json!({"selector": selector, "template": template("Always")}),
+            false,
+        ),
+    ] {
+        let path = format!("/{group}/v1/namespaces/default/{plural}");
+        server
+            .request_ok(
+                &format!("POST {path}"),
+                json!({"metadata": {"name": "a"}, "spec": spec}),
+            )
+            .await;
+        let delete = format!("DELETE {path}/a");
+        let answer = server.request_ok(&delete, Value::Null).await;
+        assert_eq!(
+            answer["metadata"]["finalizers"] == json!(["orphan"]),
+            orphans,
+            "{plural}"
+        );
+        if orphans {
+            server
+                .request_ok(&delete, json!({"propagationPolicy": "Background"}))
+                .await;
+        }
+        assert_eq!(server.get(&format!("{path}/a")).await.0, 404, "{plural}");
+    }
+    server.raft.close().await;
+}

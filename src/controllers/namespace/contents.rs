@@ -1,7 +1,7 @@
 //! Deletes the objects in a namespace, kind by kind, and counts what is left.
 
 use crate::cluster_state::ownership_graph::Resource;
-use coracle_client::{Client, ClientError, DeleteParams, encode_segment, object_path};
+use coracle_client::{Client, ClientError, encode_segment, object_path};
 use coracle_object::json_fields::{list, present, text};
 use futures::stream::{self, StreamExt};
 use http::Method;
@@ -109,7 +109,8 @@ async fn delete_page(
     left: &mut RemainingContents,
 ) -> bool {
     // Default options: pods get their own grace period.
-    let options = &DeleteParams::default().to_value();
+    // By default, Jobs and ReplicationControllers wait until their pods are orphaned.
+    let options = &serde_json::json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Background"});
     let mut deletions = Vec::new();
     for object in objects {
         if present(object, "/metadata/deletionTimestamp") {

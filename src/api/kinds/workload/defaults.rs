@@ -2,7 +2,7 @@
 
 use super::Workload;
 use crate::kinds::fields::{set_default, set_default_text, set_or_remove};
-use coracle_object::json_fields::{boolean, map, text};
+use coracle_object::json_fields::{Fields, FieldsMut, boolean, map, text};
 use serde_json::{Value, json};
 
 pub fn apply(kind: Workload, object: &mut Value) {
@@ -32,7 +32,7 @@ pub fn apply(kind: Workload, object: &mut Value) {
         Workload::Deployment => default_deployment(spec),
         Workload::DaemonSet => {
             set_default(spec, "updateStrategy", json!({}));
-            default_rolling_update(&mut spec["updateStrategy"], |update| {
+            default_rolling_update(spec.field_mut("updateStrategy"), |update| {
                 set_default(update, "maxUnavailable", 1);
                 set_default(update, "maxSurge", 0);
             });
@@ -67,7 +67,7 @@ fn default_rolling_update(strategy: &mut Value, fill: fn(&mut Value)) {
 fn default_deployment(spec: &mut Value) {
     set_default(spec, "replicas", 1);
     set_default(spec, "strategy", json!({}));
-    default_rolling_update(&mut spec["strategy"], |update| {
+    default_rolling_update(spec.field_mut("strategy"), |update| {
         set_default(update, "maxUnavailable", "25%");
         set_default(update, "maxSurge", "25%");
     });
@@ -78,7 +78,7 @@ fn default_deployment(spec: &mut Value) {
 fn default_stateful_set(spec: &mut Value) {
     set_default_text(spec, "podManagementPolicy", "OrderedReady");
     set_default(spec, "updateStrategy", json!({}));
-    let strategy = &mut spec["updateStrategy"];
+    let strategy = spec.field_mut("updateStrategy");
     // Parameters only get defaults if the type is absent.
     if text(strategy, "/type").is_empty() {
         set_default(strategy, "rollingUpdate", json!({}));
@@ -88,7 +88,7 @@ fn default_stateful_set(spec: &mut Value) {
         set_default(update, "partition", 0);
     }
     set_default(spec, "persistentVolumeClaimRetentionPolicy", json!({}));
-    let policy = &mut spec["persistentVolumeClaimRetentionPolicy"];
+    let policy = spec.field_mut("persistentVolumeClaimRetentionPolicy");
     set_default_text(policy, "whenDeleted", "Retain");
     set_default_text(policy, "whenScaled", "Retain");
     set_default(spec, "replicas", 1);
@@ -98,7 +98,7 @@ fn default_stateful_set(spec: &mut Value) {
             set_or_remove(claim, "apiVersion", "v1".into());
             set_or_remove(claim, "kind", "PersistentVolumeClaim".into());
             set_default(claim, "status", json!({}));
-            set_default(&mut claim["status"], "phase", "Pending");
+            set_default(claim.field_mut("status"), "phase", "Pending");
             if let Some(spec) = claim.get_mut("spec") {
                 set_default(spec, "volumeMode", "Filesystem");
             }
@@ -168,8 +168,8 @@ pub fn generate_selector(job: &mut Value) {
     if boolean(job, "/spec/manualSelector") {
         return;
     }
-    let uid = job["metadata"]["uid"].clone();
-    let name = job["metadata"]["name"].clone();
+    let uid = job.field(["metadata", "uid"]).clone();
+    let name = job.field(["metadata", "name"]).clone();
     let Some(spec) = job.get_mut("spec").filter(|spec| spec.is_object()) else {
         return;
     };
@@ -207,9 +207,9 @@ pub fn generate_selector(job: &mut Value) {
 pub fn update_template_generation(old: Option<&Value>, object: &mut Value) {
     const KEY: &str = "deprecated.daemonset.template.generation";
     let count = old.map_or(1, |old| {
-        let before = old["metadata"]["annotations"][KEY].as_str();
+        let before = old.field(["metadata", "annotations", KEY]).as_str();
         let before: i64 = before.and_then(|text| text.parse().ok()).unwrap_or(1);
-        let changed = old["spec"]["template"] != object["spec"]["template"];
+        let changed = *old.field(["spec", "template"]) != *object.field(["spec", "template"]);
         before.saturating_add(i64::from(changed))
     });
     if let Some(metadata) = object.get_mut("metadata") {

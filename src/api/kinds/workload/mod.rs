@@ -7,7 +7,7 @@ mod validate;
 
 use super::fields::{keep_all_but_status, keep_metadata, keep_status, set_or_remove};
 use super::{FieldError, Strategy, common_warnings, metadata, pod};
-use coracle_object::json_fields::{integer, list, text};
+use coracle_object::json_fields::{Fields, integer, list, text};
 use serde_json::{Value, json};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +61,10 @@ impl Strategy for Workload {
             pod::default_template(template);
         }
         defaults::apply(*self, object);
+    }
+
+    fn orphans_by_default(&self) -> bool {
+        matches!(self, Workload::Job | Workload::ReplicationController)
     }
 
     fn prepare_create(&self, object: &mut Value) {
@@ -141,7 +145,7 @@ impl Strategy for Workload {
         match self {
             Workload::Job => warnings.extend(warn_many_indexes(&object["spec"], "spec")),
             Workload::CronJob => warnings.extend(warn_many_indexes(
-                &object["spec"]["jobTemplate"]["spec"],
+                object.field(["spec", "jobTemplate", "spec"]),
                 "spec.jobTemplate.spec",
             )),
             _ => {}

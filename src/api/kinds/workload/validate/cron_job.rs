@@ -4,7 +4,7 @@ use super::{job, not_negative};
 use crate::kinds::FieldError;
 use crate::kinds::errors::Errors;
 use coracle_object::cron::{Cron, CronError};
-use coracle_object::json_fields::{boolean, present, text};
+use coracle_object::json_fields::{Fields, boolean, present, text};
 use serde_json::Value;
 
 /// A Job's name has at most 63 bytes, and the controller appends 11 to the CronJob's name.
@@ -35,7 +35,7 @@ pub fn validate(spec: &Value, errors: &mut Errors) {
         &["Allow", "Forbid", "Replace"],
     );
     let at = "spec.jobTemplate.spec";
-    let own = &spec["jobTemplate"]["spec"];
+    let own = spec.field(["jobTemplate", "spec"]);
     job::validate_spec(own, at, errors);
     if present(own, "/selector") {
         let detail = "`selector` will be auto-generated";

@@ -3,7 +3,7 @@
 use super::{job_policies, not_negative, selector_mismatch};
 use crate::kinds::errors::Errors;
 use crate::kinds::{FieldError, selector};
-use coracle_object::json_fields::{boolean, map, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, boolean, map, present, text};
 use coracle_object::names;
 use coracle_object::selector::LabelSelector;
 use serde_json::{Value, json};
@@ -65,7 +65,7 @@ fn validate_generated_labels(job: &Value, errors: &mut Errors) {
         match labels.get(key) {
             None => errors.push(FieldError::required(field, &detail)),
             Some(found) if found != value => {
-                let own_labels = &own["template"]["metadata"]["labels"];
+                let own_labels = own.field(["template", "metadata", "labels"]);
                 errors.push(FieldError::invalid(field, own_labels, detail));
             }
             Some(_) => {}
@@ -73,7 +73,7 @@ fn validate_generated_labels(job: &Value, errors: &mut Errors) {
     }
     let mut pod = json!({"metadata": {"labels": {}}});
     for (key, value) in expected {
-        pod["metadata"]["labels"][key] = value.into();
+        pod.set(["metadata", "labels", key], value);
     }
     if LabelSelector::from_json(&own["selector"]).is_ok_and(|s| !s.matches_object(&pod)) {
         let detail = "`selector` not auto-generated";

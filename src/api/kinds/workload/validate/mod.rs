@@ -13,7 +13,7 @@ pub use update::validate_update;
 use super::Workload;
 use crate::kinds::errors::Errors;
 use crate::kinds::{FieldError, metadata, selector};
-use coracle_object::json_fields::{list, map, present, text};
+use coracle_object::json_fields::{Fields, list, map, present, text};
 use coracle_object::names;
 use coracle_object::selector::LabelSelector;
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ fn validate_replicated(kind: Workload, spec: &Value, errors: &mut Errors) {
         Workload::StatefulSet => stateful_set::validate(spec, errors),
         _ => {}
     }
-    let pod = &spec["template"]["spec"];
+    let pod = spec.field(["template", "spec"]);
     let policy = text(pod, "/restartPolicy");
     if ["OnFailure", "Never"].contains(&policy) {
         errors.check_supported("spec.template.spec.restartPolicy", policy, &["Always"]);
@@ -132,7 +132,7 @@ fn validate_selector(kind: Workload, spec: &Value, errors: &mut Errors) {
 fn selector_mismatch(template: &Value, errors: &mut Errors) {
     errors.push(FieldError::invalid(
         "spec.template.metadata.labels",
-        &template["metadata"]["labels"],
+        template.field(["metadata", "labels"]),
         "`selector` does not match template `labels`",
     ));
 }

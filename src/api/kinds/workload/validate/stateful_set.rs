@@ -4,7 +4,7 @@ use super::not_negative;
 use crate::kinds::errors::Errors;
 use crate::kinds::int_or_percent::{at_most_100_percent, count_or_percent, is_zero};
 use crate::kinds::{FieldError, persistent_volume_claim};
-use coracle_object::json_fields::{list, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
 use coracle_object::names;
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -89,7 +89,7 @@ fn validate_claims(spec: &Value, errors: &mut Errors) {
 pub fn template_with_claims(spec: &Value) -> Value {
     let mut template = spec["template"].clone();
     let claims = list(spec, "/volumeClaimTemplates");
-    if claims.is_empty() || !template["spec"].is_object() {
+    if claims.is_empty() || !template.field("spec").is_object() {
         return template;
     }
     let mut volumes = list(&template, "/spec/volumes").to_vec();
@@ -101,6 +101,6 @@ pub fn template_with_claims(spec: &Value) -> Value {
             None => volumes.push(volume),
         }
     }
-    template["spec"]["volumes"] = volumes.into();
+    template.set(["spec", "volumes"], volumes);
     template
 }
