@@ -3,6 +3,7 @@
 use super::CustomVersion;
 use crate::managed_fields;
 use coracle_custom_resources::Definition;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_store::Revision;
 use serde_json::Value;
 
@@ -60,7 +61,7 @@ impl CustomVersion {
 /// Brings an object that was written before its definition changed into the form that its version has now: without fields
 /// that the schema lacks, and with defaults.
 pub fn normalize_stored(definition: &Definition, changed: Revision, object: &mut Value) {
-    let written = object["metadata"]["resourceVersion"].as_str();
+    let written = object.field(["metadata", "resourceVersion"]).as_str();
     let written = written.and_then(|written| written.parse().ok());
     if written.is_some_and(|written| Revision(written) >= changed) {
         return;
@@ -82,7 +83,7 @@ fn copy_fields(definition: &Definition, version: &str, object: &mut Value) {
         return;
     }
     let owners = managed_fields::detach(object);
-    object["apiVersion"] = api_version.into();
+    object.set("apiVersion", api_version);
     if let Some(version) = definition.version(version) {
         let _ = version.prune(object);
     }
@@ -91,11 +92,11 @@ fn copy_fields(definition: &Definition, version: &str, object: &mut Value) {
 
 /// The version and revision of a stored object. Its encoder writes them first.
 pub fn header(json: &[u8]) -> Option<(&str, Revision)> {
-    let head = &json[..json.len().min(1024)];
+    let head = json.get(..1024).unwrap_or(json);
     // Only the beginning matters, so a character that was cut off is no problem.
     let text = match std::str::from_utf8(head) {
         Ok(text) => text,
-        Err(error) => std::str::from_utf8(&head[..error.valid_up_to()]).ok()?,
+        Err(_) => head.utf8_chunks().next()?.valid(),
     };
     let rest = text.strip_prefix("{\"kind\":\"")?;
     let (_, rest) = rest.split_once("\",\"apiVersion\":\"")?;

@@ -5,7 +5,7 @@ use super::PREFIX;
 use super::finalize::{finalize, modify};
 use crate::status::ApiError;
 use crate::{Api, decode_stored};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_store::{Change, Key, Watch};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ pub async fn run(api: Api, stop: CancellationToken) {
 async fn follow(api: &Api) -> Result<(), ApiError> {
     let (mut definitions, mut watch) = Definitions::read(api)?;
     loop {
-        let waits = definitions.update(api).await?;
+        let waits = definitions.update(api).await;
         let next = tokio::time::timeout(if waits { RETRY } else { Duration::MAX }, watch.next());
         let Ok(changed) = next.await else {
             continue;
@@ -65,6 +65,8 @@ struct Definitions {
     known: BTreeMap<String, Value>,
     /// Definitions whose status may be outdated, and deleted ones.
     pending: BTreeSet<String>,
+    /// Definitions whose last update has failed, and was logged.
+    failed: BTreeSet<String>,
 }
 
 /// The part of a definition that its status and those of others depend on. Its schemas change with the generation.
@@ -74,7 +76,7 @@ fn summary(definition: &Value) -> Value {
         "metadata": {
             "generation": metadata["generation"],
             "deletionTimestamp": metadata["deletionTimestamp"],
-            "annotations": {APPROVAL: metadata["annotations"][APPROVAL]},
+            "annotations": {APPROVAL: metadata.field(["annotations", APPROVAL])},
         },
         "spec": {"group": spec["group"], "names": spec["names"]},
         "status": definition["status"],
@@ -106,7 +108,13 @@ impl Definitions {
             return;
         }
         let accepted = |of: Option<&Value>| {
-            of.map(|of| [&of["spec"]["group"], &of["status"]["acceptedNames"]].map(Clone::clone))
+            of.map(|of| {
+                [
+                    of.field(["spec", "group"]),
+                    of.field(["status", "acceptedNames"]),
+                ]
+                .map(Clone::clone)
+            })
         };
         if let Some([group, names]) = accepted(old)
             && accepted(new.as_ref()) != Some([group.clone(), names])
@@ -122,48 +130,62 @@ impl Definitions {
 
     /// Definitions of a group may get names that another one gave up.
     fn retry_group(&mut self, group: &Value) {
-        let of_group = |(_, known): &(&String, &Value)| known["spec"]["group"] == *group;
+        let of_group = |(_, known): &(&String, &Value)| *known.field(["spec", "group"]) == *group;
         let names = self.known.iter().filter(of_group).map(|(name, _)| name);
         self.pending.extend(names.cloned());
     }
 
     /// Brings the status of all pending definitions up to date. Returns whether some have to wait.
-    async fn update(&mut self, api: &Api) -> Result<bool, ApiError> {
+    async fn update(&mut self, api: &Api) -> bool {
         let mut waiting = BTreeSet::new();
+        let failed_before = std::mem::take(&mut self.failed);
         while let Some(name) = self.pending.pop_first() {
-            let key = Key(format!("{PREFIX}{name}"));
-            let Some(stored) = api.inner.store.get(&key)? else {
-                continue;
-            };
-            let definition = decode_stored(&stored.json)?;
-            if !text(&definition, "/metadata/deletionTimestamp").is_empty() {
-                if !finalize(api, &name, &definition).await? {
-                    waiting.insert(name);
+            // One that fails does not hold up the others.
+            let is_done = self.update_one(api, &name).await.unwrap_or_else(|error| {
+                if !failed_before.contains(&name) {
+                    tracing::warn!(definition = name, "cannot be updated: {}", error.message);
                 }
-                continue;
-            }
-            let group = &definition["spec"]["group"];
-            let others = self.known.iter();
-            let others =
-                others.filter(|(other, known)| **other != name && known["spec"]["group"] == *group);
-            let others: Vec<&Value> = others.map(|(_, known)| known).collect();
-            let now = crate::metadata::timestamp(Timestamp::now());
-            let Some(status) = coracle_custom_resources::next_status(&definition, &others, &now)
-            else {
-                continue;
-            };
-            // A definition that changed meanwhile is decided anew after that change.
-            let set_status = |revision, object: &mut Value| {
-                if revision == stored.revision {
-                    object["status"] = status.clone();
-                }
-            };
-            modify(api, &name, set_status).await?;
-            if let Some(known) = self.known.get_mut(&name) {
-                known["status"] = status;
+                self.failed.insert(name.clone());
+                // It has no room for its status until it changes.
+                error.code == 413
+            });
+            if !is_done {
+                waiting.insert(name);
             }
         }
         self.pending = waiting;
-        Ok(!self.pending.is_empty())
+        !self.pending.is_empty()
+    }
+
+    /// Returns whether nothing is left to do.
+    async fn update_one(&mut self, api: &Api, name: &str) -> Result<bool, ApiError> {
+        let key = Key(format!("{PREFIX}{name}"));
+        let Some(stored) = api.inner.store.get(&key)? else {
+            return Ok(true);
+        };
+        let definition = decode_stored(&stored.json)?;
+        if !text(&definition, "/metadata/deletionTimestamp").is_empty() {
+            return finalize(api, name, &definition).await;
+        }
+        let group = definition.field(["spec", "group"]);
+        let others = self.known.iter();
+        let others = others
+            .filter(|(other, known)| **other != name && *known.field(["spec", "group"]) == *group);
+        let others: Vec<&Value> = others.map(|(_, known)| known).collect();
+        let now = crate::metadata::timestamp(Timestamp::now());
+        let Some(status) = coracle_custom_resources::next_status(&definition, &others, &now) else {
+            return Ok(true);
+        };
+        // A definition that changed meanwhile is decided anew after that change.
+        let set_status = |revision, object: &mut Value| {
+            if revision == stored.revision {
+                object.set("status", status.clone());
+            }
+        };
+        modify(api, name, set_status).await?;
+        if let Some(known) = self.known.get_mut(name) {
+            known.set("status", status);
+        }
+        Ok(true)
     }
 }

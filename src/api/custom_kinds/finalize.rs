@@ -5,7 +5,7 @@ use crate::request::ResourcePath;
 use crate::status::ApiError;
 use crate::{Api, Call, discovery, metadata, prefix};
 use coracle_custom_resources::deletion_status;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_store::Revision;
 use http::HeaderMap;
 use jiff::Timestamp;
@@ -21,7 +21,7 @@ pub fn mark_deleted(definition: &mut Value, now: Timestamp) {
         return;
     }
     let now = metadata::timestamp(now);
-    definition["status"] = deletion_status(definition, false, &now);
+    definition.set("status", deletion_status(definition, false, &now));
     let mut finalizers = list(definition, "/metadata/finalizers").to_vec();
     if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
         finalizers.push(FINALIZER.into());
@@ -38,9 +38,9 @@ pub async fn finalize(api: &Api, name: &str, definition: &Value) -> Result<bool,
         // Somebody else's finalizer keeps it.
         return Ok(true);
     }
-    let names = &definition["status"]["acceptedNames"];
+    let names = definition.field(["status", "acceptedNames"]);
     let group = text(definition, "/spec/group");
-    let mut served = api.inner.custom_kinds.all().into_iter();
+    let mut served = api.inner.custom_kinds.try_all()?.into_iter();
     let kind = served.find(|kind| kind.group == group && kind.plural == names["plural"]);
     if let Some(kind) = kind {
         let objects = prefix(kind, None);
@@ -48,7 +48,7 @@ pub async fn finalize(api: &Api, name: &str, definition: &Value) -> Result<bool,
         if !api.delete_all(kind, &objects).await? && !api.delete_all(kind, &objects).await? {
             let now = metadata::timestamp(Timestamp::now());
             let tell = |_, object: &mut Value| {
-                object["status"] = deletion_status(object, true, &now);
+                object.set("status", deletion_status(object, true, &now));
             };
             modify(api, name, tell).await?;
             return Ok(false);
@@ -57,7 +57,7 @@ pub async fn finalize(api: &Api, name: &str, definition: &Value) -> Result<bool,
     let remove_finalizer = |_, object: &mut Value| {
         let mut left = list(object, "/metadata/finalizers").to_vec();
         left.retain(|finalizer| finalizer != FINALIZER);
-        object["metadata"]["finalizers"] = json!(left);
+        object.set(["metadata", "finalizers"], json!(left));
     };
     modify(api, name, remove_finalizer).await?;
     Ok(true)

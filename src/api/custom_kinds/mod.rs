@@ -3,6 +3,7 @@
 //! Each server reads them from its own store and follows all changes, so a kind is served as soon as its definition is
 //! established. Schemas are compiled when an object of the kind is first used.
 
+mod compiled_cache;
 mod conversion;
 mod definition_watch;
 mod establish;
@@ -20,6 +21,7 @@ use super::decode_stored;
 use super::kinds::{Kind, Subresource};
 use super::outbound::JsonClient;
 use super::status::ApiResult;
+use compiled_cache::CompiledCache;
 use coracle_custom_resources::Definition;
 use coracle_object::selector::SelectableField;
 use coracle_store::{Change, Key, Revision, Store, Watch};
@@ -27,7 +29,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 pub use strategy::CustomVersion;
 use tokio::sync::Semaphore;
 use webhook_conversion::CONCURRENT_REQUESTS;
@@ -48,6 +50,7 @@ pub fn is_definition(kind: &Kind) -> bool {
 pub struct CustomKinds {
     store: Store,
     state: Mutex<State>,
+    cache: Arc<CompiledCache>,
 }
 
 #[derive(Default)]
@@ -71,7 +74,8 @@ struct Served {
 pub struct Slot {
     store: Store,
     name: String,
-    compiled: Mutex<Option<(Revision, Arc<Definition>)>>,
+    compiled: Mutex<Compiled>,
+    cache: Arc<CompiledCache>,
     revision: AtomicU64,
     /// The definition is being deleted, and takes no new objects.
     is_terminating: AtomicBool,
@@ -81,20 +85,40 @@ pub struct Slot {
     conversions: Semaphore,
 }
 
+enum Compiled {
+    NotYet,
+    /// The cache owns it, and may have dropped it.
+    Done(Revision, Weak<Definition>),
+    /// It is not tried again until the definition changes.
+    Failed,
+}
+
 impl Slot {
     /// The newest definition and its revision, compiled if it was not used before.
     pub fn definition(&self) -> Option<(Revision, Arc<Definition>)> {
         let mut compiled = self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
-        if compiled.is_none() {
-            let (revision, source) = self.source()?;
-            match Definition::compile(&source) {
-                Ok(definition) => *compiled = Some((revision, Arc::new(definition))),
-                Err(problem) => {
-                    tracing::error!(definition = self.name, "cannot be used: {problem}");
+        match &*compiled {
+            Compiled::Done(revision, definition) => {
+                if let Some(definition) = definition.upgrade() {
+                    return Some((*revision, definition));
                 }
             }
+            Compiled::Failed => return None,
+            Compiled::NotYet => {}
         }
-        compiled.clone()
+        let (revision, source) = self.source()?;
+        match Definition::compile(&source) {
+            Ok(definition) => {
+                let definition = self.cache.insert(definition);
+                *compiled = Compiled::Done(revision, Arc::downgrade(&definition));
+                Some((revision, definition))
+            }
+            Err(problem) => {
+                tracing::error!(definition = self.name, "cannot be used: {problem}");
+                *compiled = Compiled::Failed;
+                None
+            }
+        }
     }
 
     fn source(&self) -> Option<(Revision, Value)> {
@@ -124,7 +148,9 @@ impl Slot {
 
     fn forget(&self) {
         let mut compiled = self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
-        *compiled = None;
+        if let Compiled::Done(_, definition) = std::mem::replace(&mut *compiled, Compiled::NotYet) {
+            self.cache.remove(&definition);
+        }
     }
 }
 
@@ -220,6 +246,7 @@ impl CustomKinds {
         CustomKinds {
             store,
             state: Mutex::default(),
+            cache: Arc::default(),
         }
     }
 
@@ -233,18 +260,18 @@ impl CustomKinds {
 
     /// All kinds in all served versions.
     pub fn all(&self) -> Vec<&'static Kind> {
-        match self.current() {
-            Ok(state) => {
-                let definitions = state.definitions.values();
-                definitions
-                    .flat_map(|served| served.kinds.clone())
-                    .collect()
-            }
-            Err(error) => {
-                tracing::error!("cannot read custom resource definitions: {}", error.message);
-                Vec::new()
-            }
-        }
+        self.try_all().unwrap_or_else(|error| {
+            tracing::error!("cannot read custom resource definitions: {}", error.message);
+            Vec::new()
+        })
+    }
+
+    fn try_all(&self) -> ApiResult<Vec<&'static Kind>> {
+        let state = self.current()?;
+        let definitions = state.definitions.values();
+        Ok(definitions
+            .flat_map(|served| served.kinds.clone())
+            .collect())
     }
 
     /// The state after all changes of this server's store.
@@ -265,7 +292,9 @@ impl CustomKinds {
     }
 
     fn read(&self, state: &mut State) -> ApiResult<()> {
-        state.definitions.clear();
+        for served in std::mem::take(&mut state.definitions).into_values() {
+            served.slot.forget();
+        }
         let revision = self.store.revision();
         for item in self.store.scan(PREFIX, CHUNK_ROWS).at(revision) {
             let item = item?;
@@ -307,7 +336,8 @@ impl CustomKinds {
             Arc::new(Slot {
                 store: self.store.clone(),
                 name: name.clone(),
-                compiled: Mutex::new(None),
+                compiled: Mutex::new(Compiled::NotYet),
+                cache: self.cache.clone(),
                 revision: AtomicU64::new(0),
                 is_terminating: AtomicBool::new(false),
                 webhook_client: Mutex::new(None),

@@ -3,7 +3,7 @@
 use super::Slot;
 use crate::kinds::{FieldError, Strategy, Subresource, metadata};
 use coracle_custom_resources::{Definition, Version};
-use coracle_object::json_fields::integer;
+use coracle_object::json_fields::{FieldsMut, integer};
 use coracle_object::names;
 use coracle_store::Revision;
 use serde_json::{Map, Value};
@@ -19,7 +19,7 @@ pub struct CustomVersion {
 }
 
 impl CustomVersion {
-    /// The compiled definition and its revision. `None`: it was deleted meanwhile.
+    /// The compiled definition and its revision. `None`: it was deleted meanwhile, or does not compile.
     pub fn definition(&self) -> Option<(Revision, Arc<Definition>)> {
         self.slot.definition()
     }
@@ -43,6 +43,17 @@ impl CustomVersion {
         let (_, definition) = self.definition()?;
         definition.version(self.version).map(then)
     }
+
+    /// Without a schema, no object is valid.
+    fn validate_with(&self, validate: impl FnOnce(&Version) -> Vec<FieldError>) -> Vec<FieldError> {
+        self.with(validate).unwrap_or_else(|| {
+            let problem = format!(
+                "the definition {} does not have this version, or cannot be compiled",
+                self.slot.name
+            );
+            vec![FieldError::forbidden("apiVersion", problem)]
+        })
+    }
 }
 
 /// Everything except `metadata` and, if it is a subresource, `status`.
@@ -56,7 +67,7 @@ fn content(object: &Value, has_status: bool) -> Map<String, Value> {
 }
 
 fn set_generation(object: &mut Value, generation: i64) {
-    if let Some(metadata) = object["metadata"].as_object_mut() {
+    if let Some(metadata) = object.field_mut("metadata").as_object_mut() {
         metadata.insert("generation".to_owned(), generation.into());
     }
 }
@@ -100,7 +111,7 @@ impl Strategy for CustomVersion {
         take_field(
             "managedFields",
             &object["metadata"],
-            &mut changed["metadata"],
+            changed.field_mut("metadata"),
         );
         *object = changed;
     }
@@ -110,14 +121,12 @@ impl Strategy for CustomVersion {
     }
 
     fn validate_create(&self, object: &Value) -> Vec<FieldError> {
-        self.with(|version| version.validate(object, None))
-            .unwrap_or_default()
+        self.validate_with(|version| version.validate(object, None))
     }
 
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {
         let mut errors = metadata::validate_update(old, object);
-        let of_schema = self.with(|version| version.validate(object, Some(old)));
-        errors.extend(of_schema.unwrap_or_default());
+        errors.extend(self.validate_with(|version| version.validate(object, Some(old))));
         errors
     }
 
@@ -127,11 +136,10 @@ impl Strategy for CustomVersion {
         old: &Value,
         object: &Value,
     ) -> Vec<FieldError> {
-        let errors = self.with(|version| match part {
+        self.validate_with(|version| match part {
             Subresource::Status => version.validate_status(object, old),
             _ => version.validate(object, Some(old)),
-        });
-        errors.unwrap_or_default()
+        })
     }
 
     fn custom(&self) -> Option<&CustomVersion> {

@@ -13,6 +13,7 @@ use crate::status::{ApiError, ApiResult, qualified};
 use crate::{Api, decode_stored};
 use bytes::Bytes;
 use coracle_custom_resources::{ConversionWebhook, Definition};
+use coracle_object::json_fields::Fields;
 use coracle_store::{Body, Revision};
 use serde_json::Value;
 use std::sync::Arc;
@@ -115,7 +116,7 @@ impl Converter<'_> {
         let Some(stored) = self.definition.stored_version() else {
             return Ok(object);
         };
-        if object["apiVersion"] == format!("{}/{}", self.definition.group, stored.name) {
+        if *object.field("apiVersion") == format!("{}/{}", self.definition.group, stored.name) {
             return Ok(object);
         }
         let _permit = self.permit().await?;

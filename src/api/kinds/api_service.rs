@@ -5,7 +5,7 @@ use super::errors::Errors;
 use super::fields::{keep_all_but_status, keep_metadata, keep_status, set_default, set_or_remove};
 use super::{FieldError, Strategy, metadata};
 use coracle_custom_resources::check_dns1035_label;
-use coracle_object::json_fields::{boolean, integer, list, present, text};
+use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object::names;
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ impl Strategy for APIService {
             let (status, reason, message) = LOCAL;
             json!({"conditions": [{
                 "type": "Available", "status": status,
-                "lastTransitionTime": object["metadata"]["creationTimestamp"],
+                "lastTransitionTime": object.field(["metadata", "creationTimestamp"]),
                 "reason": reason, "message": message,
             }]})
         };

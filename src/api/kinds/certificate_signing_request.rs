@@ -6,10 +6,11 @@ use super::{FieldError, Strategy, Subresource, metadata};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_mesh::identity::{CertificateRequest, certificates};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{FieldsMut, list, text};
 use coracle_object::names;
 use coracle_schema::openapi::KEY_USAGES;
 use serde_json::{Value, json};
+use std::collections::HashSet;
 
 pub const APPROVED: &str = "Approved";
 pub const DENIED: &str = "Denied";
@@ -61,12 +62,12 @@ impl Strategy for CertificateSigningRequest {
     /// The approval subresource can only change conditions, not the certificate.
     fn prepare_subresource_update(&self, _: Subresource, old: &Value, object: &mut Value) {
         keep_all_but_status(old, object);
-        let conditions = object["status"]["conditions"].take();
+        let conditions = object.field_mut(["status", "conditions"]).take();
         set_or_remove(object, "status", old["status"].clone());
         if object["status"].is_null() {
             set_or_remove(object, "status", json!({}));
         }
-        set_or_remove(&mut object["status"], "conditions", conditions);
+        set_or_remove(object.field_mut("status"), "conditions", conditions);
     }
 
     fn validate(&self, object: &Value) -> Vec<FieldError> {
@@ -84,13 +85,14 @@ impl Strategy for CertificateSigningRequest {
                 "usages must be provided",
             ));
         }
+        let mut seen = HashSet::new();
         for (n, usage) in usages.iter().enumerate() {
             let (at, text) = (
                 format!("spec.usages[{n}]"),
                 usage.as_str().unwrap_or_default(),
             );
             errors.check_supported(&at, text, KEY_USAGES);
-            if usages[..n].contains(usage) {
+            if !seen.insert(usage) {
                 errors.push(FieldError::duplicate(at, usage));
             }
         }
@@ -177,6 +179,7 @@ pub fn check_signer(signer: &str, at: &str, errors: &mut Errors) {
 
 fn check_conditions(object: &Value, errors: &mut Errors) {
     let all = list(object, "/status/conditions");
+    let mut seen = HashSet::new();
     for (n, one) in all.iter().enumerate() {
         let at = |field: &str| format!("status.conditions[{n}].{field}");
         let (kind, status) = (text(one, "/type"), text(one, "/status"));
@@ -194,17 +197,17 @@ fn check_conditions(object: &Value, errors: &mut Errors) {
         } else {
             errors.check_supported(at("status"), status, supported);
         }
-        let before = || all[..n].iter().map(|one| text(one, "/type"));
+
         let opposite = match kind {
             APPROVED => DENIED,
             DENIED => APPROVED,
             _ => "",
         };
-        if !opposite.is_empty() && before().any(|kind| kind == opposite) {
+        if !opposite.is_empty() && seen.contains(opposite) {
             let why = "Approved and Denied conditions are mutually exclusive";
             errors.push(FieldError::invalid(at("type"), &one["type"], why));
         }
-        if before().any(|existing| existing == kind) {
+        if !seen.insert(kind) {
             errors.push(FieldError::duplicate(at("type"), &one["type"]));
         }
     }

@@ -100,12 +100,14 @@ fn check_bundle(bundle: &str, errors: &mut Errors) {
     }
     for (n, block) in blocks.iter().enumerate() {
         let same = |other: &&Block<'_>| other.der == block.der;
-        if blocks[..n].iter().any(|other| same(&other)) {
+        if blocks.iter().take(n).any(|other| same(&other)) {
             continue;
         }
-        let all: Vec<String> = (n..blocks.len())
-            .filter(|other| blocks[*other].der == block.der)
-            .map(|other| other.to_string())
+        let all: Vec<String> = blocks
+            .iter()
+            .enumerate()
+            .filter(|(_, other)| same(other))
+            .map(|(index, _)| index.to_string())
             .collect();
         if all.len() > 1 {
             invalid(&format!(

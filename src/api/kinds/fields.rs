@@ -1,5 +1,6 @@
 //! Helpers for strategies: which fields an update of the object or of its `status` may change, and defaults.
 
+use coracle_object::json_fields::Fields;
 use serde_json::Value;
 
 /// Sets `object[field]`, or removes it if `value` is null.
@@ -30,7 +31,7 @@ pub fn keep_all_but_status(old: &Value, object: &mut Value) {
 /// For kinds whose status updates cannot change this field of the metadata.
 pub fn keep_metadata(old: &Value, object: &mut Value, field: &str) {
     if let Some(metadata) = object.get_mut("metadata") {
-        set_or_remove(metadata, field, old["metadata"][field].clone());
+        set_or_remove(metadata, field, old.field(["metadata", field]).clone());
     }
 }
 

@@ -8,6 +8,7 @@ use crate::flow_control::defaults::{EXEMPT, mandatory_spec};
 use coracle_object::json_fields::{boolean, integer, list, text};
 use coracle_object::names;
 use serde_json::Value;
+use std::collections::HashSet;
 
 const PRECEDENCE_DEFAULT: i64 = 1000;
 const PRECEDENCE_MAX: i64 = 10000;
@@ -103,9 +104,10 @@ impl Strategy for FlowSchema {
 pub fn check_conditions(object: &Value, without_type: &str) -> Vec<FieldError> {
     let mut errors = Vec::new();
     let all = list(object, "/status/conditions");
+    let mut seen = HashSet::new();
     for (n, one) in all.iter().enumerate() {
         let at = format!("status.conditions[{n}].type");
-        if all[..n].iter().any(|other| other["type"] == one["type"]) {
+        if !seen.insert(&one["type"]) {
             errors.push(FieldError::duplicate(&at, &one["type"]));
         }
         if text(one, "/type").is_empty() {

@@ -5,7 +5,7 @@ use super::errors::{Errors, IMMUTABLE};
 use super::fields::{keep_all_but_status, keep_status, set_or_remove};
 use super::pod::check_port_name;
 use super::{FieldError, Strategy, Subresource, load_balancer, metadata};
-use coracle_object::json_fields::{list, map, present, text};
+use coracle_object::json_fields::{Fields, list, map, present, text};
 use coracle_object::names;
 use serde_json::{Value, json};
 use std::net::IpAddr;
@@ -194,7 +194,10 @@ fn validate_backend(backend: &Value, at: &str, errors: &mut Errors) {
                     errors.check_rule(format!("{at}.service.name"), name, names::check_label);
                 }
             }
-            let (name, number) = (text(service, "/port/name"), &service["port"]["number"]);
+            let (name, number) = (
+                text(service, "/port/name"),
+                service.field(["port", "number"]),
+            );
             match (name.is_empty(), number.as_i64().unwrap_or_default() != 0) {
                 (false, true) => errors.push(invalid("cannot set both port name & port number")),
                 (false, false) => {
@@ -253,7 +256,7 @@ impl Strategy for IngressClass {
             }
             errors.check_rule("spec.controller", controller, check_domain_prefixed);
         }
-        let parameters = &object["spec"]["parameters"];
+        let parameters = object.field(["spec", "parameters"]);
         if !parameters.is_null() {
             let at = "spec.parameters";
             validate_reference(parameters, at, &mut errors);
@@ -278,8 +281,8 @@ impl Strategy for IngressClass {
 
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {
         let mut errors = metadata::validate_update(old, object);
-        let controller = &object["spec"]["controller"];
-        if old["spec"]["controller"] != *controller {
+        let controller = object.field(["spec", "controller"]);
+        if *old.field(["spec", "controller"]) != *controller {
             errors.push(FieldError::invalid(
                 "spec.controller",
                 controller,

@@ -3,7 +3,7 @@
 
 use super::errors::{Errors, IMMUTABLE};
 use super::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, text};
 use coracle_object::names;
 use serde_json::Value;
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ impl Strategy for IpAddress {
         let mut errors = Errors {
             list: metadata::validate(object, check_address),
         };
-        let (at, parent) = ("spec.parentRef", &object["spec"]["parentRef"]);
+        let (at, parent) = ("spec.parentRef", object.field(["spec", "parentRef"]));
         if parent.is_null() {
             errors.push(FieldError::required(at, ""));
             return errors.list;
@@ -40,8 +40,8 @@ impl Strategy for IpAddress {
 
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {
         let mut errors = metadata::validate_update(old, object);
-        let parent = &object["spec"]["parentRef"];
-        if old["spec"]["parentRef"] != *parent {
+        let parent = object.field(["spec", "parentRef"]);
+        if *old.field(["spec", "parentRef"]) != *parent {
             errors.push(FieldError::invalid("spec.parentRef", parent, IMMUTABLE));
         }
         errors

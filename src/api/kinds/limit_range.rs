@@ -4,7 +4,7 @@
 use super::errors::Errors;
 use super::fields::set_default;
 use super::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{FieldsMut, list, map, text};
 use coracle_object::names;
 use coracle_object::quantity::Quantity;
 use serde_json::{Value, json};
@@ -74,7 +74,7 @@ fn apply_defaults(limit: &mut Value) {
         }
         set_default(limit, to, json!({}));
         for (name, amount) in amounts {
-            set_default(&mut limit[to], &name, amount);
+            set_default(limit.field_mut(to), &name, amount);
         }
     }
 }

@@ -6,6 +6,7 @@ use coracle_cel::admission::{Compiler, Declarations, Output};
 use coracle_object::json_fields::text;
 use coracle_object::names;
 use serde_json::Value;
+use std::collections::HashSet;
 
 const CONDITIONS_MAX: usize = 64;
 
@@ -15,6 +16,7 @@ pub fn validate(conditions: &[Value], declarations: Declarations, at: &str, erro
         errors.push(FieldError::too_many(at, conditions.len(), CONDITIONS_MAX));
     }
     let compiler = Compiler::default();
+    let mut seen = HashSet::new();
     for (index, condition) in conditions.iter().enumerate() {
         let expression = text(condition, "/expression").trim();
         let expression_at = format!("{at}[{index}].expression");
@@ -34,10 +36,7 @@ pub fn validate(conditions: &[Value], declarations: Declarations, at: &str, erro
             continue;
         }
         errors.check_rule(&name_at, name, names::check_qualified);
-        if conditions[..index]
-            .iter()
-            .any(|other| other["name"] == name)
-        {
+        if !seen.insert(name) {
             errors.push(FieldError::duplicate(name_at, &name.into()));
         }
     }

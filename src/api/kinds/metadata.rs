@@ -2,7 +2,7 @@
 
 use super::FieldError;
 use super::errors::{Errors, IMMUTABLE};
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{Fields, list, map, text};
 use coracle_object::names;
 use serde_json::Value;
 
@@ -72,7 +72,7 @@ pub fn validate(object: &Value, name_rule: fn(&str) -> Result<(), String>) -> Ve
     if controllers > 1 {
         errors.push(FieldError::invalid(
             "metadata.ownerReferences",
-            &object["metadata"]["ownerReferences"],
+            object.field(["metadata", "ownerReferences"]),
             "Only one reference can have Controller set to true",
         ));
     }
@@ -84,14 +84,17 @@ pub fn validate_update(old: &Value, object: &Value) -> Vec<FieldError> {
     ["name", "namespace", "uid", "creationTimestamp"]
         .into_iter()
         .filter(|part| {
-            let (before, after) = (&old["metadata"][*part], &object["metadata"][*part]);
+            let (before, after) = (
+                old.field(["metadata", *part]),
+                object.field(["metadata", *part]),
+            );
             // A field that is absent in an update is unchanged; the registry fills it in.
             !after.is_null() && before != after
         })
         .map(|part| {
             FieldError::invalid(
                 format!("metadata.{part}"),
-                &object["metadata"][part],
+                object.field(["metadata", part]),
                 IMMUTABLE,
             )
         })

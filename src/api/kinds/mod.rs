@@ -67,6 +67,7 @@ pub use scale::{KIND as SCALE, from_workload as scale_of, set_replicas};
 use super::custom_kinds::CustomVersion;
 use super::status::ApiResult;
 use super::{decode_stored, managed_fields};
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::selector::SelectableField;
 pub use coracle_schema::FieldError;
 use coracle_schema::field_error as errors;
@@ -257,8 +258,10 @@ impl Kind {
     pub fn check(&self, object: &mut Value) -> Problems {
         if let Some(custom) = self.strategy.custom() {
             let problems = custom.with(|version| {
-                let problems = version.prune(object);
-                version.default(object);
+                let mut problems = version.prune(object);
+                if let Some(problem) = version.default(object) {
+                    problems.wrong_type.get_or_insert((String::new(), problem));
+                }
                 problems
             });
             return problems.unwrap_or_default();
@@ -274,13 +277,15 @@ impl Kind {
         if self.strategy.custom().is_some() {
             return Ok(self.from_stored(object));
         }
-        let owners = object["metadata"][managed_fields::STORED].take();
-        if let Some(metadata) = object["metadata"].as_object_mut() {
+        let owners = object
+            .field_mut(["metadata", managed_fields::STORED])
+            .take();
+        if let Some(metadata) = object.field_mut("metadata").as_object_mut() {
             metadata.shift_remove(managed_fields::STORED);
         }
         self.check(&mut object);
         if owners.is_string() {
-            object["metadata"][managed_fields::STORED] = owners;
+            object.set(["metadata", managed_fields::STORED], owners);
         }
         Ok(object)
     }

@@ -2,7 +2,7 @@
 
 use super::fields::{keep_all_but_status, keep_status, set_default, set_or_remove};
 use super::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{FieldsMut, list, map, text};
 use coracle_object::{names, vni};
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ impl Strategy for Namespace {
         if let Some(metadata) = object.get_mut("metadata").filter(|_| !name.is_empty()) {
             set_default(metadata, "labels", json!({}));
             set_or_remove(
-                &mut metadata["labels"],
+                metadata.field_mut("labels"),
                 "kubernetes.io/metadata.name",
                 name.into(),
             );
@@ -28,7 +28,7 @@ impl Strategy for Namespace {
         if !finalizers.contains(&Value::from("kubernetes")) {
             finalizers.push("kubernetes".into());
         }
-        set_or_remove(&mut object["spec"], "finalizers", finalizers.into());
+        set_or_remove(object.field_mut("spec"), "finalizers", finalizers.into());
         set_or_remove(object, "status", json!({"phase": "Active"}));
     }
 

@@ -5,7 +5,7 @@ use super::errors::Errors;
 use super::fields::set_default;
 use super::pod::check_port_name;
 use super::{FieldError, Strategy, metadata, selector};
-use coracle_object::json_fields::{list, present, text};
+use coracle_object::json_fields::{FieldsMut, list, present, text};
 use coracle_object::names;
 use serde_json::{Value, json};
 use std::net::IpAddr;
@@ -29,11 +29,14 @@ impl Strategy for NetworkPolicy {
         set_default(spec, "podSelector", json!({}));
         if list(spec, "/policyTypes").is_empty() {
             let both = !list(spec, "/egress").is_empty();
-            spec["policyTypes"] = if both {
-                json!(["Ingress", "Egress"])
-            } else {
-                json!(["Ingress"])
-            };
+            spec.set(
+                "policyTypes",
+                if both {
+                    json!(["Ingress", "Egress"])
+                } else {
+                    json!(["Ingress"])
+                },
+            );
         }
     }
 

@@ -3,7 +3,7 @@
 use super::errors::Errors;
 use super::fields::{keep_all_but_status, keep_status, set_default};
 use super::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{Fields, list, map, text};
 use coracle_object::names;
 use coracle_object::quantity::Quantity;
 use serde_json::{Value, json};
@@ -59,13 +59,13 @@ impl Strategy for Node {
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {
         let mut errors = metadata::validate_update(old, object);
         for field in ["podCIDR", "podCIDRs", "providerID"] {
-            let before = &old["spec"][field];
+            let before = old.field(["spec", field]);
             let is_set = match before {
                 Value::String(text) => !text.is_empty(),
                 Value::Array(items) => !items.is_empty(),
                 _ => false,
             };
-            if is_set && *before != object["spec"][field] {
+            if is_set && *before != *object.field(["spec", field]) {
                 errors.push(FieldError::forbidden(
                     format!("spec.{field}"),
                     "node updates may not change this field once it is set",

@@ -5,7 +5,7 @@ use super::fields::{
     keep_all_but_status, keep_status, set_default, set_default_text, set_or_remove,
 };
 use super::{FieldError, Strategy, csi, deprecated_labels, metadata};
-use coracle_object::json_fields::{list, map, present, text};
+use coracle_object::json_fields::{FieldsMut, list, map, present, text};
 use coracle_object::names;
 use coracle_object::quantity::Quantity;
 use coracle_object::storage::VOLUME_FINALIZER;
@@ -39,7 +39,7 @@ impl Strategy for PersistentVolume {
             set_default_text(spec, "persistentVolumeReclaimPolicy", "Retain");
             set_default(spec, "volumeMode", "Filesystem");
             if present(spec, "/hostPath") {
-                set_default(&mut spec["hostPath"], "type", "");
+                set_default(spec.field_mut("hostPath"), "type", "");
             }
         }
     }

@@ -7,7 +7,7 @@ use super::persistent_volume::{
     validate_size,
 };
 use super::{FieldError, Strategy, common_warnings, metadata};
-use coracle_object::json_fields::{map, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, map, present, text};
 use coracle_object::names;
 use coracle_object::quantity::Quantity;
 use coracle_object::selector::LabelSelector;
@@ -63,8 +63,10 @@ impl Strategy for PersistentVolumeClaim {
         }
         let is_bound = text(old, "/status/phase") == "Bound";
         if is_bound && present(&allowed, STORAGE_REQUEST) {
-            allowed["resources"]["requests"]["storage"] =
-                before["resources"]["requests"]["storage"].clone();
+            allowed.set(
+                ["resources", "requests", "storage"],
+                before.field(["resources", "requests", "storage"]).clone(),
+            );
             check_new_size(old, object, &mut errors);
         }
         if allowed.as_object().map(without_nulls) != before.as_object().map(without_nulls) {
@@ -133,7 +135,7 @@ fn without_nulls(
 /// Validates the spec of a claim or of an ephemeral volume's template.
 pub fn validate_spec(spec: &Value, at: &str, errors: &mut Errors) {
     validate_access_modes(spec, at, errors);
-    let request = &spec["resources"]["requests"]["storage"];
+    let request = spec.field(["resources", "requests", "storage"]);
     let field = format!("{at}.resources[storage]");
     if request.is_null() {
         errors.push(FieldError::required(field, ""));

@@ -6,7 +6,7 @@ use super::fields::{keep_all_but_status, keep_status, set_default, set_or_remove
 use super::flow_schema::check_conditions;
 use super::{FieldError, Strategy, Subresource, metadata};
 use crate::flow_control::defaults::{EXEMPT, mandatory_spec};
-use coracle_object::json_fields::{integer, text};
+use coracle_object::json_fields::{FieldsMut, integer, text};
 use coracle_object::names;
 use serde_json::{Value, json};
 
@@ -23,8 +23,8 @@ impl Strategy for PriorityLevel {
         };
         if text(spec, "/type") == "Exempt" {
             set_default(spec, "exempt", json!({}));
-            set_default(&mut spec["exempt"], "nominalConcurrencyShares", 0);
-            set_default(&mut spec["exempt"], "lendablePercent", 0);
+            set_default(spec.field_mut("exempt"), "nominalConcurrencyShares", 0);
+            set_default(spec.field_mut("exempt"), "lendablePercent", 0);
         }
         let Some(limited) = spec
             .get_mut("limited")
@@ -94,7 +94,7 @@ impl Strategy for PriorityLevel {
         if let Some(mut fixed) = mandatory_spec("PriorityLevelConfiguration", name) {
             let mut why = format!("spec of '{name}' must equal the fixed value");
             if name == EXEMPT {
-                fixed["exempt"] = exempt.clone();
+                fixed.set("exempt", exempt.clone());
                 why = format!(
                     "spec of '{name}' except the 'spec.exempt' field must equal the fixed value"
                 );

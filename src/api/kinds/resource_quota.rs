@@ -4,7 +4,7 @@
 use super::errors::{Errors, IMMUTABLE};
 use super::fields::{keep_all_but_status, keep_status, set_or_remove};
 use super::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{Fields, list, map, text};
 use coracle_object::names;
 use coracle_object::quantity::Quantity;
 use coracle_object::quota;
@@ -73,7 +73,7 @@ impl Strategy for ResourceQuota {
                 .collect()
         };
         if scopes(old) != scopes(object) {
-            let value = &object["spec"]["scopes"];
+            let value = object.field(["spec", "scopes"]);
             errors.push(FieldError::invalid("spec.scopes", value, IMMUTABLE));
         }
         errors

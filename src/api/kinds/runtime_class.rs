@@ -3,7 +3,7 @@
 
 use super::errors::{Errors, IMMUTABLE};
 use super::{FieldError, Strategy, deprecated_labels, metadata, pod};
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{Fields, list, map, text};
 use coracle_object::names;
 use serde_json::Value;
 
@@ -15,7 +15,11 @@ impl Strategy for RuntimeClass {
             list: metadata::validate(object, names::check_subdomain),
         };
         errors.check_rule("handler", text(object, "/handler"), names::check_label);
-        pod::validate_overhead(&object["overhead"]["podFixed"], "overhead", &mut errors);
+        pod::validate_overhead(
+            object.field(["overhead", "podFixed"]),
+            "overhead",
+            &mut errors,
+        );
         let scheduling = &object["scheduling"];
         for (key, value) in map(scheduling, "/nodeSelector") {
             let at = "scheduling.nodeSelector";

@@ -6,7 +6,7 @@ use super::review::Review;
 use super::{FieldError, Kind, Subresource, metadata};
 use crate::table;
 use coracle_custom_resources::{FieldPath, ScalePaths};
-use coracle_object::json_fields::integer;
+use coracle_object::json_fields::{Fields, FieldsMut, integer};
 use coracle_object::names;
 use coracle_object::selector::written;
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ pub fn from_workload(kind: &Kind, workload: &Value) -> Value {
         return from_custom(&paths, workload);
     }
     // A ReplicationController's selector is a plain map.
-    let selector = &workload["spec"]["selector"];
+    let selector = workload.field(["spec", "selector"]);
     let selector = if workload["kind"] == "ReplicationController" {
         written(&json!({"matchLabels": selector}))
     } else {
@@ -67,12 +67,12 @@ fn scale(workload: &Value, replicas: i64, observed: i64, selector: &str) -> Valu
         "creationTimestamp",
     ] {
         if let Some(value) = workload["metadata"].get(field) {
-            metadata[field] = value.clone();
+            metadata.set(field, value.clone());
         }
     }
     let mut status = json!({"replicas": observed});
     if !selector.is_empty() {
-        status["selector"] = selector.into();
+        status.set("selector", selector);
     }
     // Zero is omitted, as in Go.
     let spec = match replicas {
@@ -91,7 +91,7 @@ fn validate(scale: &Value) -> Vec<FieldError> {
     };
     // An absent number is zero, as in Go.
     if integer(scale, "/spec/replicas") < 0 {
-        let replicas = &scale["spec"]["replicas"];
+        let replicas = scale.field(["spec", "replicas"]);
         errors.check_range("spec.replicas", replicas, 0..=i64::MAX);
     }
     errors.list

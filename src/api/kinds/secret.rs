@@ -6,7 +6,7 @@ use super::fields::{set_default, set_default_text, set_or_remove};
 use super::{FieldError, Strategy, metadata};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_object::names;
 use serde_json::{Map, Value, json};
 
@@ -37,7 +37,7 @@ impl Strategy for Secret {
         set_default(object, "data", json!({}));
         for (key, value) in plain {
             set_or_remove(
-                &mut object["data"],
+                object.field_mut("data"),
                 &key,
                 STANDARD.encode(value.as_str().unwrap_or_default()).into(),
             );
@@ -56,7 +56,7 @@ impl Strategy for Secret {
             .find(|(kind, _)| *kind == text(object, "/type"));
         for key in required.map_or(&[][..], |(_, keys)| keys) {
             let field = format!("data[{key}]");
-            let Some(value) = object["data"][*key].as_str() else {
+            let Some(value) = object.field(["data", *key]).as_str() else {
                 errors.push(FieldError::required(field, ""));
                 continue;
             };
@@ -72,7 +72,8 @@ impl Strategy for Secret {
             }
         }
         if text(object, "/type") == ACCOUNT_TOKEN
-            && object["metadata"]["annotations"][ACCOUNT_NAME]
+            && object
+                .field(["metadata", "annotations", ACCOUNT_NAME])
                 .as_str()
                 .is_none_or(str::is_empty)
         {

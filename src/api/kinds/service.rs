@@ -8,7 +8,7 @@ use super::fields::{
 };
 use super::pod::check_port_name;
 use super::{FieldError, Strategy, Subresource, common_warnings, load_balancer, metadata};
-use coracle_object::json_fields::{list, map, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, map, present, text};
 use coracle_object::names;
 use ipnet::IpNet;
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ fn default_families(spec: &mut Value) {
 impl Strategy for Service {
     fn default(&self, object: &mut Value) {
         set_default(object, "spec", json!({}));
-        let spec = &mut object["spec"];
+        let spec = object.field_mut("spec");
         set_default_text(spec, "type", "ClusterIP");
         set_default_text(spec, "sessionAffinity", "None");
         let kind = text(spec, "/type").to_owned();
@@ -166,7 +166,7 @@ impl Strategy for Service {
         {
             errors.push(FieldError::invalid(
                 "spec.clusterIPs[0]",
-                &object["spec"]["clusterIP"],
+                object.field(["spec", "clusterIP"]),
                 IMMUTABLE,
             ));
         }

@@ -4,7 +4,7 @@
 use super::errors::{Errors, IMMUTABLE};
 use super::fields::{keep_all_but_status, keep_status, set_or_remove};
 use super::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_object::names;
 use ipnet::IpNet;
 use serde_json::{Value, json};
@@ -30,7 +30,11 @@ impl Strategy for ServiceCidr {
         if !finalizers.iter().any(|one| one == FINALIZER) {
             finalizers.push(FINALIZER.into());
         }
-        set_or_remove(&mut object["metadata"], "finalizers", finalizers.into());
+        set_or_remove(
+            object.field_mut("metadata"),
+            "finalizers",
+            finalizers.into(),
+        );
     }
 
     fn prepare_update(&self, old: &Value, object: &mut Value) {
@@ -57,7 +61,11 @@ impl Strategy for ServiceCidr {
                     && one.addr().is_ipv4() == other.addr().is_ipv4()
                 {
                     let detail = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
-                    errors.push(FieldError::invalid(at, &object["spec"]["cidrs"], detail));
+                    errors.push(FieldError::invalid(
+                        at,
+                        object.field(["spec", "cidrs"]),
+                        detail,
+                    ));
                 }
             }
             _ => {
@@ -73,7 +81,7 @@ impl Strategy for ServiceCidr {
         let mut errors = metadata::validate_update(old, object);
         let [before, after] = [old, object].map(|one| list(one, "/spec/cidrs"));
         if before.len() != after.len() && (before.len(), after.len()) != (1, 2) {
-            let value = &object["spec"]["cidrs"];
+            let value = object.field(["spec", "cidrs"]);
             errors.push(FieldError::invalid("spec.cidrs", value, IMMUTABLE));
             return errors;
         }

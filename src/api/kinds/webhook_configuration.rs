@@ -7,6 +7,7 @@ use coracle_cel::admission::Declarations;
 use coracle_object::json_fields::{list, text};
 use coracle_object::names;
 use serde_json::{Value, json};
+use std::collections::HashSet;
 
 /// Upstream's default for `timeoutSeconds`, and its limits.
 const TIMEOUT_SECONDS: u64 = 10;
@@ -46,12 +47,13 @@ impl Strategy for WebhookConfiguration {
             list: metadata::validate(object, names::check_subdomain),
         };
         let webhooks = list(object, "/webhooks");
+        let mut seen = HashSet::new();
         for (index, webhook) in webhooks.iter().enumerate() {
             let at = format!("webhooks[{index}]");
             validate_webhook(webhook, &at, &mut errors);
             let name = &webhook["name"];
-            let mut earlier = webhooks[..index].iter();
-            if name != "" && earlier.any(|other| other["name"] == *name) {
+
+            if name != "" && !seen.insert(name) {
                 errors.push(FieldError::duplicate(format!("{at}.name"), name));
             }
         }

@@ -3,6 +3,7 @@
 use super::group_version;
 use crate::discovery::{foreign_group_version, subresource};
 use crate::kinds::{Kind, Subresource};
+use coracle_object::json_fields::FieldsMut;
 use coracle_schema::openapi::{Definitions, META, Version, group_version_kind};
 use http::StatusCode;
 use serde_json::{Map, Value, json};
@@ -148,7 +149,7 @@ pub fn of(kind: &Kind, definitions: &mut Definitions) -> Vec<(String, Value)> {
     }
     let collection_verbs = ["list", "create", "deletecollection"];
     let object_verbs = ["get", "update", "patch", "delete"];
-    let outer_parameters = &parameters[..parameters.len() - 1];
+    let outer_parameters = parameters.split_last().map_or(&[][..], |(_, outer)| outer);
     add(collection, path(&collection_verbs, outer_parameters));
     add(object.clone(), path(&object_verbs, parameters));
     for &part in kind.subresources {
@@ -233,14 +234,16 @@ impl Path<'_> {
             .collect();
         let request_types = match verb.name {
             // The last one is the strategic merge patch, which needs a built-in type.
-            "patch" if self.resource.strategy.custom().is_some() => &PATCH_TYPES[..3],
+            "patch" if self.resource.strategy.custom().is_some() => PATCH_TYPES
+                .split_last()
+                .map_or(PATCH_TYPES, |(_, others)| others),
             "patch" => PATCH_TYPES,
             _ => &["*/*"],
         };
         if version == Version::V2 {
-            operation["consumes"] = json!(request_types);
-            operation["produces"] = json!(RESPONSE_TYPES);
-            operation["schemes"] = json!(["https"]);
+            operation.set("consumes", json!(request_types));
+            operation.set("produces", json!(RESPONSE_TYPES));
+            operation.set("schemes", json!(["https"]));
         }
         if let Some(schema) = request {
             let required = !verb.name.starts_with("delete");
@@ -250,11 +253,14 @@ impl Path<'_> {
                 ),
                 Version::V3 => {
                     let content = content(request_types, &schema);
-                    operation["requestBody"] = json!({"content": content, "required": required});
+                    operation.set(
+                        "requestBody",
+                        json!({"content": content, "required": required}),
+                    );
                 }
             }
         }
-        operation["parameters"] = parameters.into();
+        operation.set("parameters", parameters);
         operation
     }
 
@@ -286,8 +292,8 @@ fn responses(version: Version, codes: &[StatusCode], schema: &Value) -> Map<Stri
     let responses = codes.iter().map(|code| {
         let mut response = json!({"description": code.canonical_reason()});
         match version {
-            Version::V2 => response["schema"] = schema.clone(),
-            Version::V3 => response["content"] = content(RESPONSE_TYPES, schema).into(),
+            Version::V2 => response.set("schema", schema.clone()),
+            Version::V3 => response.set("content", content(RESPONSE_TYPES, schema)),
         }
         (code.as_str().to_owned(), response)
     });
@@ -318,11 +324,11 @@ fn parameter(version: Version, name: &str, place: &str) -> Value {
     };
     let mut parameter = json!({"name": name, "in": place});
     if place == "path" {
-        parameter["required"] = true.into();
+        parameter.set("required", true);
     }
     match version {
-        Version::V2 => parameter["type"] = kind.into(),
-        Version::V3 => parameter["schema"] = json!({"type": kind}),
+        Version::V2 => parameter.set("type", kind),
+        Version::V3 => parameter.set("schema", json!({"type": kind})),
     }
     parameter
 }

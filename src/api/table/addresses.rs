@@ -2,7 +2,7 @@
 
 use super::Column;
 use super::columns::{AGE, NAME, column};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, list, text};
 use serde_json::Value;
 
 pub const IP_ADDRESS: &[Column] = &[
@@ -12,7 +12,7 @@ pub const IP_ADDRESS: &[Column] = &[
         "string",
         0,
         "Object that the address belongs to.",
-        |address, _| parent(&address["spec"]["parentRef"]).into(),
+        |address, _| parent(address.field(["spec", "parentRef"])).into(),
     ),
 ];
 

@@ -2,7 +2,7 @@
 
 use super::Column;
 use super::columns::{AGE, NAME, column};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, list, text};
 use coracle_object::selector::written;
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ const PARAM_KIND: Column = column(
     0,
     "Kind of the objects that configure the policy.",
     |policy, _| {
-        let kind = &policy["spec"]["paramKind"];
+        let kind = policy.field(["spec", "paramKind"]);
         if kind.is_null() {
             return "<unset>".into();
         }
@@ -60,7 +60,7 @@ pub const ADMISSION_POLICY_BINDING: &[Column] = &[
         "string",
         0,
         "Objects that configure the policy.",
-        |binding, _| param_ref(&binding["spec"]["paramRef"]),
+        |binding, _| param_ref(binding.field(["spec", "paramRef"])),
     ),
     AGE,
 ];

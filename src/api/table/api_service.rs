@@ -2,7 +2,7 @@
 
 use super::Column;
 use super::columns::{AGE, NAME, column};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, list, text};
 
 pub const API_SERVICE: &[Column] = &[
     NAME,
@@ -12,7 +12,7 @@ pub const API_SERVICE: &[Column] = &[
         0,
         "The Service that serves this group version.",
         |object, _| {
-            let service = &object["spec"]["service"];
+            let service = object.field(["spec", "service"]);
             if service.is_null() {
                 return "Local".into();
             }

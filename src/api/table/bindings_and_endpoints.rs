@@ -39,7 +39,7 @@ fn first_items(all: &[String], none: &str) -> Value {
     if all.is_empty() {
         return none.into();
     }
-    let joined = all[..all.len().min(SHOWN_MAX)].join(",");
+    let joined = all.get(..SHOWN_MAX).unwrap_or(all).join(",");
     match all.len().checked_sub(SHOWN_MAX) {
         None | Some(0) => joined.into(),
         Some(more) => format!("{joined} + {more} more...").into(),

@@ -2,7 +2,7 @@
 
 use super::Column;
 use super::{bindings_and_endpoints, cells, pod};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, text};
 use coracle_object::time::human_duration;
 use serde_json::Value;
 
@@ -74,7 +74,7 @@ pub const CERTIFICATE_SIGNING_REQUEST: &[Column] = &[
         "string",
         0,
         "Requested validity of the certificate.",
-        |request, _| match request["spec"]["expirationSeconds"].as_i64() {
+        |request, _| match request.field(["spec", "expirationSeconds"]).as_i64() {
             Some(seconds) => human_duration(seconds).into(),
             None => "<none>".into(),
         },

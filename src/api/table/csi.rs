@@ -2,7 +2,7 @@
 
 use super::Column;
 use super::columns::{AGE, NAME, column};
-use coracle_object::json_fields::{boolean, list, present, text};
+use coracle_object::json_fields::{Fields, boolean, list, present, text};
 use serde_json::Value;
 
 pub const CSI_DRIVER: &[Column] = &[
@@ -12,7 +12,7 @@ pub const CSI_DRIVER: &[Column] = &[
         "boolean",
         0,
         "Whether volumes must be attached to a node before they are mounted.",
-        |driver, _| (driver["spec"]["attachRequired"] != false).into(),
+        |driver, _| (*driver.field(["spec", "attachRequired"]) != false).into(),
     ),
     column(
         "PodInfoOnMount",

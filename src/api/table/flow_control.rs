@@ -2,7 +2,7 @@
 
 use super::Column;
 use super::columns::{AGE, NAME, column};
-use coracle_object::json_fields::{integer, list, text};
+use coracle_object::json_fields::{Fields, integer, list, text};
 use serde_json::Value;
 
 pub const FLOW_SCHEMA: &[Column] = &[
@@ -59,7 +59,7 @@ pub const PRIORITY_LEVEL: &[Column] = &[
         "string",
         0,
         "Share of the server's seats.",
-        |level, _| number(&level["spec"]["limited"]["nominalConcurrencyShares"]),
+        |level, _| number(level.field(["spec", "limited", "nominalConcurrencyShares"])),
     ),
     column("Queues", "string", 0, "Number of queues.", |level, _| {
         number(&queuing(level)["queues"])
@@ -82,7 +82,7 @@ pub const PRIORITY_LEVEL: &[Column] = &[
 ];
 
 fn queuing(level: &Value) -> &Value {
-    &level["spec"]["limited"]["limitResponse"]["queuing"]
+    level.field(["spec", "limited", "limitResponse", "queuing"])
 }
 
 fn number(value: &Value) -> Value {

@@ -40,6 +40,7 @@ pub use workloads::{
 };
 
 use coracle_custom_resources::Version;
+use coracle_object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 
 /// A table column.
@@ -113,6 +114,22 @@ pub fn table(
     })
 }
 
+/// The text in the cells of a table of custom objects. Each column may show a whole object.
+const CUSTOM_TEXT_BYTES_MAX: usize = 8 << 20;
+/// What a cell shows after that.
+const SHORT_CELL_BYTES: usize = 64;
+
+fn shortened(cell: Value, bytes_left: &mut usize) -> Value {
+    let Some(text) = cell.as_str() else {
+        return cell;
+    };
+    *bytes_left = bytes_left.saturating_sub(text.len());
+    if *bytes_left > 0 || text.len() <= SHORT_CELL_BYTES {
+        return cell;
+    }
+    format!("{text:.SHORT_CELL_BYTES$}…").into()
+}
+
 /// The same for objects of a custom kind.
 pub fn custom(
     version: &Version,
@@ -121,9 +138,11 @@ pub fn custom(
     headers: bool,
     now: i64,
 ) -> Value {
-    let mut table = table(&DEFAULT[..1], objects, Value::Null, include, headers, now);
+    let name = DEFAULT.get(..1).unwrap_or(DEFAULT);
+    let mut bytes_left = CUSTOM_TEXT_BYTES_MAX;
+    let mut table = table(name, objects, Value::Null, include, headers, now);
     for column in &version.columns {
-        if headers && let Some(definitions) = table["columnDefinitions"].as_array_mut() {
+        if headers && let Some(definitions) = table.field_mut("columnDefinitions").as_array_mut() {
             definitions.push(json!({
                 "name": column.name,
                 "type": column.value_type,
@@ -132,10 +151,10 @@ pub fn custom(
                 "priority": column.priority,
             }));
         }
-        let rows = table["rows"].as_array_mut().into_iter().flatten();
+        let rows = table.field_mut("rows").as_array_mut().into_iter().flatten();
         for (row, object) in rows.zip(objects) {
-            if let Some(cells) = row["cells"].as_array_mut() {
-                cells.push(column.cell(object, now));
+            if let Some(cells) = row.field_mut("cells").as_array_mut() {
+                cells.push(shortened(column.cell(object, now), &mut bytes_left));
             }
         }
     }
@@ -172,5 +191,13 @@ mod tests {
         );
         assert!(metadata["rows"][0]["object"].get("data").is_none());
         assert!(with(IncludeObject::None, true)["rows"][0]["object"].is_null());
+    }
+
+    #[test]
+    fn cells_are_shortened_when_a_table_has_too_much_text() {
+        let (long, mut bytes_left) = (json!("é".repeat(100)), 300);
+        assert_eq!(shortened(long.clone(), &mut bytes_left), long);
+        assert_eq!(shortened(long, &mut bytes_left), "é".repeat(64) + "…");
+        assert_eq!(shortened(json!("a"), &mut bytes_left), "a");
     }
 }

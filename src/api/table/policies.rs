@@ -4,7 +4,7 @@
 use super::Column;
 use super::columns::{AGE, NAME, column};
 use coracle_object::formatted_quantity::FormattedQuantity;
-use coracle_object::json_fields::{boolean, integer, list, map, present, text};
+use coracle_object::json_fields::{Fields, boolean, integer, list, map, present, text};
 use coracle_object::selector::written;
 use serde_json::Value;
 
@@ -15,14 +15,14 @@ pub const POD_DISRUPTION_BUDGET: &[Column] = &[
         "string",
         0,
         "Minimum number of pods that must stay available.",
-        |budget, _| count_or_percent(&budget["spec"]["minAvailable"]),
+        |budget, _| count_or_percent(budget.field(["spec", "minAvailable"])),
     ),
     column(
         "Max Unavailable",
         "string",
         0,
         "Maximum number of pods that may be unavailable.",
-        |budget, _| count_or_percent(&budget["spec"]["maxUnavailable"]),
+        |budget, _| count_or_percent(budget.field(["spec", "maxUnavailable"])),
     ),
     column(
         "Allowed Disruptions",
@@ -111,7 +111,7 @@ pub const NETWORK_POLICY: &[Column] = &[
         "string",
         0,
         "Labels of the pods that the policy applies to.",
-        |policy, _| selector(&policy["spec"]["podSelector"]).into(),
+        |policy, _| selector(policy.field(["spec", "podSelector"])).into(),
     ),
     AGE,
 ];
@@ -144,7 +144,7 @@ pub const INGRESS_CLASS: &[Column] = &[
 ];
 
 fn parameters(class: &Value, _now: i64) -> Value {
-    let parameters = &class["spec"]["parameters"];
+    let parameters = class.field(["spec", "parameters"]);
     if parameters.is_null() {
         return "<none>".into();
     }
@@ -210,9 +210,12 @@ fn hosts(ingress: &Value, _now: i64) -> Value {
         .collect();
     match all.len() {
         0 => "*".into(),
-        many if many > SHOWN => {
-            format!("{} + {} more...", all[..SHOWN].join(","), many - SHOWN).into()
-        }
+        many if many > SHOWN => format!(
+            "{} + {} more...",
+            all.get(..SHOWN).unwrap_or(&all).join(","),
+            many - SHOWN
+        )
+        .into(),
         _ => all.join(",").into(),
     }
 }
@@ -263,7 +266,7 @@ pub const HORIZONTAL_POD_AUTOSCALER: &[Column] = &[
         0,
         "Workload that is scaled.",
         |hpa, _| {
-            let target = &hpa["spec"]["scaleTargetRef"];
+            let target = hpa.field(["spec", "scaleTargetRef"]);
             format!("{}/{}", text(target, "/kind"), text(target, "/name")).into()
         },
     ),
@@ -314,9 +317,12 @@ fn targets(hpa: &Value, _now: i64) -> Value {
         .collect();
     match all.len() {
         0 => "<none>".into(),
-        many if many > SHOWN => {
-            format!("{} + {} more...", all[..SHOWN].join(", "), many - SHOWN).into()
-        }
+        many if many > SHOWN => format!(
+            "{} + {} more...",
+            all.get(..SHOWN).unwrap_or(&all).join(", "),
+            many - SHOWN
+        )
+        .into(),
         _ => all.join(", ").into(),
     }
 }
@@ -331,7 +337,10 @@ fn target(metric: &Value, status: &Value) -> String {
         "External" => "external",
         _ => return "<unknown type>".into(),
     };
-    let (desired, now) = (&metric[field]["target"], &status[field]["current"]);
+    let (desired, now) = (
+        metric.field([field, "target"]),
+        status.field([field, "current"]),
+    );
     let format_value = |name: &str, value: &Value| match value {
         Value::Null => "<unknown>".to_owned(),
         Value::String(text) => text.clone(),

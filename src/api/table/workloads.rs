@@ -2,7 +2,7 @@
 
 use super::Column;
 use super::columns::{AGE, NAME, column};
-use coracle_object::json_fields::{boolean, integer, list, present, text};
+use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object::selector::written;
 use coracle_object::time;
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ const SELECTOR: Column = column(
     "string",
     1,
     "Label selector of the pods.",
-    |object, _| or_none(written(&object["spec"]["selector"])),
+    |object, _| or_none(written(object.field(["spec", "selector"]))),
 );
 const DESIRED: Column = integer_column("Desired", "Desired number of pods.", |object, _| {
     integer(object, "/spec/replicas").into()
@@ -93,7 +93,11 @@ pub const REPLICATION_CONTROLLER: &[Column] = &[
         "string",
         1,
         "Label selector of the pods.",
-        |object, _| or_none(written(&json!({"matchLabels": object["spec"]["selector"]}))),
+        |object, _| {
+            or_none(written(
+                &json!({"matchLabels": object.field(["spec", "selector"])}),
+            ))
+        },
     ),
 ];
 
@@ -128,7 +132,7 @@ pub const DAEMON_SET: &[Column] = &[
         0,
         "Labels of the nodes that should run a pod.",
         |object, _| {
-            let labels = &object["spec"]["template"]["spec"]["nodeSelector"];
+            let labels = object.field(["spec", "template", "spec", "nodeSelector"]);
             or_none(written(&json!({"matchLabels": labels})))
         },
     ),
@@ -230,7 +234,14 @@ pub const CRON_JOB: &[Column] = &[
         "string",
         1,
         "Label selector of the pods.",
-        |job, _| or_none(written(&job["spec"]["jobTemplate"]["spec"]["selector"])),
+        |job, _| {
+            or_none(written(job.field([
+                "spec",
+                "jobTemplate",
+                "spec",
+                "selector",
+            ])))
+        },
     ),
 ];
 
@@ -256,7 +267,7 @@ pub const POD_TEMPLATE: &[Column] = &[
         0,
         "The labels for the pod template.",
         |object, _| {
-            let labels = &object["template"]["metadata"]["labels"];
+            let labels = object.field(["template", "metadata", "labels"]);
             or_none(written(&json!({"matchLabels": labels})))
         },
     ),

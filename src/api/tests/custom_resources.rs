@@ -171,3 +171,86 @@ async fn an_update_without_changes_migrates_an_object() {
     stop.cancel();
     server.raft.close().await;
 }
+
+/// Stores a definition as an older release might have, without the checks.
+async fn store_unchecked(server: &Server, name: &str, change: impl FnOnce(&mut Value)) {
+    let key = coracle_store::Key(format!("{}{name}.example.com", crate::custom_kinds::PREFIX));
+    let stored = server.api.inner.store.get(&key).unwrap().unwrap();
+    let mut definition = crate::decode_stored(&stored.json).unwrap();
+    change(&mut definition);
+    let put = coracle_store::Op::Put {
+        key,
+        body: crate::encode::encode(&definition).unwrap(),
+        expect: coracle_store::Expect::Revision(stored.revision),
+    };
+    server
+        .api
+        .inner
+        .writer
+        .commit(coracle_store::Txn { ops: vec![put] })
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn a_broken_definition_stops_only_its_own_kind() {
+    let (server, stop) = (server().await, CancellationToken::new());
+    let create = format!("POST {DEFINITIONS}");
+    let plain = [version("v1", true, &json!({}))];
+    let others = [("full", "Full"), ("odd", "Odd")].map(|(plural, kind)| {
+        let mut other = definition(plural, kind, &plain);
+        other["spec"]["names"]["shortNames"].take();
+        other
+    });
+    for definition in others.into_iter().chain([sites()]) {
+        server.request_ok(&create, definition).await;
+    }
+    // The first one has no room for its conditions, and the schema of the second does not compile.
+    store_unchecked(&server, "full", |definition| {
+        let room = coracle_schema::OBJECT_BYTES_MAX - definition.to_string().len() - 100;
+        definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["title"] =
+            "a".repeat(room).into();
+    })
+    .await;
+    store_unchecked(&server, "odd", |definition| {
+        definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["$ref"] = "a".into();
+    })
+    .await;
+    tokio::spawn(crate::custom_kinds::establish(
+        server.api.clone(),
+        stop.clone(),
+    ));
+    wait_for(&server, "sites", "Established", "True").await;
+    let object =
+        |kind| json!({"apiVersion": "example.com/v1", "kind": kind, "metadata": {"name": "a"}});
+    server
+        .request_ok(&format!("POST {SITES}"), object("Site"))
+        .await;
+    let odd = "POST /apis/example.com/v1/namespaces/default/odd";
+    let refusal = server.request_error(odd, object("Odd"), 422).await;
+    assert!(refusal.contains("cannot be compiled"), "{refusal}");
+    stop.cancel();
+    server.raft.close().await;
+}
+
+#[tokio::test]
+async fn defaults_that_multiply_are_refused() {
+    let (server, stop) = leader().await;
+    let item = json!({"type": "object", "properties": {"a": {"type": "string", "default": "a".repeat(10_000)}}});
+    let fields = json!({"items": {"type": "array", "items": item}});
+    let sites = definition("sites", "Site", &[version("v1", true, &fields)]);
+    server
+        .request_ok(&format!("POST {DEFINITIONS}"), sites)
+        .await;
+    wait_for(&server, "sites", "Established", "True").await;
+    let site = json!({"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "a"}, "spec": {"items": vec![json!({}); 5000]}});
+    let refusal = server
+        .request_error(&format!("POST {SITES}"), site, 400)
+        .await;
+    assert!(
+        refusal.contains("the defaults of its schema exceed the limit"),
+        "{refusal}"
+    );
+    stop.cancel();
+    server.raft.close().await;
+}

@@ -3,7 +3,7 @@
 use crate::kinds::errors::{Errors, IMMUTABLE};
 use crate::kinds::fields::{set_default, set_or_remove};
 use crate::kinds::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::{list, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
 use coracle_object::names;
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -19,7 +19,7 @@ pub struct CsiDriver;
 impl Strategy for CsiDriver {
     fn default(&self, object: &mut Value) {
         set_default(object, "spec", json!({}));
-        let spec = &mut object["spec"];
+        let spec = object.field_mut("spec");
         set_default(spec, "attachRequired", true);
         set_default(spec, "fsGroupPolicy", "ReadWriteOnceWithFSType");
         for field in [
@@ -71,8 +71,8 @@ impl Strategy for CsiDriver {
             ("attachRequired", "attachedRequired"),
             ("volumeLifecycleModes", "volumeLifecycleModes"),
         ] {
-            let now = &object["spec"][field];
-            if old["spec"][field] != *now {
+            let now = object.field(["spec", field]);
+            if *old.field(["spec", field]) != *now {
                 errors.push(FieldError::invalid(format!("spec.{name}"), now, IMMUTABLE));
             }
         }

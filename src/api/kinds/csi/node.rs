@@ -4,7 +4,7 @@ use super::validate_driver_name;
 use crate::kinds::errors::{Errors, IMMUTABLE};
 use crate::kinds::fields::{set_default, set_or_remove};
 use crate::kinds::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_object::names;
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -17,7 +17,7 @@ pub struct CsiNode;
 impl Strategy for CsiNode {
     fn default(&self, object: &mut Value) {
         set_default(object, "spec", json!({}));
-        set_default(&mut object["spec"], "drivers", json!([]));
+        set_default(object.field_mut("spec"), "drivers", json!([]));
     }
 
     fn validate(&self, object: &Value) -> Vec<FieldError> {
@@ -30,7 +30,7 @@ impl Strategy for CsiNode {
             let name = text(driver, "/name");
             validate_driver_name(name, format!("{at}.name"), &mut errors);
             validate_node_id(text(driver, "/nodeID"), format!("{at}.nodeID"), &mut errors);
-            let count = &driver["allocatable"]["count"];
+            let count = driver.field(["allocatable", "count"]);
             if !count.is_null() {
                 let field = format!("{at}.allocatable.count");
                 errors.check_range(field, count, 0..=i64::MAX);

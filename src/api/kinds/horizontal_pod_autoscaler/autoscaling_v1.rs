@@ -4,7 +4,7 @@
 use crate::kinds::Strategy;
 use crate::kinds::alternate_version::AlternateVersion;
 use crate::kinds::fields::set_or_remove;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use serde_json::{Value, json};
 
 pub struct AutoscalingV1;
@@ -41,7 +41,9 @@ impl Strategy for AutoscalingV1 {
 fn is_cpu_utilization(metric: &Value, key: &str) -> bool {
     text(metric, "/type") == "Resource"
         && text(metric, "/resource/name") == "cpu"
-        && !metric["resource"][key]["averageUtilization"].is_null()
+        && !metric
+            .field(["resource", key, "averageUtilization"])
+            .is_null()
 }
 
 fn strip_section(half: &str, pointer: &str) -> Option<(String, String)> {
@@ -61,7 +63,7 @@ fn from_stored(mut object: Value) -> Value {
         let Some(value) = object.pointer_mut(pointer).map(Value::take) else {
             continue;
         };
-        set_or_remove(&mut object[half.as_str()], &field, Value::Null);
+        set_or_remove(object.field_mut(half.as_str()), &field, Value::Null);
         let (key, short) = match field.as_str() {
             "metrics" => ("target", TARGET),
             "currentMetrics" => ("current", CURRENT),
@@ -72,19 +74,21 @@ fn from_stored(mut object: Value) -> Value {
             && let Some(at) = metrics.iter().position(|one| is_cpu_utilization(one, key))
         {
             let metric = metrics.remove(at);
-            let share = metric["resource"][key]["averageUtilization"].clone();
-            set_or_remove(&mut object[half.as_str()], short, share);
+            let share = metric
+                .field(["resource", key, "averageUtilization"])
+                .clone();
+            set_or_remove(object.field_mut(half.as_str()), short, share);
         }
         let empty = carried.is_null() || carried.as_array().is_some_and(Vec::is_empty);
-        if !empty && object["metadata"].is_object() {
-            if !object["metadata"]["annotations"].is_object() {
-                object["metadata"]["annotations"] = json!({});
+        if !empty && object.field("metadata").is_object() {
+            if !object.field(["metadata", "annotations"]).is_object() {
+                object.set(["metadata", "annotations"], json!({}));
             }
-            object["metadata"]["annotations"][annotation] = carried.to_string().into();
+            object.set(["metadata", "annotations", annotation], carried.to_string());
         }
     }
-    if object["status"].is_object() && object["status"]["currentReplicas"].is_null() {
-        object["status"]["currentReplicas"] = 0.into();
+    if object.field("status").is_object() && object.field(["status", "currentReplicas"]).is_null() {
+        object.set(["status", "currentReplicas"], 0);
     }
     set_or_remove(&mut object, "apiVersion", "autoscaling/v1".into());
     object
@@ -103,9 +107,9 @@ fn to_stored(mut object: Value) -> Value {
             .and_then(Value::as_str)
             .and_then(|text| serde_json::from_str::<Value>(text).ok());
         if let Some(carried) = carried
-            && object[half.as_str()].is_object()
+            && object.field(half.as_str()).is_object()
         {
-            set_or_remove(&mut object[half.as_str()], &field, carried);
+            set_or_remove(object.field_mut(half.as_str()), &field, carried);
         }
     }
     for (half, short, field, key) in [
@@ -115,24 +119,25 @@ fn to_stored(mut object: Value) -> Value {
         let Some(fields) = object.get_mut(half).filter(|fields| fields.is_object()) else {
             continue;
         };
-        let share = fields[short].take();
+        let share = fields.field_mut(short).take();
         set_or_remove(fields, short, Value::Null);
         if share.is_null() {
             continue;
         }
         let mut aim = json!({"averageUtilization": share});
         if key == "target" {
-            aim["type"] = "Utilization".into();
+            aim.set("type", "Utilization");
         }
         let mut metrics = vec![json!({"type": "Resource", "resource": {"name": "cpu", key: aim}})];
         metrics.extend(list(fields, &format!("/{field}")).iter().cloned());
         set_or_remove(fields, field, metrics.into());
     }
-    let empty = object["metadata"]["annotations"]
+    let empty = object
+        .field(["metadata", "annotations"])
         .as_object()
         .is_some_and(serde_json::Map::is_empty);
     if empty {
-        set_or_remove(&mut object["metadata"], "annotations", Value::Null);
+        set_or_remove(object.field_mut("metadata"), "annotations", Value::Null);
     }
     set_or_remove(&mut object, "apiVersion", "autoscaling/v2".into());
     object

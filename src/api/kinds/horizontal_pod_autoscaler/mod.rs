@@ -10,7 +10,7 @@ pub use autoscaling_v1::AutoscalingV1;
 
 use super::fields::{keep_all_but_status, keep_status, set_default, set_or_remove};
 use super::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::list;
+use coracle_object::json_fields::{FieldsMut, list};
 use serde_json::{Value, json};
 
 pub struct HorizontalPodAutoscaler;
@@ -25,9 +25,9 @@ impl Strategy for HorizontalPodAutoscaler {
         };
         set_default(spec, "minReplicas", 1);
         if list(spec, "/metrics").is_empty() {
-            spec["metrics"] = json!([{"type": "Resource", "resource": {
+            spec.set("metrics", json!([{"type": "Resource", "resource": {
                 "name": "cpu", "target": {"type": "Utilization", "averageUtilization": CPU_PERCENT},
-            }}]);
+            }}]));
         }
         if let Some(behavior) = spec.get_mut("behavior").filter(|b| b.is_object()) {
             let up = json!([
@@ -37,7 +37,7 @@ impl Strategy for HorizontalPodAutoscaler {
             let down = json!([{"type": "Percent", "value": 100, "periodSeconds": 15}]);
             for (direction, policies) in [("scaleUp", up), ("scaleDown", down)] {
                 set_default(behavior, direction, json!({}));
-                let rules = &mut behavior[direction];
+                let rules = behavior.field_mut(direction);
                 set_default(rules, "selectPolicy", "Max");
                 set_default(rules, "policies", policies);
                 if direction == "scaleUp" {

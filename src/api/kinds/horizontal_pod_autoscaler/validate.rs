@@ -2,7 +2,7 @@
 
 use crate::kinds::errors::Errors;
 use crate::kinds::{FieldError, metadata, selector};
-use coracle_object::json_fields::{list, present, text};
+use coracle_object::json_fields::{Fields, list, present, text};
 use coracle_object::names;
 use coracle_object::quantity::Quantity;
 use serde_json::Value;
@@ -51,7 +51,7 @@ pub fn validate(object: &Value) -> Vec<FieldError> {
         errors.push(FieldError::forbidden("spec.metrics", detail));
     }
     for direction in ["scaleUp", "scaleDown"] {
-        let rules = &spec["behavior"][direction];
+        let rules = spec.field(["behavior", direction]);
         if !rules.is_null() {
             validate_rules(rules, &format!("spec.behavior.{direction}"), &mut errors);
         }
@@ -135,7 +135,7 @@ fn validate_source(field: &str, source: &Value, at: &str, errors: &mut Errors) {
         } else {
             errors.check_rule(format!("{at}.metric.name"), name, names::check_path_segment);
         }
-        let chosen = &source["metric"]["selector"];
+        let chosen = source.field(["metric", "selector"]);
         selector::validate(chosen, &format!("{at}.metric.selector"), errors);
     }
     validate_target(metric_target, &format!("{at}.target"), errors);

@@ -4,7 +4,7 @@
 use crate::kinds::FieldError;
 use crate::kinds::errors::Errors;
 use crate::kinds::fields::set_default;
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, map, text};
 use serde_json::{Value, json};
 
 /// Prefix of the annotation, followed by the container's name.
@@ -33,7 +33,7 @@ pub fn annotation<'a>(pod: &'a Value, container: &Value) -> Option<(String, &'a 
 
 /// Whether the annotation equals the pod's own AppArmor field.
 pub fn equals_pod_profile(pod: &Value, annotation: &str) -> bool {
-    let own = &pod["spec"]["securityContext"]["appArmorProfile"];
+    let own = pod.field(["spec", "securityContext", "appArmorProfile"]);
     parse_profile(annotation).is_some_and(|profile| profile == *own)
 }
 
@@ -43,7 +43,9 @@ pub fn set_fields_from_annotations(pod: &mut Value) {
     for group in GROUPS {
         for (index, container) in list(pod, &format!("/spec/{group}")).iter().enumerate() {
             if let Some((_, value)) = annotation(pod, container)
-                && container["securityContext"]["appArmorProfile"].is_null()
+                && container
+                    .field(["securityContext", "appArmorProfile"])
+                    .is_null()
                 && !equals_pod_profile(pod, value)
                 && let Some(profile) = parse_profile(value)
             {
@@ -52,10 +54,12 @@ pub fn set_fields_from_annotations(pod: &mut Value) {
         }
     }
     for (group, index, profile) in found {
-        let container = &mut pod["spec"][group][index];
+        let Some(container) = pod.pointer_mut(&format!("/spec/{group}/{index}")) else {
+            continue;
+        };
         set_default(container, "securityContext", json!({}));
         set_default(
-            &mut container["securityContext"],
+            container.field_mut("securityContext"),
             "appArmorProfile",
             profile,
         );
@@ -94,9 +98,9 @@ pub fn validate_new(pod: &Value) -> Vec<FieldError> {
     let mut errors = Vec::new();
     for group in GROUPS {
         for (index, container) in list(pod, &format!("/spec/{group}")).iter().enumerate() {
-            let own = &container["securityContext"]["appArmorProfile"];
+            let own = container.field(["securityContext", "appArmorProfile"]);
             let field_profile = if own.is_null() {
-                &pod["spec"]["securityContext"]["appArmorProfile"]
+                pod.field(["spec", "securityContext", "appArmorProfile"])
             } else {
                 own
             };
@@ -105,9 +109,9 @@ pub fn validate_new(pod: &Value) -> Vec<FieldError> {
                 continue;
             };
             let annotated = parse_profile(value).unwrap_or_default();
-            let part = if annotated["type"] != field_profile["type"] {
+            let part = if *annotated.field("type") != field_profile["type"] {
                 "type"
-            } else if annotated["localhostProfile"] != field_profile["localhostProfile"] {
+            } else if *annotated.field("localhostProfile") != field_profile["localhostProfile"] {
                 "localhostProfile"
             } else {
                 continue;

@@ -3,7 +3,7 @@
 use super::GRACE_PERIOD_SECONDS;
 use crate::kinds::SYSTEM_CLASSES;
 use crate::kinds::fields::{set_default, set_default_text, set_or_remove};
-use coracle_object::json_fields::{boolean, map, present, text};
+use coracle_object::json_fields::{FieldsMut, boolean, map, present, text};
 use serde_json::{Value, json};
 
 /// Seconds until a pod is evicted from a node that is not ready or unreachable (upstream's DefaultTolerationSeconds
@@ -31,7 +31,7 @@ pub fn apply(pod: &mut Value) {
     apply_to_containers(spec);
     super::resources::default_pod_requests(spec);
     if super::qos::class(pod) != "BestEffort" {
-        tolerate_memory_pressure(&mut pod["spec"]);
+        tolerate_memory_pressure(pod.field_mut("spec"));
     }
 }
 
@@ -64,10 +64,10 @@ pub fn apply_to_containers(spec: &mut Value) {
         }
         let limits = map(container, "/resources/limits").clone();
         if !limits.is_empty() {
-            let resources = &mut container["resources"];
+            let resources = container.field_mut("resources");
             set_default(resources, "requests", json!({}));
             for (name, amount) in limits {
-                set_default(&mut resources["requests"], &name, amount);
+                set_default(resources.field_mut("requests"), &name, amount);
             }
         }
     });
@@ -116,8 +116,8 @@ fn copy_service_account(spec: &mut Value) {
     let name = text(spec, "/serviceAccountName");
     let name = if name.is_empty() { old_name } else { name }.to_owned();
     if !name.is_empty() {
-        spec["serviceAccountName"] = name.as_str().into();
-        spec["serviceAccount"] = name.into();
+        spec.set("serviceAccountName", name.as_str());
+        spec.set("serviceAccount", name);
     }
 }
 
@@ -207,7 +207,7 @@ fn default_volume(volume: &mut Value) {
     }
     for source in ["configMap", "secret", "downwardAPI", "projected"] {
         if present(volume, &format!("/{source}")) {
-            set_default(&mut volume[source], "defaultMode", MODE);
+            set_default(volume.field_mut(source), "defaultMode", MODE);
         }
     }
     if let Some(Value::Array(items)) = volume.pointer_mut("/downwardAPI/items") {
@@ -225,13 +225,13 @@ fn default_volume(volume: &mut Value) {
     }
     if present(volume, "/image") {
         let policy = pull_policy(text(volume, "/image/reference"));
-        set_default(&mut volume["image"], "pullPolicy", policy);
+        set_default(volume.field_mut("image"), "pullPolicy", policy);
     }
     if let Some(claim) = volume.pointer_mut("/ephemeral/volumeClaimTemplate/spec") {
         set_default(claim, "volumeMode", "Filesystem");
     }
     if present(volume, "/hostPath") {
-        set_default(&mut volume["hostPath"], "type", "");
+        set_default(volume.field_mut("hostPath"), "type", "");
     }
 }
 

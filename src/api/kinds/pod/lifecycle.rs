@@ -4,7 +4,7 @@ use super::MIRROR_ANNOTATION;
 use super::containers::check_port_name;
 use crate::kinds::FieldError;
 use crate::kinds::errors::Errors;
-use coracle_object::json_fields::{list, present, text};
+use coracle_object::json_fields::{Fields, list, present, text};
 use serde_json::Value;
 
 /// Upstream's limit on rules per container.
@@ -53,7 +53,7 @@ const SIGNALS: [&str; 34] = [
 
 pub fn validate(pod: &Value, errors: &mut Errors) {
     if present(pod, "/spec/activeDeadlineSeconds") {
-        let deadline = &pod["spec"]["activeDeadlineSeconds"];
+        let deadline = pod.field(["spec", "activeDeadlineSeconds"]);
         errors.check_range(
             "spec.activeDeadlineSeconds",
             deadline,
@@ -61,13 +61,13 @@ pub fn validate(pod: &Value, errors: &mut Errors) {
         );
     }
     if present(
-        &pod["metadata"]["annotations"],
+        pod.field(["metadata", "annotations"]),
         &escape_pointer(MIRROR_ANNOTATION),
     ) && text(pod, "/spec/nodeName").is_empty()
     {
         errors.push(FieldError::invalid(
             format!("metadata.annotations[{MIRROR_ANNOTATION}]"),
-            &pod["metadata"]["annotations"][MIRROR_ANNOTATION],
+            pod.field(["metadata", "annotations", MIRROR_ANNOTATION]),
             "must set spec.nodeName if mirror pod annotation is set",
         ));
     }
@@ -218,7 +218,8 @@ fn validate_port(port: &Value, at: &str, errors: &mut Errors) {
 }
 
 fn validate_sleep(pod: &Value, action: &Value, at: &str, errors: &mut Errors) {
-    let grace = pod["spec"]["terminationGracePeriodSeconds"]
+    let grace = pod
+        .field(["spec", "terminationGracePeriodSeconds"])
         .as_i64()
         .unwrap_or(GRACE_SECONDS_DEFAULT);
     let seconds = action["seconds"].as_i64().unwrap_or_default();

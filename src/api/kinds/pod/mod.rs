@@ -32,7 +32,7 @@ pub use warnings::of_template as template_warnings;
 
 use super::fields::{keep_all_but_status, keep_metadata, keep_status, set_or_remove};
 use super::{FieldError, Strategy, Subresource, metadata};
-use coracle_object::json_fields::{integer, list, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, integer, list, present, text};
 use serde_json::{Value, json};
 
 /// Default termination grace period in seconds.
@@ -53,12 +53,12 @@ pub fn default_template(template: &mut Value) {
 /// Validates the pod template at `at` (`spec.template`) as a pod.
 pub fn validate_template(template: &Value, at: &str) -> Vec<FieldError> {
     let mut pod = json!({"metadata": template["metadata"], "spec": template["spec"]});
-    if !pod["metadata"].is_object() {
-        pod["metadata"] = json!({});
+    if !pod.field("metadata").is_object() {
+        pod.set("metadata", json!({}));
     }
     // The controller sets the pod's name, and the API further fields.
-    pod["metadata"]["name"] = "template".into();
-    defaults::apply_to_containers(&mut pod["spec"]);
+    pod.set(["metadata", "name"], "template");
+    defaults::apply_to_containers(pod.field_mut("spec"));
     let mut errors = Pod.validate(&pod);
     errors.extend(Pod.validate_create(&pod));
     for error in &mut errors {
@@ -85,7 +85,7 @@ impl Strategy for Pod {
         app_armor::set_fields_from_annotations(object);
         let created = text(object, "/metadata/creationTimestamp").to_owned();
         if let Some(condition) = scheduling::gated_condition(object, &created) {
-            set_or_remove(&mut object["status"], "conditions", json!([condition]));
+            set_or_remove(object.field_mut("status"), "conditions", json!([condition]));
         }
         if let Some(metadata) = object.get_mut("metadata") {
             set_or_remove(metadata, "generation", 1.into());
@@ -96,7 +96,7 @@ impl Strategy for Pod {
         keep_status(old, object);
         // Admission set these when the pod was created; an update that omits them does not change them.
         for field in ["priority", "preemptionPolicy"] {
-            let had = &old["spec"][field];
+            let had = old.field(["spec", field]);
             if let Some(spec) = object.get_mut("spec").filter(|_| !had.is_null()) {
                 super::fields::set_default(spec, field, had.clone());
             }
@@ -113,7 +113,7 @@ impl Strategy for Pod {
         // Changes would break garbage collection with old kubelets (upstream's reason).
         keep_metadata(old, object, "ownerReferences");
         // The QoS class depends on the spec; a status without it does not remove it.
-        let class = old["status"]["qosClass"].clone();
+        let class = old.field(["status", "qosClass"]).clone();
         if let Some(status) = object.get_mut("status").filter(|_| !class.is_null()) {
             set_or_remove(status, "qosClass", class);
         }
@@ -188,13 +188,17 @@ impl Strategy for Pod {
 const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 
 pub fn is_mirror(pod: &Value) -> bool {
-    !pod["metadata"]["annotations"][MIRROR_ANNOTATION].is_null()
+    !pod.field(["metadata", "annotations", MIRROR_ANNOTATION])
+        .is_null()
 }
 
 /// The mirror annotation is immutable. Without it, the node could get a service account token for its own mirror pod,
 /// as for any other pod.
 fn validate_mirror_annotation(old: &Value, object: &Value) -> Option<FieldError> {
-    let mark = |pod: &Value| pod["metadata"]["annotations"][MIRROR_ANNOTATION].clone();
+    let mark = |pod: &Value| {
+        pod.field(["metadata", "annotations", MIRROR_ANNOTATION])
+            .clone()
+    };
     let detail = if mark(old) == mark(object) {
         return None;
     } else if is_mirror(old) {

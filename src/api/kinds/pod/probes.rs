@@ -5,7 +5,7 @@ use super::containers::check_port_name;
 use crate::kinds::FieldError;
 use crate::kinds::errors::Errors;
 use crate::kinds::fields::set_default;
-use coracle_object::json_fields::{list, present, text};
+use coracle_object::json_fields::{FieldsMut, list, present, text};
 use coracle_object::names;
 use serde_json::Value;
 
@@ -28,13 +28,13 @@ pub fn defaults(container: &mut Value) {
         };
         for (field, default) in NUMBERS {
             if probe[field].is_null() || probe[field] == 0 {
-                probe[field] = default.into();
+                probe.set(field, default);
             }
         }
         if let Some(get) = probe.get_mut("httpGet").filter(|g| g.is_object()) {
             for (field, default) in [("path", "/"), ("scheme", "HTTP")] {
                 if text(get, &format!("/{field}")).is_empty() {
-                    get[field] = default.into();
+                    get.set(field, default);
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! Quality of service (QoS) classes, which determine the eviction order.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-qos/>
 
-use coracle_object::json_fields::{list, map};
+use coracle_object::json_fields::{Fields, list, map};
 use coracle_object::quantity::Quantity;
 use serde_json::Value;
 
@@ -23,7 +23,7 @@ pub fn class(pod: &Value) -> &'static str {
             guaranteed &= limit.is_some() && (request.is_none() || request == limit);
         }
     };
-    let own = &pod["spec"]["resources"];
+    let own = pod.field(["spec", "resources"]);
     if map(own, "/limits").is_empty() && map(own, "/requests").is_empty() {
         let containers = list(pod, "/spec/initContainers").iter();
         let all = containers.chain(list(pod, "/spec/containers"));

@@ -4,7 +4,7 @@
 use super::qos;
 use crate::kinds::FieldError;
 use crate::kinds::fields::set_or_remove;
-use coracle_object::json_fields::{list, map, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, map, present, text};
 use serde_json::Value;
 
 const GROUPS: [&str; 2] = ["containers", "initContainers"];
@@ -19,7 +19,7 @@ pub fn keep_all_but_resources(old: &Value, object: &mut Value) {
         set_or_remove(
             metadata,
             "resourceVersion",
-            sent["metadata"]["resourceVersion"].clone(),
+            sent.field(["metadata", "resourceVersion"]).clone(),
         );
     }
     for group in GROUPS {
@@ -28,7 +28,11 @@ pub fn keep_all_but_resources(old: &Value, object: &mut Value) {
             all.iter().map(|c| text(c, "/name").to_owned()).collect()
         };
         if names(theirs) != names(list(old, &format!("/spec/{group}"))) {
-            set_or_remove(&mut object["spec"], group, sent["spec"][group].clone());
+            set_or_remove(
+                object.field_mut("spec"),
+                group,
+                sent.field(["spec", group]).clone(),
+            );
             continue;
         }
         let Some(Value::Array(ours)) = object.pointer_mut(&format!("/spec/{group}")) else {
@@ -105,7 +109,7 @@ fn validate_container(before: &Value, after: &Value, at: &str, errors: &mut Vec<
                 amounts.remove("cpu");
                 amounts.remove("memory");
                 if amounts.is_empty() {
-                    set_or_remove(&mut rest["resources"], set, Value::Null);
+                    set_or_remove(rest.field_mut("resources"), set, Value::Null);
                 }
             }
         }

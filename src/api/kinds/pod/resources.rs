@@ -4,7 +4,7 @@
 use crate::kinds::FieldError;
 use crate::kinds::errors::Errors;
 use crate::kinds::fields::set_default;
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, map, text};
 use coracle_object::names;
 use coracle_object::quantity::Quantity;
 use serde_json::{Map, Value, json};
@@ -29,8 +29,8 @@ pub fn default_pod_requests(spec: &mut Value) {
         return;
     }
     let together = total_requests(spec);
-    set_default(&mut spec["resources"], "requests", json!({}));
-    let requests = &mut spec["resources"]["requests"];
+    set_default(spec.field_mut("resources"), "requests", json!({}));
+    let requests = spec.field_mut(["resources", "requests"]);
     for (name, amount) in together {
         if matches!(name.as_str(), "cpu" | "memory") {
             let text = if name == "cpu" {
@@ -107,7 +107,7 @@ pub fn validate_overhead(overhead: &Value, at: &str, errors: &mut Errors) {
 
 /// Validates pod-level resources, and that the containers' resources fit in them.
 pub fn validate_pod_level(pod: &Value, errors: &mut Errors) {
-    let own = &pod["spec"]["resources"];
+    let own = pod.field(["spec", "resources"]);
     if own.is_null() {
         return;
     }
@@ -115,7 +115,7 @@ pub fn validate_pod_level(pod: &Value, errors: &mut Errors) {
         let detail = "claims may not be set for Resources at pod-level";
         errors.push(FieldError::forbidden("spec.resources.claims", detail));
     }
-    if pod["spec"]["os"]["name"] == "windows" {
+    if *pod.field(["spec", "os", "name"]) == "windows" {
         let detail = "may not be set for a windows pod";
         errors.push(FieldError::forbidden("spec.resources", detail));
     }

@@ -6,7 +6,7 @@
 use crate::kinds::FieldError;
 use crate::kinds::errors::Errors;
 use crate::kinds::fields::set_or_remove;
-use coracle_object::json_fields::{list, map, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, map, present, text};
 use coracle_object::names;
 use coracle_object::selector::LabelSelector;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 const POLICIES: &[&str] = &["Honor", "Ignore"];
 
 pub fn validate(pod: &Value, errors: &mut Errors) {
-    let affinity = &pod["spec"]["affinity"];
+    let affinity = pod.field(["spec", "affinity"]);
     validate_node_affinity(
         &affinity["nodeAffinity"],
         "spec.affinity.nodeAffinity",
@@ -368,7 +368,11 @@ pub fn apply_match_label_keys(pod: &mut Value) {
         }
         let mut all = list(term, "/labelSelector/matchExpressions").to_vec();
         all.extend(more);
-        set_or_remove(&mut term["labelSelector"], "matchExpressions", all.into());
+        set_or_remove(
+            term.field_mut("labelSelector"),
+            "matchExpressions",
+            all.into(),
+        );
     }
 }
 

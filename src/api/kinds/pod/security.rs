@@ -4,7 +4,7 @@
 use super::{app_armor, windows};
 use crate::kinds::FieldError;
 use crate::kinds::errors::Errors;
-use coracle_object::json_fields::{boolean, list, present, text};
+use coracle_object::json_fields::{Fields, boolean, list, present, text};
 use serde_json::Value;
 use std::collections::HashSet;
 
@@ -16,7 +16,7 @@ const SYSCTL_BYTES_MAX: usize = 253;
 const PROFILE_BYTES_MAX: usize = 4095;
 
 pub fn validate(pod: &Value, errors: &mut Errors) {
-    let context = &pod["spec"]["securityContext"];
+    let context = pod.field(["spec", "securityContext"]);
     let at = "spec.securityContext";
     validate_ids(context, at, errors);
     for (index, group) in list(context, "/supplementalGroups").iter().enumerate() {
@@ -48,7 +48,7 @@ pub fn validate(pod: &Value, errors: &mut Errors) {
             detail,
         ));
     }
-    if pod["spec"]["hostUsers"] == false {
+    if *pod.field(["spec", "hostUsers"]) == false {
         for field in ["hostNetwork", "hostPID", "hostIPC"] {
             if boolean(pod, &format!("/spec/{field}")) {
                 let detail = "when `hostUsers` is false, may not be true";
@@ -59,7 +59,7 @@ pub fn validate(pod: &Value, errors: &mut Errors) {
     for group in ["initContainers", "containers", "ephemeralContainers"] {
         for (index, container) in list(pod, &format!("/spec/{group}")).iter().enumerate() {
             let unmasked = text(container, "/securityContext/procMount") == "Unmasked";
-            if unmasked && pod["spec"]["hostUsers"] != false {
+            if unmasked && *pod.field(["spec", "hostUsers"]) != false {
                 let detail = "`hostUsers` must be false to use `Unmasked`";
                 errors.push(FieldError::invalid(
                     format!("spec.{group}[{index}].securityContext.procMount"),

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::kinds::errors::Errors;
 use crate::kinds::{FieldError, metadata};
-use coracle_object::json_fields::{boolean, list, map, present, text};
+use coracle_object::json_fields::{Fields, boolean, list, map, present, text};
 use coracle_object::names;
 use serde_json::Value;
 
@@ -27,7 +27,7 @@ pub fn validate(pod: &Value) -> Vec<FieldError> {
         &["Always", "OnFailure", "Never"],
     );
     if present(pod, "/spec/terminationGracePeriodSeconds") {
-        let grace = &pod["spec"]["terminationGracePeriodSeconds"];
+        let grace = pod.field(["spec", "terminationGracePeriodSeconds"]);
         errors.check_range("spec.terminationGracePeriodSeconds", grace, 0..=i64::MAX);
     }
     for (field, rule) in [
@@ -56,7 +56,7 @@ pub fn validate(pod: &Value) -> Vec<FieldError> {
             names::check_label_value,
         );
     }
-    let overhead = &pod["spec"]["overhead"];
+    let overhead = pod.field(["spec", "overhead"]);
     resources::validate_overhead(overhead, "spec.overhead", &mut errors);
     lifecycle::validate(pod, &mut errors);
     ephemeral::validate(pod, &volume_names, &mut errors);

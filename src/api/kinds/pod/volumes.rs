@@ -3,7 +3,7 @@
 use super::file_volumes;
 use crate::kinds::errors::Errors;
 use crate::kinds::{FieldError, csi, persistent_volume_claim};
-use coracle_object::json_fields::{list, present, text};
+use coracle_object::json_fields::{Fields, list, present, text};
 use coracle_object::names;
 use coracle_object::quantity::Quantity;
 use serde_json::Value;
@@ -106,7 +106,7 @@ fn validate_source(volume: &Value, source: &str, at: &str, errors: &mut Errors) 
         "ephemeral" => {
             let at = format!("{at}.volumeClaimTemplate");
             if present(source_value, "/volumeClaimTemplate") {
-                let spec = &source_value["volumeClaimTemplate"]["spec"];
+                let spec = source_value.field(["volumeClaimTemplate", "spec"]);
                 persistent_volume_claim::validate_spec(spec, &format!("{at}.spec"), errors);
             } else {
                 errors.push(FieldError::required(at, ""));
@@ -176,7 +176,7 @@ fn validate_group_policies(pod: &Value, errors: &mut Errors) {
         let field = "spec.securityContext.fsGroupChangePolicy";
         errors.check_supported(field, text(pod, policy), &policies);
     }
-    let group = &pod["spec"]["securityContext"]["fsGroup"];
+    let group = pod.field(["spec", "securityContext", "fsGroup"]);
     if !group.is_null() {
         let field = "spec.securityContext.fsGroup";
         errors.check_range(field, group, 0..=super::security::ID_MAX);

@@ -3,7 +3,7 @@
 use super::app_armor;
 use crate::kinds::common_warnings::{claim_storage, fractional_bytes, non_canonical_address};
 use crate::kinds::deprecated_labels;
-use coracle_object::json_fields::{integer, list, map, present, text};
+use coracle_object::json_fields::{Fields, integer, list, map, present, text};
 use coracle_object::names;
 use serde_json::Value;
 use std::collections::{HashMap, HashSet};
@@ -48,7 +48,9 @@ pub fn of_template(template: &Value, at: &str) -> Vec<String> {
     // For pods there is no warning: the API copies the annotation to the field that the kubelet reads.
     for (container, _) in containers(template, "") {
         if let Some((key, value)) = app_armor::annotation(template, container)
-            && container["securityContext"]["appArmorProfile"].is_null()
+            && container
+                .field(["securityContext", "appArmorProfile"])
+                .is_null()
             && !app_armor::equals_pod_profile(template, value)
         {
             warnings.push(format!(
@@ -104,14 +106,14 @@ fn collect(pod: &Value, at: &str, warnings: &mut Vec<String>) {
             warnings.push(format!("{at}metadata.annotations[{key}]: {SECCOMP}"));
         }
         for group in ["limits", "requests"] {
-            let amounts = &container["resources"][group];
+            let amounts = container.field(["resources", group]);
             fractional_amounts(amounts, &format!("{here}.resources.{group}"), warnings);
         }
         variables(container, here, warnings);
     }
     ports(&containers, warnings);
     for sort in ["podAffinity", "podAntiAffinity"] {
-        let affinity = &spec["affinity"][sort];
+        let affinity = spec.field(["affinity", sort]);
         for (when, term, path) in [
             (REQUIRED, "", ""),
             (PREFERRED, "/podAffinityTerm", ".podAffinityTerm"),
@@ -145,7 +147,7 @@ fn labels(spec: &Value, at: &str, warnings: &mut Vec<String>) {
             warnings.push(format!("{at}spec.nodeSelector[{label}]: {advice}"));
         }
     }
-    let affinity = &spec["affinity"]["nodeAffinity"];
+    let affinity = spec.field(["affinity", "nodeAffinity"]);
     let here = format!("{at}spec.affinity.nodeAffinity");
     let terms = list(affinity, &format!("/{REQUIRED}/nodeSelectorTerms"));
     for (index, term) in terms.iter().enumerate() {

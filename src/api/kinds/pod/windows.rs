@@ -3,7 +3,7 @@
 
 use crate::kinds::FieldError;
 use crate::kinds::errors::Errors;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, list, text};
 use coracle_object::names;
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ const DOMAIN_BYTES_MAX: usize = 255;
 const USER_BYTES_MAX: usize = 104;
 
 pub fn validate(pod: &Value, errors: &mut Errors) {
-    let of_pod = &pod["spec"]["securityContext"]["windowsOptions"];
+    let of_pod = pod.field(["spec", "securityContext", "windowsOptions"]);
     let is_linux = text(pod, "/spec/os/name") == "linux";
     validate_options(
         of_pod,
@@ -26,7 +26,7 @@ pub fn validate(pod: &Value, errors: &mut Errors) {
     for group in ["initContainers", "containers", "ephemeralContainers"] {
         for (index, container) in list(pod, &format!("/spec/{group}")).iter().enumerate() {
             let at = format!("spec.{group}[{index}].securityContext.windowsOptions");
-            let own = &container["securityContext"]["windowsOptions"];
+            let own = container.field(["securityContext", "windowsOptions"]);
             validate_options(own, &at, is_linux, errors);
             let (ours, theirs) = (&own["hostProcess"], &of_pod["hostProcess"]);
             if !ours.is_null() && !theirs.is_null() && ours != theirs {
@@ -48,7 +48,7 @@ pub fn validate(pod: &Value, errors: &mut Errors) {
             let detail = "If pod contains any hostProcess containers then all containers must be HostProcess containers";
             errors.push(FieldError::invalid("spec", &"".into(), detail));
         }
-        if pod["spec"]["hostNetwork"] != true {
+        if *pod.field(["spec", "hostNetwork"]) != true {
             let detail = "hostNetwork must be true if pod contains any hostProcess containers";
             errors.push(FieldError::invalid(
                 "spec.hostNetwork",
