@@ -86,10 +86,15 @@ pub fn present(object: &Value, pointer: &str) -> bool {
 
 /// The names that lead to a field: `"spec"` or `["spec", "replicas"]`.
 pub trait FieldPath {
+    fn find(self, object: &Value) -> &Value;
     fn find_or_insert(self, object: &mut Value) -> &mut Value;
 }
 
 impl FieldPath for &str {
+    fn find(self, object: &Value) -> &Value {
+        &object[self]
+    }
+
     fn find_or_insert(self, object: &mut Value) -> &mut Value {
         if !object.is_object() {
             *object = Value::Object(Map::new());
@@ -102,14 +107,34 @@ impl FieldPath for &str {
 }
 
 impl FieldPath for &String {
+    fn find(self, object: &Value) -> &Value {
+        &object[self]
+    }
+
     fn find_or_insert(self, object: &mut Value) -> &mut Value {
         self.as_str().find_or_insert(object)
     }
 }
 
 impl<const N: usize> FieldPath for [&str; N] {
+    fn find(self, object: &Value) -> &Value {
+        self.into_iter().fold(object, |value, name| &value[name])
+    }
+
     fn find_or_insert(self, object: &mut Value) -> &mut Value {
         (self.into_iter()).fold(object, |value, name| name.find_or_insert(value))
+    }
+}
+
+/// Replaces `&value["a"]["b"]`, which the lint against indexing cannot tell from an assignment.
+pub trait Fields {
+    /// The field, or null if it is missing.
+    fn field(&self, path: impl FieldPath) -> &Value;
+}
+
+impl Fields for Value {
+    fn field(&self, path: impl FieldPath) -> &Value {
+        path.find(self)
     }
 }
 
