@@ -4,8 +4,11 @@
 //! follows `sigs.k8s.io/yaml`, which is YAML 1.1: `yes` and `on` are true, `0755` is octal, a whole number is an
 //! integer in any notation, and every key is a string.
 
+use super::excerpt::excerpt;
+use super::footprint::{Allow, Footprint, Meter, STRUCTURE_BYTES_MAX};
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor,
+    DeserializeOwned, DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess,
+    Visitor,
 };
 use serde_json::map::Entry;
 use serde_json::{Map, Number, Value};
@@ -14,6 +17,21 @@ use std::fmt;
 
 /// Maximum number of duplicates reported, to keep the message readable.
 const DUPLICATES_MAX: usize = 64;
+/// Longest name in the path of a duplicate.
+const NAME_CHARS_MAX: usize = 320;
+
+/// The same as `serde_json`'s. YAML's aliases can nest values more deeply than its text does.
+const DEPTH_MAX: usize = 128;
+
+/// What the YAML parser keeps for anchors, and repeats for aliases. An event is a scalar, or the start or end of a list
+/// or map, and takes about a hundred bytes.
+const ANCHOR_EVENTS_MAX: usize = 50_000;
+const ANCHOR_BYTES_MAX: usize = 4 << 20;
+const ALIAS_EVENTS_MAX: usize = 100_000;
+
+/// What [`json_abridged`] keeps of each list and map, and the structure after which it keeps only the outer fields.
+const ABRIDGED_ENTRIES_MAX: usize = 64;
+const ABRIDGED_BYTES_MAX: u64 = 2 << 20;
 
 /// Go's JSON writes whole numbers up to this without an exponent, and they fit an `i64`.
 const WHOLE_MAX: f64 = 9.0e18;
@@ -43,51 +61,84 @@ impl YamlError {
     }
 }
 
-/// Decodes JSON. `serde_json` limits the nesting to 128 levels.
+/// Decodes JSON. `serde_json` limits the nesting to 128 levels; [`Footprint::of_json`] tells the memory beforehand.
 pub fn json(text: &[u8]) -> Result<Decoded, serde_json::Error> {
-    let mut duplicates = Vec::new();
-    let mut deserializer = serde_json::Deserializer::from_slice(text);
-    let value = ValueSeed::new(&mut duplicates, false).deserialize(&mut deserializer)?;
-    deserializer.end()?;
-    Ok(Decoded { value, duplicates })
+    Decoder::new(false, |_| true).json(text)
+}
+
+/// Decodes only the beginnings of long lists and maps, for JSON that is too large to decode as a whole.
+pub fn json_abridged(text: &[u8]) -> Result<Value, serde_json::Error> {
+    let decoder = Decoder {
+        abridges: true,
+        ..Decoder::new(false, |_| true)
+    };
+    Ok(decoder.json(text)?.value)
 }
 
 /// Decodes a single YAML document.
 pub fn yaml(text: &str) -> Result<Decoded, YamlError> {
-    read_yaml(text, DuplicateKeyPolicy::LastWins)
+    yaml_within(text, fits_any_server)
+}
+
+/// Like [`yaml`], and fails if `allow` refuses the value's growth.
+pub fn yaml_within(text: &str, allow: Allow) -> Result<Decoded, YamlError> {
+    // Most clients send JSON, whose parser needs less time and memory.
+    if text.starts_with('{') && serde_json::from_str::<IgnoredAny>(text).is_ok() {
+        let decoded = Decoder::new(true, allow).json(text.as_bytes());
+        return decoded.map_err(|error| YamlError {
+            line: error.line(),
+            problem: error.to_string(),
+        });
+    }
+    read_yaml(text, DuplicateKeyPolicy::LastWins, allow)
+}
+
+/// A document may be a list of several objects.
+fn fits_any_server(footprint: Footprint) -> bool {
+    footprint.total() <= 2 * STRUCTURE_BYTES_MAX
 }
 
 /// Like [`yaml`], but a duplicate field is an error.
 pub fn strict_yaml(text: &str) -> Result<Value, YamlError> {
-    Ok(read_yaml(text, DuplicateKeyPolicy::Error)?.value)
+    Ok(read_yaml(text, DuplicateKeyPolicy::Error, fits_any_server)?.value)
 }
 
 /// Like [`strict_yaml`], for a type of our own. Its string fields accept text that looks like a number.
 pub fn typed_yaml<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
-    let options = serde_saphyr::options! {
-        legacy_octal_numbers: true,
-        with_snippet: false,
-    };
+    let options = yaml_options(DuplicateKeyPolicy::Error);
     serde_saphyr::from_str_with_options(text, options).map_err(|error| to_yaml_error(text, &error))
 }
 
-/// `serde_saphyr`'s budget limits nesting, aliases and size.
-fn read_yaml(text: &str, duplicate_keys: DuplicateKeyPolicy) -> Result<Decoded, YamlError> {
-    let mut duplicates = Vec::new();
-    let options = serde_saphyr::options! {
+/// `serde_saphyr`'s budget also limits nesting and size.
+fn yaml_options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::Options {
+    serde_saphyr::options! {
         duplicate_keys: duplicate_keys,
         legacy_octal_numbers: true,
         with_snippet: false,
-    };
-    let read = |deserializer: serde_saphyr::Deserializer<'_, '_>| {
-        ValueSeed::new(&mut duplicates, true).deserialize(deserializer)
-    };
+        budget: serde_saphyr::budget! {
+            max_recorded_anchor_events: ANCHOR_EVENTS_MAX,
+            max_recorded_anchor_bytes: ANCHOR_BYTES_MAX,
+        },
+        alias_limits: serde_saphyr::alias_limits! {
+            max_total_replayed_events: ALIAS_EVENTS_MAX,
+        },
+    }
+}
+
+fn read_yaml(
+    text: &str,
+    duplicate_keys: DuplicateKeyPolicy,
+    allow: Allow,
+) -> Result<Decoded, YamlError> {
+    let (mut decoder, options) = (Decoder::new(true, allow), yaml_options(duplicate_keys));
+    let read =
+        |deserializer: serde_saphyr::Deserializer<'_, '_>| decoder.root().deserialize(deserializer);
     // This parser accepts a tab on the first line, unlike others. JSON may be indented with anything.
     if let Some((line, _)) = first_block_line(text).filter(|(_, line)| is_indented_by_tab(line)) {
         return Err(YamlError::tab_indentation(line));
     }
     match serde_saphyr::with_deserializer_from_str_with_options(text, options, read) {
-        Ok(value) => Ok(Decoded { value, duplicates }),
+        Ok(value) => Ok(decoder.finish(value)),
         Err(error) => Err(to_yaml_error(text, &error)),
     }
 }
@@ -117,8 +168,7 @@ fn first_block_line(text: &str) -> Option<(usize, &str)> {
 }
 
 fn is_indented_by_tab(line: &str) -> bool {
-    let indent = line.len() - line.trim_start_matches([' ', '\t']).len();
-    line[..indent].contains('\t') && !line.trim().is_empty()
+    line.trim_start_matches(' ').starts_with('\t') && !line.trim().is_empty()
 }
 
 /// The parser reports the line with the tab or one next to it.
@@ -130,15 +180,60 @@ fn line_indented_by_tab(text: &str, near: usize) -> Option<usize> {
         .map(|(index, _)| index + 1)
 }
 
-/// Decodes one value.
-struct ValueSeed<'a> {
-    duplicates: &'a mut Vec<String>,
-    yaml: bool,
+/// The state of decoding one document.
+struct Decoder {
+    duplicates: Vec<String>,
+    meter: Meter,
+    is_yaml: bool,
+    abridges: bool,
 }
 
-impl<'a> ValueSeed<'a> {
-    fn new(duplicates: &'a mut Vec<String>, yaml: bool) -> ValueSeed<'a> {
-        ValueSeed { duplicates, yaml }
+impl Decoder {
+    fn new(is_yaml: bool, allow: Allow) -> Decoder {
+        Decoder {
+            duplicates: Vec::new(),
+            meter: Meter::new(allow),
+            is_yaml,
+            abridges: false,
+        }
+    }
+
+    fn root(&mut self) -> ValueSeed<'_> {
+        ValueSeed {
+            decoder: self,
+            depth: 0,
+        }
+    }
+
+    fn finish(self, value: Value) -> Decoded {
+        let duplicates = self.duplicates;
+        Decoded { value, duplicates }
+    }
+
+    fn json(mut self, text: &[u8]) -> Result<Decoded, serde_json::Error> {
+        let mut deserializer = serde_json::Deserializer::from_slice(text);
+        let value = self.root().deserialize(&mut deserializer)?;
+        deserializer.end()?;
+        Ok(self.finish(value))
+    }
+}
+
+/// Decodes one value.
+struct ValueSeed<'a> {
+    decoder: &'a mut Decoder,
+    depth: usize,
+}
+
+impl ValueSeed<'_> {
+    fn charge<E: Error>(&mut self, text: usize, structure: u64) -> Result<(), E> {
+        self.decoder.meter.add(text, structure).map_err(E::custom)
+    }
+
+    /// Whether the rest of a list or map that has `entries` is left out.
+    fn skips_from(&self, entries: usize) -> bool {
+        let is_spent =
+            || self.depth > 1 && self.decoder.meter.used().structure > ABRIDGED_BYTES_MAX;
+        self.decoder.abridges && (entries >= ABRIDGED_ENTRIES_MAX || is_spent())
     }
 
     /// Decodes a child with `read` and prefixes the paths of duplicates found in it with `name`.
@@ -147,9 +242,12 @@ impl<'a> ValueSeed<'a> {
         name: impl Fn() -> String,
         read: impl FnOnce(ValueSeed<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
-        let existing = self.duplicates.len();
-        let value = read(ValueSeed::new(self.duplicates, self.yaml))?;
-        for path in self.duplicates.iter_mut().skip(existing) {
+        let existing = self.decoder.duplicates.len();
+        let value = read(ValueSeed {
+            decoder: self.decoder,
+            depth: self.depth + 1,
+        })?;
+        for path in self.decoder.duplicates.iter_mut().skip(existing) {
             let dot = if path.starts_with('[') { "" } else { "." };
             *path = format!("{}{dot}{path}", name());
         }
@@ -161,6 +259,10 @@ impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        if self.depth > DEPTH_MAX {
+            let problem = format_args!("nested more than {DEPTH_MAX} levels deep");
+            return Err(D::Error::custom(problem));
+        }
         deserializer.deserialize_any(self)
     }
 }
@@ -197,7 +299,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Value, E> {
-        if self.yaml && value.fract() == 0.0 && value.abs() <= WHOLE_MAX {
+        if self.decoder.is_yaml && value.fract() == 0.0 && value.abs() <= WHOLE_MAX {
             return Ok((value as i64).into());
         }
         let number = Number::from_f64(value);
@@ -206,36 +308,54 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
             .ok_or_else(|| E::custom("numbers must be finite"))
     }
 
-    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+    fn visit_str<E: Error>(mut self, value: &str) -> Result<Value, E> {
+        self.charge(value.len(), 0)?;
         Ok(value.into())
     }
 
-    fn visit_string<E>(self, value: String) -> Result<Value, E> {
+    fn visit_string<E: Error>(mut self, value: String) -> Result<Value, E> {
+        self.charge(value.len(), 0)?;
         Ok(value.into())
     }
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut access: A) -> Result<Value, A::Error> {
+        self.charge(0, Footprint::LIST - Footprint::ITEM)?;
         let mut items = Vec::new();
         loop {
+            if self.skips_from(items.len()) {
+                while access.next_element::<IgnoredAny>()?.is_some() {}
+                return Ok(Value::Array(items));
+            }
             let name = || format!("[{}]", items.len());
             match self.decode_child(name, |node| access.next_element_seed(node))? {
-                Some(item) => items.push(item),
+                Some(item) => {
+                    self.charge(0, Footprint::ITEM)?;
+                    items.push(item);
+                }
                 None => return Ok(Value::Array(items)),
             }
         }
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut access: A) -> Result<Value, A::Error> {
+        self.charge(0, Footprint::MAP - Footprint::ITEM)?;
         let mut fields = Map::new();
         while let Some(name) = access.next_key_seed(KeySeed)? {
-            let value = self.decode_child(|| name.clone(), |node| access.next_value_seed(node))?;
+            if self.skips_from(fields.len()) {
+                access.next_value::<IgnoredAny>()?;
+                continue;
+            }
+            self.charge(name.len(), Footprint::ITEM + Footprint::NAME)?;
+            let shown = || excerpt(&name, NAME_CHARS_MAX).into_owned();
+            let value = self.decode_child(shown, |node| access.next_value_seed(node))?;
             match fields.entry(name) {
                 Entry::Vacant(field) => {
                     field.insert(value);
                 }
                 Entry::Occupied(mut field) => {
-                    if self.duplicates.len() < DUPLICATES_MAX {
-                        self.duplicates.push(field.key().clone());
+                    let duplicates = &mut self.decoder.duplicates;
+                    if duplicates.len() < DUPLICATES_MAX {
+                        duplicates.push(excerpt(field.key(), NAME_CHARS_MAX).into_owned());
                     }
                     field.insert(value);
                 }
@@ -339,6 +459,36 @@ mod tests {
         for read in [json(text.as_bytes()).unwrap(), yaml(text).unwrap()] {
             assert_eq!(read.value, want);
             assert_eq!(read.duplicates, ["spec.ports[1].port", "spec.type"]);
+        }
+    }
+
+    #[test]
+    fn aliases_cannot_multiply_or_nest_without_limit() {
+        let long = format!("a: &a {}\nb: [{}]", "x".repeat(100_000), "*a,".repeat(20));
+        assert!(yaml(&long).is_ok());
+        let error = yaml_within(&long, |used| used.total() < 1 << 20).unwrap_err();
+        assert!(error.problem.contains("too many values"), "{error}");
+        let (open, close) = ("[".repeat(50), "]".repeat(50));
+        let deep = format!("a: &a {open}{close}\nb: &b {open}*a{close}\nc: {open}*b{close}");
+        assert!(yaml(&deep).is_err());
+    }
+
+    #[test]
+    fn an_abridged_value_keeps_its_outer_fields() {
+        let lists = "[[[[[0]]]]],".repeat(60);
+        let lists = format!("[{lists}0],").repeat(100);
+        let text = format!(r#"{{"spec":[{lists}0],"status":{{"phase":"Running"}}}}"#);
+        let value = json_abridged(text.as_bytes()).unwrap();
+        assert_eq!(value["status"]["phase"], "Running");
+        assert!(Footprint::of_value(&value).structure < 2 * ABRIDGED_BYTES_MAX);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_text_is_decoded_or_refused(text in r#"(\PC|[\[\]{}:,"'&*!|>#\n\t -]|<<: ){0,32}"#) {
+            let _ = (yaml(&text), strict_yaml(&text), json_abridged(text.as_bytes()));
+            let expected = serde_json::from_str::<Value>(&text).ok();
+            proptest::prop_assert_eq!(json(text.as_bytes()).ok().map(|read| read.value), expected);
         }
     }
 

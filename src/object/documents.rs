@@ -65,18 +65,23 @@ fn is_blank(line: &str, comments: &[char]) -> bool {
 fn split(text: &str) -> Vec<(usize, &str)> {
     let mut parts = Vec::new();
     let (mut begin, mut begin_line, mut offset) = (0, 1, 0);
+    #[expect(
+        clippy::string_slice,
+        reason = "parts begin and end at a line's start or behind `---`"
+    )]
+    let part = |begin: usize, end: usize| &text[begin..end];
     for (index, line) in text.split_inclusive('\n').enumerate() {
         let marked = line.trim_start_matches(BYTE_ORDER_MARK);
         let bare = marked.trim_end();
         if bare == "---" || bare.starts_with("--- ") || bare.starts_with("---\t") {
-            parts.push((begin_line, &text[begin..offset]));
+            parts.push((begin_line, part(begin, offset)));
             // Text after `---` on the same line belongs to the document.
             begin = offset + (line.len() - marked.len()) + 3;
             begin_line = index + 1;
         }
         offset += line.len();
     }
-    parts.push((begin_line, &text[begin..]));
+    parts.push((begin_line, part(begin, text.len())));
     parts
 }
 
@@ -86,6 +91,15 @@ mod tests {
     use super::*;
     use crate::decode;
     use serde_json::json;
+
+    proptest::proptest! {
+        #[test]
+        fn any_text_is_split(text in r"(\PC|---|--- |\n|\r\n|\t|\u{feff}|a: 1){0,24}") {
+            let parts = split(&text);
+            proptest::prop_assert!(parts.len() <= text.lines().count() + 1);
+            let _ = read(&text, decode::strict_yaml);
+        }
+    }
 
     #[test]
     fn documents_have_lines() {

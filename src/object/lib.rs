@@ -8,6 +8,8 @@ pub mod cron;
 pub mod decode;
 pub mod documents;
 pub mod duration;
+pub mod excerpt;
+pub mod footprint;
 pub mod formatted_quantity;
 pub mod host_port;
 pub mod interner;
