@@ -36,6 +36,7 @@ impl Applier {
             write_buffer: Mutex::new(WriteBuffer::default()),
             changes: tokio::sync::watch::Sender::new(head.revision),
             is_closed: false.into(),
+            usage: super::usage::Usage::default(),
         });
         Ok((Applier { shared }, head.tag))
     }
@@ -100,6 +101,8 @@ impl Applier {
             }
             outcomes.push(TxnOutcome::Committed { revision });
         }
+        let changes = past.iter().map(|entry| &entry.change);
+        self.shared.usage.record(changes);
         // Add to the history first: a list that reads a new row must be able to undo it.
         self.shared.window().stage(past);
         {
@@ -133,6 +136,7 @@ impl Applier {
             .unwrap_or_else(PoisonError::into_inner);
         let engine = &self.shared.engine;
         *self.shared.dirty() = WriteBuffer::default();
+        self.shared.usage.forget();
         let (from, to) = (rows::object_key(""), rows::objects_end(""));
         loop {
             let mut batch = Batch::default();

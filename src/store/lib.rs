@@ -29,13 +29,17 @@ mod sled_engine;
 mod small_disk;
 mod std_disk;
 mod subscriptions;
+mod usage;
 mod watch;
 mod write_buffer;
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod usage_tests;
 
 pub use apply::Applier;
+pub use list::PAGE_BYTES_MAX;
 pub use rows::OWNER;
 pub use rows::{Row, object_key, objects_end};
 pub use scan::Scan;
@@ -43,6 +47,7 @@ pub use sled_engine::SledEngine;
 pub use small_disk::SmallDisk;
 pub use std_disk::StdDisk;
 pub use subscriptions::FieldValue;
+pub use usage::Weigh;
 pub use watch::Watch;
 
 use bytes::Bytes;
@@ -145,7 +150,7 @@ pub struct ListOptions {
     pub at: Option<Revision>,
     /// Only keys after this one, from a continue token.
     pub after: Option<Key>,
-    /// Maximum number of items; `None` or 0: all.
+    /// Maximum number of items; `None` or 0: all. A page with a limit also ends after [`PAGE_BYTES_MAX`].
     pub limit: Option<usize>,
     /// Whether to count the keys after the page, which takes as long as reading them.
     pub counts_remaining: bool,
@@ -193,6 +198,7 @@ struct StoreState {
     /// The revision, for those who follow all changes.
     changes: tokio::sync::watch::Sender<Revision>,
     is_closed: AtomicBool,
+    usage: usage::Usage,
 }
 
 impl StoreState {

@@ -12,6 +12,8 @@ const CHUNK_ROWS: usize = 512;
 const ATTEMPTS_MAX: usize = 3;
 /// Limit of rows counted for `remaining`; counting more would cost too much.
 const REMAINING_MAX: usize = 4096;
+/// A page with a limit ends with the object that exceeds this, because 500 objects may not fit into memory.
+pub const PAGE_BYTES_MAX: usize = 4 << 20;
 
 pub(super) fn list(shared: &StoreState, options: &ListOptions) -> Result<Page, StoreError> {
     if let Some(at) = options.at {
@@ -36,8 +38,9 @@ fn page(shared: &StoreState, options: &ListOptions, at: Revision) -> Result<Page
     let limit = options.limit.filter(|limit| *limit > 0);
     let wanted = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
     let after = options.after.as_ref().map(|key| key.0.as_str());
-    let mut rows = rows_at(shared, at, &options.prefix, after, wanted)?;
-    let more = limit.is_some_and(|limit| rows.len() > limit);
+    let bytes_max = limit.map_or(usize::MAX, |_| PAGE_BYTES_MAX);
+    let (mut rows, is_cut) = rows_within(shared, at, &options.prefix, after, wanted, bytes_max)?;
+    let more = is_cut || limit.is_some_and(|limit| rows.len() > limit);
     if let Some(limit) = limit {
         rows.truncate(limit);
     }
@@ -121,10 +124,23 @@ pub(super) fn rows_at(
     after: Option<&str>,
     wanted: usize,
 ) -> Result<Vec<(String, Row)>, StoreError> {
+    Ok(rows_within(shared, at, prefix, after, wanted, usize::MAX)?.0)
+}
+
+/// The same, but stops after reading `bytes_max` from the engine. Also returns whether it did.
+fn rows_within(
+    shared: &StoreState,
+    at: Revision,
+    prefix: &str,
+    after: Option<&str>,
+    wanted: usize,
+    bytes_max: usize,
+) -> Result<(Vec<(String, Row)>, bool), StoreError> {
     shared.window().check(at)?;
     if wanted == 0 {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), false));
     }
+    let mut bytes = 0;
     let to = rows::objects_end(prefix);
     let mut lower = after.map(str::to_owned);
     let mut out = Vec::new();
@@ -143,12 +159,16 @@ pub(super) fn rows_at(
         let mut chunk = Vec::new();
         for row in shared.engine.range(&from, &to).take(count) {
             let (key, value) = row?;
+            bytes += value.len();
             chunk.push((rows::key_of_object(&key)?.0, Row::decode(value)?));
+            if bytes >= bytes_max {
+                break;
+            }
         }
         // The rows read cover the keys in (lower, upper]; without `upper`, all remaining keys.
         let upper = chunk
             .last()
-            .filter(|_| chunk.len() == count)
+            .filter(|_| chunk.len() == count || bytes >= bytes_max)
             .map(|(key, _)| key.clone());
         let is_covered = |key: &str| {
             lower.as_deref().is_none_or(|lower| key > lower)
@@ -162,11 +182,12 @@ pub(super) fn rows_at(
         out.extend(with_changes(chunk, undo));
         if out.len() >= wanted {
             out.truncate(wanted);
-            return Ok(out);
+            return Ok((out, false));
         }
         match upper {
+            Some(_) if bytes >= bytes_max && !out.is_empty() => return Ok((out, true)),
             Some(upper) => lower = Some(upper),
-            None => return Ok(out),
+            None => return Ok((out, false)),
         }
     }
 }
