@@ -1,6 +1,15 @@
 //! Field errors in upstream's wording (`k8s.io/apimachinery/pkg/util/validation/field`).
 
+use coracle_object::excerpt::excerpt;
 use serde_json::Value;
+
+/// Longest path and message. An object may have thousands of errors that all repeat a long name or value.
+const FIELD_CHARS_MAX: usize = 1024;
+const MESSAGE_CHARS_MAX: usize = 8192;
+const VALUE_CHARS_MAX: usize = 2048;
+
+/// Errors that are collected for one object. More do not change the result.
+const ERRORS_MAX: usize = 1000;
 
 /// A field error, an entry of `details.causes` in a 422 `Status`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,7 +24,7 @@ pub struct FieldError {
 
 /// The value as Go prints it, which differs from JSON for control characters.
 fn quoted(value: &Value) -> String {
-    let mut parts = value.to_string();
+    let mut parts = excerpt(&value.to_string(), VALUE_CHARS_MAX).into_owned();
     if value.is_string() && parts.contains("\\u00") {
         parts = parts.replace("\\u0007", "\\a");
         parts = parts.replace("\\u000b", "\\v");
@@ -27,9 +36,9 @@ fn quoted(value: &Value) -> String {
 impl FieldError {
     fn new(field: impl Into<String>, reason: &'static str, message: String) -> FieldError {
         FieldError {
-            field: field.into(),
+            field: excerpt(&field.into(), FIELD_CHARS_MAX).into_owned(),
             reason,
-            message,
+            message: excerpt(&message, MESSAGE_CHARS_MAX).into_owned(),
         }
     }
 
@@ -106,7 +115,9 @@ pub struct Errors {
 
 impl Errors {
     pub fn push(&mut self, error: FieldError) {
-        self.list.push(error);
+        if self.list.len() < ERRORS_MAX {
+            self.list.push(error);
+        }
     }
 
     /// Adds an error if `text` violates `rule`.

@@ -1,7 +1,8 @@
 //! The types of the Kubernetes API, described once, and everything that walks over an object and its type.
 //!
 //! Nothing else knows which fields a kind has. All functions are pure: they take JSON values and return JSON values or
-//! errors, bounded by the size and depth of their input.
+//! errors, bounded by the size and depth of their input. Every recursion follows a value or a set of fields, whose decoders
+//! limit their depth.
 
 mod builder;
 mod built_in;
@@ -13,6 +14,8 @@ pub mod ownership;
 pub mod patch;
 pub mod protobuf;
 mod text;
+#[cfg(test)]
+mod typed_tests;
 
 pub use builder::{Builder, NewList, NewObject};
 pub use built_in::{kind, pod_template};

@@ -351,7 +351,7 @@ impl<'s> Struct<'s> {
                     && self.schema.word(entry.name) == name
             })?
         };
-        Some((position, self.view(&self.entries[position])))
+        Some((position, self.view(self.entries.get(position)?)))
     }
 
     /// The fields that have names, with their positions.

@@ -9,6 +9,7 @@ use super::OBJECT_BYTES_MAX;
 use super::model::{Field, Scalar, Shape, Struct, Type};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use coracle_object::excerpt::excerpt;
 use coracle_object::formatted_quantity::FormattedQuantity;
 use coracle_object::quantity::Quantity;
 use jiff::Timestamp;
@@ -20,6 +21,16 @@ const MICRO_DIGITS: usize = 6;
 
 /// Maximum number of unknown fields reported, to keep the message readable.
 const UNKNOWN_MAX: usize = 64;
+
+/// Longest name in a reported path.
+const NAME_CHARS_MAX: usize = 320;
+
+/// Go's zero time. Go writes it as null, which the types of `k8s-openapi` refuse for a required time and in a map, and
+/// reads both forms alike.
+const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
+const ZERO_MICRO_TIME: &str = "0001-01-01T00:00:00.000000Z";
+/// The start of the year 0. RFC 3339 has no earlier times.
+const TIME_MIN: Timestamp = Timestamp::constant(-62_167_219_200, 0);
 
 /// Maximum number of absent fields that are added. Each has at least eight bytes in JSON, and the object must not exceed
 /// its maximum size.
@@ -62,8 +73,10 @@ impl fmt::Display for Path<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Path::Root => Ok(()),
-            Path::Field(Path::Root, name) => formatter.write_str(name),
-            Path::Field(above, name) => write!(formatter, "{above}.{name}"),
+            Path::Field(Path::Root, name) => formatter.write_str(&excerpt(name, NAME_CHARS_MAX)),
+            Path::Field(above, name) => {
+                write!(formatter, "{above}.{}", excerpt(name, NAME_CHARS_MAX))
+            }
             Path::Item(above, index) => write!(formatter, "{above}[{index}]"),
         }
     }
@@ -107,13 +120,18 @@ impl Problems {
     fn value(&mut self, of: Type<'_>, value: &mut Value, at: &Path<'_>) {
         // Items and entries that are null are zeros in Go.
         if value.is_null() {
-            *value = zero(of);
+            *value = required_zero(of);
         }
         match (of.shape(), value) {
-            // A time or a list of strings that is null.
+            // Any JSON may be null.
             (Shape::Scalar(_), Value::Null) => {}
             (Shape::Scalar(scalar), value) => self.scalar(scalar, value, at),
-            (Shape::Struct(known), Value::Object(fields)) => self.fields(known, fields, at),
+            (Shape::Struct(known), Value::Object(fields)) => {
+                self.fields(known, fields, at);
+                if matches!(at, Path::Item(..)) && of.name() == "PersistentVolumeClaim" {
+                    correct_kind(of, fields);
+                }
+            }
             // Upstream's store keeps no empty lists and maps. Where Go always writes the field, it becomes null.
             (shape, value) if is_empty(shape, value) => *value = Value::Null,
             (Shape::List(item, _), Value::Array(items)) => {
@@ -185,6 +203,15 @@ impl Problems {
     }
 }
 
+/// Upstream ignores the kind that a StatefulSet's claim template names; the types of `k8s-openapi` refuse a wrong one.
+fn correct_kind(of: Type<'_>, fields: &mut Map<String, Value>) {
+    for (name, correct) in [("apiVersion", of.api_version()), ("kind", of.name())] {
+        if let Some(given) = fields.get_mut(name) {
+            *given = correct.into();
+        }
+    }
+}
+
 /// Whether a value is a list or map without entries.
 fn is_empty(shape: Shape<'_>, value: &Value) -> bool {
     match (shape, value) {
@@ -216,8 +243,20 @@ fn is_always_written(field: Field<'_>) -> bool {
 fn absent_value(field: Field<'_>) -> Value {
     if field.is_pointer() {
         Value::Null
+    } else if field.is_required() {
+        required_zero(field.value_type())
     } else {
         zero(field.value_type())
+    }
+}
+
+/// Go's zero value where typed clients accept no null.
+fn required_zero(of: Type<'_>) -> Value {
+    match of.shape() {
+        Shape::Scalar(Scalar::Time) => ZERO_TIME.into(),
+        Shape::Scalar(Scalar::MicroTime) => ZERO_MICRO_TIME.into(),
+        Shape::Scalar(Scalar::Strings) => Value::Array(Vec::new()),
+        _ => zero(of),
     }
 }
 
@@ -319,7 +358,7 @@ fn normalize_time(value: &mut Value, digits: usize) -> bool {
     let fraction_digits = text.split_once('.').map_or(0, |(_, rest)| {
         rest.bytes().take_while(u8::is_ascii_digit).count()
     });
-    if digits > 0 && fraction_digits != digits {
+    if digits > 0 && fraction_digits != digits || time < TIME_MIN {
         return false;
     }
     let format = if digits > 0 {

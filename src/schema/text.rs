@@ -13,6 +13,12 @@
 //! `map(KEY,…)`, `atomic` or `granular` in server-side apply, `merge(KEY)`, `merge`, `replace` or `retainKeys` in a strategic merge
 //! patch. `=VALUE` is upstream's default.
 
+#![expect(
+    clippy::indexing_slicing,
+    clippy::string_slice,
+    reason = "the text is compiled in, and the parser makes its own indexes"
+)]
+
 use super::model::{
     FieldEntry, ListEntry, Package, Scalar, Schema, Span, TypeEntry, TypeId, Word, flags,
 };

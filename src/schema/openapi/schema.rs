@@ -3,6 +3,7 @@
 
 use super::{Definition, META, Version, scalar_definition};
 use crate::model::{Field, ListKind, Merge, Scalar, Shape, Type};
+use coracle_object::json_fields::FieldsMut;
 use serde_json::{Map, Value, json};
 
 pub(super) fn of(version: Version, name: &str, definition: &Definition) -> Value {
@@ -84,10 +85,13 @@ fn object(version: Version, of: Type<'static>) -> Value {
         for name in ["apiVersion", "kind"] {
             properties.insert(name.to_owned(), json!({"type": "string"}));
         }
-        schema[GROUP_VERSION_KIND] = json!([group_version_kind(of.api_version(), of.name())]);
+        schema.set(
+            GROUP_VERSION_KIND,
+            json!([group_version_kind(of.api_version(), of.name())]),
+        );
     }
     if of.is_atomic() {
-        schema["x-kubernetes-map-type"] = "atomic".into();
+        schema.set("x-kubernetes-map-type", "atomic");
     }
     let mut required = Vec::new();
     if let Shape::Struct(fields) = of.shape() {
@@ -102,10 +106,10 @@ fn object(version: Version, of: Type<'static>) -> Value {
         }
     }
     if !required.is_empty() {
-        schema["required"] = required.into();
+        schema.set("required", required);
     }
     if !properties.is_empty() {
-        schema["properties"] = properties.into();
+        schema.set("properties", properties);
     }
     schema
 }

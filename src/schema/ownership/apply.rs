@@ -10,6 +10,7 @@ use super::{Request, Versions, check, without_metadata};
 use crate::model::Type;
 use crate::normalize::empty;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// Owns the fields of an object that had no owners when it was first applied.
@@ -96,7 +97,7 @@ pub fn apply(
         // kubectl may take the fields that it has applied by itself, without the server.
         Err(ApplyError::Conflicts(conflicts)) if request.manager == last_applied::MANAGER => {
             let own = last_applied::fields(kind, request.api_version, current).unwrap_or_default();
-            let own = own.paths();
+            let own: BTreeSet<String> = own.paths().into_iter().collect();
             let others = conflicts
                 .into_iter()
                 .filter(|conflict| !own.contains(&conflict.path));
@@ -129,9 +130,10 @@ impl Attempt<'_> {
     fn run(&self, mut managers: Managers, force: bool) -> Result<Applied, ApplyError> {
         let mut own = self.request.entry(Operation::Apply);
         own.fields = fields_of(self.kind, self.applied).without(self.request.ignored);
-        let (at, last) = if let Some(at) = managers.position(&own) {
-            own.seconds = managers.0[at].seconds;
-            (at, Some(std::mem::replace(&mut managers.0[at], own)))
+        let mut entries = managers.0.iter_mut().enumerate();
+        let (at, last) = if let Some((at, last)) = entries.find(|(_, entry)| entry.is_same(&own)) {
+            own.seconds = last.seconds;
+            (at, Some(std::mem::replace(last, own)))
         } else {
             managers.0.push(own);
             (managers.0.len() - 1, None)
@@ -155,10 +157,11 @@ impl Attempt<'_> {
             &mut managers,
             Some(at),
         );
-        let own = &mut managers.0[at];
-        own.fields = without_metadata(std::mem::take(&mut own.fields));
-        if object != *self.current {
-            own.seconds = Some(self.request.seconds);
+        if let Some(own) = managers.0.get_mut(at) {
+            own.fields = without_metadata(std::mem::take(&mut own.fields));
+            if object != *self.current {
+                own.seconds = Some(self.request.seconds);
+            }
         }
         managers.tidy();
         Ok(Applied { object, managers })

@@ -2,11 +2,14 @@
 
 use super::items::element;
 use crate::model::{Scalar, Shape, Type};
+use coracle_object::excerpt::excerpt;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Maximum number of problems reported, to keep the message readable.
 const PROBLEMS_MAX: usize = 16;
+/// Longest path in a problem. Each field repeats the path of its parent.
+const PATH_CHARS_MAX: usize = 512;
 
 /// Checks fields, types and the keys of lists. Fails with all problems in one text.
 pub fn check(kind: Type<'_>, object: &Value) -> Result<(), String> {
@@ -23,6 +26,7 @@ fn find(of: Type<'_>, value: &Value, at: &str, problems: &mut Vec<String>) {
     if value.is_null() || problems.len() >= PROBLEMS_MAX {
         return;
     }
+    let at = &*excerpt(at, PATH_CHARS_MAX);
     let mut report = |problem: String| {
         let colon = if at.is_empty() { "" } else { ": " };
         problems.push(format!("{at}{colon}{problem}"));
@@ -49,6 +53,7 @@ fn find(of: Type<'_>, value: &Value, at: &str, problems: &mut Vec<String>) {
                 let here = format!("{at}.{name}");
                 match known.type_of(name) {
                     Some(of) => find(of, value, &here, problems),
+                    None if problems.len() >= PROBLEMS_MAX => return,
                     None => problems.push(format!("{here}: field not declared in schema")),
                 }
             }
@@ -71,7 +76,9 @@ fn find(of: Type<'_>, value: &Value, at: &str, problems: &mut Vec<String>) {
                         }
                     };
                     here = format!("{at}{key}");
-                    if let Some(key) = seen.replace(key) {
+                    if let Some(key) = seen.replace(key)
+                        && problems.len() < PROBLEMS_MAX
+                    {
                         problems.push(format!("{at}: duplicate entries for key {key}"));
                     }
                 }

@@ -40,6 +40,9 @@ const NAMES: &str = "metadata labels annotations spec status data name namespace
 const CODES: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 const PAGES: &[u8; 3] = b"_-$";
 
+/// Deeper than any object. Walks over a set of fields are recursive.
+const DEPTH_MAX: usize = 256;
+
 /// The words of [`NAMES`], to find them quickly: every write and read looks up a dozen.
 struct Vocabulary {
     by_position: Vec<&'static str>,
@@ -138,13 +141,18 @@ fn push_fields(text: &mut String, fields: &FieldSet) {
     }
 }
 
+#[expect(
+    clippy::indexing_slicing,
+    reason = "the pages have a code for each of the names"
+)]
 fn push_name(text: &mut String, name: &str) {
     let sorted = &VOCABULARY.sorted;
-    let Ok(found) = sorted.binary_search_by_key(&name, |(known, _)| known) else {
+    let found = sorted.binary_search_by_key(&name, |(known, _)| known);
+    let Some((_, index)) = found.ok().and_then(|found| sorted.get(found)) else {
         text.push(':');
         return push_text(text, name);
     };
-    let index = usize::from(sorted[found].1);
+    let index = usize::from(*index);
     if let Some(page) = (index / CODES.len()).checked_sub(1) {
         text.push(char::from(PAGES[page]));
     }
@@ -160,6 +168,18 @@ fn push_value(text: &mut String, value: &Value) {
             push_escaped(text, &other.to_string());
         }
     }
+}
+
+/// An estimate of the memory that [`decode`] takes for `text`.
+pub fn footprint(text: &[u8]) -> u64 {
+    let bytes = text.iter().map(|byte| match byte {
+        // A node of the set's B-tree, which has room for eleven fields.
+        b'(' => 1200,
+        b'#' | b'[' | b'{' => 400,
+        b';' | b',' => 150,
+        _ => 4,
+    });
+    bytes.sum()
 }
 
 /// Reads what [`encode`] wrote. `None`: the text is damaged.
@@ -247,10 +267,9 @@ impl<'t> Reader<'t> {
 
     /// The text up to the next `;`.
     fn raw(&mut self) -> Option<&'t str> {
-        let (text, rest) = self
-            .0
-            .split_at(self.0.bytes().position(|byte| byte == b';')?);
-        self.0 = &rest[1..];
+        let end = self.0.bytes().position(|byte| byte == b';')?;
+        let (text, rest) = self.0.split_at_checked(end)?;
+        self.0 = rest.get(1..)?;
         Some(text)
     }
 
@@ -299,6 +318,9 @@ impl<'t> Reader<'t> {
                         if is_member {
                             self.byte();
                         }
+                        if outer.len() == DEPTH_MAX {
+                            return None;
+                        }
                         outer.push((element, is_member));
                         open.push(FieldSet::default());
                     } else {
@@ -335,9 +357,9 @@ impl<'t> Reader<'t> {
                         push_json(json, &self.element(first)?.notation());
                         json.extend_from_slice(b":{");
                     }
-                    if self.0.starts_with("(.") {
+                    if let Some(rest) = self.0.strip_prefix("(.") {
                         json.extend_from_slice(b"\".\":{}");
-                        self.0 = &self.0[2..];
+                        self.0 = rest;
                         depth += 1;
                     } else if self.0.starts_with('(') {
                         self.byte();
@@ -404,7 +426,7 @@ fn unescape(text: &str) -> Option<Cow<'_, str>> {
     for part in parts {
         let code = u8::from_str_radix(part.get(..2)?, 16).ok()?;
         plain.push(char::from(code));
-        plain.push_str(&part[2..]);
+        plain.push_str(part.get(2..)?);
     }
     Some(plain.into())
 }
@@ -415,6 +437,23 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
     use serde_json::json;
+
+    #[test]
+    fn the_depth_is_limited() {
+        let nested = |levels| format!("Um;;;;{}A{};", "A(".repeat(levels), ")".repeat(levels));
+        assert!(decode(&nested(DEPTH_MAX), "v1").is_some());
+        assert!(decode(&nested(DEPTH_MAX + 1), "v1").is_none());
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_read_or_refused(fields in r"(\PC|[A_$:;#=,+~%().]|%4){0,24}") {
+            let text = format!("Um;;;;{fields};");
+            let is_written = write_json(&text, "v1", &mut Vec::new()).is_some();
+            prop_assert!(decode(&text, "v1").is_none() || is_written);
+            let _ = PathElement::parse(&fields);
+        }
+    }
 
     #[test]
     fn entries_read_back() {

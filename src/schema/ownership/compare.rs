@@ -110,10 +110,12 @@ impl Comparison {
     /// Compares items by their keys. Several items with the same key count as one value.
     fn items(&mut self, item: Type<'_>, kind: ListKind<'_>, old: &[Value], new: &[Value]) {
         let mut by_key: BTreeMap<PathElement, [Vec<&Value>; 2]> = BTreeMap::new();
-        for (version, values) in [old, new].into_iter().enumerate() {
+        for (is_new, values) in [(false, old), (true, new)] {
             for value in values {
                 if let Ok(key) = element(item, kind, value) {
-                    by_key.entry(key).or_default()[version].push(value);
+                    let [old, new] = by_key.entry(key).or_default();
+                    let items = if is_new { new } else { old };
+                    items.push(value);
                 }
             }
         }

@@ -2,8 +2,12 @@
 
 use super::path::PathElement;
 use crate::model::{Shape, Type};
+use coracle_object::excerpt::excerpt;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
+
+/// Longest start of a path in a message. Each field repeats the path of its parent.
+const PREFIX_CHARS_MAX: usize = 512;
 
 /// A tree of paths. A node may be in the set itself, or only lead to others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -155,6 +159,7 @@ impl FieldSet {
     }
 
     fn collect_paths(&self, prefix: &str, paths: &mut Vec<String>) {
+        let prefix = excerpt(prefix, PREFIX_CHARS_MAX);
         let members = self.0.iter().filter(|(_, node)| node.is_member);
         paths.extend(members.map(|(element, _)| format!("{prefix}{element}")));
         for (element, node) in &self.0 {

@@ -4,6 +4,8 @@ use super::compare::Comparison;
 use super::field_set::FieldSet;
 use super::select::fields_of;
 use crate::model::Type;
+use coracle_object::footprint::decode_embedded;
+use coracle_object::json_fields::Fields;
 use serde_json::Value;
 
 /// The manager for which the server considers the annotation and keeps it up to date: `kubectl apply --server-side`.
@@ -14,9 +16,11 @@ const ANNOTATIONS_BYTES_MAX: usize = 256 * 1024;
 
 /// The fields of the last applied object that still have the applied value.
 pub fn fields(kind: Type<'_>, api_version: &str, object: &Value) -> Option<FieldSet> {
-    let text = object["metadata"]["annotations"][ANNOTATION].as_str()?;
-    let applied: Value = serde_json::from_str(text).ok()?;
-    if applied["apiVersion"] != api_version {
+    let text = object
+        .field(["metadata", "annotations", ANNOTATION])
+        .as_str()?;
+    let applied = decode_embedded(text)?;
+    if applied.field("apiVersion") != api_version {
         return None;
     }
     let changes = Comparison::of(kind, &applied, object);

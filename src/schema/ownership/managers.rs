@@ -5,6 +5,9 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use std::fmt;
 
+/// Entries that a client may set. Joining the oldest ones takes quadratic time, and real objects have about ten.
+const GIVEN_ENTRIES_MAX: usize = 256;
+
 /// How a manager wrote its fields. Sorted as upstream sorts entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
@@ -104,9 +107,12 @@ impl fmt::Display for Manager {
 pub struct Managers(pub Vec<Manager>);
 
 impl Managers {
-    /// Reads `managedFields`. `None`: an entry is invalid.
+    /// Reads `managedFields`. `None`: an entry is invalid, or there are too many.
     pub fn from_json(entries: &Value) -> Option<Managers> {
         let entries = entries.as_array().map_or(&[][..], Vec::as_slice);
+        if entries.len() > GIVEN_ENTRIES_MAX {
+            return None;
+        }
         let entries: Option<Vec<Manager>> = entries.iter().map(Manager::from_json).collect();
         entries.map(Managers)
     }

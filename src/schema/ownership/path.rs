@@ -1,8 +1,12 @@
 //! A step from a value to a part of it, as `managedFields` writes it: `f:spec`, `k:{"name":"web"}`, `v:"a"`, `i:0`.
 
+use coracle_object::footprint::Footprint;
 use serde_json::{Map, Value};
 use std::cmp::Ordering;
 use std::fmt;
+
+/// Largest structure of the JSON in a notation: about twenty keys. The budget of a request sees it as a mere string.
+const STRUCTURE_BYTES_MAX: u64 = 4096;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PathElement {
@@ -75,6 +79,9 @@ impl PathElement {
         let (kind, rest) = text.split_once(':')?;
         Some(match kind {
             "f" => PathElement::field(rest),
+            _ if Footprint::of_json(rest.as_bytes()).structure > STRUCTURE_BYTES_MAX => {
+                return None;
+            }
             "v" => PathElement::Value(Leaf(serde_json::from_str(rest).ok()?)),
             "i" => PathElement::Index(rest.parse().ok()?),
             "k" => {

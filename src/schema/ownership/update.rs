@@ -28,10 +28,9 @@ pub fn update(
     if !written.is_empty() {
         let mut entry = request.entry(Operation::Update);
         entry.seconds = Some(request.seconds);
-        if let Some(at) = managers.position(&entry) {
-            let previous = std::mem::take(&mut managers.0[at].fields);
-            entry.fields = written.union(&previous);
-            managers.0[at] = entry;
+        if let Some(previous) = managers.0.iter_mut().find(|known| known.is_same(&entry)) {
+            entry.fields = written.union(&previous.fields);
+            *previous = entry;
         } else {
             entry.fields = written;
             managers.0.push(entry);
@@ -127,14 +126,12 @@ fn join_oldest(managers: &mut Managers) {
         let Some((first, next)) = oldest else {
             return;
         };
-        let joined = managers.0[next].clone();
-        let fields = joined.fields.union(&managers.0[first].fields);
-        managers.0[next] = Manager {
-            name: OLDEST_MANAGERS.to_owned(),
-            subresource: String::new(),
-            fields,
-            ..joined
+        let Ok([oldest, joined]) = managers.0.get_disjoint_mut([first, next]) else {
+            return;
         };
+        OLDEST_MANAGERS.clone_into(&mut joined.name);
+        joined.subresource.clear();
+        joined.fields = std::mem::take(&mut joined.fields).union(&oldest.fields);
         managers.0.remove(first);
     }
 }

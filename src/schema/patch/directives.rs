@@ -3,6 +3,7 @@
 
 use super::PatchError;
 use serde_json::{Map, Value};
+use std::collections::HashSet;
 
 pub const PATCH: &str = "$patch";
 pub const RETAIN_KEYS: &str = "$retainKeys";
@@ -50,7 +51,8 @@ pub fn retain_keys(
     let Some(keys) = take_list(patch, RETAIN_KEYS)? else {
         return Ok(());
     };
-    let named = |key: &String| keys.iter().any(|k| k.as_str() == Some(key));
+    let keys: HashSet<&str> = keys.iter().filter_map(Value::as_str).collect();
+    let named = |key: &String| keys.contains(key.as_str());
     if let Some(stray) = patch
         .iter()
         .find(|(key, value)| !value.is_null() && !key.starts_with('$') && !named(key))

@@ -9,15 +9,16 @@ mod strategic;
 
 pub use fields::{MergeField, MergeFields};
 
+use coracle_object::footprint::Footprint;
 use coracle_object::json_fields::{DEPTH_MAX, exceeds_depth};
 use json_patch::PatchOperation;
 use serde_json::Value;
 
 /// Upstream's `maxJSONPatchOperations`, because each operation walks through the object.
 const OPERATIONS_MAX: usize = 10_000;
-/// Bytes that the `copy` operations of one patch may add (upstream: the request limit, 3 MiB), because each copy can
-/// double the object.
-const COPIED_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// Memory that the `copy` operations of one patch may add (upstream: 3 MiB of text), because each copy can double the
+/// object.
+const COPIED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum PatchError {
@@ -87,10 +88,10 @@ fn json_patch(object: &Value, patch: &[u8]) -> Result<Value, PatchError> {
         if let PatchOperation::Copy(copy) = &operation
             && let Some(source) = patched.pointer(copy.from.as_str())
         {
-            copied_bytes += source.to_string().len();
+            copied_bytes += Footprint::of_value(source).total();
             if copied_bytes > COPIED_BYTES_MAX {
                 return Err(PatchError::NotApplicable(format!(
-                    "the patch's copy operations add more than {COPIED_BYTES_MAX} bytes"
+                    "the patch's copy operations take more than {COPIED_BYTES_MAX} bytes of memory"
                 )));
             }
         }
@@ -224,6 +225,25 @@ mod tests {
         ]);
         let bomb = run("application/json-patch+json", json!({}), operations.into());
         assert!(matches!(bomb, Err(PatchError::NotApplicable(_))));
+        // A quarter of a megabyte as text, and forty in memory.
+        let copies = vec![json!({"op": "copy", "from": "/a", "path": "/a/-"}); 16];
+        let bomb = run(JSON_PATCH, json!({"a": [0]}), copies.into());
+        assert!(matches!(bomb, Err(PatchError::NotApplicable(_))));
+    }
+
+    /// Comparing every item with every other would take minutes.
+    #[test]
+    fn long_lists_are_merged() {
+        let pod = |range: std::ops::Range<u32>| {
+            let volumes: Vec<_> = range
+                .clone()
+                .map(|name| json!({"name": name.to_string()}))
+                .collect();
+            let finalizers: Vec<_> = range.map(|name| name.to_string()).collect();
+            json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"finalizers": finalizers}, "spec": {"volumes": volumes}})
+        };
+        let merged = run(STRATEGIC_MERGE, pod(0..20_000), pod(10_000..30_000));
+        assert!(merged == Ok(pod(0..30_000)));
     }
 
     #[test]

@@ -1,17 +1,19 @@
 //! Orders a merged list: the patch's items in the requested order, the server's other items at their old positions.
 
 use serde_json::Value;
+use std::collections::HashMap;
 
-/// Whether two items are the same: by `key` for objects, by value otherwise.
-pub fn is_same_item(left: &Value, right: &Value, key: Option<&str>) -> bool {
-    match key {
-        Some(key) => left.get(key).is_some() && left.get(key) == right.get(key),
-        None => left == right,
-    }
+/// What identifies an item: the field `key` of an object, otherwise its value.
+pub fn identity<'v>(item: &'v Value, key: Option<&str>) -> Option<&'v Value> {
+    key.map_or(Some(item), |key| item.get(key))
 }
 
-fn position(list: &[Value], item: &Value, key: Option<&str>) -> Option<usize> {
-    list.iter().position(|other| is_same_item(other, item, key))
+/// The first position of each identity in a list.
+pub fn positions<'v>(list: &'v [Value], key: Option<&str>) -> HashMap<&'v Value, usize> {
+    let items = list.iter().enumerate().rev();
+    items
+        .filter_map(|(at, item)| Some((identity(item, key)?, at)))
+        .collect()
 }
 
 /// Orders `merged`: items in `wanted` follow its order, the others keep their order from `before`. Both are interleaved
@@ -22,12 +24,15 @@ pub fn sort_merged(
     before: &[Value],
     key: Option<&str>,
 ) -> Vec<Value> {
+    let (wanted, before) = (positions(wanted, key), positions(before, key));
+    let position =
+        |list: &HashMap<&Value, usize>, item: &Value| list.get(identity(item, key)?).copied();
     let size = merged.len();
     let (mut named, mut others) = (Vec::new(), Vec::new());
     for item in merged {
-        match position(wanted, &item, key) {
+        match position(&wanted, &item) {
             Some(at) => named.push((at, item)),
-            None => others.push((position(before, &item, key).unwrap_or(usize::MAX), item)),
+            None => others.push((position(&before, &item).unwrap_or(usize::MAX), item)),
         }
     }
     named.sort_by_key(|(at, _)| *at);
@@ -42,7 +47,7 @@ pub fn sort_merged(
             (Some(_), None) => true,
             (None, Some(_)) => false,
             (Some((at, _)), Some(item)) => {
-                position(before, item, key).is_some_and(|named_at| at < &named_at)
+                position(&before, item).is_some_and(|named_at| at < &named_at)
             }
         };
         out.extend(if other_first {

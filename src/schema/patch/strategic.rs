@@ -3,9 +3,10 @@
 use super::PatchError;
 use super::directives::{self, DELETE_FROM_PRIMITIVE_LIST, Directive, SET_ELEMENT_ORDER};
 use super::fields::{MergeField, MergeFields};
-use super::order::{is_same_item, sort_merged};
+use super::order::{positions, sort_merged};
 use crate::model::Merge;
 use serde_json::{Map, Value};
+use std::collections::{HashMap, HashSet};
 
 /// Merges `patch` into `object`. serde_json's depth limit (128) bounds the recursion.
 pub fn merge(object: Value, patch: Value) -> Result<Value, PatchError> {
@@ -38,6 +39,7 @@ fn merge_map(
         if let Some(field) = name.strip_prefix(DELETE_FROM_PRIMITIVE_LIST) {
             let doomed = directives::take_list(&mut patch, name)?.unwrap_or_default();
             if let Some(Value::Array(items)) = object.get_mut(field) {
+                let doomed: HashSet<&Value> = doomed.iter().collect();
                 items.retain(|item| !doomed.contains(item));
             }
         }
@@ -115,11 +117,8 @@ fn merge_list(
             .collect()),
         Merge::Set => {
             let mut merged = old.clone();
-            for item in &new {
-                if !merged.contains(item) {
-                    merged.push(item.clone());
-                }
-            }
+            let mut known: HashSet<&Value> = old.iter().collect();
+            merged.extend(new.iter().filter(|item| known.insert(item)).cloned());
             Ok(sort_merged(merged, &new, &old, None))
         }
         Merge::Items(key) => merge_items(old, new, key, field.fields),
@@ -170,21 +169,17 @@ fn merge_items(
             .filter_map(directives::without_directives)
             .collect());
     }
-    let mut merged: Vec<Value> = old
+    let doomed = positions(&doomed, Some(key));
+    let kept = old
         .iter()
-        .filter(|item| {
-            !doomed
-                .iter()
-                .any(|removed| is_same_item(removed, item, Some(key)))
-        })
-        .cloned()
-        .collect();
+        .filter(|item| item.get(key).is_none_or(|id| !doomed.contains_key(id)));
+    let mut merged: Vec<Value> = kept.cloned().collect();
+    let known = positions(&merged, Some(key)).into_iter();
+    let mut known: HashMap<Value, usize> = known.map(|(id, at)| (id.clone(), at)).collect();
     for patch in &merges {
         let changes = patch.as_object().cloned().unwrap_or_default();
-        match merged
-            .iter_mut()
-            .find(|item| is_same_item(item, patch, Some(key)))
-        {
+        let at = *known.entry(patch[key].clone()).or_insert(merged.len());
+        match merged.get_mut(at) {
             Some(Value::Object(item)) => {
                 *item = merge_map(std::mem::take(item), changes, fields)?;
             }

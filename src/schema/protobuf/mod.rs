@@ -14,6 +14,7 @@ mod wire;
 
 use super::built_in;
 use super::normalize::normalize;
+use coracle_object::footprint::{Allow, TooLarge};
 use serde_json::{Map, Value};
 use to_json::Converter;
 use wire::{Reader, WireValue};
@@ -52,6 +53,8 @@ pub enum DecodeErrorKind {
     TooDeep { max: usize },
     #[error("more than {max} values")]
     TooMany { max: usize },
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
     #[error("content encoding {0:?} is not supported: send the object uncompressed")]
     Encoding(String),
     #[error(
@@ -104,8 +107,13 @@ impl std::error::Error for DecodeError {}
 
 /// Decodes `body`: the envelope `runtime.Unknown`, and the message of the type in its `typeMeta`.
 pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
+    decode_within(body, |_| true)
+}
+
+/// Like [`decode`], and fails if `allow` refuses the value's growth.
+pub fn decode_within(body: &[u8], allow: Allow) -> Result<Value, DecodeError> {
     let envelope = body.strip_prefix(MAGIC).ok_or(DecodeErrorKind::NoMagic)?;
-    let mut converter = Converter::new();
+    let mut converter = Converter::new(allow);
     let mut object = Map::new();
     let mut raw: &[u8] = &[];
     let mut reader = Reader::new(envelope);

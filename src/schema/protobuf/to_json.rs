@@ -6,6 +6,7 @@ use crate::OBJECT_BYTES_MAX;
 use crate::model::{Field, Scalar, Shape, Type};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use coracle_object::footprint::{Allow, Footprint, Meter};
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
@@ -25,13 +26,15 @@ const SECONDS_MAX: i64 = 253_402_300_799;
 pub struct Converter {
     values_left: usize,
     depth: usize,
+    meter: Meter,
 }
 
 impl Converter {
-    pub fn new() -> Converter {
+    pub fn new(allow: Allow) -> Converter {
         Converter {
             values_left: VALUES_MAX,
             depth: 0,
+            meter: Meter::new(allow),
         }
     }
 
@@ -48,6 +51,14 @@ impl Converter {
         let Shape::Struct(fields) = message.shape() else {
             return Ok(());
         };
+        // The text of the outermost message covers all strings, with a third more for base64.
+        let text = if self.depth == 0 {
+            encoded.len() / 3 * 4
+        } else {
+            0
+        };
+        let added = self.meter.add(text, Footprint::MAP - Footprint::ITEM);
+        added.map_err(DecodeErrorKind::from)?;
         self.depth += 1;
         let mut reader = Reader::new(encoded);
         while let Some((number, wire)) = reader.field()? {
@@ -191,7 +202,7 @@ impl Converter {
                 }
                 Value::Array(strings)
             }
-            Scalar::Any => any(bytes(wire)?)?,
+            Scalar::Any => any(bytes(wire)?, &mut self.meter)?,
         })
     }
 
@@ -200,7 +211,7 @@ impl Converter {
             .values_left
             .checked_sub(1)
             .ok_or(DecodeErrorKind::TooMany { max: VALUES_MAX })?;
-        Ok(())
+        Ok(self.meter.add(0, Footprint::ITEM + Footprint::NAME)?)
     }
 }
 
@@ -288,7 +299,7 @@ fn int_or_string(encoded: &[u8]) -> Result<Value, DecodeErrorKind> {
 }
 
 /// JSON in the first field of a message.
-fn any(encoded: &[u8]) -> Result<Value, DecodeErrorKind> {
+fn any(encoded: &[u8], meter: &mut Meter) -> Result<Value, DecodeErrorKind> {
     let mut raw: &[u8] = &[];
     let mut reader = Reader::new(encoded);
     while let Some((field, wire)) = reader.field()? {
@@ -299,5 +310,6 @@ fn any(encoded: &[u8]) -> Result<Value, DecodeErrorKind> {
     if raw.is_empty() {
         return Ok(Value::Null);
     }
+    meter.add(0, Footprint::of_json(raw).structure)?;
     serde_json::from_slice(raw).map_err(|_| DecodeErrorKind::NotJson)
 }

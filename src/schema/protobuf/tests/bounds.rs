@@ -18,7 +18,7 @@ static RECURSIVE: LazyLock<Schema> = LazyLock::new(|| {
 /// Converts a message of the type `Loop`.
 fn convert(raw: &[u8]) -> Result<Value, DecodeError> {
     let mut object = Map::new();
-    Converter::new().message(RECURSIVE.kind("t/v1", "Loop").unwrap(), raw, &mut object)?;
+    Converter::new(|_| true).message(RECURSIVE.kind("t/v1", "Loop").unwrap(), raw, &mut object)?;
     Ok(Value::Object(object))
 }
 

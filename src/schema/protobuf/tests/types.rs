@@ -2,7 +2,7 @@
 
 use crate::built_in;
 use crate::model::{Scalar, Shape, Struct, Type};
-use k8s_openapi::api as k8s;
+use crate::typed_tests::for_all_kinds;
 use serde::Deserialize;
 use serde::de::value::{Error, SeqDeserializer, StrDeserializer};
 use serde::de::{
@@ -191,73 +191,6 @@ fn compare<T: k8s_openapi::Resource + for<'de> Deserialize<'de>>() -> Vec<String
 
 #[test]
 fn schema_and_types_have_the_same_fields() {
-    macro_rules! compare {
-        ($($kind:ty),* $(,)?) => {
-            [$(compare::<$kind>()),*].concat()
-        };
-    }
-    let differences = compare![
-        k8s::admissionregistration::v1::MutatingWebhookConfiguration,
-        k8s::admissionregistration::v1::ValidatingAdmissionPolicy,
-        k8s::admissionregistration::v1::ValidatingAdmissionPolicyBinding,
-        k8s::admissionregistration::v1::ValidatingWebhookConfiguration,
-        k8s::apps::v1::ControllerRevision,
-        k8s::apps::v1::DaemonSet,
-        k8s::apps::v1::Deployment,
-        k8s::apps::v1::ReplicaSet,
-        k8s::apps::v1::StatefulSet,
-        k8s::authentication::v1::SelfSubjectReview,
-        k8s::authentication::v1::TokenRequest,
-        k8s::authentication::v1::TokenReview,
-        k8s::authorization::v1::LocalSubjectAccessReview,
-        k8s::authorization::v1::SelfSubjectAccessReview,
-        k8s::authorization::v1::SelfSubjectRulesReview,
-        k8s::authorization::v1::SubjectAccessReview,
-        k8s::autoscaling::v1::HorizontalPodAutoscaler,
-        k8s::autoscaling::v1::Scale,
-        k8s::autoscaling::v2::HorizontalPodAutoscaler,
-        k8s::batch::v1::CronJob,
-        k8s::batch::v1::Job,
-        k8s::certificates::v1::CertificateSigningRequest,
-        k8s::coordination::v1::Lease,
-        k8s::core::v1::Binding,
-        k8s::core::v1::ConfigMap,
-        k8s::core::v1::Endpoints,
-        k8s::core::v1::Event,
-        k8s::core::v1::LimitRange,
-        k8s::core::v1::Namespace,
-        k8s::core::v1::Node,
-        k8s::core::v1::PersistentVolume,
-        k8s::core::v1::PersistentVolumeClaim,
-        k8s::core::v1::Pod,
-        k8s::core::v1::PodTemplate,
-        k8s::core::v1::ReplicationController,
-        k8s::core::v1::ResourceQuota,
-        k8s::core::v1::Secret,
-        k8s::core::v1::Service,
-        k8s::core::v1::ServiceAccount,
-        k8s::discovery::v1::EndpointSlice,
-        k8s::events::v1::Event,
-        k8s::flowcontrol::v1::FlowSchema,
-        k8s::flowcontrol::v1::PriorityLevelConfiguration,
-        k8s::networking::v1::IPAddress,
-        k8s::networking::v1::Ingress,
-        k8s::networking::v1::IngressClass,
-        k8s::networking::v1::NetworkPolicy,
-        k8s::networking::v1::ServiceCIDR,
-        k8s::node::v1::RuntimeClass,
-        k8s::policy::v1::Eviction,
-        k8s::policy::v1::PodDisruptionBudget,
-        k8s::rbac::v1::ClusterRole,
-        k8s::rbac::v1::ClusterRoleBinding,
-        k8s::rbac::v1::Role,
-        k8s::rbac::v1::RoleBinding,
-        k8s::scheduling::v1::PriorityClass,
-        k8s::storage::v1::CSIDriver,
-        k8s::storage::v1::CSINode,
-        k8s::storage::v1::CSIStorageCapacity,
-        k8s::storage::v1::StorageClass,
-        k8s::storage::v1::VolumeAttachment,
-    ];
+    let differences = for_all_kinds!(compare).concat();
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
