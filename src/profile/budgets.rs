@@ -10,7 +10,7 @@ pub struct Budgets {
     pub decode_bytes: u64,
     /// What one pod makes the kubelet hold: variables, arguments and the files of volumes.
     pub pod_bytes: u64,
-    /// The sum of stored objects.
+    /// What all stored objects together take in memory: lists of them, and the caches of controllers and kubelet.
     pub objects_bytes: u64,
 }
 
@@ -18,11 +18,11 @@ impl Budgets {
     /// The budgets for a process that may use `memory_bytes`: boards of one profile differ in memory, and a cgroup may
     /// allow less. `None`: unknown.
     pub fn within(self, memory_bytes: Option<u64>) -> Budgets {
-        let share = |divisor: u64| memory_bytes.map_or(u64::MAX, |bytes| bytes / divisor);
+        let share = |divisor: u64| memory_bytes.unwrap_or(u64::MAX) / divisor;
         Budgets {
-            decode_bytes: self.decode_bytes.min(share(4)),
+            decode_bytes: self.decode_bytes.min(share(8) * 3),
             pod_bytes: self.pod_bytes.min(share(16)),
-            objects_bytes: self.objects_bytes.min(share(8)),
+            objects_bytes: self.objects_bytes.min(share(8) * 3),
         }
     }
 }
