@@ -4,7 +4,7 @@
 use super::kinds::{SCALE, Subresource};
 use super::status::{ApiError, ApiResult};
 use super::{Call, body, metadata};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{FieldsMut, text};
 use coracle_schema::ownership::Managers;
 use serde_json::{Value, json};
 
@@ -82,19 +82,19 @@ pub(super) fn apply(
     let mut object = result.object;
     for field in ["resourceVersion", "uid"] {
         if let Some(value) = applied["metadata"].get(field).filter(|_| before.is_some()) {
-            object["metadata"][field] = value.clone();
+            object.set(["metadata", field], value.clone());
         }
     }
     let kind = call.requested_kind;
     let (api_version, name) = (kind.api_version(), kind.kind);
-    object["apiVersion"] = api_version.into();
-    object["kind"] = name.into();
+    object.set("apiVersion", api_version);
+    object.set("kind", name);
     if let Some((path, problem)) = kind.check(&mut object).wrong_type {
         return Err(ApiError::unclassified(format!(
             "failed to convert new object: {path}: {problem}"
         )));
     }
-    Ok((call.to_stored_version(object), result.managers))
+    Ok((call.to_stored_version(object)?, result.managers))
 }
 
 /// An applied Scale as fields of its workload.

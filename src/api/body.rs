@@ -1,10 +1,9 @@
-//! Reads and decodes request bodies, up to a maximum size.
+//! Decodes request bodies. `budgets::request` reads them, and charges their memory.
 
+use super::budgets::request::{allow, refusal_or};
 use super::kinds::Kind;
 use super::query::FieldValidation;
 use super::status::{ApiError, ApiResult};
-use axum::body::Body;
-use bytes::Bytes;
 use coracle_object::decode::{self, Decoded};
 use coracle_schema::protobuf;
 use http::header;
@@ -18,26 +17,15 @@ pub const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// control.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_mins(1);
 
-pub async fn read(body: Body) -> ApiResult<Bytes> {
-    let reading = axum::body::to_bytes(body, BODY_BYTES_MAX);
-    tokio::time::timeout(ARRIVAL_TIMEOUT, reading)
-        .await
-        .map_err(|_| {
-            let seconds = ARRIVAL_TIMEOUT.as_secs();
-            ApiError::timeout(format!(
-                "the request body did not arrive within {seconds} seconds"
-            ))
-        })?
-        .map_err(|error| {
-            let mut cause: Option<&dyn std::error::Error> = Some(&error);
-            while let Some(one) = cause {
-                if one.is::<http_body_util::LengthLimitError>() {
-                    return ApiError::too_large("the request body", BODY_BYTES_MAX);
-                }
-                cause = one.source();
-            }
-            ApiError::bad_request(format!("the request body could not be read: {error}"))
-        })
+/// Limits the time for reading a body.
+pub async fn in_time<T>(reading: impl Future<Output = ApiResult<T>>) -> ApiResult<T> {
+    let read = tokio::time::timeout(ARRIVAL_TIMEOUT, reading).await;
+    read.unwrap_or_else(|_| {
+        let seconds = ARRIVAL_TIMEOUT.as_secs();
+        Err(ApiError::timeout(format!(
+            "the request body did not arrive within {seconds} seconds"
+        )))
+    })
 }
 
 /// Decodes the object in `body`.
@@ -67,7 +55,8 @@ pub fn decode_applied(body: &[u8], validation: FieldValidation) -> ApiResult<Val
         ApiError::bad_request(format!("error decoding YAML: {problem}"))
     };
     let text = std::str::from_utf8(body).map_err(|error| unreadable(&error))?;
-    let decoded = decode::yaml(text).map_err(|error| unreadable(&error))?;
+    let decoded =
+        decode::yaml_within(text, allow).map_err(|error| refusal_or(unreadable(&error)))?;
     match decoded.duplicates.first() {
         Some(path) if validation == FieldValidation::Strict => {
             Err(unreadable(&format!("duplicate field {path:?}")))
@@ -89,15 +78,17 @@ fn read_text(headers: &http::HeaderMap, body: &[u8]) -> ApiResult<Decoded> {
             let text = std::str::from_utf8(body).map_err(|_| {
                 ApiError::bad_request("the object provided is not valid YAML: it is not UTF-8")
             })?;
-            decode::yaml(text).map_err(|error| {
-                ApiError::bad_request(format!("the object provided is not valid YAML: {error}"))
+            decode::yaml_within(text, allow).map_err(|error| {
+                refusal_or(ApiError::bad_request(format!(
+                    "the object provided is not valid YAML: {error}"
+                )))
             })?
         }
         protobuf::MEDIA_TYPE => Decoded {
-            value: protobuf::decode(body).map_err(|error| {
-                ApiError::bad_request(format!(
+            value: protobuf::decode_within(body, allow).map_err(|error| {
+                refusal_or(ApiError::bad_request(format!(
                     "the object provided is not valid protobuf: {error}"
-                ))
+                )))
             })?,
             duplicates: Vec::new(),
         },
@@ -192,8 +183,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_body_that_never_ends_is_not_waited_for() {
-        let stalled = futures::stream::pending::<Result<Vec<u8>, std::io::Error>>();
-        let error = read(Body::from_stream(stalled)).await.err();
+        let stalled = std::future::pending::<ApiResult<()>>();
+        let error = in_time(stalled).await.err();
         assert_eq!(error.map(|error| error.code), Some(504));
     }
 }

@@ -10,7 +10,7 @@ use super::rbac::built_in;
 use super::{Api, User, flow_control};
 use axum::body::Body;
 use coracle_client::Transport;
-use coracle_object::json_fields::list;
+use coracle_object::json_fields::{Fields, FieldsMut, list};
 use futures::{StreamExt, TryStreamExt};
 use http::{Request, StatusCode, header};
 use serde_json::{Value, json};
@@ -133,7 +133,7 @@ fn service_cidr(api: &Api) -> (String, Value) {
 fn with_networks(present: &Value, desired: &Value) -> Option<Value> {
     let cidrs = |object| list(object, "/spec/cidrs").len();
     let mut updated = present.clone();
-    updated["spec"] = desired["spec"].clone();
+    updated.set("spec", desired.field("spec").clone());
     (cidrs(present) < cidrs(desired)).then_some(updated)
 }
 
@@ -181,7 +181,7 @@ fn with_endpoints(present: &Value, desired: &Value) -> Option<Value> {
     let mut updated = present.clone();
     for field in ["subsets", "endpoints", "ports"] {
         if !desired[field].is_null() {
-            updated[field] = desired[field].clone();
+            updated.set(field, desired.field(field).clone());
         }
     }
     (updated != *present).then_some(updated)
@@ -207,7 +207,10 @@ async fn ensure_object(
     object: Value,
     complete: fn(&Value, &Value) -> Option<Value>,
 ) -> Result<(), String> {
-    let name = object["metadata"]["name"].as_str().unwrap_or_default();
+    let name = object
+        .field(["metadata", "name"])
+        .as_str()
+        .unwrap_or_default();
     let at = format!("{path}/{name}");
     let (code, present) = send(api, "GET", &at, Body::empty()).await?;
     let (code, answer) = if code == StatusCode::OK {

@@ -3,11 +3,11 @@
 use super::audit::FoundViolation;
 use super::custom_kinds::RequestConversions;
 use super::kinds::Kind;
-use super::query::Query;
+use super::query::{FieldValidation, Query};
 use super::request::ResourcePath;
 use super::status::{ApiError, ApiResult};
 use super::warnings::Warnings;
-use super::{User, accept, body, key, negotiate};
+use super::{User, accept, body, key, negotiate, node_limits};
 use coracle_store::Key;
 use http::HeaderMap;
 use serde_json::Value;
@@ -22,6 +22,7 @@ pub(super) struct Call<'a> {
     pub(super) headers: &'a HeaderMap,
     /// `None`: anonymous.
     pub(super) user: Option<&'a User>,
+    pub(super) is_in_process: bool,
     /// Sent as `Warning` headers.
     pub(super) warnings: Warnings,
     /// For the audit log.
@@ -44,10 +45,16 @@ impl<'a> Call<'a> {
             query: Query::default(),
             headers,
             user,
+            is_in_process: false,
             warnings: Warnings::default(),
             violation: FoundViolation::default(),
             conversions: RequestConversions::default(),
         }
+    }
+
+    /// Whether a node or a component of this process sent the request.
+    pub(super) fn is_from_component(&self) -> bool {
+        self.is_in_process || self.user.and_then(node_limits::node_of).is_some()
     }
 
     pub(super) fn name(&self) -> ApiResult<&str> {
@@ -67,12 +74,17 @@ impl<'a> Call<'a> {
         let (object, warnings) =
             body::decode_as(self.requested_kind, self.headers, body, validation)?;
         self.warnings.add(warnings);
-        Ok(self.to_stored_version(object))
+        self.to_stored_version(object)
     }
 
     /// Converts an object from the client's version to the stored one.
-    pub(super) fn to_stored_version(&self, object: Value) -> Value {
-        self.requested_kind.to_stored(object)
+    pub(super) fn to_stored_version(&self, object: Value) -> ApiResult<Value> {
+        let mut object = self.requested_kind.to_stored(object);
+        // An older version may carry fields in annotations, whose types are not checked yet.
+        if self.requested_kind.strategy.alternate_of().is_some() {
+            body::check(self.kind, &mut object, Vec::new, FieldValidation::Ignore)?;
+        }
+        Ok(object)
     }
 
     pub(super) fn form(&self) -> ApiResult<negotiate::Form> {

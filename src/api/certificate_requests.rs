@@ -14,7 +14,7 @@ use super::{Api, Call, User};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_mesh::identity::{AlternativeName, ApprovedUsage, CertificateRequest};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, list, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -72,7 +72,7 @@ impl Api {
         let (Some(part), GROUP) = (part, kind.group) else {
             return Ok(object);
         };
-        let is_changed = before["status"] != object["status"];
+        let is_changed = before.field("status") != object.field("status");
         let approves = part == Subresource::Approval;
         if approves || is_changed {
             let verb = if approves { "approve" } else { "sign" };
@@ -280,7 +280,7 @@ fn validate_for_signer(
     Ok(Some(ApprovedUsage {
         is_server: serves,
         key_encipherment: usages.contains(&"key encipherment"),
-        seconds: object["spec"]["expirationSeconds"].as_u64(),
+        seconds: object.field(["spec", "expirationSeconds"]).as_u64(),
     }))
 }
 

@@ -7,7 +7,7 @@ use super::kinds::{FieldError, Kind};
 use super::metadata::timestamp;
 use super::status::{ApiError, ApiResult};
 use super::{Api, decode_stored, service_cidrs};
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, map, text};
 use coracle_store::{Body, Expect, Key, ListOptions, Op, Store, Txn};
 use futures::future::try_join_all;
 use jiff::Timestamp;
@@ -86,7 +86,7 @@ fn addresses(service: &Value) -> BTreeSet<IpAddr> {
         return BTreeSet::new();
     }
     let all = list(service, "/spec/clusterIPs").iter();
-    let all = all.chain([&service["spec"]["clusterIP"]]);
+    let all = all.chain([service.field(["spec", "clusterIP"])]);
     all.filter_map(|address| address.as_str()?.parse().ok())
         .collect()
 }
@@ -108,7 +108,7 @@ fn assign(
     let families = select_families(&object["spec"], is_dual, !is_kept)
         .map_err(|(field, why)| invalid_field(object, kind, &field, why.to_owned()))?;
     if requested == "None" {
-        object["spec"]["ipFamilies"] = json!(families);
+        object.set(["spec", "ipFamilies"], json!(families));
         return Ok(None);
     }
     if requested.is_empty() {
@@ -131,8 +131,8 @@ fn assign(
         return Err(refused(object, kind, address, why));
     }
     let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
-    object["spec"]["clusterIPs"] = json!([requested]);
-    object["spec"]["ipFamilies"] = json!([family]);
+    object.set(["spec", "clusterIPs"], json!([requested]));
+    object.set(["spec", "ipFamilies"], json!([family]));
     if is_kept {
         return Ok(None);
     }
@@ -186,8 +186,8 @@ fn ip_address(address: IpAddr, service: &Value) -> Value {
             "labels": {"ipaddress.kubernetes.io/ip-family": family, MANAGED_BY: MANAGER},
         },
         "spec": {"parentRef": {
-            "resource": "services", "namespace": service["metadata"]["namespace"],
-            "name": service["metadata"]["name"],
+            "resource": "services", "namespace": service.field(["metadata", "namespace"]),
+            "name": service.field(["metadata", "name"]),
         }},
     })
 }
@@ -220,7 +220,7 @@ pub(super) fn release_op(store: &Store, key: Key) -> ApiResult<Option<Op>> {
 
 /// The Service that has the address of this IPAddress.
 pub(super) fn service_with(store: &Store, address: &Value) -> ApiResult<Option<String>> {
-    let parent = &address["spec"]["parentRef"];
+    let parent = address.field(["spec", "parentRef"]);
     if text(parent, "/resource") != "services" || !text(parent, "/group").is_empty() {
         return Ok(None);
     }
@@ -265,7 +265,7 @@ impl Api {
             let object = decode_stored(&stored.json)?;
             let labels = map(&object, "/metadata/labels");
             // An earlier version stored only the name of the Service.
-            let is_old = object["kind"].is_null();
+            let is_old = object.field("kind").is_null();
             let expect = Expect::Revision(stored.revision);
             match missing.get_mut(&stored.key) {
                 Some((_, _, replaced)) if is_old => *replaced = expect,

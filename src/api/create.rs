@@ -2,6 +2,7 @@
 
 use super::admission::AdmissionRequest;
 use super::audit::{self, CreatedName};
+use super::budgets::request::charge_object;
 use super::custom_kinds::CustomVersion;
 use super::encode::with_revision;
 use super::kinds::Kind;
@@ -14,7 +15,7 @@ use super::{
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{FieldsMut, text};
 use coracle_object::json_text;
 use coracle_schema::ownership::Managers;
 use coracle_store::{Expect, Key, Op, Revision, Txn, TxnOutcome};
@@ -83,13 +84,14 @@ impl Api {
         }
         metadata::match_path(kind, &mut object, namespace, None)?;
         let generated = metadata::generate_name(&mut object);
-        let given = object["metadata"]["managedFields"].take();
+        let given = object.field_mut(["metadata", "managedFields"]).take();
         metadata::prepare_create(&mut object, Timestamp::now());
         kind.strategy.default(&mut object);
+        charge_object(&object)?;
         let managers = if let Some(managers) = managers {
             managers
         } else {
-            object["metadata"]["managedFields"] = given;
+            object.set(["metadata", "managedFields"], given);
             self.new_managers(call, None, None, &object).await
         };
         let mut request = AdmissionRequest::new(call, Operation::Create, None);
@@ -110,6 +112,7 @@ impl Api {
         let changed_by = self
             .admit_mutating(&request, (&mut object, &managers), None, built_in)
             .await?;
+        charge_object(&object)?;
         if !changed_by.is_empty() {
             metadata::prepare_create(&mut object, Timestamp::now());
         }
@@ -137,7 +140,7 @@ impl Api {
             // Not while others wait for the namespace's quotas.
             object = converter.to_stored(object).await?;
         }
-        let json = self.insert(kind, object, generated, dry_run).await?;
+        let json = self.insert(call, object, generated, dry_run).await?;
         let mut response = self.object_response(call, 201, json).await?;
         if audit::needs_name(kind) || call.violation.is_found() {
             response.extensions_mut().insert(CreatedName(name));
@@ -148,11 +151,12 @@ impl Api {
     /// Writes a new, validated object and returns its stored form.
     async fn insert(
         &self,
-        kind: &'static Kind,
+        call: &Call<'_>,
         mut object: Value,
         generated: bool,
         dry_run: bool,
     ) -> ApiResult<Bytes> {
+        let kind = call.kind;
         let within = text(&object, "/metadata/namespace").to_owned();
         let quota_lock = if self.has_quotas(kind, &within)? {
             Some(self.inner.namespace_locks.lock(&within).await)
@@ -193,6 +197,9 @@ impl Api {
             let encoded = self.encode(kind, &attempt).await?;
             // This also loads the key's page from the disk, which would otherwise hold up all writes when this one is applied.
             let exists = self.inner.store.get(&object_key)?.is_some();
+            // Clients that create what may exist already need to hear that it does, also from a full cluster.
+            let room = || self.reserve_room(call, &object_key, None, (&attempt, &encoded.json));
+            let _room = (!exists || generated).then(room).transpose()?;
             if dry_run {
                 if exists {
                     return Err(ApiError::already_exists(kind, &name));

@@ -9,8 +9,7 @@ use super::options::check_policy;
 use super::status::{ApiError, ApiResult, json_response, qualified, success};
 use super::update::is_removable;
 use super::{
-    Api, Call, body, cluster_ip, custom_kinds, decode_stored, encode, form, metadata,
-    negotiate::Form, node_port,
+    Api, Call, body, cluster_ip, custom_kinds, encode, form, metadata, negotiate::Form, node_port,
 };
 use axum::body::Body;
 use bytes::Bytes;
@@ -143,8 +142,7 @@ impl Api {
         item: &Stored,
         deletion: &Deletion<'_>,
     ) -> ApiResult<()> {
-        let object = decode_stored(&item.json)?;
-        let name = text(&object, "/metadata/name");
+        let name = &*coracle_object::json_text::text(&item.json, "/metadata/name");
         let also = &mut |_: &mut Value| Ok(Vec::new());
         match self.delete_one(kind, &item.key, name, deletion, also).await {
             // Another client deleted it first.
@@ -166,7 +164,7 @@ impl Api {
         let options = deletion.options;
         for _ in 0..ATTEMPTS_MAX {
             let old = self.read_current(kind, key, name)?;
-            let before = decode_stored(&old.json)?;
+            let (before, charge) = self.decode_for_deletion(kind, &old.json, options).await?;
             if is_core(kind, "namespaces") && PROTECTED_NAMESPACES.contains(&name) {
                 return Err(ApiError::forbidden(format!(
                     "namespaces {name:?} is forbidden: this namespace may not be deleted"
@@ -198,13 +196,15 @@ impl Api {
                 );
             }
             let uid = text(&object, "/metadata/uid").to_owned();
-            let finished = is_removable(&object);
+            let finished = is_removable(&object) || charge.is_oversized;
             if let Some(request) = deletion.admission
                 && (finished || object != before)
             {
                 let shown = match kind.strategy.custom() {
-                    Some(_) => Cow::Owned(self.comparable(kind, &old).await?),
-                    None => Cow::Borrowed(&before),
+                    Some(_) if !charge.is_oversized => {
+                        Cow::Owned(self.comparable(kind, &old).await?)
+                    }
+                    _ => Cow::Borrowed(&before),
                 };
                 self.admit_unchanged(request, None, Some(&shown)).await?;
             }

@@ -4,6 +4,7 @@
 use super::aggregation::{AggregatedApi, LOCAL_VERSION_PRIORITY, VersionDocument};
 use super::kinds::{Kind, SCALE, Subresource, token_request_kind};
 use coracle_custom_resources::compare_versions;
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::storage_version;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -149,8 +150,8 @@ pub fn group(kinds: &[Kind], apis: &[AggregatedApi], name: &str) -> Option<Value
         return None;
     }
     let mut value = group_value(name, &versions);
-    value["kind"] = "APIGroup".into();
-    value["apiVersion"] = "v1".into();
+    value.set("kind", "APIGroup");
+    value.set("apiVersion", "v1");
     Some(value)
 }
 
@@ -166,14 +167,16 @@ pub fn resources(kinds: &[Kind], group: &str, version: &str) -> Option<Value> {
             "kind": kind.kind, "verbs": kind.verbs(),
         });
         if !kind.short_names.is_empty() {
-            resource["shortNames"] = json!(kind.short_names);
+            resource.set("shortNames", json!(kind.short_names));
         }
         if !kind.categories.is_empty() {
-            resource["categories"] = json!(kind.categories);
+            resource.set("categories", json!(kind.categories));
         }
         if let Some(version) = kind.stored_version() {
-            resource["storageVersionHash"] =
-                storage_version::hash(kind.group, &version, kind.kind).into();
+            resource.set(
+                "storageVersionHash",
+                storage_version::hash(kind.group, &version, kind.kind),
+            );
         }
         resources.push(resource);
         for &part in kind.subresources {
@@ -183,8 +186,8 @@ pub fn resources(kinds: &[Kind], group: &str, version: &str) -> Option<Value> {
                 "kind": of, "verbs": verbs,
             });
             if let Some((group, version)) = foreign_group_version(part) {
-                resource["group"] = group.into();
-                resource["version"] = version.into();
+                resource.set("group", group);
+                resource.set("version", version);
             }
             resources.push(resource);
         }
@@ -296,10 +299,10 @@ fn aggregated_resource(kind: &Kind) -> Value {
         "singularResource": kind.singular, "verbs": kind.verbs(),
     });
     if !kind.short_names.is_empty() {
-        resource["shortNames"] = json!(kind.short_names);
+        resource.set("shortNames", json!(kind.short_names));
     }
     if !kind.categories.is_empty() {
-        resource["categories"] = json!(kind.categories);
+        resource.set("categories", json!(kind.categories));
     }
     let parts: Vec<Value> = kind
         .subresources
@@ -308,14 +311,14 @@ fn aggregated_resource(kind: &Kind) -> Value {
             let (name, verbs, of) = subresource(kind, part);
             let mut answer = response(of);
             if let Some((group, version)) = foreign_group_version(part) {
-                answer["group"] = group.into();
-                answer["version"] = version.into();
+                answer.set("group", group);
+                answer.set("version", version);
             }
             json!({"subresource": name, "responseKind": answer, "verbs": verbs})
         })
         .collect();
     if !parts.is_empty() {
-        resource["subresources"] = parts.into();
+        resource.set("subresources", parts);
     }
     resource
 }

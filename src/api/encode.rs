@@ -3,7 +3,7 @@
 use super::managed_fields;
 use super::status::{ApiError, ApiResult};
 use bytes::{BufMut, Bytes, BytesMut};
-use coracle_object::json_fields::{DEPTH_MAX, exceeds_depth};
+use coracle_object::json_fields::{DEPTH_MAX, Fields, exceeds_depth};
 use coracle_object::json_text;
 use coracle_schema::OBJECT_BYTES_MAX;
 use coracle_store::{Body, Revision};
@@ -72,7 +72,7 @@ fn serialize(object: &Value) -> Option<Body> {
 
 /// Serializes an object that has a `resourceVersion` as if it had been read from the store in this form.
 pub fn as_stored(object: &Value) -> Bytes {
-    let revision = object["metadata"]["resourceVersion"].as_str();
+    let revision = object.field(["metadata", "resourceVersion"]).as_str();
     let revision = revision.and_then(|revision| revision.parse().ok());
     match (revision, serialize(object)) {
         (Some(revision), Some(body)) => with_revision(&body, Revision(revision)),
@@ -88,12 +88,13 @@ fn push(json: &mut Vec<u8>, value: &Value) {
 
 /// The JSON of `body` as stored at `revision`, which is also what clients get.
 pub fn with_revision(body: &Body, revision: Revision) -> Bytes {
-    let at = body.revision_at as usize;
+    // `serialize` has set the offset.
+    let (before, after) = body.json.split_at(body.revision_at as usize);
     let digits = revision.0.to_string();
     let mut json = BytesMut::with_capacity(body.json.len() + digits.len());
-    json.put_slice(&body.json[..at]);
+    json.put_slice(before);
     json.put_slice(digits.as_bytes());
-    json.put_slice(&body.json[at..]);
+    json.put_slice(after);
     json.freeze()
 }
 
@@ -103,6 +104,7 @@ pub fn with_other_revision(json: &Bytes, revision: Revision) -> Bytes {
     match json_text::at(json, "/metadata/resourceVersion") {
         Some(old) if old != new.as_bytes() => {
             let start = old.as_ptr().addr() - json.as_ptr().addr();
+            #[expect(clippy::indexing_slicing, reason = "`old` is a part of `json`")]
             let parts = [&json[..start], new.as_bytes(), &json[start + old.len()..]];
             parts.concat().into()
         }

@@ -6,7 +6,7 @@ use super::rbac::rules::{Attributes, Resource};
 use super::rbac::{ADMINISTRATORS, GROUP, Rule, built_in, escalation};
 use super::status::{ApiError, ApiResult, qualified};
 use super::{Api, User};
-use coracle_object::json_fields::{present, text};
+use coracle_object::json_fields::{Fields, present, text};
 use serde_json::Value;
 
 impl Api {
@@ -29,7 +29,9 @@ impl Api {
         let role = matches!(kind.kind, "Role" | "ClusterRole");
         // Labels decide which aggregated roles include a ClusterRole's rules.
         let relabelled = kind.kind == "ClusterRole"
-            && old.is_some_and(|old| old["metadata"]["labels"] != object["metadata"]["labels"]);
+            && old.is_some_and(|old| {
+                old.field(["metadata", "labels"]) != object.field(["metadata", "labels"])
+            });
         // Annotations and the like may change, even if the user does not have the granted permissions.
         if role && same("rules") && same("aggregationRule") && !relabelled
             || !role && same("roleRef") && same("subjects")

@@ -11,7 +11,7 @@ use super::{Api, Call, body, decode_stored, discovery, encode, key, metadata, pr
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
-use coracle_object::json_fields::{integer, list, map, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, integer, list, map, present, text};
 use coracle_object::selector::LabelSelector;
 use coracle_store::{Expect, ListOptions, Op, Stored};
 use http::Response;
@@ -53,7 +53,7 @@ impl Api {
         }
         let request = AdmissionRequest::new(call, Operation::Create, Some(Subresource::Eviction));
         self.admit_body(&request, &mut eviction, None).await?;
-        let (options, dry_run) = read_options(call, eviction["deleteOptions"].take())?;
+        let (options, dry_run) = read_options(call, eviction.field_mut("deleteOptions").take())?;
         let budgets = discovery::find(self.inner.kinds, "policy", "v1", "poddisruptionbudgets")
             .ok_or_else(ApiError::no_resource)?;
         let _guard = self.inner.namespace_locks.lock(namespace).await;
@@ -134,7 +134,7 @@ fn needs_no_budget(pod: &Value) -> bool {
 
 /// An empty selector covers every pod, a missing one covers none.
 fn covers(budget: &Value, pod: &Value) -> bool {
-    let selector = &budget["spec"]["selector"];
+    let selector = budget.field(["spec", "selector"]);
     !selector.is_null()
         && LabelSelector::from_json(selector).is_ok_and(|selector| selector.matches_object(pod))
 }
@@ -169,7 +169,7 @@ fn use_disruption(kind: &Kind, budget: &mut Value, pod: &str, now: &str) -> ApiR
         let mut error = cause(format!(
             "The disruption budget {name} is still being processed by the server."
         ));
-        error.details["retryAfterSeconds"] = RETRY_SECONDS.into();
+        error.details.set("retryAfterSeconds", RETRY_SECONDS);
         return Err(error);
     }
     let allowed = integer(budget, "/status/disruptionsAllowed");
@@ -206,7 +206,7 @@ fn use_disruption(kind: &Kind, budget: &mut Value, pod: &str, now: &str) -> ApiR
         status["disruptedPods"] = json!({});
     }
     // The controller then no longer counts this pod as healthy.
-    status["disruptedPods"][pod] = now.into();
+    status.set(["disruptedPods", pod], now);
     if allowed == 1 {
         set_condition(
             status,
@@ -241,11 +241,16 @@ fn set_condition(status: &mut Value, mut condition: Value) {
     let Some(conditions) = status["conditions"].as_array_mut() else {
         return;
     };
-    let kind = condition["type"].clone();
+    let kind = condition.field("type").clone();
     match conditions.iter_mut().find(|one| one["type"] == kind) {
         Some(old) => {
-            if old["status"] == condition["status"] && old["lastTransitionTime"].is_string() {
-                condition["lastTransitionTime"] = old["lastTransitionTime"].clone();
+            if old.field("status") == condition.field("status")
+                && old.field("lastTransitionTime").is_string()
+            {
+                condition.set(
+                    "lastTransitionTime",
+                    old.field("lastTransitionTime").clone(),
+                );
             }
             *old = condition;
         }

@@ -119,7 +119,18 @@ async fn expire(
             .map_err(|error| error.to_string())?;
         options.after = page.items.last().map(|item| item.key.clone());
         for item in page.items {
-            let object = decode_stored(&item.json).map_err(|error| error.message)?;
+            // An object that cannot be read is kept, and does not keep the others.
+            let object = match decode_stored(&item.json) {
+                Ok(object) => object,
+                Err(error) => {
+                    tracing::warn!(
+                        key = item.key.0,
+                        "cannot tell when an object expires: {}",
+                        error.message
+                    );
+                    continue;
+                }
+            };
             let at = expires_at(&object);
             if at > now {
                 let left = at.duration_since(now).as_secs();

@@ -1,5 +1,6 @@
 //! Writes objects and lists in the form that the client asked for.
 
+use super::budgets::stored::decode_for_table;
 use super::kinds::Kind;
 use super::negotiate::Form;
 use super::query::Query;
@@ -7,6 +8,7 @@ use super::status::{ApiError, ApiResult, json_response};
 use super::{Api, Call, decode_stored, discovery, encode, gzip, managed_fields, table};
 use axum::body::Body;
 use bytes::Bytes;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_object::json_text;
 use futures::StreamExt;
 use http::Response;
@@ -42,8 +44,8 @@ pub fn object(
             json_response(code, managed_fields::for_client(json, form == Form::Json))
         }
         Form::Table => {
-            let value = decode_stored(&json)?;
-            let metadata = json!({"resourceVersion": value["metadata"]["resourceVersion"]});
+            let value = decode_for_table(&json)?;
+            let metadata = json!({"resourceVersion": value.field(["metadata", "resourceVersion"])});
             let rows = table(kind, &[value], metadata, include_object(query)?, true);
             json_response(code, rows.to_string())
         }
@@ -96,8 +98,8 @@ pub fn table(
             custom.with(|version| table::custom(version, objects, include, headers, now))
         })
         .unwrap_or_else(|| table::table(kind.columns, objects, Value::Null, include, headers, now));
-    table["metadata"] = metadata;
-    let rows = table["rows"].as_array_mut().into_iter().flatten();
+    table.set("metadata", metadata);
+    let rows = table.field_mut("rows").as_array_mut().into_iter().flatten();
     for (row, object) in rows.zip(objects) {
         let Some(shown) = row.get_mut("object").filter(|shown| !shown.is_null()) else {
             continue;
@@ -128,7 +130,7 @@ const CHUNK_CAPACITY: usize = 64 * 1024;
 /// A list of stored objects.
 pub fn list(kind: &'static Kind, form: Form, metadata: Value, items: Vec<Bytes>) -> Response<Body> {
     let mut head = discovery::list_head(kind);
-    head["metadata"] = metadata;
+    head.set("metadata", metadata);
     let mut writer = managed_fields::ItemWriter::default();
     stream_list(&head, "items", items, move |item, chunk| {
         let converted = to_version(kind, item)?;
@@ -154,10 +156,12 @@ pub fn stream_table(
         head.shift_remove("rows");
     }
     stream_list(&head, "rows", items, move |item, chunk| {
-        match decode_stored(item) {
+        match decode_for_table(item) {
             Ok(object) => {
-                let row = &table(kind, &[object], Value::Null, include, false)["rows"][0];
-                chunk.extend_from_slice(row.to_string().as_bytes());
+                let table = table(kind, &[object], Value::Null, include, false);
+                if let Some(row) = table.pointer("/rows/0") {
+                    chunk.extend_from_slice(row.to_string().as_bytes());
+                }
             }
             // It must not hide the others.
             Err(error) => tracing::error!(

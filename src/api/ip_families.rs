@@ -42,8 +42,9 @@ pub fn select_families(
             _ => Ok(vec![V4]),
         };
     }
-    if matches!(policy, "PreferDualStack" | "RequireDualStack") {
-        let first = families[0];
+    if matches!(policy, "PreferDualStack" | "RequireDualStack")
+        && let Some(&first) = families.first()
+    {
         return Ok(vec![first, if first == V4 { V6 } else { V4 }]);
     }
     if families.len() > 1 && is_new {

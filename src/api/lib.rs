@@ -16,6 +16,7 @@ mod authenticate;
 mod authorize;
 pub mod body;
 pub mod bootstrap;
+mod budgets;
 mod call;
 mod certificate_requests;
 mod cluster_ip;
@@ -84,6 +85,7 @@ mod standalone_server;
 #[cfg(test)]
 mod tests;
 
+pub use budgets::share_with_servers;
 pub use discovery::{GIT_VERSION, architecture};
 pub use identity::{Identity, SignCertificate, has_signed};
 pub use transport::{AdminApi, LeaderRoute, LeaderTransport, NodeTransport};
@@ -94,6 +96,7 @@ use call::Call;
 use coracle_client::{ClientError, Transport};
 use coracle_exposition::TextEncoder;
 use coracle_mesh::PeerId;
+use coracle_object::json_fields::FieldsMut;
 use coracle_raft::Writer;
 use coracle_store::{Key, Revision, Store};
 use futures::future::BoxFuture;
@@ -157,6 +160,7 @@ struct Inner {
     policy: PolicyCache,
     pod_index: node_limits::PodIndex,
     flow_control: flow_control::FlowControl,
+    budgets: budgets::MemoryBudgets,
     /// Renewals of Leases that are not in the store.
     lease_cache: lease_cache::LeaseCache,
     watch_events: watch_events::EventCache,
@@ -232,6 +236,7 @@ impl Api {
                 policy: PolicyCache::new(store.clone()),
                 pod_index: node_limits::PodIndex::new(store.clone()),
                 flow_control: flow_control::FlowControl::new(store.clone()),
+                budgets: budgets::MemoryBudgets::default(),
                 custom_kinds: custom_kinds::CustomKinds::new(store.clone()),
                 aggregated_apis: aggregation::AggregatedApis::new(store.clone(), kinds::all()),
                 aggregated_documents: aggregation::Documents::default(),
@@ -467,10 +472,12 @@ impl Api {
             }
             Target::Version => discovery::version(),
             Target::Audit => return Ok(self.inner.audit.list()),
+            Target::Capacity => return self.capacity(),
             Target::Metrics => {
                 let mut page = TextEncoder::default();
                 self.inner.request_metrics.write_to(&mut page);
                 self.inner.flow_control.write_metrics(&mut page);
+                self.write_capacity_metrics(&mut page);
                 if let Some(write) = self.inner.more_metrics.get() {
                     write(&mut page);
                 }
@@ -551,6 +558,7 @@ impl Api {
 
 /// Decodes an object from the store.
 fn decode_stored(json: &[u8]) -> ApiResult<Value> {
+    budgets::stored::check_decodable("a stored object", json)?;
     serde_json::from_slice(json)
         .map_err(|error| ApiError::internal(format!("cannot decode a stored object: {error}")))
 }
@@ -563,8 +571,9 @@ struct InProcessTransport {
 impl Transport for InProcessTransport {
     fn call(
         &self,
-        request: Request<Body>,
+        mut request: Request<Body>,
     ) -> BoxFuture<'static, Result<Response<Body>, ClientError>> {
+        request.extensions_mut().insert(budgets::InProcess);
         let (api, user) = (self.api.clone(), self.user.clone());
         Box::pin(async move { Ok(api.respond(Some(&user), request, None).await) })
     }
@@ -574,9 +583,9 @@ impl Transport for InProcessTransport {
 fn list_metadata(revision: Revision, next: Option<String>, remaining: Option<u64>) -> Value {
     let mut metadata = json!({"resourceVersion": revision.0.to_string()});
     if let Some(next) = next {
-        metadata["continue"] = next.into();
+        metadata.set("continue", next);
         if let Some(remaining) = remaining {
-            metadata["remainingItemCount"] = remaining.into();
+            metadata.set("remainingItemCount", remaining);
         }
     }
     metadata

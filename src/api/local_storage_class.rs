@@ -7,7 +7,7 @@
 use super::kinds::Kind;
 use super::status::ApiResult;
 use super::{Api, decode_stored, encode, metadata};
-use coracle_object::json_fields::{map, text};
+use coracle_object::json_fields::{FieldsMut, map, text};
 use coracle_object::storage::{
     DEFAULT_CLASS, LOCAL_PATH_ALIAS, LOCAL_PATH_CLASS, LOCAL_PATH_PROVISIONER,
 };
@@ -78,7 +78,7 @@ fn put_class(name: &str, is_default: bool) -> ApiResult<Op> {
         "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
     });
     if is_default {
-        class["metadata"]["annotations"] = json!({DEFAULT_CLASS: "true"});
+        class.set(["metadata", "annotations"], json!({DEFAULT_CLASS: "true"}));
     }
     metadata::prepare_create(&mut class, Timestamp::now());
     Ok(Op::Put {

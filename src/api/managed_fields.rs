@@ -8,7 +8,7 @@ use super::status::{ApiError, ApiResult};
 use super::{Call, discovery};
 use bytes::Bytes;
 use coracle_custom_resources::{Definition, Version};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_object::json_text::until_quote;
 use coracle_schema::ownership::{
     self, Applied, ApplyError, FieldSet, Managers, Request, Versions, compact,
@@ -28,7 +28,10 @@ const MANAGER_BYTES_MAX: usize = 128;
 
 /// The owners of an object that was read from the store.
 pub fn stored(object: &Value) -> Managers {
-    let text = object["metadata"][STORED].as_str().unwrap_or_default();
+    let text = object
+        .field(["metadata", STORED])
+        .as_str()
+        .unwrap_or_default();
     let api_version = object["apiVersion"].as_str().unwrap_or_default();
     // Damaged owners are forgotten, as upstream does.
     compact::decode(text, api_version).unwrap_or_default()
@@ -76,7 +79,7 @@ pub fn keep_times(before: &Value, object: &mut Value) {
         managers
     };
     if without_times(before) == without_times(object) {
-        object["metadata"][STORED] = text.clone();
+        object.set(["metadata", STORED], text.clone());
     }
 }
 
@@ -109,9 +112,9 @@ fn replace_stored(object: &mut Value, managers: &Managers) {
 
 /// The compact form in a stored object's JSON.
 struct StoredField<'j> {
-    /// Where the field begins and ends, including a comma.
-    start: usize,
-    end: usize,
+    /// The JSON before the field and its comma, and behind it.
+    before: &'j [u8],
+    after: &'j [u8],
     api_version: &'j str,
     text: Cow<'j, str>,
 }
@@ -133,12 +136,12 @@ impl StoredField<'_> {
         let (api_version, rest) = until_quote(rest.strip_prefix(b",\"apiVersion\":\"")?)?;
         let rest = rest.strip_prefix(b",\"metadata\":{\"resourceVersion\":\"")?;
         let (_, rest) = until_quote(rest)?;
-        let start = json.len() - rest.len();
+        let before = json.get(..json.len() - rest.len())?;
         let (text, rest) = until_quote(rest.strip_prefix(b",\"~\":\"")?)?;
         let text = std::str::from_utf8(text).ok()?;
         Some(StoredField {
-            start,
-            end: json.len() - rest.len(),
+            before,
+            after: rest,
             api_version: std::str::from_utf8(api_version).ok()?,
             text: if text.as_bytes().contains(&b'\\') {
                 serde_json::from_str(&format!("\"{text}\"")).ok()?
@@ -147,6 +150,11 @@ impl StoredField<'_> {
             },
         })
     }
+}
+
+/// The compact form of the owners in a stored object's JSON.
+pub fn compact_text(json: &[u8]) -> Option<Cow<'_, str>> {
+    Some(StoredField::find(json)?.text)
 }
 
 /// Adds a stored object as clients get it. `with_managers`: with `managedFields`.
@@ -167,9 +175,9 @@ fn write_with(
     let Some(stored) = StoredField::find(json) else {
         return into.extend_from_slice(json);
     };
-    into.extend_from_slice(&json[..stored.start]);
+    into.extend_from_slice(stored.before);
     managers(&stored, into);
-    into.extend_from_slice(&json[stored.end..]);
+    into.extend_from_slice(stored.after);
 }
 
 /// Writes the items of a list with their `managedFields`. Neighbours often have the same ones, as the pods of a ReplicaSet do.
@@ -261,7 +269,7 @@ impl Versions for KindVersions<'_> {
                 return Cow::Owned(self.conversions.get(object.clone(), api_version));
             }
             let mut object = object.clone();
-            object["apiVersion"] = api_version.into();
+            object.set("apiVersion", api_version);
             return Cow::Owned(object);
         }
         let mut object = object.clone();
@@ -325,7 +333,7 @@ impl Call<'_> {
         before: Option<&Value>,
         object: &Value,
     ) -> Managers {
-        let given = &object["metadata"]["managedFields"];
+        let given = object.field(["metadata", "managedFields"]);
         let live = || before.map(stored).unwrap_or_default();
         let managers = match (part, Managers::from_json(given)) {
             (None, _) if Managers::is_reset(given) => Managers::default(),
@@ -371,7 +379,7 @@ impl Call<'_> {
             Some(before) => versions.convert(before, &requested).into_owned(),
             None => empty(kind),
         };
-        if let Some(metadata) = current["metadata"].as_object_mut() {
+        if let Some(metadata) = current.field_mut("metadata").as_object_mut() {
             metadata.shift_remove(STORED);
         }
         let force = self.query.flag("force");

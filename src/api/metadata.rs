@@ -3,7 +3,7 @@
 
 use super::kinds::{FieldError, Kind};
 use super::status::{ApiError, ApiResult};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, list, text};
 use jiff::Timestamp;
 use rand::Rng;
 use serde_json::{Map, Value};
@@ -155,11 +155,10 @@ pub fn generate_name(object: &mut Value) -> bool {
     else {
         return false;
     };
-    let mut end = base.len().min(GENERATED_BASE_BYTES_MAX);
-    while !base.is_char_boundary(end) {
-        end -= 1;
-    }
-    let name = format!("{}{}", &base[..end], random_suffix());
+    let fitting = base
+        .char_indices()
+        .take_while(|(at, letter)| at + letter.len_utf8() <= GENERATED_BASE_BYTES_MAX);
+    let name = fitting.map(|(_, letter)| letter).collect::<String>() + &random_suffix();
     metadata.insert("name".into(), name.into());
     true
 }
@@ -168,7 +167,8 @@ pub fn generate_name(object: &mut Value) -> bool {
 pub fn random_suffix() -> String {
     let mut random = rand::rng();
     (0..GENERATED_LENGTH)
-        .map(|_| char::from(GENERATED_ALPHABET[random.random_range(0..GENERATED_ALPHABET.len())]))
+        .filter_map(|_| GENERATED_ALPHABET.get(random.random_range(0..GENERATED_ALPHABET.len())))
+        .map(|letter| char::from(*letter))
         .collect()
 }
 
@@ -196,7 +196,7 @@ pub fn prepare_update(old: &Value, object: &mut Value) {
 pub fn is_unchanged(old: &Value, object: &Value) -> bool {
     ["labels", "annotations", "finalizers", "ownerReferences"]
         .iter()
-        .all(|field| old["metadata"][*field] == object["metadata"][*field])
+        .all(|field| old.field(["metadata", *field]) == object.field(["metadata", *field]))
 }
 
 /// Rejects new finalizers on a deleted object, because they could keep it forever.

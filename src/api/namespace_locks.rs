@@ -20,6 +20,7 @@ impl NamespaceLocks {
         let mut hasher = DefaultHasher::new();
         namespace.hash(&mut hasher);
         let index = usize::try_from(hasher.finish() % LOCKS as u64).unwrap_or_default();
+        #[expect(clippy::indexing_slicing, reason = "a remainder of the length")]
         self.locks[index].lock().await
     }
 }

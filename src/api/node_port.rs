@@ -5,7 +5,7 @@
 use super::cluster_ip::{claim_op, is_service, release_op};
 use super::kinds::{FieldError, Kind};
 use super::status::{ApiError, ApiResult};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_store::{Key, Op, Store};
 use rand::Rng;
 use serde_json::Value;
@@ -44,8 +44,10 @@ pub(super) fn update_claims(
     if wants_ports(object) {
         claims.assign_ports(object)?;
     }
-    if wants_health_port(object) && port_number(&object["spec"]["healthCheckNodePort"]).is_none() {
-        object["spec"]["healthCheckNodePort"] = claims.allocate()?.into();
+    if wants_health_port(object)
+        && port_number(object.field(["spec", "healthCheckNodePort"])).is_none()
+    {
+        object.set(["spec", "healthCheckNodePort"], claims.allocate()?);
     }
     let has = node_ports(object);
     let mut ops = Vec::new();
@@ -63,7 +65,7 @@ pub(super) fn update_claims(
 fn wants_ports(service: &Value) -> bool {
     match text(service, "/spec/type") {
         "NodePort" => true,
-        "LoadBalancer" => service["spec"]["allocateLoadBalancerNodePorts"] != false,
+        "LoadBalancer" => service.field(["spec", "allocateLoadBalancerNodePorts"]) != false,
         _ => false,
     }
 }
@@ -88,7 +90,7 @@ fn node_ports(service: &Value) -> BTreeMap<u16, String> {
             ))
         })
         .collect();
-    if let Some(port) = port_number(&service["spec"]["healthCheckNodePort"]) {
+    if let Some(port) = port_number(service.field(["spec", "healthCheckNodePort"])) {
         found.insert(port, "spec.healthCheckNodePort".to_owned());
     }
     found

@@ -5,13 +5,16 @@
 
 use super::NodeTransport;
 use super::proxy::is_global_unicast;
+use crate::budgets::request::charge_more;
+use crate::budgets::stored::check_decodable;
 use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use coracle_client::https::{ConnectionUse, Dial, HttpsTransport, Stream};
 use coracle_client::{ClientError, Transport, kubeconfig, unverified_tls, verified_tls};
-use coracle_object::json_fields::{list, text};
+use coracle_object::footprint::Footprint;
+use coracle_object::json_fields::{Fields, list, text};
 use coracle_store::{Key, ListOptions, Store, StoreError};
 use coracle_streaming::forward::forward;
 use futures::future::BoxFuture;
@@ -263,7 +266,7 @@ impl Outbound {
         let mut found = Vec::new();
         for slice in slices.items {
             let slice: Value = serde_json::from_slice(&slice.json)?;
-            if slice["metadata"]["labels"]["kubernetes.io/service-name"] == name {
+            if slice.field(["metadata", "labels", "kubernetes.io/service-name"]) == name {
                 found.extend(ready_addresses(&slice, text(port, "/name")));
             }
         }
@@ -274,10 +277,10 @@ impl Outbound {
         {
             found.retain(|address| address.is_ipv6() == prefers_ipv6);
         }
-        if found.is_empty() {
-            return Err(OutboundError::NoEndpoints(name.to_owned()));
-        }
-        Ok(found[rand::random_range(0..found.len())])
+        let chosen = rand::seq::IndexedRandom::choose(&found[..], &mut rand::rng());
+        chosen
+            .copied()
+            .ok_or_else(|| OutboundError::NoEndpoints(name.to_owned()))
     }
 }
 
@@ -292,7 +295,7 @@ fn ready_addresses(slice: &Value, port: &str) -> Vec<SocketAddr> {
     };
     let endpoints = list(slice, "/endpoints").iter();
     endpoints
-        .filter(|endpoint| endpoint["conditions"]["ready"] != false)
+        .filter(|endpoint| endpoint.field(["conditions", "ready"]) != false)
         .filter_map(|endpoint| text(endpoint, "/addresses/0").parse().ok())
         .filter(is_global_unicast)
         .map(|ip: IpAddr| SocketAddr::new(ip, port))
@@ -401,6 +404,10 @@ impl JsonClient {
         if !status.is_success() {
             return Err(OutboundError::Status(describe_status(status, &body)));
         }
+        // The decoded answer, and the patch or objects that are taken from it.
+        let charged = check_decodable("the answer", &body)
+            .and_then(|()| charge_more(2 * Footprint::of_json(&body).total()));
+        charged.map_err(|error| OutboundError::Status(error.message))?;
         Ok(serde_json::from_slice(&body)?)
     }
 }

@@ -1,5 +1,6 @@
 //! The body of a PATCH: its media type, and the object that results from it.
 
+use super::budgets::request::charge_object;
 use super::kinds::{FieldError, Subresource};
 use super::query::FieldValidation;
 use super::status::{ApiError, ApiResult};
@@ -51,6 +52,7 @@ impl<'b> Patch<'b> {
                 }
                 visible = call.requested_kind.from_stored(visible);
                 let object = apply_patch(media_type, &visible, body)?;
+                charge_object(&object)?;
                 if is_json_patch && object.to_string().len() > OBJECT_BYTES_MAX {
                     return Err(ApiError::too_large("the patched object", OBJECT_BYTES_MAX));
                 }
@@ -117,5 +119,5 @@ fn check_patched(
         ApiError::invalid_object("", "", "", &[error])
     })?;
     call.warnings.add(warnings);
-    Ok(call.to_stored_version(object))
+    call.to_stored_version(object)
 }

@@ -1,5 +1,6 @@
 //! Handles GET and LIST.
 
+use super::budgets::ListCharge;
 use super::custom_kinds::Converter;
 use super::freshness::Freshness;
 use super::negotiate::Form;
@@ -10,7 +11,7 @@ use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use coracle_object::selector::{FieldSelector, LabelSelector};
-use coracle_store::{Key, ListOptions, Page, Revision, Store};
+use coracle_store::{Key, ListOptions, PAGE_BYTES_MAX, Page, Revision, Store};
 use http::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -153,7 +154,7 @@ impl Api {
         let converter = needs_conversion(call.form()?, &selectors)
             .then(|| self.converter(call.kind))
             .flatten();
-        let page = self.select(options, &selectors, converter.as_ref());
+        let page = self.select(call, options, &selectors, converter.as_ref());
         let mut page = page.await.map_err(|error| {
             let Some(Key(start)) = start.filter(|_| error.code == 410) else {
                 return error;
@@ -172,6 +173,7 @@ impl Api {
     /// Like [`collect`], but reads only a node's own pods if it can: all nodes ask for theirs after an outage.
     pub(super) async fn select(
         &self,
+        call: &Call<'_>,
         options: ListOptions,
         selectors: &Selectors,
         converter: Option<&Converter<'_>>,
@@ -181,12 +183,34 @@ impl Api {
             && let Some(mut page) = self.inner.pod_index.list(node, &options.prefix)?
         {
             page.items.retain(|pod| selectors.match_json(&pod.json));
-            let limit = options.limit.unwrap_or(usize::MAX);
-            page.more = page.items.len() > limit;
-            page.items.truncate(limit);
+            if let Some(limit) = options.limit {
+                let mut bytes = 0;
+                let fitting = page.items.iter().take(limit).take_while(|pod| {
+                    bytes += pod.json.len();
+                    bytes - pod.json.len() < PAGE_BYTES_MAX
+                });
+                let fitting = fitting.count();
+                page.more = page.items.len() > fitting;
+                page.items.truncate(fitting);
+            }
             return Ok(page);
         }
-        collect(&self.inner.store, options, selectors, converter).await
+        let (is_newest, mut charge) = (options.at.is_none(), ListCharge::new(self, call));
+        let page = collect(
+            &self.inner.store,
+            options,
+            selectors,
+            converter,
+            &mut charge,
+        )
+        .await;
+        // Many writes during a long scan have pushed its revision out of the history.
+        let mut page = page.map_err(|error| match error.code {
+            410 if is_newest => ApiError::overloaded(),
+            _ => error,
+        })?;
+        charge.attach(&mut page.items);
+        Ok(page)
     }
 
     /// Writes a list in the form that the client asked for.
@@ -276,13 +300,14 @@ pub(super) fn needs_conversion(form: Form, selectors: &Selectors) -> bool {
     form != Form::Metadata || !selectors.is_empty()
 }
 
-/// A page of the objects that the selectors match, in the version of `converter` if there is one. With selectors the store
-/// is scanned in chunks until the page is full.
-pub(super) async fn collect(
+/// A page of the objects that the selectors match, in the version of `converter` if there is one. With selectors or
+/// without a limit the store is scanned in chunks, and each is charged before the next is read.
+async fn collect(
     store: &Store,
     options: ListOptions,
     selectors: &Selectors,
     converter: Option<&Converter<'_>>,
+    charge: &mut ListCharge<'_>,
 ) -> ApiResult<Page> {
     let read = async |options: &ListOptions| -> ApiResult<Page> {
         let mut page = store.list(options)?;
@@ -292,12 +317,21 @@ pub(super) async fn collect(
         }
         Ok(page)
     };
-    if selectors.is_empty() {
-        return read(&options).await;
+    if selectors.is_empty() && options.limit.is_some() {
+        let page = read(&options).await?;
+        charge.grow(page.items.iter().map(|item| item.json.len()).sum())?;
+        return Ok(page);
     }
     let limit = options.limit.unwrap_or(usize::MAX);
+    let (mut bytes, bytes_max) = (0, options.limit.map_or(usize::MAX, |_| PAGE_BYTES_MAX));
     let mut step = ListOptions {
-        limit: Some(SCAN_ROWS),
+        // The store also ends a chunk by its size.
+        limit: Some(if selectors.is_empty() {
+            usize::MAX
+        } else {
+            SCAN_ROWS
+        }),
+        counts_remaining: false,
         ..options
     };
     let mut found = Page {
@@ -314,13 +348,15 @@ pub(super) async fn collect(
             if !selectors.match_json(&item.json) {
                 continue;
             }
-            if found.items.len() == limit {
+            if found.items.len() == limit || bytes >= bytes_max {
                 found.more = true;
-                return Ok(found);
+                break;
             }
+            bytes += item.json.len();
             found.items.push(item);
         }
-        if !page.more {
+        charge.grow(bytes)?;
+        if found.more || !page.more {
             return Ok(found);
         }
         step.at = Some(found.revision);

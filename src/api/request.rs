@@ -34,6 +34,8 @@ pub enum Target {
     Admin,
     /// `/coracle/audit`: recent audit events
     Audit,
+    /// `/coracle/capacity`: how much of their memory budget the stored objects take
+    Capacity,
     /// `/coracle/object-versions`: versions of the ConfigMaps and Secrets that a node's pods reference
     ObjectVersions,
     Resource(ResourcePath),
@@ -72,6 +74,7 @@ impl Target {
             ["version"] => Target::Version,
             ["metrics"] => Target::Metrics,
             ["coracle", "audit"] => Target::Audit,
+            ["coracle", "capacity"] => Target::Capacity,
             ["coracle", "object-versions"] => Target::ObjectVersions,
             ["coracle", ..] => Target::Admin,
             ["api"] => Target::CoreVersions,

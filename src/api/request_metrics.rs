@@ -123,8 +123,9 @@ impl DurationHistogram {
     fn add(&mut self, took: Duration) {
         let seconds = took.as_secs_f64();
         self.sum_s += seconds;
-        match BUCKETS.iter().position(|bound| seconds <= *bound) {
-            Some(index) => self.buckets[index] += 1,
+        let mut buckets = BUCKETS.iter().zip(&mut self.buckets);
+        match buckets.find(|(bound, _)| seconds <= **bound) {
+            Some((_, count)) => *count += 1,
             None => self.above += 1,
         }
     }

@@ -6,12 +6,12 @@
 
 use super::kinds::Kind;
 use super::negotiate::Form;
-use super::read::{Selectors, collect};
+use super::read::Selectors;
 use super::status::{ApiError, ApiResult, json_response};
 use super::{Api, Call, decode_stored, discovery, form, metadata, prefix};
 use axum::body::Body;
 use bytes::Bytes;
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, text};
 use coracle_store::{ListOptions, Stored};
 use futures::StreamExt;
 use http::{Request, Response};
@@ -161,10 +161,10 @@ impl Api {
     ) -> ApiResult<Vec<Value>> {
         let small = |stored: Stored| -> ApiResult<Value> {
             let object = decode_stored(&stored.json)?;
-            let meta = &object["metadata"];
+            let meta = object.field("metadata");
             Ok(json!({
                 "metadata": {"name": meta["name"], "namespace": meta["namespace"], "uid": meta["uid"], "labels": meta["labels"]},
-                "spec": {"nodeName": object["spec"]["nodeName"]},
+                "spec": {"nodeName": object.field(["spec", "nodeName"])},
             }))
         };
         let namespace = call.path.namespace.as_deref();
@@ -181,7 +181,7 @@ impl Api {
             counts_remaining: false,
             limit: None,
         };
-        let page = collect(&self.inner.store, options, &selectors, None).await?;
+        let page = self.select(call, options, &selectors, None).await?;
         page.items.into_iter().map(small).collect()
     }
 
@@ -223,8 +223,8 @@ impl Api {
 fn metrics_metadata(object: &Value, now: &str) -> Map<String, Value> {
     let mut head = Map::new();
     for field in ["name", "namespace", "labels"] {
-        if !object["metadata"][field].is_null() {
-            head.insert(field.to_owned(), object["metadata"][field].clone());
+        if !object.field(["metadata", field]).is_null() {
+            head.insert(field.to_owned(), object.field(["metadata", field]).clone());
         }
     }
     head.insert("creationTimestamp".to_owned(), now.into());

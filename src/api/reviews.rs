@@ -9,7 +9,7 @@ use super::status::{ApiError, ApiResult, json_response};
 use super::{Api, Call, User, api_audiences, metadata};
 use axum::body::Body;
 use bytes::Bytes;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use http::Response;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -49,9 +49,9 @@ impl Api {
             "SelfSubjectRulesReview" => self.user_rules(user, &review)?,
             _ => return Err(ApiError::method_not_allowed()),
         };
-        review["status"] = status;
-        if review["metadata"] == json!({}) {
-            review["metadata"]["creationTimestamp"] = Value::Null;
+        review.set("status", status);
+        if *review.field("metadata") == json!({}) {
+            review.set(["metadata", "creationTimestamp"], Value::Null);
         }
         Ok(json_response(201, review.to_string()))
     }
@@ -84,7 +84,7 @@ impl Api {
         let decision = self.decide(user, attributes)?;
         let mut status = json!({"allowed": decision.allowed});
         if !decision.reason.is_empty() {
-            status["reason"] = decision.reason.into();
+            status.set("reason", decision.reason);
         }
         Ok(status)
     }
@@ -109,7 +109,7 @@ impl Api {
             "resourceRules": to_values(false), "nonResourceRules": to_values(true), "incomplete": !missing.is_empty(),
         });
         if !missing.is_empty() {
-            status["evaluationError"] = missing.join(", ").into();
+            status.set("evaluationError", missing.join(", "));
         }
         Ok(status)
     }
@@ -118,10 +118,10 @@ impl Api {
 fn user_info(user: &User) -> Value {
     let mut info = json!({"username": user.name, "groups": user.groups});
     if !user.uid.is_empty() {
-        info["uid"] = user.uid.clone().into();
+        info.set("uid", user.uid.clone());
     }
     if !user.extra.is_empty() {
-        info["extra"] = json!(user.extra);
+        info.set("extra", json!(user.extra));
     }
     info
 }

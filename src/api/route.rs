@@ -1,14 +1,16 @@
 //! Routes requests for resources to their handlers, by kind, subresource and method.
 
 use super::admission::AdmissionRequest;
+use super::budgets::InProcess;
 use super::freshness::Freshness;
 use super::kinds::{self, Kind, Subresource};
 use super::query::Query;
 use super::request::ResourcePath;
 use super::status::{ApiError, ApiResult};
 use super::warnings;
-use super::{Api, Call, User, body, discovery};
+use super::{Api, Call, User, discovery, subresources};
 use axum::body::Body;
+use bytes::Bytes;
 use coracle_admission::Operation;
 use http::{Method, Request, Response};
 
@@ -72,10 +74,16 @@ impl Api {
         let call = Call {
             requested_kind: requested,
             query,
+            is_in_process: head.extensions.get::<InProcess>().is_some(),
             ..Call::new(kind, path, &head.headers, user)
         };
         call.warnings.add(requested.deprecated.map(str::to_owned));
-        let answer = self.dispatch(&call, part, head.method.clone(), body).await;
+        let answer = if is_read {
+            self.dispatch(&call, part, head.method.clone(), Bytes::new())
+                .await
+        } else {
+            Box::pin(self.dispatch_write(&call, part, head.method.clone(), body)).await
+        };
         let texts = call.warnings.into_texts();
         match answer {
             Ok(mut response) => {
@@ -90,13 +98,25 @@ impl Api {
         }
     }
 
+    /// Reads the body, and calls the handler once there is memory for it.
+    async fn dispatch_write(
+        &self,
+        call: &Call<'_>,
+        part: Option<Subresource>,
+        method: Method,
+        body: Body,
+    ) -> ApiResult<Response<Body>> {
+        let (body, charge) = self.receive(call, &method, body).await?;
+        charge.scope(self.dispatch(call, part, method, body)).await
+    }
+
     /// Calls the handler for the kind, subresource and method.
     async fn dispatch(
         &self,
         call: &Call<'_>,
         part: Option<Subresource>,
         method: Method,
-        body: Body,
+        body: Bytes,
     ) -> ApiResult<Response<Body>> {
         let (kind, path) = (call.kind, call.path);
         if kind.group == kinds::metrics::GROUP {
@@ -108,14 +128,14 @@ impl Api {
         }
         if kind.is_review() {
             return if method == Method::POST && path.name.is_none() {
-                self.review(call, body::read(body).await?)
+                self.review(call, body)
             } else {
                 Err(ApiError::method_not_allowed())
             };
         }
         if kind.is_bindings() {
             return if method == Method::POST && path.name.is_none() {
-                Box::pin(self.bind_by_name(call, body::read(body).await?)).await
+                Box::pin(self.bind_by_name(call, body)).await
             } else {
                 Err(ApiError::method_not_allowed())
             };
@@ -142,44 +162,34 @@ impl Api {
         call: &Call<'_>,
         part: Option<Subresource>,
         method: Method,
-        body: Body,
+        body: Bytes,
     ) -> ApiResult<Response<Body>> {
         let (kind, on_object) = (call.kind, call.path.name.is_some());
         match (method, part) {
             (Method::GET, Some(Subresource::Scale)) => self.scale(call).await,
-            (Method::PUT, Some(Subresource::Scale)) => {
-                self.replace_scale(call, body::read(body).await?).await
-            }
-            (Method::PATCH, Some(Subresource::Scale)) => {
-                self.patch_scale(call, body::read(body).await?).await
-            }
+            (Method::PUT, Some(Subresource::Scale)) => self.replace_scale(call, body).await,
+            (Method::PATCH, Some(Subresource::Scale)) => self.patch_scale(call, body).await,
             (Method::GET, None) if call.query.flag("watch") => self.watch(call).await,
             (Method::GET, None) => self.list(call).await,
-            (Method::POST, None) if !on_object => self.create(call, body::read(body).await?).await,
+            (Method::POST, None) if !on_object => self.create(call, body).await,
             (Method::POST, Some(Subresource::Binding)) => {
-                let mut binding = body::decode(call.headers, &body::read(body).await?)?;
+                let mut binding = subresources::decode_binding(call, &body)?;
                 let request = AdmissionRequest::new(call, Operation::Create, part);
                 self.admit_body(&request, &mut binding, None).await?;
                 self.bind(call, &binding).await
             }
-            (Method::POST, Some(Subresource::Eviction)) => {
-                self.evict(call, body::read(body).await?).await
-            }
+            (Method::POST, Some(Subresource::Eviction)) => self.evict(call, body).await,
             (Method::PUT, part) if on_object && has_object_format(part) => {
-                self.replace(call, part, body::read(body).await?).await
+                self.replace(call, part, body).await
             }
-            (Method::POST, Some(Subresource::Token)) => {
-                self.request_token(call, body::read(body).await?).await
-            }
-            (Method::PUT, Some(Subresource::Finalize)) => {
-                self.finalize(call, body::read(body).await?).await
-            }
+            (Method::POST, Some(Subresource::Token)) => self.request_token(call, body).await,
+            (Method::PUT, Some(Subresource::Finalize)) => self.finalize(call, body).await,
             (Method::PATCH, part) if on_object && has_object_format(part) => {
-                self.patch(call, part, body::read(body).await?).await
+                self.patch(call, part, body).await
             }
-            (Method::DELETE, None) if on_object => self.delete(call, body::read(body).await?).await,
+            (Method::DELETE, None) if on_object => self.delete(call, body).await,
             (Method::DELETE, None) if kind.verbs().contains(&"deletecollection") => {
-                self.delete_collection(call, body::read(body).await?).await
+                self.delete_collection(call, body).await
             }
             _ => Err(ApiError::method_not_allowed()),
         }

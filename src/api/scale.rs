@@ -10,6 +10,7 @@ use super::{Api, Call, apply, body, decode_stored, form, managed_fields, metadat
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_store::Stored;
 use http::Response;
 use serde_json::{Value, json};
@@ -62,7 +63,10 @@ impl Api {
         let admitted = self.admit_scale(call, |old| match &applied {
             Some(scale) => {
                 let mut changed = old.clone();
-                changed["spec"]["replicas"] = scale["spec"]["replicas"].clone();
+                changed.set(
+                    ["spec", "replicas"],
+                    scale.field(["spec", "replicas"]).clone(),
+                );
                 Ok(changed)
             }
             None => patched(old),
@@ -71,7 +75,10 @@ impl Api {
         // A webhook may have changed them.
         let set_replicas = |mut scale: Value| {
             if let Some(admitted) = &admitted {
-                scale["spec"]["replicas"] = admitted["spec"]["replicas"].clone();
+                scale.set(
+                    ["spec", "replicas"],
+                    admitted.field(["spec", "replicas"]).clone(),
+                );
             }
             scale
         };
@@ -151,7 +158,7 @@ fn apply_applied(
     let part = Some(Subresource::Scale);
     let applied = apply::workload_of(call, scale);
     let (object, managers) = apply::apply(call, part, Some(workload), &applied)?;
-    let wanted = json!({"spec": {"replicas": object["spec"]["replicas"]}});
+    let wanted = json!({"spec": {"replicas": object.field(["spec", "replicas"])}});
     set_replicas(call.kind, workload, &wanted)
         .map_err(|errors| ApiError::invalid(invalid_kind(call), name, &errors))?;
     managed_fields::store(workload, &managers);

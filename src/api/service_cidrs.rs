@@ -7,7 +7,7 @@ use super::metadata::timestamp;
 use super::status::ApiResult;
 use super::update::is_removable;
 use super::{Api, cluster_ip, decode_stored, encode::encode};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{FieldsMut, text};
 use coracle_store::{Expect, ListOptions, Op, Store, Stored, Txn};
 use ipnet::IpNet;
 use jiff::Timestamp;
@@ -101,10 +101,12 @@ impl Api {
                 let message = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
                 let since = timestamp(Timestamp::now());
                 let condition = ready_condition(false, "Terminating", message, &since);
-                if object["status"]["conditions"][0]["reason"] != condition["reason"] {
-                    object["status"] = json!({"conditions": [condition]});
+                if text(&object, "/status/conditions/0/reason") != text(&condition, "/reason") {
+                    object.set("status", json!({"conditions": [condition]}));
                 }
-            } else if let Some(finalizers) = object["metadata"]["finalizers"].as_array_mut() {
+            } else if let Some(finalizers) =
+                object.field_mut(["metadata", "finalizers"]).as_array_mut()
+            {
                 finalizers.retain(|finalizer| finalizer != FINALIZER);
             }
             if object == before {

@@ -4,7 +4,7 @@
 use super::kinds::{FieldError, Kind};
 use super::warnings;
 use axum::body::Body;
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_raft::{ReadError, WriteError};
 use coracle_schema::ownership::{ApplyError, Conflict};
 use coracle_store::StoreError;
@@ -28,6 +28,9 @@ pub struct ApiError {
 
 /// When clients should retry after a temporary error.
 const RETRY_AFTER_SECONDS: u16 = 1;
+
+/// Field errors or conflicts in one response. Each is copied several times.
+const CAUSES_MAX: usize = 256;
 
 /// The reason of [`ApiError::no_page`].
 const NO_PAGE: &str = "NoPage";
@@ -58,7 +61,7 @@ impl ApiError {
     pub(super) fn with_details(mut self, kind: &Kind, name: &str) -> ApiError {
         let mut details = json!({"name": name, "kind": kind.plural});
         if !kind.group.is_empty() {
-            details["group"] = kind.group.into();
+            details.set("group", kind.group);
         }
         *self.details = details;
         self
@@ -71,7 +74,10 @@ impl ApiError {
 
     /// Adds a cause that clients check.
     pub(super) fn with_cause(mut self, reason: &str, field: &str, message: &str) -> ApiError {
-        self.details["causes"] = json!([{"reason": reason, "message": message, "field": field}]);
+        self.details.set(
+            "causes",
+            json!([{"reason": reason, "message": message, "field": field}]),
+        );
         self
     }
 
@@ -103,12 +109,12 @@ impl ApiError {
             ("", "") => " without explanation".to_owned(),
             ("", why) | (why, _) => format!(": {why}"),
         };
-        let code = status["code"].as_u64();
+        let code = status.field("code").as_u64();
         let code = code.and_then(|code| u16::try_from(code).ok());
         let reason = reason.to_owned();
         ApiError {
             reason: reason.into(),
-            details: Box::new(status["details"].take()),
+            details: Box::new(status.field_mut("details").take()),
             ..ApiError::new(
                 code.filter(|code| (400..600).contains(code)).unwrap_or(400),
                 "",
@@ -171,6 +177,7 @@ impl ApiError {
 
     /// An apply that would change fields of other managers.
     pub fn apply_conflict(conflicts: &[Conflict]) -> ApiError {
+        let conflicts = conflicts.get(..CAUSES_MAX).unwrap_or(conflicts);
         let causes = conflicts.iter().map(|conflict| {
             let message = format!("conflict with {}", conflict.manager);
             json!({"reason": "FieldManagerConflict", "message": message, "field": conflict.path})
@@ -186,7 +193,7 @@ impl ApiError {
         let mut error = ApiError::conflict(kind, name, why);
         let named = qualified(kind).replacen(kind.plural, kind.kind, 1);
         error.message = format!("Operation cannot be fulfilled on {named} {name:?}: {why}");
-        error.details["kind"] = kind.kind.into();
+        error.details.set("kind", kind.kind);
         error
     }
 
@@ -210,6 +217,24 @@ impl ApiError {
         )
     }
 
+    /// 413: something would take more memory than its budget has.
+    pub fn too_costly(subject: &str, bytes: u64, bytes_max: u64) -> ApiError {
+        let (mib, mib_max) = (bytes.div_ceil(1 << 20), bytes_max >> 20);
+        let message = format!(
+            "{subject} is too large: its values take at least {mib} MiB of memory to handle, and the limit is {mib_max} MiB"
+        );
+        ApiError::new(413, "RequestEntityTooLarge", message)
+    }
+
+    /// 429: other requests hold the memory that this one needs.
+    pub fn short_of_memory() -> ApiError {
+        ApiError {
+            message: "too many large requests are using this server's memory: try again later"
+                .to_owned(),
+            ..ApiError::overloaded()
+        }
+    }
+
     pub fn unsupported_media_type(message: impl Into<String>) -> ApiError {
         ApiError::new(415, "UnsupportedMediaType", message)
     }
@@ -226,10 +251,14 @@ impl ApiError {
 
     /// `kind` is the resource's name where upstream has no kind available.
     pub fn invalid_object(group: &str, kind: &str, name: &str, errors: &[FieldError]) -> ApiError {
-        let each: Vec<String> = errors
+        let (errors, left_out) = errors.split_at_checked(CAUSES_MAX).unwrap_or((errors, &[]));
+        let mut each: Vec<String> = errors
             .iter()
             .map(|error| format!("{}: {}", error.field, error.message))
             .collect();
+        if !left_out.is_empty() {
+            each.push("and more errors".to_owned());
+        }
         let list = match each.as_slice() {
             [one] => one.clone(),
             many => format!("[{}]", many.join(", ")),
@@ -336,15 +365,15 @@ impl ApiError {
             "message": self.message,
         });
         if !self.reason.is_empty() {
-            status["reason"] = (*self.reason).into();
+            status.set("reason", &*self.reason);
         }
         if !self.details.is_null() {
-            status["details"] = (*self.details).clone();
+            status.set("details", (*self.details).clone());
         }
         if let Some(next) = &self.next {
-            status["metadata"]["continue"] = next.as_str().into();
+            status.set(["metadata", "continue"], next.as_str());
         }
-        status["code"] = self.code.into();
+        status.set("code", self.code);
         status
     }
 
@@ -358,7 +387,7 @@ impl ApiError {
         }
         let mut response = json_response(self.code, self.to_value().to_string().into_bytes());
         // client-go retries automatically if the response says when.
-        if let Some(seconds) = self.details["retryAfterSeconds"].as_u64() {
+        if let Some(seconds) = self.details.field("retryAfterSeconds").as_u64() {
             response
                 .headers_mut()
                 .insert(header::RETRY_AFTER, seconds.into());
@@ -414,7 +443,7 @@ pub fn json_response(code: u16, body: impl Into<Body>) -> Response<Body> {
 pub fn success(kind: &Kind, name: &str, uid: &str) -> Value {
     let mut details = json!({"name": name, "kind": kind.plural, "uid": uid});
     if !kind.group.is_empty() {
-        details["group"] = kind.group.into();
+        details.set("group", kind.group);
     }
     json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": details,

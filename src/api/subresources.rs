@@ -10,7 +10,7 @@ use super::{Api, Call, body, decode_stored, discovery, form, metadata};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{FieldsMut, list, map, text};
 use http::Response;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -66,13 +66,13 @@ impl Api {
             if !list(pod, "/spec/schedulingGates").is_empty() {
                 return refuse(format!("pod {name} has non-empty .spec.schedulingGates"));
             }
-            pod["spec"]["nodeName"] = node.as_str().into();
+            pod.set(["spec", "nodeName"], node.as_str());
             for field in ["annotations", "labels"] {
                 let added = map(binding, &format!("/metadata/{field}"));
                 if !added.is_empty() {
                     let mut all = map(pod, &format!("/metadata/{field}")).clone();
                     all.extend(added.clone());
-                    pod["metadata"][field] = all.into();
+                    pod.set(["metadata", field], all);
                 }
             }
             set_scheduled(pod, &now);
@@ -95,7 +95,7 @@ impl Api {
         call: &Call<'_>,
         body: Bytes,
     ) -> ApiResult<Response<Body>> {
-        let mut binding = body::decode(call.headers, &body)?;
+        let mut binding = decode_binding(call, &body)?;
         let name = text(&binding, "/metadata/name").to_owned();
         if name.is_empty() || call.path.namespace.is_none() {
             return Err(ApiError::bad_request(
@@ -134,7 +134,7 @@ impl Api {
         let json = self
             .modify(call, |old, namespace| {
                 check_revision(kind, name, &desired, old)?;
-                namespace["spec"]["finalizers"] = finalizers.clone().into();
+                namespace.set(["spec", "finalizers"], finalizers.clone());
                 let errors = kind.strategy.validate(namespace);
                 if errors.is_empty() {
                     Ok(())
@@ -147,10 +147,20 @@ impl Api {
     }
 }
 
+/// Decodes a Binding and checks its types, because its labels and annotations become the pod's.
+pub(super) fn decode_binding(call: &Call<'_>, body: &[u8]) -> ApiResult<Value> {
+    let mut binding = body::decode(call.headers, body)?;
+    let of = coracle_schema::kind("v1", "Binding").ok_or_else(ApiError::no_resource)?;
+    match coracle_schema::normalize(of, &mut binding).wrong_type {
+        Some((path, problem)) => Err(ApiError::bad_request(format!("binding: {path}: {problem}"))),
+        None => Ok(binding),
+    }
+}
+
 fn set_scheduled(pod: &mut Value, now: &str) {
     let condition = json!({"type": "PodScheduled", "status": "True", "lastProbeTime": null, "lastTransitionTime": now});
     let mut conditions: Vec<Value> = list(pod, "/status/conditions").to_vec();
     conditions.retain(|one| one["type"] != "PodScheduled");
     conditions.push(condition);
-    pod["status"]["conditions"] = conditions.into();
+    pod.set(["status", "conditions"], conditions);
 }

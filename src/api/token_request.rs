@@ -10,7 +10,7 @@ use super::{Api, Call, api_audiences, body, decode_stored, discovery, key, metad
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
-use coracle_object::json_fields::{integer, list, text};
+use coracle_object::json_fields::{Fields, FieldsMut, integer, list, text};
 use http::Response;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -40,11 +40,11 @@ impl Api {
         let admission = AdmissionRequest::new(call, Operation::Create, Some(Subresource::Token));
         self.admit_body(&admission, &mut request, None).await?;
         let account = self.core_object("serviceaccounts", Some(namespace), name)?;
-        if request["spec"]["expirationSeconds"].is_null() {
-            request["spec"]["expirationSeconds"] = SECONDS_DEFAULT.into();
+        if request.field(["spec", "expirationSeconds"]).is_null() {
+            request.set(["spec", "expirationSeconds"], SECONDS_DEFAULT);
         }
         if list(&request, "/spec/audiences").is_empty() {
-            request["spec"]["audiences"] = json!(api_audiences());
+            request.set(["spec", "audiences"], json!(api_audiences()));
         }
         let errors = validate(&request);
         if !errors.is_empty() {
@@ -66,16 +66,19 @@ impl Api {
         let expires = now
             .checked_add(jiff::SignedDuration::from_secs(seconds))
             .unwrap_or(now);
-        request["status"] = json!({
-            "token": "", "expirationTimestamp": metadata::timestamp(expires),
-        });
+        request.set(
+            "status",
+            json!({
+                "token": "", "expirationTimestamp": metadata::timestamp(expires),
+            }),
+        );
         if !call.query.dry_run()? {
             let token = jwt::sign(
                 &self.inner.identity.token_keys.now().signing,
                 &claims.to_value(),
             )
             .map_err(|error| ApiError::internal(error.to_string()))?;
-            request["status"]["token"] = token.into();
+            request.set(["status", "token"], token);
         }
         metadata::metadata_mut(&mut request)
             .insert("creationTimestamp".into(), metadata::timestamp(now).into());
@@ -84,7 +87,7 @@ impl Api {
 
     /// Binds the token to the requested object: it becomes invalid when the object is deleted.
     fn bind_token(&self, request: &Value, claims: &mut Claims) -> ApiResult<()> {
-        let bound = &request["spec"]["boundObjectRef"];
+        let bound = request.field(["spec", "boundObjectRef"]);
         if bound.is_null() {
             return Ok(());
         }
@@ -160,7 +163,7 @@ impl Api {
 
 fn validate(request: &Value) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    let seconds = &request["spec"]["expirationSeconds"];
+    let seconds = request.field(["spec", "expirationSeconds"]);
     let number = seconds.as_i64().unwrap_or_default();
     let field = "spec.expirationSeconds";
     if number < SECONDS_MIN {
@@ -170,7 +173,7 @@ fn validate(request: &Value) -> Vec<FieldError> {
         let detail = "may not specify a duration larger than 2^32 seconds";
         errors.push(FieldError::invalid(field, seconds, detail));
     }
-    let bound = &request["spec"]["boundObjectRef"];
+    let bound = request.field(["spec", "boundObjectRef"]);
     if !bound.is_null() && text(bound, "/name").is_empty() {
         errors.push(FieldError::required("spec.boundObjectRef.name", ""));
     }

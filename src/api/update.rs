@@ -4,6 +4,7 @@
 //! is old. A no-op or refusal has no such check, so it is decided again after a linearizable read.
 
 use super::admission::AdmissionRequest;
+use super::budgets::request::charge_object;
 use super::create::ATTEMPTS_MAX;
 use super::encode::with_revision;
 use super::freshness::Freshness;
@@ -18,7 +19,7 @@ use super::{
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{Fields, list, map, text};
 use coracle_object::json_text;
 use coracle_schema::ownership::Managers;
 use coracle_store::{Expect, Key, Op, Stored, Txn, TxnOutcome};
@@ -247,6 +248,7 @@ impl Api {
     ) -> ApiResult<WriteResult> {
         let (kind, part) = (call.kind, request.part);
         kind.strategy.default(&mut object);
+        charge_object(&object)?;
         let managers = match managers {
             Some(managers) => managers,
             None => self.new_managers(call, part, Some(&before), &object).await,
@@ -284,19 +286,20 @@ impl Api {
         }
         self.admit_validating(request, Some(&object), Some(&before))
             .await?;
-        self.commit(kind, key, old, &before, object, dry_run).await
+        self.commit(call, key, old, &before, object, dry_run).await
     }
 
     /// Replaces `old` by `object`, or removes it if the change completes its deletion.
     async fn commit(
         &self,
-        kind: &'static Kind,
+        call: &Call<'_>,
         key: &Key,
         old: &Stored,
         before: &Value,
         mut object: Value,
         dry_run: bool,
     ) -> ApiResult<WriteResult> {
+        let kind = call.kind;
         if same_but_revision(before, &object) && kind.is_stored_version(&old.json) {
             return Ok(WriteResult::Written(old.json.clone()));
         }
@@ -331,6 +334,12 @@ impl Api {
         ops.extend(pod_cidrs::claim(&self.inner.store, kind, before, &object)?);
         ops.extend(self.charge_growth(kind, before, &object)?);
         let encoded = self.encode(kind, &object).await?;
+        let _room = self.reserve_room(
+            call,
+            key,
+            Some((before, &old.json)),
+            (&object, &encoded.json),
+        )?;
         if dry_run {
             return Ok(WriteResult::Written(with_revision(
                 &encoded,
@@ -371,7 +380,7 @@ impl Api {
                 change(&old, &mut object).map(|()| object)
             });
             let object = changed.await??;
-            let tried = self.commit(kind, &key, &old, &before, object, dry_run);
+            let tried = self.commit(call, &key, &old, &before, object, dry_run);
             if let WriteResult::Written(json) = tried.await? {
                 return Ok(json);
             }
@@ -485,7 +494,8 @@ pub(super) fn is_removable(object: &Value) -> bool {
     metadata["deletionTimestamp"].is_string()
         && list(object, "/metadata/finalizers").is_empty()
         && metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0) == 0
-        && object["spec"]["finalizers"]
+        && object
+            .field(["spec", "finalizers"])
             .as_array()
             .is_none_or(Vec::is_empty)
 }

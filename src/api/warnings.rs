@@ -2,11 +2,14 @@
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#field-validation>
 
 use axum::body::Body;
+use coracle_object::excerpt::excerpt;
 use http::{HeaderValue, Response, header};
 use std::sync::{Mutex, PoisonError};
 
 /// Warnings per response. Nobody reads more.
 const WARNINGS_MAX: usize = 32;
+/// Clients refuse very long headers.
+const WARNING_CHARS_MAX: usize = 4096;
 
 /// The warnings of one request.
 #[derive(Debug, Default)]
@@ -19,6 +22,7 @@ impl Warnings {
     pub fn add(&self, texts: impl IntoIterator<Item = String>) {
         let mut warnings = self.texts.lock().unwrap_or_else(PoisonError::into_inner);
         for text in texts {
+            let text = excerpt(&text, WARNING_CHARS_MAX).into_owned();
             if warnings.len() < WARNINGS_MAX && !warnings.contains(&text) {
                 warnings.push(text);
             }

@@ -1,6 +1,7 @@
 //! Handles WATCH: streams changes since a revision as JSON lines.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>
 
+use super::budgets::stored::decode_for_table;
 use super::custom_kinds::DefinitionWatch;
 use super::kinds::Kind;
 use super::lease_cache::{self, RenewalWatch};
@@ -9,9 +10,10 @@ use super::read::{Selectors, needs_conversion};
 use super::status::{ApiError, ApiResult, json_response};
 use super::table::IncludeObject;
 use super::watch_events::{EventId, line, value_line};
-use super::{Api, Call, decode_stored, encode, form, managed_fields, prefix};
+use super::{Api, Call, encode, form, managed_fields, prefix};
 use axum::body::Body;
 use bytes::Bytes;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_store::{Change, ListOptions, Revision, StoreError, Stored, Watch};
 use futures::future::{BoxFuture, FutureExt};
 use http::Response;
@@ -111,7 +113,9 @@ impl Api {
                 let converter = needs_conversion(form, &selectors)
                     .then(|| self.converter(call.kind))
                     .flatten();
-                let page = self.select(options, &selectors, converter.as_ref()).await?;
+                let page = self
+                    .select(call, options, &selectors, converter.as_ref())
+                    .await?;
                 (page.revision, page.items)
             }
         };
@@ -346,8 +350,9 @@ impl WatchStream {
                 })
             }
             Form::Table => {
-                let object = decode_stored(json)?;
-                let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
+                let object = decode_for_table(json)?;
+                let metadata =
+                    json!({"resourceVersion": object.field(["metadata", "resourceVersion"])});
                 let headers = !self.headers_sent;
                 let table = form::table(self.kind, &[object], metadata, self.include, headers);
                 value_line(event_type, &table)
@@ -360,7 +365,7 @@ impl WatchStream {
         let mut metadata =
             json!({"resourceVersion": revision.0.to_string(), "creationTimestamp": null});
         if initial_end {
-            metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
+            metadata.set("annotations", json!({INITIAL_EVENTS_END: "true"}));
         }
         let (kind, api_version) = match self.form {
             Form::Metadata => ("PartialObjectMetadata", "meta.k8s.io/v1".to_owned()),

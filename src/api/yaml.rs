@@ -1,5 +1,6 @@
 //! Converts responses to YAML, for clients that prefer it.
 
+use super::budgets::stored::check_decodable;
 use super::negotiate::YAML;
 use super::status::ApiError;
 use axum::body::Body;
@@ -21,6 +22,9 @@ pub async fn convert(response: Response<Body>) -> Response<Body> {
     let Ok(json) = axum::body::to_bytes(body, ANSWER_BYTES_MAX).await else {
         return ApiError::too_large("the answer as YAML", ANSWER_BYTES_MAX).into_response();
     };
+    if let Err(error) = check_decodable("the answer as YAML", &json) {
+        return error.into_response();
+    }
     match to_yaml(&json) {
         Ok(text) => {
             let media = HeaderValue::from_static(YAML);

@@ -84,6 +84,7 @@ impl Node {
                 address: SocketAddr::new(config.advertise, port),
             },
         );
+        api.set_budgets(config.profile.budgets);
         api.set_removed_nodes(membership.mesh.banned());
         let control = raft.control();
         let status = control.status();
@@ -278,7 +279,7 @@ impl Node {
         );
     }
 
-    /// Starts snapshots and the key rotation of Secrets.
+    /// Starts snapshots, the announcement of memory budgets and the key rotation of Secrets.
     fn start_maintenance(
         &mut self,
         config: &NodeConfig,
@@ -299,6 +300,18 @@ impl Node {
             report,
             (removal, announcements),
         )));
+        let (control, name) = (raft.control(), config.node_name.clone());
+        let other_servers = move || {
+            let status = control.status();
+            let others = status
+                .members
+                .into_iter()
+                .filter(|one| one.number != status.number && !one.member.witness);
+            others.map(|one| one.member.name).collect()
+        };
+        let sharing =
+            api::share_with_servers(api.clone(), name, other_servers, self.stop.child_token());
+        self.run("announcing memory budgets", sharing);
         let stop = self.stop.child_token();
         let snapshots = backup::run(source, directory, jiff::Timestamp::now, stop.clone());
         self.run("snapshots", snapshots);

@@ -42,6 +42,7 @@ mod lifecycle;
 mod log_flood;
 mod logs;
 mod manifests;
+mod memory_budgets;
 mod mounts;
 mod network_policies;
 mod networking;
@@ -121,6 +122,7 @@ fn main() -> ExitCode {
         ("logs", logs::TESTS),
         ("log_flood", log_flood::TESTS),
         ("full_disk", full_disk::TESTS),
+        ("memory_budgets", memory_budgets::TESTS),
         ("streams", streams::TESTS),
         ("attach", attach::TESTS),
         ("port_forward", port_forward::TESTS),

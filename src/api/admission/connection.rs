@@ -6,6 +6,7 @@ use crate::request::ResourcePath;
 use crate::status::ApiResult;
 use crate::{Api, Call, User};
 use coracle_admission::Operation;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use http::{HeaderMap, Uri};
 use serde_json::{Value, json};
 
@@ -41,25 +42,25 @@ fn connect_options(part: Subresource, path: &ResourcePath, query: &str) -> Value
     let mut options = json!({});
     if part == Subresource::Proxy {
         if !path.rest.is_empty() {
-            options["path"] = format!("/{}", path.rest).into();
+            options.set("path", format!("/{}", path.rest));
         }
         return options;
     }
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
         match &*name {
             "stdin" | "stdout" | "stderr" | "tty" if !matches!(&*value, "0" | "false") => {
-                options[&*name] = true.into();
+                options.set(&*name, true);
             }
-            "container" => options["container"] = (*value).into(),
+            "container" => options.set("container", &*value),
             "command" | "ports" => {
                 let value = match value.parse::<u16>() {
                     Ok(port) if name == "ports" => port.into(),
                     _ => Value::from(&*value),
                 };
-                if !options[&*name].is_array() {
-                    options[&*name] = json!([]);
+                if !options.field(&*name).is_array() {
+                    options.set(&*name, json!([]));
                 }
-                if let Some(values) = options[&*name].as_array_mut() {
+                if let Some(values) = options.field_mut(&*name).as_array_mut() {
                     values.push(value);
                 }
             }

@@ -5,7 +5,7 @@
 use crate::decode_stored;
 use crate::kinds::INGRESS_CLASS_ANNOTATION as CLASS_ANNOTATION;
 use crate::status::ApiResult;
-use coracle_object::json_fields::{map, text};
+use coracle_object::json_fields::{Fields, map, text};
 use coracle_object::storage::DEFAULT_CLASS;
 use coracle_store::{ListOptions, Store};
 use serde_json::Value;
@@ -36,7 +36,7 @@ pub const INGRESS: ClassReference = ClassReference {
 };
 
 pub fn complete(store: &Store, reference: &ClassReference, object: &mut Value) -> ApiResult<()> {
-    let has_class = !object["spec"][reference.field].is_null()
+    let has_class = !object.field(["spec", reference.field]).is_null()
         || map(object, "/metadata/annotations").contains_key(reference.old_annotation);
     if has_class {
         return Ok(());

@@ -24,10 +24,12 @@ pub(super) use policies::Policies;
 pub(super) use request::AdmissionRequest;
 pub(super) use webhooks::Webhooks;
 
+use super::budgets::request::charge_more;
 use super::kinds::{Kind, Subresource, fields, pod_is_mirror};
 use super::status::{ApiError, ApiResult, qualified};
 use super::{Api, Call, certificate_requests, decode_stored, flow_control, node_limits};
-use coracle_object::json_fields::text;
+use coracle_object::footprint::Footprint;
+use coracle_object::json_fields::{Fields, list, text};
 use coracle_store::Key;
 use serde_json::Value;
 
@@ -152,6 +154,10 @@ impl Api {
         }
         let mut completed = false;
         for range in limit_range::ranges(&self.inner.store, text(pod, "/metadata/namespace"))? {
+            // Each container gets a copy of the defaults, or an error for each limit.
+            let containers =
+                list(pod, "/spec/containers").len() + list(pod, "/spec/initContainers").len();
+            charge_more(containers as u64 * Footprint::of_value(range.field("spec")).total())?;
             completed |= limit_range::complete(&range, pod);
         }
         if completed {
@@ -168,7 +174,7 @@ impl Api {
     }
 
     fn admit_volume(&self, node: &str, volume: &Value) -> AdmissionResult {
-        let claim = &volume["spec"]["claimRef"];
+        let claim = volume.field(["spec", "claimRef"]);
         let (namespace, name) = (text(claim, "/namespace"), text(claim, "/name"));
         let key = Key(format!("persistentvolumeclaims/{namespace}/{name}"));
         let claim = self.inner.store.get(&key)?;

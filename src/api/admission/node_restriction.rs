@@ -3,7 +3,7 @@
 
 use crate::User;
 use crate::node_limits::{SERVERS, node_of, volume_is_on};
-use coracle_object::json_fields::{list, map, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, map, text};
 use coracle_object::storage::SELECTED_NODE;
 use serde_json::Value;
 
@@ -61,8 +61,8 @@ pub fn node(user: &User, before: &Value, object: &mut Value) -> Result<Vec<Strin
         return Err(format!("is not allowed to modify labels: {label}"));
     }
     for label in &foreign {
-        let had = before["metadata"]["labels"].get(label).cloned();
-        if let Some(labels) = object["metadata"]["labels"].as_object_mut() {
+        let had = before.field(["metadata", "labels"]).get(label).cloned();
+        if let Some(labels) = object.field_mut(["metadata", "labels"]).as_object_mut() {
             match had {
                 Some(value) => labels.insert(label.clone(), value),
                 None => labels.shift_remove(label),
@@ -114,7 +114,7 @@ fn is_below(domain: &str, parent: &str) -> bool {
 
 /// Rejects changes of labels, because Services and NetworkPolicies select pods by them.
 pub fn pod_status(node: &str, before: &Value, pod: &Value) -> Result<(), String> {
-    if before["metadata"]["labels"] == pod["metadata"]["labels"] {
+    if before.field(["metadata", "labels"]) == pod.field(["metadata", "labels"]) {
         return Ok(());
     }
     Err(format!(
@@ -129,8 +129,8 @@ pub fn volume(node: &str, volume: &Value, claim: Option<&Value>) -> Result<(), S
         return Err(format!("node {node:?} can only create volumes on itself"));
     }
     let is_for_it = claim.is_some_and(|claim| {
-        claim["metadata"]["uid"] == volume["spec"]["claimRef"]["uid"]
-            && claim["metadata"]["annotations"][SELECTED_NODE] == node
+        claim.field(["metadata", "uid"]) == volume.field(["spec", "claimRef", "uid"])
+            && claim.field(["metadata", "annotations", SELECTED_NODE]) == node
     });
     if is_for_it {
         Ok(())
@@ -152,7 +152,7 @@ pub fn lease(node: &str, lease: &Value) -> Result<(), String> {
 
 /// A node reports the size of a volume that it has grown, nothing else.
 pub fn claim_status(node: &str, before: &Value, claim: &Value) -> Result<(), String> {
-    let is_same = |field: &str| before["status"][field] == claim["status"][field];
+    let is_same = |field: &str| before.field(["status", field]) == claim.field(["status", field]);
     if ["accessModes", "phase"].into_iter().all(is_same) {
         return Ok(());
     }

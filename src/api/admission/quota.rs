@@ -8,7 +8,7 @@ use crate::encode::encode;
 use crate::kinds::Kind;
 use crate::status::{ApiError, ApiResult, qualified};
 use crate::{Api, decode_stored, prefix};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_object::quota::{self, ResourceAmounts};
 use coracle_store::{Expect, ListOptions, Op, Stored};
 use jiff::Timestamp;
@@ -210,7 +210,10 @@ fn add_usage(
 }
 
 fn status_update(stored: Stored, mut limits: Value, used: &ResourceAmounts) -> ApiResult<Op> {
-    limits["status"] = json!({"hard": limits["spec"]["hard"], "used": quota::to_json(used)});
+    limits.set(
+        "status",
+        json!({"hard": limits.field(["spec", "hard"]), "used": quota::to_json(used)}),
+    );
     Ok(Op::Put {
         body: encode(&limits)?,
         expect: Expect::Revision(stored.revision),

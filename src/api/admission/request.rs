@@ -8,6 +8,7 @@ use crate::{Api, Call, User, discovery};
 use coracle_admission::{
     Attributes, GroupVersionKind, GroupVersionResource, Operation, ResourceVersion, UserInfo,
 };
+use coracle_object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -113,7 +114,7 @@ impl<'a> AdmissionRequest<'a> {
     /// larger than most objects.
     pub fn convert(&self, object: &Value, version: &'static Kind) -> Value {
         let mut object = object.clone();
-        if let Some(metadata) = object["metadata"].as_object_mut() {
+        if let Some(metadata) = object.field_mut("metadata").as_object_mut() {
             metadata.shift_remove(managed_fields::STORED);
             metadata.shift_remove("managedFields");
             if self.hides_name {
@@ -155,11 +156,11 @@ fn is_same(one: &Kind, other: &Kind) -> bool {
 fn write_options(kind: &str, query: &Query) -> Value {
     let mut options = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1"});
     if let Some(dry_run) = query.text("dryRun") {
-        options["dryRun"] = json!([dry_run]);
+        options.set("dryRun", json!([dry_run]));
     }
     for field in ["fieldManager", "fieldValidation"] {
         if let Some(value) = query.text(field) {
-            options[field] = value.into();
+            options.set(field, value);
         }
     }
     options

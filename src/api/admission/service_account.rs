@@ -5,7 +5,7 @@ use crate::kinds::pod_field_is_refused;
 use crate::metadata::random_suffix;
 use crate::status::ApiResult;
 use crate::token_request::POD_TOKEN_SECONDS;
-use coracle_object::json_fields::{list, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
 use coracle_store::{Key, Store};
 use serde_json::{Value, json};
 
@@ -35,7 +35,10 @@ pub fn admit(store: &Store, pod: &mut Value) -> ApiResult<Result<(), String>> {
 
 fn complete(pod: &mut Value, account: &Value, mounts: bool, suffix: &str) {
     if list(pod, "/spec/imagePullSecrets").is_empty() && present(account, "/imagePullSecrets") {
-        pod["spec"]["imagePullSecrets"] = account["imagePullSecrets"].clone();
+        pod.set(
+            ["spec", "imagePullSecrets"],
+            account.field("imagePullSecrets").clone(),
+        );
     }
     if mounts && wants_token(pod, account) {
         mount_token(pod, suffix);

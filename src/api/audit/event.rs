@@ -5,6 +5,7 @@ use super::{RequestInfo, Violation};
 use crate::User;
 use crate::rbac::Attributes;
 use crate::status::ApiError;
+use coracle_object::json_fields::FieldsMut;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -103,7 +104,7 @@ fn user_info(user: &User) -> Value {
     let groups: Vec<String> = groups.map(|group| truncate(group)).collect();
     let mut person = json!({"username": truncate(&user.name), "groups": groups});
     if !user.uid.is_empty() {
-        person["uid"] = truncate(&user.uid).into();
+        person.set("uid", truncate(&user.uid));
     }
     person
 }

@@ -3,7 +3,7 @@
 
 use super::GROUP;
 use crate::{AUTHENTICATED, UNAUTHENTICATED};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, FieldsMut, text};
 use serde_json::{Value, json};
 
 pub const EXEMPT: &str = "exempt";
@@ -66,9 +66,9 @@ pub fn flow_schemas() -> Vec<Value> {
     let resources = |verbs: &[&str], group: &str, resources: &[&str], cluster_scope: bool| {
         let mut rule = json!({"verbs": verbs, "apiGroups": [group], "resources": resources});
         if cluster_scope {
-            rule["clusterScope"] = true.into();
+            rule.set("clusterScope", true);
         }
-        rule["namespaces"] = json!(["*"]);
+        rule.set("namespaces", json!(["*"]));
         rule
     };
     let paths = |verb: &str, paths: &[&str]| json!([{"verbs": [verb], "nonResourceURLs": paths}]);
@@ -131,9 +131,9 @@ pub fn flow_schemas() -> Vec<Value> {
     .map(|(name, level, precedence, by, rules)| {
         let mut spec = json!({"priorityLevelConfiguration": {"name": level}, "matchingPrecedence": precedence});
         if !by.is_empty() {
-            spec["distinguisherMethod"] = json!({"type": by});
+            spec.set("distinguisherMethod", json!({"type": by}));
         }
-        spec["rules"] = rules;
+        spec.set("rules", rules);
         object("FlowSchema", name, &spec)
     })
     .collect()
@@ -158,18 +158,18 @@ pub fn mandatory_spec(kind: &str, name: &str) -> Option<Value> {
     };
     let mut all = all.into_iter();
     let mut object = all.find(|object| text(object, "/metadata/name") == name)?;
-    Some(object["spec"].take())
+    Some(object.field_mut("spec").take())
 }
 
 /// `present` with the `spec` of this version. `None`: it is the same, or an administrator keeps the own one.
 pub fn updated(present: &Value, desired: &Value) -> Option<Value> {
-    let is_updated = present["metadata"]["annotations"][AUTO_UPDATE] == "true";
+    let is_updated = present.field(["metadata", "annotations", AUTO_UPDATE]) == "true";
     // An administrator may change the shares of the exempt level.
-    let is_exempt = desired["spec"]["type"] == "Exempt";
+    let is_exempt = desired.field(["spec", "type"]) == "Exempt";
     if present["spec"] == desired["spec"] || !is_updated || is_exempt {
         return None;
     }
     let mut updated = present.clone();
-    updated["spec"] = desired["spec"].clone();
+    updated.set("spec", desired.field("spec").clone());
     Some(updated)
 }

@@ -15,7 +15,7 @@ use super::status::{ApiError, ApiResult};
 use super::{Api, User, decode_stored};
 use coracle_exposition::MetricType::{Counter, Gauge};
 use coracle_exposition::TextEncoder;
-use coracle_object::json_fields::{integer, text};
+use coracle_object::json_fields::{Fields, integer, text};
 use coracle_store::{Expect, Key, ListOptions, Op, Store, StoreError, Txn, Watch};
 use http::{HeaderMap, HeaderName};
 use jiff::Timestamp;
@@ -251,8 +251,8 @@ fn read_all(store: &Store, prefix: &str) -> Result<Vec<Value>, StoreError> {
 fn limits(levels: &[Value]) -> Vec<(Arc<str>, Limits)> {
     let count = |value: &Value, field: &str| usize::try_from(integer(value, field)).unwrap_or(0);
     let settings = |level: &Value| match text(level, "/spec/type") {
-        "Exempt" => level["spec"]["exempt"].clone(),
-        _ => level["spec"]["limited"].clone(),
+        "Exempt" => level.field(["spec", "exempt"]).clone(),
+        _ => level.field(["spec", "limited"]).clone(),
     };
     // In 64 bits, because shares and percentages may have 31.
     let number = |value: &Value, field: &str| integer(value, field).max(0).unsigned_abs();
@@ -267,9 +267,9 @@ fn limits(levels: &[Value]) -> Vec<(Arc<str>, Limits)> {
         let settings = settings(level);
         let nominal = (SEATS as u64 * shares(level)).div_ceil(all_shares);
         let lendable = percent(nominal, number(&settings, "/lendablePercent"));
-        let borrowed = settings["borrowingLimitPercent"].is_i64();
+        let borrowed = settings.field("borrowingLimitPercent").is_i64();
         let borrowed = borrowed.then(|| number(&settings, "/borrowingLimitPercent"));
-        let queuing = &settings["limitResponse"]["queuing"];
+        let queuing = settings.field(["limitResponse", "queuing"]);
         Limits::Limited {
             nominal: seats(nominal),
             kept: seats(nominal.saturating_sub(lendable)),
@@ -325,7 +325,7 @@ pub fn set_dangling(store: &Store, schema: &mut Value) -> ApiResult<()> {
     let message = format!(
         "This FlowSchema references the PriorityLevelConfiguration object named {level:?} {end}"
     );
-    if schema["status"]["conditions"][0]["message"] != *message {
+    if text(schema, "/status/conditions/0/message") != message {
         schema["status"] = json!({"conditions": [{
             "type": "Dangling", "status": status, "lastTransitionTime": timestamp(Timestamp::now()),
             "reason": reason, "message": message,

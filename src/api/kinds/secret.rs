@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_object::json_fields::text;
 use coracle_object::names;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 /// Required keys by type of secret.
 const REQUIRED_KEYS: &[(&str, &[&str])] = &[
@@ -62,7 +62,8 @@ impl Strategy for Secret {
             };
             let is_object = || {
                 let decoded = STANDARD.decode(value).unwrap_or_default();
-                serde_json::from_slice::<Map<String, Value>>(&decoded).is_ok()
+                let is_json = serde_json::from_slice::<serde::de::IgnoredAny>(&decoded).is_ok();
+                is_json && decoded.trim_ascii_start().starts_with(b"{")
             };
             if key.starts_with(".docker") && !is_object() {
                 errors.push(FieldError::invalid_hidden(

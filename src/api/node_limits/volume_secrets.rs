@@ -6,7 +6,7 @@ use super::references::uses_claim;
 use crate::decode_stored;
 use crate::rbac::rules::Resource;
 use crate::status::ApiResult;
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, text};
 use serde_json::Value;
 
 /// Volumes read at a time.
@@ -28,7 +28,7 @@ pub fn is_needed(pods: &PodIndex, node: &str, resource: &Resource) -> ApiResult<
             continue;
         }
         let volume = decode_stored(&json)?;
-        let claim = &volume["spec"]["claimRef"];
+        let claim = volume.field(["spec", "claimRef"]);
         if names(&volume, &resource.namespace, &resource.name)
             && uses_claim(pods, node, text(claim, "/namespace"), text(claim, "/name"))?
         {
@@ -40,7 +40,7 @@ pub fn is_needed(pods: &PodIndex, node: &str, resource: &Resource) -> ApiResult<
 
 fn names(volume: &Value, namespace: &str, name: &str) -> bool {
     FIELDS.iter().any(|field| {
-        let reference = &volume["spec"]["csi"][field];
+        let reference = volume.field(["spec", "csi", field]);
         text(reference, "/namespace") == namespace && text(reference, "/name") == name
     })
 }

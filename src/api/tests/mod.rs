@@ -7,6 +7,7 @@ mod aggregation;
 mod apply;
 mod audit;
 mod bindings;
+mod budgets;
 mod certificate_requests;
 mod conversion;
 mod custom_resources;

@@ -37,7 +37,9 @@ impl PolicyCluster<'_> {
     /// The kind that serves a version of the requested resource.
     fn kind(&self, version: &ResourceVersion) -> &'static Kind {
         let index = self.versions.iter().position(|other| other == version);
-        index.map_or(self.request.kind, |index| self.kinds[index])
+        index
+            .and_then(|index| self.kinds.get(index).copied())
+            .unwrap_or(self.request.kind)
     }
 
     /// The type of the request's objects in a version. Those of a subresource may have another one than the resource.

@@ -16,7 +16,7 @@ use crate::kinds::Kind;
 use crate::status::{ApiError, ApiResult, qualified};
 use cluster::PolicyCluster;
 use coracle_admission::policy::{Denial, mutate, validate};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, FieldsMut, text};
 use serde_json::{Value, json};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -38,14 +38,14 @@ impl Api {
         if selection.is_empty() {
             return Ok(Vec::new());
         }
-        let name = object["metadata"]["name"].clone();
+        let name = object.field(["metadata", "name"]).clone();
         let attributes = request.attributes(None, old);
         let changed = blocking(|| {
             let request = cluster.request(&attributes);
             mutate(&selection, &request, object, reinvocation)
         });
         if request.hides_name && text(object, "/metadata/name").is_empty() {
-            object["metadata"]["name"] = name;
+            object.set(["metadata", "name"], name);
         }
         changed.map_err(|denial| {
             let reason = denial.reason.clone();
@@ -149,6 +149,6 @@ fn refusal(request: &AdmissionRequest<'_>, object: Option<&Value>, denial: Denia
     let mut error = ApiError::forbidden(denial.message).with_details(request.kind, name);
     let causes = denial.causes.iter();
     let causes = causes.map(|message| json!({"message": message}));
-    error.details["causes"] = causes.collect();
+    error.details.set("causes", causes.collect::<Value>());
     error
 }

@@ -7,7 +7,7 @@ use crate::rbac::rules::{Attributes, Resource};
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, User, discovery, key};
 use coracle_admission::policy::ParamKind;
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, text};
 use serde_json::Value;
 
 impl Api {
@@ -91,6 +91,6 @@ impl Api {
         let stored = stored.map(|stored| crate::decode_stored(&stored.json));
         Ok(stored
             .transpose()?
-            .and_then(|policy| ParamKind::from_json(&policy["spec"]["paramKind"])))
+            .and_then(|policy| ParamKind::from_json(policy.field(["spec", "paramKind"]))))
     }
 }

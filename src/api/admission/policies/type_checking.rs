@@ -9,7 +9,7 @@ use crate::kinds::Kind;
 use coracle_admission::policy::ParamKind;
 use coracle_cel::Type;
 use coracle_cel::admission::{CompileError, Compiler, Declarations, Output};
-use coracle_object::json_fields::{integer, list, text};
+use coracle_object::json_fields::{FieldsMut, integer, list, text};
 use coracle_store::Key;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -32,10 +32,10 @@ impl Api {
         let warnings = self.type_warnings(&policy["spec"]);
         let mut checked = json!({});
         if !warnings.is_empty() {
-            checked["expressionWarnings"] = warnings.into();
+            checked.set("expressionWarnings", warnings);
         }
-        policy["status"]["observedGeneration"] = generation.into();
-        policy["status"]["typeChecking"] = checked;
+        policy.set(["status", "observedGeneration"], generation);
+        policy.set(["status", "typeChecking"], checked);
     }
 
     fn type_warnings(&self, spec: &Value) -> Vec<Value> {

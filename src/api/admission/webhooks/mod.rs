@@ -12,13 +12,15 @@ use super::authorizer::RequestAuthorizer;
 use super::policies;
 use super::request::{AdmissionRequest, resource_version};
 use crate::Api;
+use crate::budgets::request::{charge_more, charge_object};
 use crate::kinds::Kind;
 use crate::managed_fields;
 use crate::outbound::Outbound;
 use crate::status::{ApiError, ApiResult};
 use configurations::{Configurations, MUTATING, VALIDATING};
 use coracle_admission::{Attributes, ResourceVersion, Verdict, is_exempt};
-use coracle_object::json_fields::text;
+use coracle_object::footprint::Footprint;
+use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_schema::ownership::Managers;
 use coracle_schema::patch::{self, PatchError};
 use coracle_schema::{OBJECT_BYTES_MAX, normalize};
@@ -111,6 +113,7 @@ impl Api {
                 };
                 let patched = invocation.change(self, request, object).await?;
                 if let Some(patched) = patched {
+                    charge_object(&patched)?;
                     *object = patched;
                     changed_by.push(webhook.name.clone());
                     reinvocation.on_change();
@@ -147,7 +150,17 @@ impl Api {
         let owned = object.map(|object| (object, &managers));
         for webhook in webhooks.iter() {
             let invocation = self.invocation(webhook, request, &versions, owned, old);
-            invocations.extend(invocation.await?);
+            let Some(invocation) = invocation.await? else {
+                continue;
+            };
+            // All are asked at once, each with a review that has its own copies of the objects.
+            let shown = invocation.object.iter().chain(&invocation.old);
+            charge_more(
+                shown
+                    .map(|object| 2 * Footprint::of_value(object).total())
+                    .sum(),
+            )?;
+            invocations.push(invocation);
         }
         let calls = invocations.iter().map(async |invocation| {
             let verdict = invocation.call(self, request, false);
@@ -292,7 +305,7 @@ impl Api {
             None => request.convert(object, kind),
         };
         if let Some(entries) = managers.to_json() {
-            shown["metadata"]["managedFields"] = entries;
+            shown.set(["metadata", "managedFields"], entries);
         }
         Ok(shown)
     }
@@ -328,6 +341,7 @@ impl Invocation {
         let Some(verdict) = verdict.filter(|verdict| !verdict.patch.is_empty()) else {
             return Ok(None);
         };
+        charge_more(2 * Footprint::of_json(&verdict.patch).total())?;
         let mut before = self.object.clone().unwrap_or_default();
         let patched = patch::apply(patch::JSON_PATCH, &before, &verdict.patch);
         managed_fields::remove(&mut before);
@@ -365,7 +379,10 @@ impl Invocation {
             None => request.convert_back(patched, self.kind),
         };
         if request.hides_name && text(&patched, "/metadata/name").is_empty() {
-            patched["metadata"]["name"] = object["metadata"]["name"].clone();
+            patched.set(
+                ["metadata", "name"],
+                object.field(["metadata", "name"]).clone(),
+            );
         }
         if request.has_own_kind() {
             request.kind.strategy.default(&mut patched);
@@ -379,8 +396,8 @@ impl Invocation {
             return Err(format!("the object has more than {OBJECT_BYTES_MAX} bytes"));
         }
         for field in ["apiVersion", "kind"] {
-            if patched[field] != before[field] {
-                return Err(format!("{field} was changed to {}", patched[field]));
+            if patched.field(field) != before.field(field) {
+                return Err(format!("{field} was changed to {}", patched.field(field)));
             }
         }
         let kind = &self.matched.kind;

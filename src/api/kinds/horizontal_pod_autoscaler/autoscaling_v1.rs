@@ -101,7 +101,7 @@ fn to_stored(mut object: Value) -> Value {
         let carried = text
             .as_ref()
             .and_then(Value::as_str)
-            .and_then(|text| serde_json::from_str::<Value>(text).ok());
+            .and_then(coracle_object::footprint::decode_embedded);
         if let Some(carried) = carried
             && object[half.as_str()].is_object()
         {

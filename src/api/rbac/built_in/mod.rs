@@ -10,6 +10,7 @@ mod users;
 
 use super::rules::Rule;
 use super::{ADMINISTRATORS, GROUP};
+use coracle_object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 
 const READ: &str = "get list watch";
@@ -117,7 +118,7 @@ fn metadata(name: &str, labels: &[(String, &str)]) -> Value {
         "labels": {"kubernetes.io/bootstrapping": "rbac-defaults"},
     });
     for (label, value) in labels {
-        metadata["labels"][label] = (*value).into();
+        metadata.set(["labels", label], *value);
     }
     metadata
 }
@@ -227,7 +228,7 @@ pub fn reconciled(present: &Value, desired: &Value) -> Option<Value> {
         };
         changed |= !missing.is_empty();
         list.extend(missing);
-        updated[*field] = list.into();
+        updated.set(*field, list);
     }
     changed.then_some(updated)
 }

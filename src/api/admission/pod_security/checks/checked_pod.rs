@@ -1,6 +1,6 @@
 //! What all checks need: access to a pod's containers and security contexts, and lists of names for messages.
 
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, list, text};
 use serde_json::Value;
 
 /// A rule that a pod violates, in upstream's words.
@@ -38,7 +38,7 @@ impl<'a> CheckedPod<'a> {
     /// Who has a security context with a property: `pod`, and `containers "a", "b"`.
     pub fn contexts_with(&self, mut has: impl FnMut(&'a Value) -> bool) -> Vec<String> {
         let mut owners = Vec::new();
-        if has(&self.object["spec"]["securityContext"]) {
+        if has(self.object.field(["spec", "securityContext"])) {
             owners.push("pod".to_owned());
         }
         let containers = self.containers_with(|container| has(&container["securityContext"]));
@@ -55,7 +55,7 @@ impl<'a> CheckedPod<'a> {
 
     /// Since 1.35, some rules do not apply to pods with a user namespace, where root has no rights on the node.
     pub fn is_exempt_by_user_namespace(&self) -> bool {
-        self.minor >= 35 && self.object["spec"]["hostUsers"] == false
+        self.minor >= 35 && self.object.field(["spec", "hostUsers"]) == false
     }
 }
 

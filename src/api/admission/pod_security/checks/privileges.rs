@@ -1,7 +1,7 @@
 //! Rules about users, capabilities, sysctls and other privileges of containers.
 
 use super::checked_pod::{CheckedPod, Violation, named, quoted};
-use coracle_object::json_fields::{boolean, list, text};
+use coracle_object::json_fields::{Fields, boolean, list, text};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -108,7 +108,7 @@ pub fn escalation(pod: &CheckedPod<'_>) -> Option<Violation> {
         return None;
     }
     let containers = pod.containers_with(|container| {
-        container["securityContext"]["allowPrivilegeEscalation"] != false
+        container.field(["securityContext", "allowPrivilegeEscalation"]) != false
     });
     (!containers.is_empty()).then(|| Violation {
         reason: "allowPrivilegeEscalation != false",
