@@ -1,5 +1,6 @@
 //! Reads the facts about the cluster from the API. Without a quorum the server that answers says what it knows.
 
+use super::capacity::capacity_problem;
 use super::nodes::{NodeFacts, node_problems, node_states};
 use super::problems::{certificate_problems, first_expiry, server_problems, upgrade_problem};
 use super::unhealthy_pods::{Unhealthy, failed_jobs, pod_problem};
@@ -56,6 +57,8 @@ pub async fn collect(client: &Client) -> Result<ClusterStatus, ClientError> {
     problems.extend(upgrade.as_ref().and_then(upgrade_problem));
     let certificates = fetch(client, "/coracle/certificates", &[]).await.ok();
     problems.extend(certificates.iter().flat_map(certificate_problems));
+    let capacity = fetch(client, "/coracle/capacity", &[]).await.ok();
+    problems.extend(capacity.as_ref().and_then(capacity_problem));
     let snapshots = fetch(client, "/coracle/snapshots", &[]).await.ok();
     problems.sort_by_key(|problem| problem.severity);
     Ok(ClusterStatus {

@@ -1,0 +1,65 @@
+//! Whether the cluster's objects still fit into the memory of its smallest server. Pure.
+
+use super::{Problem, Severity};
+use crate::cause::Cause;
+use coracle_object::json_fields::{boolean, integer, list, text};
+use serde_json::Value;
+
+/// From here on, events and larger objects are refused.
+const FULL_PERCENT: i64 = 88;
+
+/// `capacity`: the answer of `/coracle/capacity`.
+pub fn capacity_problem(capacity: &Value) -> Option<Problem> {
+    if !boolean(capacity, "/nearlyFull") {
+        return None;
+    }
+    let mib = |value: &Value, pointer: &str| integer(value, pointer) >> 20;
+    let (used, budget) = (mib(capacity, "/usedBytes"), mib(capacity, "/budgetBytes"));
+    let (severity, title) = if used * 100 >= budget * FULL_PERCENT {
+        (
+            Severity::Act,
+            "the cluster is full, and refuses objects that do not fit",
+        )
+    } else {
+        (Severity::Watch, "the cluster is nearly full")
+    };
+    let largest = list(capacity, "/largest").iter().map(|one| {
+        let place = match text(one, "/namespace") {
+            "" => String::new(),
+            namespace => format!(" in namespace {namespace}"),
+        };
+        let (count, resource) = (integer(one, "/count"), text(one, "/resource"));
+        format!("{count} {resource}{place} ({} MiB)", mib(one, "/bytes"))
+    });
+    let cause = Cause::new(title)
+        .because(format!(
+            "its objects take {used} of the {budget} MiB of memory that its smallest server has for them"
+        ))
+        .because(format!("the largest are {}", largest.collect::<Vec<_>>().join(", ")))
+        .mend("delete or scale down what you do not need, or give the servers more memory");
+    Some(Problem::without_object(severity, cause))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_full_cluster_names_its_largest_objects() {
+        let problem = |mib: i64| {
+            let pods = json!({"resource": "pods", "namespace": "a", "count": 9, "bytes": 70 << 20});
+            capacity_problem(&json!({
+                "usedBytes": mib << 20, "budgetBytes": 100 << 20, "nearlyFull": mib >= 75, "largest": [pods],
+            }))
+        };
+        assert_eq!(problem(50), None);
+        assert_eq!(problem(80).unwrap().severity, Severity::Watch);
+        let full = problem(97).unwrap();
+        assert_eq!(full.severity, Severity::Act);
+        assert_eq!(
+            full.reasons[1],
+            "The largest are 9 pods in namespace a (70 MiB)."
+        );
+    }
+}
