@@ -68,12 +68,20 @@ pub fn decode_applied(body: &[u8], validation: FieldValidation) -> ApiResult<Val
     }
 }
 
+/// Checks JSON without decoding it.
+pub fn check_json_syntax(body: &[u8]) -> ApiResult<()> {
+    let checked = serde_json::from_slice::<serde::de::IgnoredAny>(body);
+    checked.map(drop).map_err(invalid_json)
+}
+
+fn invalid_json(error: serde_json::Error) -> ApiError {
+    ApiError::bad_request(format!("the object provided is not valid JSON: {error}"))
+}
+
 fn read_text(headers: &http::HeaderMap, body: &[u8]) -> ApiResult<Decoded> {
     let content_type = media_type(headers);
     let decoded = match content_type {
-        "" | "application/json" => decode::json(body).map_err(|error| {
-            ApiError::bad_request(format!("the object provided is not valid JSON: {error}"))
-        })?,
+        "" | "application/json" => decode::json(body).map_err(invalid_json)?,
         "application/yaml" => {
             let text = std::str::from_utf8(body).map_err(|_| {
                 ApiError::bad_request("the object provided is not valid YAML: it is not UTF-8")

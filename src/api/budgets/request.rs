@@ -150,8 +150,7 @@ fn body_cost(media_type: &str, body: &[u8], copies: Copies, bytes_max: u64) -> u
         text,
         structure: text * DENSITY,
     });
-    let is_json =
-        || body.starts_with(b"{") && serde_json::from_slice::<serde::de::IgnoredAny>(body).is_ok();
+    let is_json = || body.starts_with(b"{") && body::check_json_syntax(body).is_ok();
     match media_type {
         protobuf::MEDIA_TYPE => guess.min(text * TEXT_COPIES + bytes_max / 8),
         "application/yaml" | apply::MEDIA_TYPE if !is_json() => {
@@ -203,7 +202,12 @@ impl Api {
         let bytes_max = budgets.own(age_max).request_bytes_max();
         let own = body_cost(media_type, &body, copies, bytes_max);
         let bytes = charge.stored + own;
-        let (class, capacity) = charge.classify(bytes)?;
+        let classified = charge.classify(bytes);
+        if classified.is_err() && media_type == "application/json" {
+            // Broken JSON is no matter of size.
+            body::check_json_syntax(&body)?;
+        }
+        let (class, capacity) = classified?;
         if !charge.claim.acquire(bytes, class, capacity, WAIT_MAX).await {
             return Err(ApiError::short_of_memory());
         }
