@@ -20,6 +20,7 @@ mod canonical_template;
 mod clock;
 mod cluster_role_aggregation;
 mod controller_revisions;
+mod creation_budget;
 pub mod cron_job;
 mod daemon_set;
 mod deployment;

@@ -154,9 +154,11 @@ impl PodChanges {
         self.create.truncate(BURST_MAX);
         self.delete.truncate(BURST_MAX);
         let created = self.create.iter();
-        let created: Vec<_> = created
-            .map(|(node, n)| create(set, node, hash, *n))
-            .collect();
+        let created = created.map(|(node, n)| create(set, node, hash, *n));
+        let created = crate::creation_budget::affordable(created);
+        if created.len() < self.create.len() {
+            self.delete.clear();
+        }
         let removed = crate::replica_set::delete_pods(&target, &self.delete);
         let batches = [created, removed].into_iter().filter(|b| !b.is_empty());
         let mut actions = self.events;

@@ -164,10 +164,8 @@ fn sync_job(job: &Job, claim: Claim<PodView>, is_leaving: bool, now: Timestamp) 
     );
     delete(job, &moves.delete, keeps_finalizer, actions);
     let created = moves.create.iter();
-    push_batch(
-        created.map(|pod| template::create(&view.spec, pod)),
-        actions,
-    );
+    let created = created.map(|pod| template::create(&view.spec, pod));
+    push_batch(crate::creation_budget::affordable(created), actions);
     plan
 }
 

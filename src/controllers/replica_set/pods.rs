@@ -45,7 +45,7 @@ pub fn create_pods<K: ReplicaKind>(set: &ReplicaSet, target: &Target, count: usi
             format!("Error creating: {ERROR}"),
         )],
     };
-    vec![create; count]
+    crate::creation_budget::affordable(std::iter::repeat_n(create, count))
 }
 
 pub fn delete_pods(target: &Target, pods: &[Arc<PodView>]) -> Vec<Action> {

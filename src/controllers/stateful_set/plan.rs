@@ -148,6 +148,7 @@ impl SyncContext<'_> {
             .collect();
         let (start, count) = ordinals(self.set);
         let mut steps = Vec::new();
+        let mut budget = crate::creation_budget::CreationBudget::default();
         // Ordered: stop at the first pod that is not ready. Parallel: stop after enough steps.
         for ordinal in start..start.saturating_add(count) {
             let step = self.replica(ordinal, by_ordinal.get(&ordinal).copied());
@@ -157,8 +158,8 @@ impl SyncContext<'_> {
                     return steps;
                 }
             } else {
-                steps.extend(chain(step.actions));
-                if steps.len() >= BURST_MAX {
+                steps.extend(chain(step.actions).inspect(|action| budget.charge(action)));
+                if steps.len() >= BURST_MAX || budget.is_spent() {
                     return self.at_once(steps);
                 }
             }
