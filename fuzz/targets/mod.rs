@@ -1,0 +1,62 @@
+//! The targets by name.
+
+mod apply;
+mod bodies;
+mod cel;
+mod channel;
+mod column_path;
+mod cri_log_line;
+mod custom_objects;
+mod definition;
+mod dns;
+mod image_archive;
+mod image_documents;
+mod image_layer;
+mod join;
+mod mesh_frames;
+mod objects;
+mod overlay;
+mod patch;
+mod probe_answer;
+mod protobuf;
+mod quantity;
+mod raft_messages;
+mod selectors;
+mod snapshot;
+mod spdy;
+
+/// Runs one input, and panics if it shows a fault.
+pub type Target = Box<dyn FnMut(&[u8])>;
+
+/// Does the work that all inputs share, which does not count against their time limit.
+type Prepare = fn() -> Target;
+
+/// The slowest come first, so that parallel runs end together.
+pub const TARGETS: &[(&str, Prepare)] = &[
+    ("objects", objects::all),
+    ("pods", objects::pods),
+    ("workloads", objects::workloads),
+    ("custom_objects", custom_objects::prepare),
+    ("bodies", bodies::prepare),
+    ("apply", || Box::new(apply::run)),
+    ("cel", || Box::new(cel::run)),
+    ("channel", || Box::new(channel::run)),
+    ("column_path", || Box::new(column_path::run)),
+    ("cri_log_line", || Box::new(cri_log_line::run)),
+    ("definition", || Box::new(definition::run)),
+    ("dns", || Box::new(dns::run)),
+    ("image_archive", || Box::new(image_archive::run)),
+    ("image_documents", || Box::new(image_documents::run)),
+    ("image_layer", || Box::new(image_layer::run)),
+    ("join", || Box::new(join::run)),
+    ("mesh_frames", || Box::new(mesh_frames::run)),
+    ("overlay", || Box::new(overlay::run)),
+    ("patch", || Box::new(patch::run)),
+    ("probe_answer", || Box::new(probe_answer::run)),
+    ("protobuf", || Box::new(protobuf::run)),
+    ("quantity", || Box::new(quantity::run)),
+    ("raft_messages", || Box::new(raft_messages::run)),
+    ("selectors", || Box::new(selectors::run)),
+    ("snapshot", || Box::new(snapshot::run)),
+    ("spdy", || Box::new(spdy::run)),
+];
