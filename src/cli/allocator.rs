@@ -60,6 +60,10 @@ fn layout_of(class: usize) -> Layout {
     unsafe { Layout::from_size_align_unchecked(SMALLEST_BYTES + class * STEP_BYTES, ALIGN) }
 }
 
+#[expect(
+    clippy::indexing_slicing,
+    reason = "`class_of` only returns classes below `CLASSES`"
+)]
 impl Cache {
     #[inline]
     fn pop(&self, class: usize) -> Option<NonNull<u8>> {

@@ -142,7 +142,7 @@ mod tests {
                 plural: plural.to_owned(),
                 kind: kind.to_owned(),
                 namespaced,
-                short_names: vec![plural[..2].to_owned()],
+                short_names: vec![plural.chars().take(2).collect()],
                 verbs: vec!["get".to_owned(), "list".to_owned()],
                 ..Resource::default()
             };

@@ -5,6 +5,7 @@ use super::connect::ClientArgs;
 use super::derived_object::DerivedArgs;
 use super::new_object::new_object;
 use super::select::SelectedObject;
+use crate::object::json_fields::FieldsMut;
 use crate::object::quantity::Quantity;
 use serde_json::{Value, json};
 
@@ -79,12 +80,12 @@ fn autoscaler(chosen: &SelectedObject, bounds: &Bounds) -> Result<Value, anyhow:
         },
     });
     if bounds.min > 0 {
-        spec["minReplicas"] = json!(bounds.min);
+        spec.set("minReplicas", json!(bounds.min));
     }
     if !metrics.is_empty() {
-        spec["metrics"] = Value::Array(metrics);
+        spec.set("metrics", metrics);
     }
-    object["spec"] = spec;
+    object.set("spec", spec);
     Ok(object)
 }
 

@@ -7,7 +7,7 @@ use super::discovery::Discovery;
 use super::manifest::FileArgs;
 use super::print::object_format::ObjectFormat;
 use super::select::{SelectArgs, SelectedObject, select};
-use crate::object::json_fields::{list, text};
+use crate::object::json_fields::{FieldsMut, list, text};
 use clap::Subcommand;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -137,7 +137,7 @@ fn add_condition(object: &mut Value, decision: Decision) -> Result<bool, anyhow:
         "message": format!("This CSR was {} by coracle certificate.", decision.done),
         "lastUpdateTime": Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
     }));
-    object["status"]["conditions"] = Value::Array(conditions);
+    object.set(["status", "conditions"], conditions);
     Ok(true)
 }
 

@@ -30,17 +30,18 @@ pub fn expand(
     line: Vec<OsString>,
     cli: impl FnOnce() -> Command,
 ) -> Result<Vec<OsString>, anyhow::Error> {
-    let Some(at) = line.iter().position(|argument| argument == VERB) else {
+    let verb_at = line.iter().position(|argument| argument == VERB);
+    let Some((global, own)) = verb_at.and_then(|at| line.split_at_checked(at)) else {
         return Ok(line);
     };
-    let Some(file) = config_path(&line[at..]) else {
+    let Some(file) = config_path(own) else {
         return Ok(line);
     };
     let mut cli = cli();
     // Adds the global options to each verb.
     cli.build();
     // `--config` may belong to another verb's command: `coracle exec web -- server up --config FILE`.
-    if line[..at]
+    if global
         .iter()
         .skip(1)
         .any(|word| cli.find_subcommand(word).is_some())
@@ -53,7 +54,7 @@ pub fn expand(
     let options = read_file(Path::new(&file), BYTES_MAX)
         .and_then(|text| options(&text, verb, &line))
         .with_context(|| format!("--{FLAG} {}", file.display()))?;
-    let (before, after) = line.split_at(at + 1);
+    let (before, after) = line.split_at(global.len() + 1);
     let options = options.into_iter().map(OsString::from);
     Ok(before
         .iter()

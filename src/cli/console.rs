@@ -206,7 +206,11 @@ fn pack(token: &str) -> Option<String> {
     for id in ["/kubernetes.io/serviceaccount/uid", "/jti"] {
         bytes.extend(id_bytes(text(&claims, id))?);
     }
-    bytes.extend(u32::try_from(claims["iat"].as_i64()?).ok()?.to_be_bytes());
+    bytes.extend(
+        u32::try_from(claims.get("iat").and_then(Value::as_i64)?)
+            .ok()?
+            .to_be_bytes(),
+    );
     bytes.extend(signature);
     let packed = format!("{account}.{}", URL_SAFE_NO_PAD.encode(&bytes));
     (unpack(&packed)? == token).then_some(packed)

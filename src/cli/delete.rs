@@ -10,7 +10,9 @@ use super::write_args::DryRun;
 use super::{Outcome, error, manifest_objects};
 use crate::client::{ClientError, DeleteParams};
 use crate::object::duration::parse_non_negative_ms;
+use crate::object::json_fields::{FieldsMut, at};
 use http::Method;
+use serde_json::Value;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -241,16 +243,16 @@ pub async fn delete(
         ..DeleteParams::default()
     }
     .to_value();
-    body["propagationPolicy"] = options.cascade.policy().into();
+    body.set("propagationPolicy", options.cascade.policy());
     if options.dry_run == DryRun::Server {
-        body["dryRun"] = serde_json::json!(["All"]);
+        body.set("dryRun", serde_json::json!(["All"]));
     }
     let content = ("application/json", &body);
     let path = target.path(None);
     let answer = send(&session.client, Method::DELETE, &path, &[], content).await?;
-    let uid = match answer["kind"].as_str() {
-        Some("Status") => &answer["details"]["uid"],
-        _ => &answer["metadata"]["uid"],
+    let uid = match answer.get("kind").and_then(Value::as_str) {
+        Some("Status") => at(&answer, "/details/uid").unwrap_or_default(),
+        _ => at(&answer, "/metadata/uid").unwrap_or_default(),
     };
     Ok(uid.as_str().map(str::to_owned))
 }

@@ -8,6 +8,7 @@ use super::print::result::ResultPrinter;
 use super::select::{SelectArgs, SelectedObject, select};
 use super::write_args::{Validate, WriteArgs};
 use super::{Outcome, apply};
+use crate::object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 
 /// Flags that select the source objects and say how to create the new ones.
@@ -47,7 +48,7 @@ impl DerivedArgs {
             let resource = resource_of(&object)?;
             let sent = !self.write.is_client();
             if session.namespace_explicit || sent {
-                object["metadata"]["namespace"] = json!(source.reference.namespace);
+                object.set(["metadata", "namespace"], json!(source.reference.namespace));
             }
             if sent {
                 if self.save_config {

@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/overview/kubernetes-api/#discovery-api>
 
 use crate::client::{Client, ClientError, object_path};
+use crate::object::json_fields::at;
 use http::Method;
 use serde::Deserialize;
 use serde_json::Value;
@@ -177,7 +178,7 @@ fn group_versions(groups: &Value) -> Vec<(String, String)> {
         let Some(name) = group["name"].as_str() else {
             continue;
         };
-        let preferred = group["preferredVersion"]["version"].as_str();
+        let preferred = at(group, "/preferredVersion/version").and_then(Value::as_str);
         let mut versions: Vec<&str> = group["versions"]
             .as_array()
             .into_iter()

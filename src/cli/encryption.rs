@@ -30,7 +30,10 @@ pub async fn run(args: EncryptionArgs, client: ClientArgs) -> Outcome {
     };
     let status = client.send_value(method, path, None).await?;
     print!("{}", render(&status));
-    let plain = status["plainSecrets"].as_u64().unwrap_or(0);
+    let plain = status
+        .get("plainSecrets")
+        .and_then(Value::as_u64)
+        .unwrap_or(0);
     if plain > 0 {
         println!(
             "{plain} Secrets are not encrypted yet; to encrypt them, run `coracle encryption rotate`."

@@ -5,7 +5,7 @@ use super::connect::ClientArgs;
 use super::derived_object::DerivedArgs;
 use super::new_object::{int_or_string, new_object, parse_labels, with_overrides};
 use super::select::SelectedObject;
-use crate::object::json_fields::{list, map, text};
+use crate::object::json_fields::{FieldsMut, at, list, map, text};
 use anyhow::Context;
 use serde_json::{Value, json};
 
@@ -98,7 +98,7 @@ fn service(chosen: &SelectedObject, shape: &ServiceArgs) -> Result<Value, anyhow
             .context("couldn't retrieve selectors via --selector flag or introspection")?,
     };
     let mut short = chosen.reference.name.clone();
-    short.truncate(NAME_BYTES_MAX);
+    short.truncate(short.floor_char_boundary(NAME_BYTES_MAX));
     let name = shape.name.as_ref().unwrap_or(&short);
     let mut service = new_object("v1", "Service", name);
     let labels = match &shape.labels {
@@ -106,7 +106,7 @@ fn service(chosen: &SelectedObject, shape: &ServiceArgs) -> Result<Value, anyhow
         None => Value::Object(map(object, "/metadata/labels").clone()),
     };
     if labels.as_object().is_some_and(|labels| !labels.is_empty()) {
-        service["metadata"]["labels"] = labels;
+        service.set(["metadata", "labels"], labels);
     }
     let mut spec = json!({"selector": selector});
     let mut ports = ports(&chosen.reference.resource.kind, object, shape);
@@ -116,25 +116,25 @@ fn service(chosen: &SelectedObject, shape: &ServiceArgs) -> Result<Value, anyhow
     );
     if let Some(target) = &shape.target_port {
         for port in &mut ports {
-            port["targetPort"] = int_or_string(target);
+            port.set("targetPort", int_or_string(target));
         }
     }
     if !ports.is_empty() {
-        spec["ports"] = Value::Array(ports);
+        spec.set("ports", ports);
     }
     if let Some(address) = &shape.external_ip {
-        spec["externalIPs"] = json!([address]);
+        spec.set("externalIPs", json!([address]));
     }
     if let Some(affinity) = &shape.session_affinity {
         anyhow::ensure!(
             matches!(affinity.as_str(), "None" | "ClientIP"),
             "unknown session affinity: {affinity}"
         );
-        spec["sessionAffinity"] = json!(affinity);
+        spec.set("sessionAffinity", json!(affinity));
     }
     for (field, value) in [("type", &shape.kind), ("clusterIP", &shape.cluster_ip)] {
         if let Some(value) = value {
-            spec[field] = json!(value);
+            spec.set(field, json!(value));
         }
     }
     if let Some(address) = &shape.load_balancer_ip {
@@ -142,10 +142,10 @@ fn service(chosen: &SelectedObject, shape: &ServiceArgs) -> Result<Value, anyhow
             shape.kind.as_deref() == Some("LoadBalancer"),
             "--load-balancer-ip requires --type=LoadBalancer"
         );
-        spec["loadBalancerIP"] = json!(address);
+        spec.set("loadBalancerIP", json!(address));
     }
-    service["spec"] = spec;
-    service["status"] = json!({"loadBalancer": {}});
+    service.set("spec", spec);
+    service.set("status", json!({"loadBalancer": {}}));
     Ok(service)
 }
 
@@ -173,7 +173,7 @@ fn selector(kind: &str, object: &Value) -> Result<Value, anyhow::Error> {
     anyhow::ensure!(
         list(object, "/spec/selector/matchExpressions").is_empty(),
         "couldn't convert expressions - {} to map-based selector format",
-        object["spec"]["selector"]["matchExpressions"]
+        at(object, "/spec/selector/matchExpressions").unwrap_or_default()
     );
     let labels = map(object, path);
     anyhow::ensure!(!labels.is_empty(), "{nothing}");
@@ -234,9 +234,12 @@ fn ports(kind: &str, object: &Value, shape: &ServiceArgs) -> Vec<Value> {
         for protocol in &protocols {
             let mut port = json!({"port": number, "protocol": protocol, "targetPort": number});
             if protocols.len() > 1 {
-                port["name"] = json!(format!("port-{}-{}", index + 1, protocol.to_lowercase()));
+                port.set(
+                    "name",
+                    json!(format!("port-{}-{}", index + 1, protocol.to_lowercase())),
+                );
             } else if several {
-                port["name"] = json!(format!("port-{}", index + 1));
+                port.set("name", json!(format!("port-{}", index + 1)));
             }
             ports.push(port);
         }

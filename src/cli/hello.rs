@@ -135,7 +135,7 @@ fn read_head(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
         match stream.read(&mut chunk)? {
             0 => break,
-            count => head.extend_from_slice(&chunk[..count]),
+            count => head.extend(chunk.iter().take(count)),
         }
     }
     Ok(head)

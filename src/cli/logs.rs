@@ -6,6 +6,7 @@ use super::remote::{Purpose, find_pod, find_pods};
 use super::{Outcome, resource_args};
 use crate::client::{Client, ClientError, object_path};
 use crate::object::duration::parse_seconds;
+use crate::object::json_fields::{self, at};
 use anyhow::Context;
 use http::Method;
 use http_body_util::BodyExt;
@@ -138,7 +139,7 @@ async fn sources(
     };
     let mut sources = Vec::new();
     for pod in &pods {
-        let name = pod["metadata"]["name"].as_str().unwrap_or_default();
+        let name = json_fields::text(pod, "/metadata/name");
         let containers = match &chosen {
             Some(container) => vec![container.clone()],
             None if args.all_containers => all_containers(pod),
@@ -185,19 +186,24 @@ pub async fn fetch_pod(client: &Client, namespace: &str, name: &str) -> Result<V
 fn all_containers(pod: &Value) -> Vec<String> {
     ["initContainers", "containers"]
         .iter()
-        .flat_map(|list| pod["spec"][list].as_array().into_iter().flatten())
+        .flat_map(|list| {
+            at(pod, "/spec").unwrap_or_default()[list]
+                .as_array()
+                .into_iter()
+                .flatten()
+        })
         .filter_map(|container| container["name"].as_str().map(str::to_owned))
         .collect()
 }
 
 /// The container that the pod's annotation names, or the first one. Prints the choice if there are several.
 pub fn default_container(pod: &Value, quiet: bool) -> Result<String, anyhow::Error> {
-    let annotated = pod["metadata"]["annotations"]["kubectl.kubernetes.io/default-container"]
+    let annotated = at(pod, "/metadata/annotations").unwrap_or_default()["kubectl.kubernetes.io/default-container"]
         .as_str()
         .map(str::to_owned);
     let all = all_containers(pod);
-    let first = pod["spec"]["containers"][0]["name"]
-        .as_str()
+    let first = at(pod, "/spec/containers/0/name")
+        .and_then(Value::as_str)
         .context("the pod has no containers")?;
     let chosen = annotated
         .filter(|name| all.contains(name))

@@ -5,6 +5,7 @@ use super::discovery::{Discovery, Resource};
 use super::manifest::{Document, FileArgs};
 use super::object_ref::ObjectRef;
 use super::select::Selection;
+use crate::object::json_fields::{FieldsMut, at};
 use crate::object::selector::LabelSelector;
 use anyhow::Context;
 use serde_json::Value;
@@ -46,7 +47,9 @@ fn resolve(
     let resource = find_resource(discovery, &document)?.clone();
     let namespace = document_namespace(session, &document)?;
     if resource.namespaced {
-        document.object["metadata"]["namespace"] = Value::String(namespace.clone());
+        document
+            .object
+            .set(["metadata", "namespace"], namespace.clone());
     }
     let reference = ObjectRef {
         resource,
@@ -79,7 +82,7 @@ pub fn find_resource<'a>(
 
 /// The namespace of a document: its own, which `-n` must not contradict, or the session's.
 pub fn document_namespace(session: &Session, document: &Document) -> Result<String, anyhow::Error> {
-    match document.object["metadata"]["namespace"].as_str() {
+    match at(&document.object, "/metadata/namespace").and_then(Value::as_str) {
         None | Some("") => Ok(session.namespace.clone()),
         Some(own) if session.namespace_explicit && own != session.namespace => anyhow::bail!(
             "the namespace from the provided object \"{own}\" does not match the namespace \"{}\". You must pass '--namespace={own}' to perform this operation ({})",

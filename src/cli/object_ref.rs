@@ -3,6 +3,7 @@
 use super::connect::{Session, get, send};
 use super::discovery::Resource;
 use crate::client::{ClientError, PatchType, object_path, read_value};
+use crate::object::json_fields::at;
 use http::Method;
 use serde_json::Value;
 
@@ -20,7 +21,7 @@ impl ObjectRef {
     /// The object of a list's item or of an answer.
     pub fn of(resource: &Resource, object: &Value) -> ObjectRef {
         let text = |field: &str| {
-            let value = object["metadata"][field].as_str();
+            let value = at(object, "/metadata").unwrap_or_default()[field].as_str();
             value.unwrap_or_default().to_owned()
         };
         ObjectRef {

@@ -4,6 +4,7 @@ use super::connect::{Session, get, items};
 use super::get::WatchEvent;
 use super::object_ref::ObjectRef;
 use crate::client::{Lines, read_value};
+use crate::object::json_fields::at;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -74,7 +75,7 @@ pub async fn follow<T>(
 }
 
 fn version_of(object: &Value) -> Option<&str> {
-    object["metadata"]["resourceVersion"].as_str()
+    at(object, "/metadata/resourceVersion").and_then(Value::as_str)
 }
 
 /// Like [`follow`], for an object that must exist.
@@ -101,7 +102,7 @@ pub async fn wait_until_deleted(
     uid: Option<&str>,
 ) -> Result<(), anyhow::Error> {
     follow(session, reference, |object| {
-        let is_other = uid.is_some() && object["metadata"]["uid"].as_str() != uid;
+        let is_other = uid.is_some() && at(object, "/metadata/uid").and_then(Value::as_str) != uid;
         Ok((object.is_null() || is_other).then_some(()))
     })
     .await

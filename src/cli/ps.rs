@@ -7,6 +7,7 @@ use super::print::table::render;
 use super::print::table_args::TableArgs;
 use super::{Outcome, host};
 use crate::node::host_record::HostRecord;
+use crate::object::json_fields::FieldsMut;
 use crate::object::time::human_duration;
 use crate::runtime::{ContainerState, ContainerStatus, PodInspection, inspect_pods};
 use serde_json::{Value, json};
@@ -188,10 +189,10 @@ impl Row<'_> {
             "shimPID": shim.ok().map(|shim| shim.pid), "error": shim.err(),
         });
         if let Some(container) = self.container {
-            row["container"] = json!(container.run.container);
-            row["attempt"] = json!(container.run.attempt);
-            row["id"] = json!(container.id);
-            row["status"] = match &container.state {
+            row.set("container", json!(container.run.container));
+            row.set("attempt", json!(container.run.attempt));
+            row.set("id", json!(container.id));
+            row.set("status", match &container.state {
                 ContainerState::Running { pid, started_at_ms } => {
                     json!({"pid": pid, "startedAt": time(*started_at_ms), "command": self.command})
                 }
@@ -199,7 +200,7 @@ impl Row<'_> {
                     "exitCode": exit.code, "signal": exit.signal, "oomKilled": exit.oom_killed, "message": exit.message,
                     "startedAt": time(exit.started_at_ms), "finishedAt": time(exit.finished_at_ms),
                 }),
-            };
+            });
         }
         row
     }

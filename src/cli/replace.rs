@@ -10,6 +10,7 @@ use super::object_watch::{wait_until_deleted, within};
 use super::print::result::ResultPrinter;
 use super::write_args::{DryRun, WriteArgs, name_first};
 use crate::client::ClientError;
+use crate::object::json_fields::{FieldsMut, at};
 use anyhow::Context;
 use http::Method;
 use serde_json::Value;
@@ -77,7 +78,12 @@ async fn replace(
         Err(error) if requires_version(&error) => {
             let mut object = object.clone();
             let present = target.fetch(session, None).await?;
-            object["metadata"]["resourceVersion"] = present["metadata"]["resourceVersion"].clone();
+            object.set(
+                ["metadata", "resourceVersion"],
+                at(&present, "/metadata/resourceVersion")
+                    .unwrap_or_default()
+                    .clone(),
+            );
             target.put(session, subresource, &object, &query).await
         }
         other => other,
@@ -120,7 +126,7 @@ async fn recreate(
     }
     let mut object = manifest.document.object.clone();
     // Drop the old object's resourceVersion and uid, in case the manifest was exported from the server.
-    if let Some(metadata) = object["metadata"].as_object_mut() {
+    if let Some(metadata) = object.field_mut("metadata").as_object_mut() {
         metadata.remove("resourceVersion");
         metadata.remove("uid");
     }

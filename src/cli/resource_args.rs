@@ -20,7 +20,7 @@ pub struct ResolvedResource {
 
 /// Parses the arguments by kubectl's rules.
 pub fn parse(arguments: &[String]) -> Result<Vec<ResourceArg>, anyhow::Error> {
-    let Some(first) = arguments.first() else {
+    let Some((first, names)) = arguments.split_first() else {
         anyhow::bail!("you must specify the type of resource, for example `pods`");
     };
     if arguments.iter().any(|argument| argument.contains('/')) {
@@ -30,7 +30,6 @@ pub fn parse(arguments: &[String]) -> Result<Vec<ResourceArg>, anyhow::Error> {
     if types.is_empty() {
         anyhow::bail!("you must specify the type of resource, for example `pods`");
     }
-    let names = &arguments[1..];
     if let Some(empty) = names.iter().position(String::is_empty) {
         anyhow::bail!("resource name {} may not be empty", empty + 1);
     }

@@ -11,6 +11,7 @@ use super::select::{SelectArgs, SelectedObject, select};
 use super::write_args::{DryRun, WriteArgs};
 use crate::client::PatchType;
 use crate::object::duration::parse_seconds;
+use crate::object::json_fields::{FieldsMut, at};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -60,14 +61,16 @@ impl Preconditions<'_> {
     }
 
     fn check(self, scale: &Value) -> Result<(), anyhow::Error> {
-        let now = scale["spec"]["replicas"].as_i64().unwrap_or_default();
+        let now = at(scale, "/spec/replicas")
+            .and_then(Value::as_i64)
+            .unwrap_or(0);
         if let Some(expected) = self.replicas {
             anyhow::ensure!(
                 now == i64::from(expected),
                 "Expected replicas to be {expected}, was {now}"
             );
         }
-        let version = scale["metadata"]["resourceVersion"].as_str();
+        let version = at(scale, "/metadata/resourceVersion").and_then(Value::as_str);
         if let Some(wanted) = self.resource_version {
             anyhow::ensure!(
                 version == Some(wanted),
@@ -119,7 +122,7 @@ pub async fn run(args: ScaleArgs, client: ClientArgs) -> Outcome {
             waiting.await?;
         }
         let mut object = object.clone();
-        object["spec"]["replicas"] = json!(args.replicas);
+        object.set(["spec", "replicas"], json!(args.replicas));
         printer.print(&reference.resource, &object, "scaled")
     });
     Ok(scaling.await)
@@ -128,10 +131,18 @@ pub async fn run(args: ScaleArgs, client: ClientArgs) -> Outcome {
 /// Whether the controller has observed the new number and the replicas exist. Also true if the number was changed again
 /// meanwhile.
 fn reached(object: &Value, replicas: i32) -> bool {
-    let generation = object["metadata"]["generation"].as_i64().unwrap_or(0);
-    let observed = object["status"]["observedGeneration"].as_i64().unwrap_or(0);
-    let desired = object["spec"]["replicas"].as_i64().unwrap_or(1);
-    let now = object["status"]["replicas"].as_i64().unwrap_or(0);
+    let generation = at(object, "/metadata/generation")
+        .and_then(Value::as_i64)
+        .unwrap_or(0);
+    let observed = at(object, "/status/observedGeneration")
+        .and_then(Value::as_i64)
+        .unwrap_or(0);
+    let desired = at(object, "/spec/replicas")
+        .and_then(Value::as_i64)
+        .unwrap_or(1);
+    let now = at(object, "/status/replicas")
+        .and_then(Value::as_i64)
+        .unwrap_or(0);
     desired != i64::from(replicas) || (observed >= generation && now == desired)
 }
 
@@ -154,7 +165,7 @@ async fn scale(
     for attempt in 1.. {
         let mut current = reference.fetch(session, part).await?;
         condition.check(&current)?;
-        current["spec"]["replicas"] = json!(args.replicas);
+        current.set(["spec", "replicas"], json!(args.replicas));
         match reference.put(session, part, &current, &query).await {
             Err(error)
                 if error.is_conflict()

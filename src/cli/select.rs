@@ -8,6 +8,7 @@ use super::manifest::FileArgs;
 use super::object_ref::ObjectRef;
 use super::{error, manifest_objects, resource_args};
 use crate::client::{ClientError, read_value};
+use crate::object::json_fields::at;
 use serde_json::Value;
 use std::process::ExitCode;
 
@@ -238,8 +239,8 @@ pub async fn list(
         query.extend(token.take().map(|token| ("continue", token)));
         let answer = get(&session.client, &path, &query, "application/json").await?;
         let answer = read_value(answer).await?;
-        token = answer["metadata"]["continue"]
-            .as_str()
+        token = at(&answer, "/metadata/continue")
+            .and_then(Value::as_str)
             .filter(|token| !token.is_empty())
             .map(str::to_owned);
         found.extend(items(answer).into_iter().map(|item| SelectedObject {

@@ -4,6 +4,7 @@ use super::Outcome;
 use super::connect::ClientArgs;
 use crate::node::cluster_upgrade::Version;
 use http::Method;
+use serde_json::Value;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -39,7 +40,10 @@ pub async fn run(args: VersionArgs, client: ClientArgs) -> Outcome {
     match tokio::time::timeout(SERVER_TIMEOUT, server).await {
         Ok(Ok(answer)) => println!(
             "Server Version: {}",
-            answer["gitVersion"].as_str().unwrap_or("unknown")
+            answer
+                .get("gitVersion")
+                .and_then(Value::as_str)
+                .unwrap_or("unknown")
         ),
         Ok(Err(cause)) => eprintln!("Server Version: unknown ({cause:#})"),
         Err(_) => eprintln!(

@@ -4,6 +4,7 @@ use super::connect::{Session, send};
 use super::discovery::Resource;
 use super::print::object_format::ObjectFormat;
 use crate::client::ClientError;
+use crate::object::json_fields::at;
 use clap::ValueEnum;
 use http::Method;
 use serde_json::Value;
@@ -115,7 +116,7 @@ impl WriteArgs {
         object: &Value,
         validate: Validate,
     ) -> Result<Value, ClientError> {
-        let own = object["metadata"]["namespace"].as_str();
+        let own = at(object, "/metadata/namespace").and_then(Value::as_str);
         let namespace = own.unwrap_or(&session.namespace);
         let path = resource.path(Some(namespace), None);
         let mut query = self.query();

@@ -1,6 +1,7 @@
 //! The annotation in which `apply` records the applied object.
 
 use crate::cli::print::document;
+use crate::object::json_fields::{FieldsMut, at};
 use anyhow::Context;
 use serde_json::Value;
 
@@ -11,13 +12,16 @@ pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration
 /// that alternating between the two commands causes no changes.
 pub fn with_last_applied(object: &Value) -> Result<Value, anyhow::Error> {
     let mut bare = object.clone();
-    if let Some(annotations) = bare["metadata"]["annotations"].as_object_mut() {
+    if let Some(annotations) = bare.field_mut(["metadata", "annotations"]).as_object_mut() {
         annotations.remove(LAST_APPLIED);
     }
     let mut recorded = bare.clone();
     // kubectl's record always has the annotations map, even if empty.
-    if !recorded["metadata"]["annotations"].is_object() {
-        recorded["metadata"]["annotations"] = Value::Object(serde_json::Map::new());
+    if !at(&recorded, "/metadata/annotations")
+        .unwrap_or_default()
+        .is_object()
+    {
+        recorded.set(["metadata", "annotations"], serde_json::Map::new());
     }
     let text = serde_json::to_string(&document::sorted(&recorded))?;
     // These characters occur only in JSON strings; Go's encoder escapes them.
@@ -26,7 +30,8 @@ pub fn with_last_applied(object: &Value) -> Result<Value, anyhow::Error> {
         .replace('>', "\\u003e")
         .replace('&', "\\u0026");
     text.push('\n');
-    let metadata = bare["metadata"]
+    let metadata = bare
+        .field_mut("metadata")
         .as_object_mut()
         .context("metadata must be an object")?;
     let annotations = metadata
@@ -44,7 +49,7 @@ pub fn with_last_applied(object: &Value) -> Result<Value, anyhow::Error> {
 
 /// The last applied object; `None` if the annotation is missing or not JSON.
 pub fn last_applied(current: &Value) -> Option<Value> {
-    let text = current["metadata"]["annotations"][LAST_APPLIED].as_str()?;
+    let text = at(current, "/metadata/annotations").unwrap_or_default()[LAST_APPLIED].as_str()?;
     serde_json::from_str(text).ok()
 }
 

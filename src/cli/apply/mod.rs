@@ -17,6 +17,7 @@ use super::print::object_format::ObjectFormat;
 use super::print::result::ResultPrinter;
 use super::write_args::{DryRun, Validate, WriteArgs};
 use crate::client::ClientError;
+use crate::object::json_fields::at;
 use anyhow::Context;
 use last_applied::{LAST_APPLIED, last_applied};
 use serde_json::Value;
@@ -116,13 +117,17 @@ async fn apply(
 /// kubectl's warnings about the object on the server.
 fn warn(reference: &ObjectRef, result: &ApplyResult) {
     let name = format!("{}/{}", reference.resource.plural, reference.name);
-    if !result.before.is_null() && result.before["metadata"]["annotations"][LAST_APPLIED].is_null()
+    if !result.before.is_null()
+        && at(&result.before, "/metadata/annotations").unwrap_or_default()[LAST_APPLIED].is_null()
     {
         eprintln!(
             "Warning: resource {name} is missing the {LAST_APPLIED} annotation which is required by coracle apply. coracle apply should only be used on resources created declaratively by either coracle create --save-config or coracle apply. The missing annotation will be patched automatically."
         );
     }
-    if result.after["metadata"]["deletionTimestamp"].is_string() {
+    if at(&result.after, "/metadata/deletionTimestamp")
+        .unwrap_or_default()
+        .is_string()
+    {
         eprintln!("Warning: Detected changes to resource {name} which is currently being deleted.");
     }
 }
@@ -194,7 +199,7 @@ impl Target<'_> {
             .await?;
         // A dry run does not change the version.
         let is_unchanged = self.write.dry_run == DryRun::None
-            && after["metadata"]["resourceVersion"] == before["metadata"]["resourceVersion"];
+            && at(&after, "/metadata/resourceVersion") == at(&before, "/metadata/resourceVersion");
         Ok(ApplyResult {
             done: if is_unchanged {
                 "unchanged"

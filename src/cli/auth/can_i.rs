@@ -5,6 +5,7 @@ use super::{review, rules};
 use crate::cli::connect::Session;
 use crate::cli::discovery::Discovery;
 use crate::cli::{Outcome, error};
+use crate::object::json_fields::{FieldsMut, boolean, text};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
@@ -86,8 +87,8 @@ pub async fn run(args: &CanIArgs, session: &Session) -> Outcome {
         "SelfSubjectAccessReview",
         Some(spec),
     );
-    let status = answer.await?["status"].take();
-    let allowed = status["allowed"] == true;
+    let status = answer.await?.field_mut("status").take();
+    let allowed = boolean(&status, "/allowed");
     if !args.quiet {
         println!("{}", answer_text(allowed, &status));
     }
@@ -145,8 +146,8 @@ async fn resource_attributes(
             resource.plural
         );
     }
-    attributes["resource"] = json!(resource.plural);
-    attributes["group"] = json!(resource.group);
+    attributes.set("resource", json!(resource.plural));
+    attributes.set("group", json!(resource.group));
     Ok(attributes)
 }
 
@@ -166,9 +167,9 @@ async fn list(args: &CanIArgs, session: &Session) -> Outcome {
         "SelfSubjectRulesReview",
         Some(spec),
     );
-    let status = answer.await?["status"].take();
-    if status["incomplete"] == true {
-        let why = status["evaluationError"].as_str().unwrap_or_default();
+    let status = answer.await?.field_mut("status").take();
+    if boolean(&status, "/incomplete") {
+        let why = text(&status, "/evaluationError");
         eprintln!("warning: the list may be incomplete: {why}");
     }
     print!("{}", rules::table(&status, !args.no_headers));

@@ -7,6 +7,7 @@ mod who_am_i;
 use super::Outcome;
 use super::connect::{ClientArgs, Session};
 use crate::client::ClientError;
+use crate::object::json_fields::FieldsMut;
 use clap::Subcommand;
 use http::Method;
 use serde_json::{Value, json};
@@ -41,7 +42,7 @@ async fn review(
 ) -> Result<Value, ClientError> {
     let mut review = json!({"apiVersion": format!("{group}/v1"), "kind": kind});
     if let Some(spec) = spec {
-        review["spec"] = spec;
+        review.set("spec", spec);
     }
     let path = format!("/apis/{group}/v1/{}s", kind.to_lowercase());
     let content = Some(("application/json", &review));

@@ -7,6 +7,7 @@ use crate::cli::connect::Session;
 use crate::cli::json_path::go_text;
 use crate::cli::print::object_format::ObjectFormat;
 use crate::cli::print::table::render;
+use crate::object::json_fields::at;
 use serde_json::Value;
 use std::process::ExitCode;
 
@@ -25,7 +26,10 @@ pub async fn run(args: &WhoAmIArgs, session: &Session) -> Outcome {
             let label = "selfsubjectreview.authentication.k8s.io/";
             format.print(&format.text(label, &answer)?);
         }
-        None => print!("{}", table(&answer["status"]["userInfo"])),
+        None => print!(
+            "{}",
+            table(at(&answer, "/status/userInfo").unwrap_or_default())
+        ),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -4,6 +4,7 @@ use super::sources::{Entries, SourceArgs, read};
 use super::{CommonArgs, ObjectGenerator, ServerData};
 use crate::cli::new_object::new_object;
 use crate::kustomize::name_hash;
+use crate::object::json_fields::{self, FieldsMut};
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -44,17 +45,20 @@ impl ObjectGenerator for ConfigMapArgs {
 fn fill_config_map(object: &mut Value, entries: Entries) {
     for (key, bytes) in entries {
         match String::from_utf8(bytes) {
-            Ok(text) => object["data"][key] = json!(text),
-            Err(error) => object["binaryData"][key] = json!(STANDARD.encode(error.as_bytes())),
+            Ok(text) => object.set(["data", &key], json!(text)),
+            Err(error) => object.set(
+                ["binaryData", &key],
+                json!(STANDARD.encode(error.as_bytes())),
+            ),
         }
     }
 }
 
 fn with_name_hash(mut object: Value, append: bool) -> Value {
     if append {
-        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        let name = json_fields::text(&object, "/metadata/name");
         let name = format!("{name}-{}", name_hash::with_name(&object));
-        object["metadata"]["name"] = json!(name);
+        object.set(["metadata", "name"], json!(name));
     }
     object
 }
@@ -95,10 +99,10 @@ fn secret(name: &str, kind: &str, entries: &Entries) -> Value {
             .iter()
             .map(|(key, bytes)| (key.clone(), json!(STANDARD.encode(bytes))))
             .collect();
-        object["data"] = Value::Object(data);
+        object.set("data", data);
     }
     if !kind.is_empty() {
-        object["type"] = json!(kind);
+        object.set("type", json!(kind));
     }
     object
 }
@@ -244,9 +248,9 @@ impl RegistryArgs {
         let (user, password) = (&self.docker_username, &self.docker_password);
         let mut entry = json!({"username": user, "password": password});
         if !self.docker_email.is_empty() {
-            entry["email"] = json!(self.docker_email);
+            entry.set("email", json!(self.docker_email));
         }
-        entry["auth"] = json!(STANDARD.encode(format!("{user}:{password}")));
+        entry.set("auth", json!(STANDARD.encode(format!("{user}:{password}"))));
         json!({"auths": {&self.docker_server: entry}}).to_string()
     }
 }

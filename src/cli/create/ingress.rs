@@ -2,6 +2,7 @@
 
 use super::{CommonArgs, ObjectGenerator, ServerData};
 use crate::cli::new_object::new_object;
+use crate::object::json_fields::FieldsMut;
 use anyhow::Context;
 use serde_json::{Map, Value, json};
 
@@ -59,26 +60,26 @@ impl ObjectGenerator for IngressArgs {
             annotations.insert(key.to_owned(), json!(value));
         }
         if !annotations.is_empty() {
-            object["metadata"]["annotations"] = Value::Object(annotations);
+            object.set(["metadata", "annotations"], annotations);
         }
         let mut spec = json!({});
         if let Some(class) = &self.class {
-            spec["ingressClassName"] = json!(class);
+            spec.set("ingressClassName", json!(class));
         }
         if let Some(text) = &self.default_backend {
             let (service, port) = text
                 .split_once(':')
                 .filter(|(_, port)| !port.contains(':'))
                 .context("default-backend should be in format servicename:serviceport")?;
-            spec["defaultBackend"] = backend(service, port);
+            spec.set("defaultBackend", backend(service, port));
         }
         for (field, list) in [("rules", paths(&rules)), ("tls", tls(&rules))] {
             if !list.is_empty() {
-                spec[field] = Value::Array(list);
+                spec.set(field, list);
             }
         }
-        object["spec"] = spec;
-        object["status"] = json!({"loadBalancer": {}});
+        object.set("spec", spec);
+        object.set("status", json!({"loadBalancer": {}}));
         Ok(object)
     }
     fn error_prefix(&self) -> String {
@@ -93,11 +94,12 @@ fn parse_rule(text: &str) -> Result<Rule<'_>, anyhow::Error> {
             Some((main, "tls")) => (main, Some("")),
             Some((main, end)) => (main, Some(end.strip_prefix("tls=")?)),
         };
-        let slash = main.find('/')?;
+        let (host, _) = main.split_once('/')?;
         let (address, target) = main.rsplit_once('=')?;
         let (service, port) = target.split_once(':')?;
-        let host = &main[..slash];
-        let path = address.get(slash..).filter(|path| !path.contains('='))?;
+        let path = address
+            .get(host.len()..)
+            .filter(|path| !path.contains('='))?;
         let word = |text: &str| {
             !text.is_empty()
                 && text
@@ -151,7 +153,7 @@ fn paths(rules: &[Rule]) -> Vec<Value> {
         .map(|(host, paths)| {
             let mut rule = json!({"http": {"paths": paths}});
             if !host.is_empty() {
-                rule["host"] = json!(host);
+                rule.set("host", json!(host));
             }
             rule
         })

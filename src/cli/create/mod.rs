@@ -26,6 +26,7 @@ use super::print::result::ResultPrinter;
 use super::resource_args;
 use super::write_args::{Validate, WriteArgs};
 use super::{Outcome, apply};
+use crate::object::json_fields::FieldsMut;
 use anyhow::Context;
 use clap::Subcommand;
 use serde_json::Value;
@@ -176,7 +177,7 @@ async fn create_one(generate: &dyn ObjectGenerator, client: &ClientArgs) -> Outc
     let mut object = generate.object(&data)?;
     let resource = resource_of(&object)?;
     if let (Some(namespace), true) = (&client.namespace, resource.namespaced) {
-        object["metadata"]["namespace"] = Value::String(namespace.clone());
+        object.set(["metadata", "namespace"], namespace.clone());
     }
     if common.save_config {
         object = apply::with_last_applied(&object)?;

@@ -2,6 +2,7 @@
 
 use super::{CommonArgs, ObjectGenerator, ServerData};
 use crate::cli::new_object::{int_or_string, new_object};
+use crate::object::json_fields::FieldsMut;
 use crate::object::quantity::Quantity;
 use crate::object::selector::LabelSelector;
 use anyhow::Context;
@@ -55,11 +56,11 @@ impl ObjectGenerator for BudgetArgs {
         let selector = selector
             .to_json()
             .context("a budget's selector cannot compare with < or >")?;
-        object["spec"] = json!({"selector": selector});
-        object["spec"][field] = int_or_string(count);
-        object["status"] = json!({
+        object.set("spec", json!({"selector": selector}));
+        object.set(["spec", field], int_or_string(count));
+        object.set("status", json!({
             "currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0,
-        });
+        }));
         Ok(object)
     }
     fn error_prefix(&self) -> String {
@@ -98,13 +99,13 @@ impl ObjectGenerator for PriorityClassArgs {
     }
     fn object(&self, _: &ServerData) -> Result<Value, anyhow::Error> {
         let mut object = new_object("scheduling.k8s.io/v1", "PriorityClass", &self.name);
-        object["value"] = json!(self.value);
-        object["preemptionPolicy"] = json!(self.preemption_policy);
+        object.set("value", json!(self.value));
+        object.set("preemptionPolicy", json!(self.preemption_policy));
         if self.global_default {
-            object["globalDefault"] = json!(true);
+            object.set("globalDefault", true);
         }
         if !self.description.is_empty() {
-            object["description"] = json!(self.description);
+            object.set("description", json!(self.description));
         }
         Ok(object)
     }
@@ -135,7 +136,7 @@ impl ObjectGenerator for QuotaArgs {
         let mut spec = json!({});
         let hard = quantities(&self.hard)?;
         if !hard.is_empty() {
-            spec["hard"] = Value::Object(hard);
+            spec.set("hard", hard);
         }
         if !self.scopes.is_empty() {
             let scopes: Vec<&str> = self.scopes.split(',').collect();
@@ -143,11 +144,11 @@ impl ObjectGenerator for QuotaArgs {
                 scopes.iter().all(|scope| !scope.is_empty()),
                 "invalid resource quota scope \"\""
             );
-            spec["scopes"] = json!(scopes);
+            spec.set("scopes", json!(scopes));
         }
         let mut object = new_object("v1", "ResourceQuota", &self.name);
-        object["spec"] = spec;
-        object["status"] = json!({});
+        object.set("spec", spec);
+        object.set("status", json!({}));
         Ok(object)
     }
     fn error_prefix(&self) -> String {

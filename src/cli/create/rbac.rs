@@ -3,6 +3,7 @@
 use super::{CommonArgs, ObjectGenerator, ServerData, ServerQuery};
 use crate::cli::discovery::Discovery;
 use crate::cli::new_object::new_object;
+use crate::object::json_fields::FieldsMut;
 use anyhow::Context;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -90,7 +91,7 @@ impl ObjectGenerator for RoleArgs {
             "at least one resource must be specified"
         );
         let mut object = new_object(VERSION, "Role", &self.name);
-        object["rules"] = json!(rules(&self.rule, &verbs, data)?);
+        object.set("rules", json!(rules(&self.rule, &verbs, data)?));
         Ok(object)
     }
     fn error_prefix(&self) -> String {
@@ -149,8 +150,11 @@ impl ObjectGenerator for ClusterRoleArgs {
                     Ok((key.to_owned(), json!(value)))
                 })
                 .collect::<Result<Map<_, _>, anyhow::Error>>()?;
-            object["aggregationRule"] = json!({"clusterRoleSelectors": [{"matchLabels": labels}]});
-            object["rules"] = Value::Null;
+            object.set(
+                "aggregationRule",
+                json!({"clusterRoleSelectors": [{"matchLabels": labels}]}),
+            );
+            object.set("rules", Value::Null);
             return Ok(object);
         }
         let verbs = verbs(&self.rule.verb)?;
@@ -160,7 +164,7 @@ impl ObjectGenerator for ClusterRoleArgs {
         );
         let mut rules = rules(&self.rule, &verbs, data)?;
         rules.extend(url_rule(&self.urls, &verbs)?);
-        object["rules"] = json!(rules);
+        object.set("rules", json!(rules));
         Ok(object)
     }
     fn error_prefix(&self) -> String {
@@ -213,7 +217,7 @@ fn rules(args: &RuleArgs, verbs: &[&str], data: &ServerData) -> Result<Vec<Value
         .map(|(group, resources)| {
             let mut rule = json!({"apiGroups": [group], "resources": resources, "verbs": verbs});
             if !names.is_empty() {
-                rule["resourceNames"] = json!(names);
+                rule.set("resourceNames", json!(names));
             }
             rule
         })
@@ -319,10 +323,13 @@ fn binding(
     subjects: &SubjectArgs,
 ) -> Result<Value, anyhow::Error> {
     let mut object = new_object(VERSION, kind, name);
-    object["roleRef"] = json!({"apiGroup": GROUP, "kind": role_kind, "name": role});
+    object.set(
+        "roleRef",
+        json!({"apiGroup": GROUP, "kind": role_kind, "name": role}),
+    );
     let subjects = subjects.subjects()?;
     if !subjects.is_empty() {
-        object["subjects"] = Value::Array(subjects);
+        object.set("subjects", subjects);
     }
     Ok(object)
 }

@@ -2,6 +2,7 @@
 
 use super::{CommonArgs, ObjectGenerator, ServerData};
 use crate::cli::new_object::new_object;
+use crate::object::json_fields::FieldsMut;
 use anyhow::Context;
 use clap::Subcommand;
 use serde_json::{Value, json};
@@ -98,18 +99,18 @@ impl ObjectGenerator for ServiceArgs {
                     "can not map ports with clusterip=None"
                 );
                 if !clusterip.is_empty() {
-                    spec["clusterIP"] = json!(clusterip);
+                    spec.set("clusterIP", json!(clusterip));
                 }
             }
             ServiceKind::Nodeport { node_port, .. } if *node_port > 0 => {
                 for port in &mut ports {
-                    port["nodePort"] = json!(node_port);
+                    port.set("nodePort", json!(node_port));
                 }
             }
             ServiceKind::Nodeport { .. } | ServiceKind::Loadbalancer { .. } => {}
             ServiceKind::Externalname { external_name, .. } => {
                 portless = true;
-                spec["externalName"] = json!(external_name);
+                spec.set("externalName", json!(external_name));
             }
         }
         anyhow::ensure!(
@@ -117,12 +118,12 @@ impl ObjectGenerator for ServiceArgs {
             "at least one tcp port specifier must be provided"
         );
         if !ports.is_empty() {
-            spec["ports"] = Value::Array(ports);
+            spec.set("ports", ports);
         }
         let mut object = new_object("v1", "Service", &basic.name);
-        object["metadata"]["labels"] = labels;
-        object["spec"] = spec;
-        object["status"] = json!({"loadBalancer": {}});
+        object.set(["metadata", "labels"], labels);
+        object.set("spec", spec);
+        object.set("status", json!({"loadBalancer": {}}));
         Ok(object)
     }
     fn error_prefix(&self) -> String {

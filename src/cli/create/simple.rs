@@ -2,6 +2,7 @@
 
 use super::{CommonArgs, ObjectGenerator, ServerData};
 use crate::cli::new_object::new_object;
+use crate::object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 
 #[derive(Debug, clap::Args)]
@@ -18,8 +19,8 @@ impl ObjectGenerator for NamespaceArgs {
     }
     fn object(&self, _: &ServerData) -> Result<Value, anyhow::Error> {
         let mut object = new_object("v1", "Namespace", &self.name);
-        object["spec"] = json!({});
-        object["status"] = json!({});
+        object.set("spec", json!({}));
+        object.set("status", json!({}));
         Ok(object)
     }
     fn error_prefix(&self) -> String {

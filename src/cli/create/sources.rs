@@ -72,12 +72,8 @@ fn parse_literal(source: &str) -> Result<(String, String), anyhow::Error> {
         .split_once('=')
         .filter(|(key, _)| !key.is_empty())
         .with_context(|| format!("invalid literal source {source}, expected key=value"))?;
-    let quoted = |mark: char| value.len() >= 2 && value.starts_with(mark) && value.ends_with(mark);
-    let value = if quoted('"') || quoted('\'') {
-        &value[1..value.len() - 1]
-    } else {
-        value
-    };
+    let unquoted = |mark: char| value.strip_prefix(mark)?.strip_suffix(mark);
+    let value = unquoted('"').or_else(|| unquoted('\'')).unwrap_or(value);
     Ok((key.to_owned(), value.to_owned()))
 }
 

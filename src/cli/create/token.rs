@@ -5,6 +5,7 @@ use crate::cli::connect::ClientArgs;
 use crate::cli::print::object_format::ObjectFormat;
 use crate::client::object_path;
 use crate::object::duration::parse_seconds;
+use crate::object::json_fields::{FieldsMut, text};
 use clap::ValueEnum;
 use http::Method;
 use serde_json::{Value, json};
@@ -50,14 +51,14 @@ impl TokenArgs {
         );
         let mut spec = json!({"audiences": self.audience});
         if let Some(seconds) = self.duration {
-            spec["expirationSeconds"] = json!(seconds);
+            spec.set("expirationSeconds", json!(seconds));
         }
         if let (Some(kind), Some(name)) = (self.bound_object_kind, &self.bound_object_name) {
             let mut bound = json!({"apiVersion": "v1", "kind": format!("{kind:?}"), "name": name});
             if let Some(uid) = &self.bound_object_uid {
-                bound["uid"] = json!(uid);
+                bound.set("uid", json!(uid));
             }
-            spec["boundObjectRef"] = bound;
+            spec.set("boundObjectRef", bound);
         }
         Ok(json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec}))
     }
@@ -81,7 +82,7 @@ pub async fn run(args: &TokenArgs, client: &ClientArgs) -> Outcome {
         .send_value(Method::POST, &path, content)
         .await
         .map_err(|cause| anyhow::anyhow!("failed to create token: {cause}"))?;
-    let token = answer["status"]["token"].as_str().unwrap_or_default();
+    let token = text(&answer, "/status/token");
     anyhow::ensure!(
         !token.is_empty(),
         "failed to create token: no token in server response"

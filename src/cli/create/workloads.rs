@@ -2,8 +2,9 @@
 
 use super::{CommonArgs, ObjectGenerator, ServerData, ServerQuery};
 use crate::cli::new_object::new_object;
+use crate::object::json_fields::{FieldsMut, at};
 use anyhow::Context;
-use rand::Rng;
+use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 
 /// The characters of Kubernetes' generated names, chosen so that they spell no words.
@@ -53,19 +54,22 @@ impl ObjectGenerator for DeploymentArgs {
             .map(|image| container(&container_name(image, &random_suffix), image, &self.command))
             .collect();
         if let (Some(port), Some(first)) = (self.port, containers.first_mut()) {
-            first["ports"] = json!([{"containerPort": port}]);
+            first.set("ports", json!([{"containerPort": port}]));
         }
         let labels = json!({"app": self.name});
         let mut object = new_object("apps/v1", "Deployment", &self.name);
-        object["metadata"]["labels"] = labels.clone();
-        object["spec"] = json!({
-            "replicas": self.replicas, "selector": {"matchLabels": labels}, "strategy": {},
-            "template": {
-                "metadata": {"creationTimestamp": null, "labels": labels},
-                "spec": {"containers": containers},
-            },
-        });
-        object["status"] = json!({});
+        object.set(["metadata", "labels"], labels.clone());
+        object.set(
+            "spec",
+            json!({
+                "replicas": self.replicas, "selector": {"matchLabels": labels}, "strategy": {},
+                "template": {
+                    "metadata": {"creationTimestamp": null, "labels": labels},
+                    "spec": {"containers": containers},
+                },
+            }),
+        );
+        object.set("status", json!({}));
         Ok(object)
     }
     fn error_prefix(&self) -> String {
@@ -76,7 +80,7 @@ impl ObjectGenerator for DeploymentArgs {
 fn container(name: &str, image: &str, command: &[String]) -> Value {
     let mut container = json!({"image": image, "name": name, "resources": {}});
     if !command.is_empty() {
-        container["command"] = json!(command);
+        container.set("command", json!(command));
     }
     container
 }
@@ -96,7 +100,7 @@ fn container_name(image: &str, end: &dyn Fn() -> String) -> String {
 fn random_suffix() -> String {
     let mut random = rand::rng();
     (0..5)
-        .map(|_| char::from(NAME_LETTERS[random.random_range(0..NAME_LETTERS.len())]))
+        .filter_map(|_| NAME_LETTERS.choose(&mut random).copied().map(char::from))
         .collect()
 }
 
@@ -137,9 +141,9 @@ impl ObjectGenerator for JobArgs {
             "cannot specify --from and command"
         );
         let mut object = new_object("batch/v1", "Job", &self.name);
-        object["status"] = json!({});
+        object.set("status", json!({}));
         if let Some(image) = &self.image {
-            object["spec"] = job_spec(&self.name, image, &self.command, "Never");
+            object.set("spec", job_spec(&self.name, image, &self.command, "Never"));
             Ok(object)
         } else {
             let source = data.object.as_ref();
@@ -165,7 +169,7 @@ pub fn from_cron_job(mut job: Value, source: &Value) -> Result<Value, anyhow::Er
         "from must be an existing cronjob, not a {}",
         source["kind"].as_str().unwrap_or("nameless kind")
     );
-    let template = &source["spec"]["jobTemplate"];
+    let template = at(source, "/spec/jobTemplate").unwrap_or_default();
     let mut annotations = json!({"cronjob.kubernetes.io/instantiate": "manual"});
     json_patch::merge(
         &mut annotations,
@@ -173,17 +177,17 @@ pub fn from_cron_job(mut job: Value, source: &Value) -> Result<Value, anyhow::Er
             .get("annotations")
             .unwrap_or(&json!({})),
     );
-    let metadata = &mut job["metadata"];
-    metadata["annotations"] = annotations;
+    let metadata = job.field_mut("metadata");
+    metadata.set("annotations", annotations);
     if let Some(labels) = template["metadata"].get("labels") {
-        metadata["labels"] = labels.clone();
+        metadata.set("labels", labels.clone());
     }
     // No `blockOwnerDeletion`: it needs permission to update the CronJob's finalizers.
-    metadata["ownerReferences"] = json!([{
+    metadata.set("ownerReferences", json!([{
         "apiVersion": "batch/v1", "kind": "CronJob", "controller": true,
-        "name": source["metadata"]["name"], "uid": source["metadata"]["uid"],
-    }]);
-    job["spec"] = template["spec"].clone();
+        "name": at(source, "/metadata/name").unwrap_or_default(), "uid": at(source, "/metadata/uid").unwrap_or_default(),
+    }]));
+    job.set("spec", template["spec"].clone());
     Ok(job)
 }
 
@@ -214,11 +218,11 @@ impl ObjectGenerator for CronJobArgs {
     fn object(&self, _: &ServerData) -> Result<Value, anyhow::Error> {
         let mut object = new_object("batch/v1", "CronJob", &self.name);
         let spec = job_spec(&self.name, &self.image, &self.command, &self.restart);
-        object["spec"] = json!({
+        object.set("spec", json!({
             "schedule": self.schedule,
             "jobTemplate": {"metadata": {"creationTimestamp": null, "name": self.name}, "spec": spec},
-        });
-        object["status"] = json!({});
+        }));
+        object.set("status", json!({}));
         Ok(object)
     }
     fn error_prefix(&self) -> String {

@@ -113,11 +113,11 @@ fn parse_variable(text: &str) -> Result<(String, String), String> {
 const SUFFIX_CHARS: usize = 5;
 
 fn suffix() -> String {
-    use rand::Rng;
+    use rand::seq::IndexedRandom;
     const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let mut random = rand::rng();
     (0..SUFFIX_CHARS)
-        .map(|_| char::from(LETTERS[random.random_range(0..LETTERS.len())]))
+        .filter_map(|_| LETTERS.choose(&mut random).copied().map(char::from))
         .collect()
 }
 

@@ -1,7 +1,7 @@
 //! Builds the objects that `debug` sends: ephemeral containers, copies of pods, pods on nodes.
 
 use super::{Profile, PullPolicy};
-use crate::object::json_fields::{list, text};
+use crate::object::json_fields::{FieldsMut, at, list, text};
 use serde_json::{Map, Value, json};
 
 /// The debugging container.
@@ -83,7 +83,7 @@ fn security_context(profile: Profile) -> Option<Value> {
 
 fn with_security_context(mut container: Value, profile: Profile) -> Value {
     if let Some(context) = security_context(profile) {
-        container["securityContext"] = context;
+        container.set("securityContext", context);
     }
     container
 }
@@ -92,7 +92,7 @@ fn with_security_context(mut container: Value, profile: Profile) -> Value {
 pub fn ephemeral_patch(container: &Container, target: Option<&str>) -> Value {
     let mut object = with_security_context(container.merged_into(json!({})), container.profile);
     if let Some(target) = target {
-        object["targetContainerName"] = json!(target);
+        object.set("targetContainerName", json!(target));
     }
     json!({"spec": {"ephemeralContainers": [object]}})
 }
@@ -136,7 +136,7 @@ pub fn copy_pod(pod: &Value, plan: &CopyPlan) -> Result<Value, anyhow::Error> {
             .find(|(container_name, _)| container_name == name)
             .or_else(|| plan.set_image.iter().find(|(wanted, _)| wanted == "*"));
         if let Some((_, image)) = other {
-            container["image"] = json!(image);
+            container.set("image", json!(image));
         }
     }
     for (wanted, _) in plan.set_image {
@@ -168,7 +168,7 @@ pub fn copy_pod(pod: &Value, plan: &CopyPlan) -> Result<Value, anyhow::Error> {
     }
     fields.insert("containers".to_owned(), Value::Array(containers));
     let mut metadata = json!({"name": plan.name});
-    if let Some(annotations) = pod["metadata"]["annotations"].as_object() {
+    if let Some(annotations) = at(pod, "/metadata/annotations").and_then(Value::as_object) {
         let kept: Map<String, Value> = annotations
             .iter()
             // Other controllers' metadata about the original does not apply to the copy.
@@ -178,7 +178,7 @@ pub fn copy_pod(pod: &Value, plan: &CopyPlan) -> Result<Value, anyhow::Error> {
             })
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
-        metadata["annotations"] = Value::Object(kept);
+        metadata.set("annotations", kept);
     }
     Ok(json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}))
 }
@@ -191,19 +191,26 @@ pub fn node_pod(name: &str, node: &str, container: &Container) -> Value {
     if profile != Profile::General {
         object = with_security_context(object, profile);
     }
+    if profile != Profile::Restricted {
+        object.set(
+            "volumeMounts",
+            json!([{"name": "host-root", "mountPath": "/host"}]),
+        );
+    }
     let inside = !matches!(profile, Profile::Restricted | Profile::Baseline);
     let mut spec = json!({
         "nodeName": node, "restartPolicy": "Never", "tolerations": [{"operator": "Exists"}], "containers": [object],
     });
     if inside {
-        spec["hostNetwork"] = json!(true);
-        spec["hostPID"] = json!(true);
-        spec["hostIPC"] = json!(true);
+        spec.set("hostNetwork", true);
+        spec.set("hostPID", true);
+        spec.set("hostIPC", true);
     }
     if profile != Profile::Restricted {
-        spec["volumes"] = json!([{"name": "host-root", "hostPath": {"path": "/"}}]);
-        spec["containers"][0]["volumeMounts"] =
-            json!([{"name": "host-root", "mountPath": "/host"}]);
+        spec.set(
+            "volumes",
+            json!([{"name": "host-root", "hostPath": {"path": "/"}}]),
+        );
     }
     json!({
         "apiVersion": "v1", "kind": "Pod",

@@ -3,6 +3,7 @@
 use super::objects::{self, LABEL, NAMESPACE};
 use super::{Server, pods};
 use crate::client::ClientError;
+use crate::object::json_fields::at;
 use http::Method;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -15,7 +16,7 @@ pub async fn run(kubeconfig: &Path) -> Result<(), anyhow::Error> {
     let server = Server::connect(kubeconfig).await?;
     let client = &server.session.client;
     for object in objects::all() {
-        let name = object["metadata"]["name"].as_str();
+        let name = at(&object, "/metadata/name").and_then(Value::as_str);
         let path = server.resource(&object)?.path(Some(NAMESPACE), name);
         let options =
             json!({"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background"});

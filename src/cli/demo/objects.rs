@@ -1,5 +1,6 @@
 //! The objects that the demo applies: one of each kind of workload.
 
+use crate::object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 
 /// Built from the binary itself, so that no registry is needed.
@@ -38,12 +39,17 @@ pub fn all() -> Vec<Value> {
 
 /// The Deployment of web servers; a different greeting makes a new revision.
 pub fn deployment(greeting: &str) -> Value {
-    let mut template = pod_template(DEPLOYMENT, &[]);
-    let spec = &mut template["spec"];
-    spec["terminationGracePeriodSeconds"] = json!(2 * PRE_STOP_SECONDS);
-    let container = &mut spec["containers"][0];
-    container["env"] = json!([{"name": "GREETING", "value": greeting}]);
-    container["lifecycle"] = json!({"preStop": {"sleep": {"seconds": PRE_STOP_SECONDS}}});
+    let mut container = container(DEPLOYMENT, &[]);
+    container.set("env", json!([{"name": "GREETING", "value": greeting}]));
+    container.set(
+        "lifecycle",
+        json!({"preStop": {"sleep": {"seconds": PRE_STOP_SECONDS}}}),
+    );
+    let mut template = pod_template(DEPLOYMENT, container);
+    template.set(
+        ["spec", "terminationGracePeriodSeconds"],
+        2 * PRE_STOP_SECONDS,
+    );
     object(
         "apps/v1",
         "Deployment",
@@ -58,9 +64,12 @@ pub fn deployment(greeting: &str) -> Value {
 }
 
 fn stateful_set() -> Value {
-    let mut template = pod_template(STATEFUL_SET, &["--count-starts", "/data/starts"]);
-    template["spec"]["containers"][0]["volumeMounts"] =
-        json!([{"name": "data", "mountPath": "/data"}]);
+    let mut container = container(STATEFUL_SET, &["--count-starts", "/data/starts"]);
+    container.set(
+        "volumeMounts",
+        json!([{"name": "data", "mountPath": "/data"}]),
+    );
+    let template = pod_template(STATEFUL_SET, container);
     object(
         "apps/v1",
         "StatefulSet",
@@ -89,7 +98,7 @@ fn daemon_set() -> Value {
         DAEMON_SET,
         &json!({
             "selector": {"matchLabels": {"app": DAEMON_SET}},
-            "template": pod_template(DAEMON_SET, &[]),
+            "template": pod_template(DAEMON_SET, container(DAEMON_SET, &[])),
         }),
     )
 }
@@ -141,12 +150,13 @@ fn labels(app: &str) -> Value {
 }
 
 /// The pod template of a web server.
-fn pod_template(app: &str, args: &[&str]) -> Value {
-    let mut container = container(app, args);
-    container["ports"] = json!([{"name": "http", "containerPort": PORT}]);
+fn pod_template(app: &str, mut container: Value) -> Value {
+    container.set("ports", json!([{"name": "http", "containerPort": PORT}]));
     // A slow board may answer late; probe again after a second.
-    container["readinessProbe"] =
-        json!({"httpGet": {"path": "/", "port": "http"}, "periodSeconds": 1, "timeoutSeconds": 5});
+    container.set(
+        "readinessProbe",
+        json!({"httpGet": {"path": "/", "port": "http"}, "periodSeconds": 1, "timeoutSeconds": 5}),
+    );
     json!({
         "metadata": {"labels": labels(app)},
         "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]},
@@ -161,7 +171,7 @@ fn container(name: &str, args: &[&str]) -> Value {
         "resources": {"requests": {"cpu": "10m", "memory": "8Mi"}, "limits": {"memory": "32Mi"}},
     });
     if !args.is_empty() {
-        container["args"] = json!(args);
+        container.set("args", json!(args));
     }
     container
 }

@@ -10,6 +10,7 @@ use crate::cli::write_args::{Validate, WriteArgs};
 use crate::client::Client;
 use crate::client::https::HttpsTransport;
 use crate::client::kubeconfig::{self, Sources};
+use crate::object::json_fields;
 use anyhow::Context;
 use serde_json::Value;
 use std::path::Path;
@@ -48,10 +49,7 @@ impl Server {
         let reference = ObjectRef {
             resource: self.resource(object)?.clone(),
             namespace: NAMESPACE.to_owned(),
-            name: object["metadata"]["name"]
-                .as_str()
-                .unwrap_or_default()
-                .to_owned(),
+            name: json_fields::text(object, "/metadata/name").to_owned(),
         };
         let target = Target {
             session: &self.session,

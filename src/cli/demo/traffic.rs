@@ -44,11 +44,12 @@ impl Counts {
 
     fn record(&mut self, address: SocketAddr, answer: Result<String, anyhow::Error>) {
         let page = answer.and_then(|page| {
-            let greeting = GREETINGS.iter().position(|text| page.starts_with(text));
+            let mut counts = GREETINGS.iter().zip(&mut self.answered);
+            let greeting = counts.find(|(text, _)| page.starts_with(**text));
             greeting.context("unexpected page")
         });
         match page {
-            Ok(greeting) => self.answered[greeting] += 1,
+            Ok((_, count)) => *count += 1,
             Err(cause) => {
                 self.failed += 1;
                 self.first_failure

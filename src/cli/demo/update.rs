@@ -86,7 +86,12 @@ impl RolloutState {
             .values()
             .filter(|pod| pods::has_app_label(pod, DEPLOYMENT))
         {
-            let group = &mut census.0[usize::from(has_greeting(pod, GREETINGS[1]))];
+            let [old, new] = &mut census.0;
+            let group = if has_greeting(pod, GREETINGS[1]) {
+                new
+            } else {
+                old
+            };
             if pod.metadata.deletion_timestamp.is_some() {
                 group.terminating += 1;
             } else if pods::is_ready(pod) {

@@ -1,7 +1,7 @@
 //! Describes containers, of pods with their state or of pod templates.
 
 use super::page::{Page, date, or_none, scalar};
-use crate::object::json_fields::{boolean, integer, list, map, present, text};
+use crate::object::json_fields::{at, boolean, integer, list, map, present, text};
 use serde_json::Value;
 
 /// `depth`: 0 for a pod, 1 for a pod template.
@@ -50,7 +50,7 @@ fn container(page: &mut Page, pod: &Value, container: &Value, status: &Value) {
     }
     ports(page, container, "Port", "/containerPort");
     ports(page, container, "Host Port", "/hostPort");
-    let profile = &container["securityContext"]["seccompProfile"];
+    let profile = at(container, "/securityContext/seccompProfile").unwrap_or_default();
     if present(profile, "/type") {
         page.field(2, "SeccompProfile", text(profile, "/type"));
     }

@@ -1,7 +1,7 @@
 //! Describes kinds without their own format: prints every field, as kubectl does for custom resources.
 
 use super::page::{Page, labels, scalar};
-use crate::object::json_fields::text;
+use crate::object::json_fields::{FieldsMut, text};
 use serde_json::Value;
 
 /// Deepest level to print.
@@ -24,7 +24,7 @@ pub fn write(page: &mut Page, object: &Value) {
     page.field(0, "Namespace", text(object, "/metadata/namespace"));
     labels(page, object);
     let mut object = object.clone();
-    if let Value::Object(metadata) = &mut object["metadata"] {
+    if let Value::Object(metadata) = object.field_mut("metadata") {
         metadata.retain(|field, _| !SHOWN_ELSEWHERE.contains(&field.as_str()));
     }
     write_fields(page, 0, &object);
@@ -97,8 +97,7 @@ fn words(field: &str) -> Vec<&str> {
     let letters: Vec<(usize, char)> = field.char_indices().collect();
     let mut words = Vec::new();
     let mut start = 0;
-    for (index, pair) in letters.windows(2).enumerate() {
-        let ((_, before), (at, letter)) = (pair[0], pair[1]);
+    for (index, &[(_, before), (at, letter)]) in letters.array_windows().enumerate() {
         let next = letters.get(index + 2).map(|(_, next)| *next);
         let begins = if before.is_uppercase() && letter.is_uppercase() {
             // The last capital begins the next word.
@@ -107,11 +106,11 @@ fn words(field: &str) -> Vec<&str> {
             letter.is_uppercase() || before.is_alphabetic() != letter.is_alphabetic()
         };
         if begins {
-            words.push(&field[start..at]);
+            words.extend(field.get(start..at));
             start = at;
         }
     }
-    words.push(&field[start..]);
+    words.extend(field.get(start..));
     words
 }
 

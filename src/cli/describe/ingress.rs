@@ -2,7 +2,7 @@
 
 use super::RelatedObjects;
 use super::page::{Page, annotations, or_none, scalar};
-use crate::object::json_fields::{integer, list, present, text};
+use crate::object::json_fields::{at, integer, list, present, text};
 use serde_json::Value;
 
 /// Number of endpoints to list; the others are only counted.
@@ -25,9 +25,9 @@ pub fn endpoints<'a>(slices: impl Iterator<Item = &'a Value>, port_name: &str) -
         for number in numbers {
             let ready = list(slice, "/endpoints")
                 .iter()
-                .filter(|endpoint| endpoint["conditions"]["ready"] != false);
+                .filter(|endpoint| at(endpoint, "/conditions/ready") != Some(&Value::Bool(false)));
             found.extend(ready.map(|endpoint| {
-                let address = scalar(&endpoint["addresses"][0]);
+                let address = scalar(at(endpoint, "/addresses/0").unwrap_or_default());
                 match number {
                     None => address,
                     Some(port) if address.contains(':') => format!("[{address}]:{port}"),
@@ -40,7 +40,8 @@ pub fn endpoints<'a>(slices: impl Iterator<Item = &'a Value>, port_name: &str) -
         return "<none>".to_owned();
     }
     let more = found.len().saturating_sub(LISTED_MAX);
-    let named = found[..found.len() - more].join(",");
+    found.truncate(LISTED_MAX);
+    let named = found.join(",");
     if more > 0 {
         format!("{named} + {more} more...")
     } else {
@@ -68,7 +69,7 @@ pub fn write(page: &mut Page, ingress: &Value, related: &RelatedObjects) {
     page.field(0, "Address", &addresses.join(","));
     let class = text(ingress, "/spec/ingressClassName");
     page.field(0, "Ingress Class", or_none(class));
-    let default = match &ingress["spec"]["defaultBackend"] {
+    let default = match at(ingress, "/spec/defaultBackend").unwrap_or_default() {
         Value::Null => "<default>".to_owned(),
         default => backend(default, related),
     };
@@ -126,7 +127,10 @@ fn backend(backend: &Value, related: &RelatedObjects) -> String {
             text(resource, "/name")
         );
     }
-    let (name, port) = (text(backend, "/service/name"), &backend["service"]["port"]);
+    let (name, port) = (
+        text(backend, "/service/name"),
+        at(backend, "/service/port").unwrap_or_default(),
+    );
     let number = integer(port, "/number");
     let port_name = if number == 0 {
         text(port, "/name").to_owned()
@@ -142,7 +146,8 @@ fn backend(backend: &Value, related: &RelatedObjects) -> String {
     });
     let port = port.map_or("", |port| text(port, "/name"));
     let slices = related.endpoint_slices.iter();
-    let own = slices.filter(|slice| slice["metadata"]["labels"][SERVICE_NAME] == name);
+    let own = slices
+        .filter(|slice| at(slice, "/metadata/labels").unwrap_or_default()[SERVICE_NAME] == name);
     format!("{name}:{port_name} ({})", endpoints(own, port))
 }
 

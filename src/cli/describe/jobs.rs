@@ -2,7 +2,7 @@
 
 use super::page::{self, Page, date, labels, name_and_namespace, scalar, selector_line};
 use super::workloads::template;
-use crate::object::json_fields::{integer, list, present, text};
+use crate::object::json_fields::{at, boolean, integer, list, present, text};
 use crate::object::time;
 use serde_json::Value;
 
@@ -84,7 +84,7 @@ pub fn job(page: &mut Page, job: &Value) {
         let indexes = text(job, "/status/completedIndexes");
         page.field(0, "Completed Indexes", page::or_none(indexes));
     }
-    template(page, &job["spec"]["template"]);
+    template(page, at(job, "/spec/template").unwrap_or_default());
 }
 
 pub fn cron_job(page: &mut Page, object: &Value) {
@@ -92,7 +92,7 @@ pub fn cron_job(page: &mut Page, object: &Value) {
     page.field(0, "Schedule", text(object, "/spec/schedule"));
     let policy = text(object, "/spec/concurrencyPolicy");
     page.field(0, "Concurrency Policy", policy);
-    let suspended = if object["spec"]["suspend"] == true {
+    let suspended = if boolean(object, "/spec/suspend") {
         "True"
     } else {
         "False"
@@ -117,7 +117,7 @@ pub fn cron_job(page: &mut Page, object: &Value) {
         ),
     ];
     write_fields(page, object, unset, &limits);
-    let job = &object["spec"]["jobTemplate"];
+    let job = at(object, "/spec/jobTemplate").unwrap_or_default();
     let selector = selector_line(job);
     page.field(
         0,
@@ -139,7 +139,7 @@ pub fn cron_job(page: &mut Page, object: &Value) {
         "s",
     );
     write_fields(page, job, None, &[deadline]);
-    template(page, &job["spec"]["template"]);
+    template(page, at(job, "/spec/template").unwrap_or_default());
     let last = date(text(object, "/status/lastScheduleTime"));
     page.field(0, "Last Schedule Time", &last);
     let active: Vec<&str> = list(object, "/status/active")

@@ -1,7 +1,7 @@
 //! Lays out a description with labelled fields, indented blocks and tables, aligned like kubectl's.
 
 use crate::cli::print::escape::escape;
-use crate::object::json_fields::{boolean, integer, list, map, present, text};
+use crate::object::json_fields::{self, boolean, integer, list, map, present, text};
 use crate::object::{selector, time};
 use serde_json::Value;
 
@@ -50,9 +50,10 @@ impl Page {
             let has = |line: &Vec<String>| line.len() > column + 1;
             let mut at = 0;
             for block in lines.chunk_by(|one, next| has(one) == has(next)) {
-                if has(&block[0]) {
-                    let width = block.iter().map(|line| line[column].chars().count()).max();
-                    for widths in &mut widths[at..at + block.len()] {
+                if block.first().is_some_and(has) {
+                    let cells = block.iter().filter_map(|line| line.get(column));
+                    let width = cells.map(|cell| cell.chars().count()).max();
+                    for widths in widths.iter_mut().skip(at).take(block.len()) {
                         widths.push(width.unwrap_or(0) + GAP);
                     }
                 }
@@ -61,14 +62,14 @@ impl Page {
         }
         let mut out = String::new();
         for (line, widths) in lines.iter().zip(&widths) {
-            let begin = out.len();
+            let mut padded = String::new();
             for (index, cell) in line.iter().enumerate() {
-                out.push_str(cell);
+                padded.push_str(cell);
                 if let Some(width) = widths.get(index) {
-                    out.push_str(&" ".repeat(width - cell.chars().count()));
+                    padded.push_str(&" ".repeat(width - cell.chars().count()));
                 }
             }
-            out.truncate(begin + out[begin..].trim_end().len());
+            out.push_str(padded.trim_end());
             out.push('\n');
         }
         out
@@ -95,7 +96,7 @@ pub fn controller(page: &mut Page, object: &Value) {
 
 /// The object's selector on one line.
 pub fn selector_line(object: &Value) -> String {
-    selector::written(&object["spec"]["selector"])
+    selector::written(json_fields::at(object, "/spec/selector").unwrap_or_default())
 }
 
 /// `value`, or `<none>` if it is empty.

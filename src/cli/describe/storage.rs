@@ -2,7 +2,7 @@
 
 use super::page::{Page, annotations, entries, name_and_namespace, or_none, scalar};
 use super::{RelatedObjects, volumes};
-use crate::object::json_fields::{list, present, text};
+use crate::object::json_fields::{at, list, present, text};
 use crate::object::time;
 use serde_json::Value;
 
@@ -52,7 +52,7 @@ pub fn claim(page: &mut Page, claim: &Value, related: &RelatedObjects, now: i64)
         (String::new(), String::new())
     } else {
         (
-            scalar(&claim["status"]["capacity"]["storage"]),
+            scalar(at(claim, "/status/capacity/storage").unwrap_or_default()),
             access_modes(claim, "/status/accessModes"),
         )
     };
@@ -105,7 +105,7 @@ pub fn volume(page: &mut Page, volume: &Value, now: i64) {
     page.field(
         0,
         "Capacity",
-        &scalar(&volume["spec"]["capacity"]["storage"]),
+        &scalar(at(volume, "/spec/capacity/storage").unwrap_or_default()),
     );
     node_affinity(page, volume);
     page.field(0, "Message", text(volume, "/status/message"));

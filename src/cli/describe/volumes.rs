@@ -1,7 +1,7 @@
 //! Describes the volumes of a pod.
 
 use super::page::{Page, or_none, scalar};
-use crate::object::json_fields::{boolean, integer, list, present, text};
+use crate::object::json_fields::{at, boolean, integer, list, present, text};
 use serde_json::Value;
 
 /// Field of the volume, description of its type, and the function that writes its details.
@@ -138,9 +138,9 @@ fn claim(page: &mut Page, source: &Value) {
 }
 
 fn ephemeral(page: &mut Page, source: &Value) {
-    let spec = &source["volumeClaimTemplate"]["spec"];
+    let spec = at(source, "/volumeClaimTemplate/spec").unwrap_or_default();
     page.field(2, "StorageClass", text(spec, "/storageClassName"));
-    let size = scalar(&spec["resources"]["requests"]["storage"]);
+    let size = scalar(at(spec, "/resources/requests/storage").unwrap_or_default());
     page.field(2, "Capacity", or_none(&size));
     let modes: Vec<String> = list(spec, "/accessModes").iter().map(scalar).collect();
     page.field(2, "Access Modes", or_none(&modes.join(",")));

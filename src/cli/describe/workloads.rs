@@ -7,7 +7,7 @@ use super::page::{
     selector_line,
 };
 use super::pod::placement;
-use crate::object::json_fields::{integer, list, present, text};
+use crate::object::json_fields::{at, integer, list, present, text};
 use serde_json::Value;
 
 const CONDITIONS: [(&str, &str); 3] = [
@@ -34,7 +34,7 @@ pub fn deployment(page: &mut Page, object: &Value, related: &RelatedObjects) {
     page.field(0, "StrategyType", text(object, "/spec/strategy/type"));
     let ready = integer(object, "/spec/minReadySeconds").to_string();
     page.field(0, "MinReadySeconds", &ready);
-    let rolling = &object["spec"]["strategy"]["rollingUpdate"];
+    let rolling = at(object, "/spec/strategy/rollingUpdate").unwrap_or_default();
     if rolling.is_object() {
         let (unavailable, surge) = (
             scalar(&rolling["maxUnavailable"]),
@@ -43,7 +43,7 @@ pub fn deployment(page: &mut Page, object: &Value, related: &RelatedObjects) {
         let strategy = format!("{unavailable} max unavailable, {surge} max surge");
         page.field(0, "RollingUpdateStrategy", &strategy);
     }
-    template(page, &object["spec"]["template"]);
+    template(page, at(object, "/spec/template").unwrap_or_default());
     page::conditions(page, object, true, 1, CONDITIONS);
     let hash = |template: &Value| {
         let mut template = template.clone();
@@ -54,14 +54,14 @@ pub fn deployment(page: &mut Page, object: &Value, related: &RelatedObjects) {
         }
         template
     };
-    let current = hash(&object["spec"]["template"]);
+    let current = hash(at(object, "/spec/template").unwrap_or_default());
     let mut sets: Vec<&Value> = related.replica_sets.iter().collect();
     sets.sort_by_key(|set| text(set, "/metadata/creationTimestamp"));
     // If several ReplicaSets have the same template, the oldest is the current revision's.
     let new = sets
         .iter()
-        .position(|set| hash(&set["spec"]["template"]) == current);
-    let new = new.map(|at| sets.remove(at));
+        .position(|set| hash(at(set, "/spec/template").unwrap_or_default()) == current);
+    let new = new.map(|index| sets.remove(index));
     if new.is_some() || !sets.is_empty() {
         page.field(0, "OldReplicaSets", &replica_sets(&sets));
         page.field(0, "NewReplicaSet", &replica_sets(new.as_slice()));
@@ -90,7 +90,7 @@ pub fn replica_set(page: &mut Page, object: &Value, related: &RelatedObjects) {
     page::controller(page, object);
     current(page, object);
     pods_status(page, &related.pods);
-    template(page, &object["spec"]["template"]);
+    template(page, at(object, "/spec/template").unwrap_or_default());
     page::conditions(page, object, true, 1, CONDITIONS);
 }
 
@@ -101,7 +101,7 @@ pub fn replication_controller(page: &mut Page, object: &Value, related: &Related
     labels(page, object);
     current(page, object);
     pods_status(page, &related.pods);
-    template(page, &object["spec"]["template"]);
+    template(page, at(object, "/spec/template").unwrap_or_default());
     page::conditions(page, object, true, 1, CONDITIONS);
 }
 
@@ -122,7 +122,7 @@ pub fn stateful_set(page: &mut Page, object: &Value, related: &RelatedObjects) {
         "Update Strategy",
         text(object, "/spec/updateStrategy/type"),
     );
-    let rolling = &object["spec"]["updateStrategy"]["rollingUpdate"];
+    let rolling = at(object, "/spec/updateStrategy/rollingUpdate").unwrap_or_default();
     if present(rolling, "/partition") {
         page.field(1, "Partition", &scalar(&rolling["partition"]));
     }
@@ -130,7 +130,7 @@ pub fn stateful_set(page: &mut Page, object: &Value, related: &RelatedObjects) {
         page.field(1, "MaxUnavailable", &scalar(&rolling["maxUnavailable"]));
     }
     pods_status(page, &related.pods);
-    template(page, &object["spec"]["template"]);
+    template(page, at(object, "/spec/template").unwrap_or_default());
     let claims = list(object, "/spec/volumeClaimTemplates");
     if claims.is_empty() {
         page.field(0, "Volume Claims", "<none>");
@@ -142,7 +142,7 @@ pub fn stateful_set(page: &mut Page, object: &Value, related: &RelatedObjects) {
         page.field(1, "StorageClass", text(claim, "/spec/storageClassName"));
         page.field(1, "Labels", &entries(claim, "/metadata/labels"));
         page.field(1, "Annotations", &entries(claim, "/metadata/annotations"));
-        let size = scalar(&claim["spec"]["resources"]["requests"]["storage"]);
+        let size = scalar(at(claim, "/spec/resources/requests/storage").unwrap_or_default());
         page.field(
             1,
             "Capacity",
@@ -185,7 +185,7 @@ pub fn daemon_set(page: &mut Page, object: &Value, related: &RelatedObjects) {
         page.line(0, &format!("{label}: {count}"));
     }
     pods_status(page, &related.pods);
-    template(page, &object["spec"]["template"]);
+    template(page, at(object, "/spec/template").unwrap_or_default());
 }
 
 fn created(page: &mut Page, object: &Value) {

@@ -1,6 +1,7 @@
 //! The two versions of an object as YAML, with the values of Secrets masked.
 
 use crate::cli::print::document;
+use crate::object::json_fields::{self, FieldsMut};
 use serde_json::{Map, Value};
 
 /// YAML of both versions; empty if the object does not exist.
@@ -10,7 +11,9 @@ pub fn texts(
     managed_fields: bool,
 ) -> Result<(String, String), anyhow::Error> {
     let (mut live, mut merged) = (live.clone(), merged.clone());
-    if live["kind"] == "Secret" || merged["kind"] == "Secret" {
+    if json_fields::text(&live, "/kind") == "Secret"
+        || json_fields::text(&merged, "/kind") == "Secret"
+    {
         for field in ["data", "stringData"] {
             mask(&mut live, &mut merged, field);
         }
@@ -64,10 +67,10 @@ fn mask(live: &mut Value, merged: &mut Value, field: &str) {
         Value::Object(pairs.collect())
     };
     if !before.is_empty() {
-        live[field] = hidden(&before, &after, "before");
+        live.set(field, hidden(&before, &after, "before"));
     }
     if !after.is_empty() {
-        merged[field] = hidden(&after, &before, "after");
+        merged.set(field, hidden(&after, &before, "after"));
     }
 }
 

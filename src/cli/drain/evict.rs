@@ -7,6 +7,7 @@ use crate::cli::object_ref::ObjectRef;
 use crate::cli::object_watch::wait_until_deleted;
 use crate::cli::write_args::DryRun;
 use crate::client::ClientError;
+use crate::object::json_fields::FieldsMut;
 use http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -65,14 +66,14 @@ impl PodRemoval<'_> {
     async fn send_request(&self) -> Result<(), ClientError> {
         let mut options = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
         if self.args.grace_period >= 0 {
-            options["gracePeriodSeconds"] = json!(self.args.grace_period);
+            options.set("gracePeriodSeconds", json!(self.args.grace_period));
         }
         if self.args.dry_run == DryRun::Server {
-            options["dryRun"] = json!(["All"]);
+            options.set("dryRun", json!(["All"]));
         }
         if !self.use_eviction {
             // Do not delete a new pod with the same name.
-            options["preconditions"] = json!({"uid": self.uid});
+            options.set("preconditions", json!({"uid": self.uid}));
         }
         let (method, path, body) = if self.use_eviction {
             let eviction = json!({

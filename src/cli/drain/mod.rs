@@ -100,7 +100,7 @@ pub async fn run(args: DrainArgs, client: ClientArgs) -> Outcome {
                     error::text(&cause).trim_start_matches("error: ")
                 );
                 eprintln!("There are pending nodes to be drained:");
-                for pending in &nodes[index..] {
+                for pending in nodes.iter().skip(index) {
                     eprintln!(" {}", pending.reference.name);
                 }
                 error::print(&cause);

@@ -89,7 +89,7 @@ pub fn identity_error(before: &Value, after: &Value) -> Option<String> {
     .map(|pointer| {
         format!(
             "{} cannot be changed, because it identifies the object",
-            pointer[1..].replace('/', ".")
+            pointer.trim_start_matches('/').replace('/', ".")
         )
     })
 }

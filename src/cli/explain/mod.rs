@@ -62,14 +62,15 @@ fn subject(
 ) -> Result<(Resource, Vec<String>), anyhow::Error> {
     let parts: Vec<&str> = typed.split('.').filter(|part| !part.is_empty()).collect();
     let fields = |from: usize| {
-        parts[from..]
+        parts
             .iter()
+            .skip(from)
             .map(|word| (*word).to_owned())
             .collect()
     };
     for length in (1..=parts.len()).rev() {
-        let name = parts[..length].join(".");
-        if let Some(found) = discovery.find(&name) {
+        let name: Vec<&str> = parts.iter().copied().take(length).collect();
+        if let Some(found) = discovery.find(&name.join(".")) {
             let resource = match api_version {
                 None => found.clone(),
                 Some(requested) => discovery

@@ -8,10 +8,12 @@ use crate::cli::print::document::without_managed_fields;
 use crate::cli::print::object_format::ObjectFormat;
 use crate::cli::resource_args::ResolvedResource;
 use crate::cli::{Outcome, error};
+use crate::object::json_fields::at;
 use serde_json::{Value, json};
 
 pub async fn run(args: &GetArgs, session: &Session, resolved: Vec<ResolvedResource>) -> Outcome {
-    let single = resolved.len() == 1 && resolved[0].name.is_some() && args.is_single_source();
+    let single =
+        matches!(resolved.as_slice(), [only] if only.name.is_some()) && args.is_single_source();
     let mut objects = Vec::new();
     let mut failed = false;
     for target in &resolved {
@@ -87,7 +89,7 @@ fn members(object: &Value) -> &[Value] {
 fn label(object: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let kind = text(&object["kind"]).to_lowercase();
-    let name = text(&object["metadata"]["name"]);
+    let name = text(at(object, "/metadata/name").unwrap_or_default());
     match text(&object["apiVersion"]).split_once('/') {
         Some((group, _)) => format!("{kind}.{group}/{name}"),
         None => format!("{kind}/{name}"),

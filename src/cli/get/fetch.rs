@@ -5,6 +5,7 @@ use crate::cli::connect::{Session, get, items};
 use crate::cli::print::table::{Column, Row, Table};
 use crate::cli::resource_args::ResolvedResource;
 use crate::client::{ClientError, read_value};
+use crate::object::json_fields::{at, text};
 use serde_json::Value;
 
 /// Accept header: a Table if the server supports it, else a plain list.
@@ -67,15 +68,14 @@ pub fn append(merged: &mut Option<Table>, table: Table) {
 
 /// Decodes a Table. If the server sent objects instead, builds a table of their names.
 pub fn to_table(answer: Value) -> Result<Table, ClientError> {
-    if answer["kind"] == "Table" {
+    if text(&answer, "/kind") == "Table" {
         return serde_json::from_value(answer)
             .map_err(|cause| ClientError::Decode(cause.to_string()));
     }
-    let resource_version = answer["metadata"]["resourceVersion"]
-        .as_str()
-        .unwrap_or_default()
-        .to_owned();
-    let continue_token = answer["metadata"]["continue"].as_str().map(str::to_owned);
+    let resource_version = text(&answer, "/metadata/resourceVersion").to_owned();
+    let continue_token = at(&answer, "/metadata/continue")
+        .and_then(Value::as_str)
+        .map(str::to_owned);
     let objects = match answer.get("items") {
         Some(Value::Array(items)) => items.clone(),
         Some(_) => Vec::new(),
@@ -91,8 +91,10 @@ pub fn to_table(answer: Value) -> Result<Table, ClientError> {
             .into_iter()
             .map(|object| Row {
                 cells: vec![
-                    object["metadata"]["name"].clone(),
-                    object["metadata"]["creationTimestamp"].clone(),
+                    at(&object, "/metadata/name").unwrap_or_default().clone(),
+                    at(&object, "/metadata/creationTimestamp")
+                        .unwrap_or_default()
+                        .clone(),
                 ],
                 object,
             })
@@ -130,7 +132,9 @@ async fn list(
     loop {
         let query = page(query.clone(), token.take());
         let answer = read_value(get(&session.client, path, &query, PLAIN).await?).await?;
-        token = answer["metadata"]["continue"].as_str().map(str::to_owned);
+        token = at(&answer, "/metadata/continue")
+            .and_then(Value::as_str)
+            .map(str::to_owned);
         objects.extend(
             items(answer)
                 .into_iter()

@@ -203,7 +203,13 @@ fn group_by_resource(resolved: Vec<ResolvedResource>) -> Vec<Vec<ResolvedResourc
     let mut groups: Vec<Vec<ResolvedResource>> = Vec::new();
     for target in resolved {
         match groups.last_mut() {
-            Some(group) if group[0].resource == target.resource => group.push(target),
+            Some(group)
+                if group
+                    .first()
+                    .is_some_and(|first| first.resource == target.resource) =>
+            {
+                group.push(target);
+            }
             _ => groups.push(vec![target]),
         }
     }
@@ -233,13 +239,14 @@ async fn tables(args: &GetArgs, session: &Session, resolved: Vec<ResolvedResourc
                 }
             }
         }
-        let Some(table) = merged.filter(|table| !table.rows.is_empty()) else {
+        let table = merged.filter(|table| !table.rows.is_empty());
+        let Some((table, first)) = table.zip(group.first()) else {
             continue;
         };
         if printed && !args.no_headers {
             println!();
         }
-        let style = style(args, &group[0], several);
+        let style = style(args, first, several);
         print!("{}", Printer::default().print(&table, &style));
         printed = true;
     }

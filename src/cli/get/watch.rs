@@ -10,6 +10,7 @@ use crate::cli::print::output;
 use crate::cli::print::table::Printer;
 use crate::cli::resource_args::ResolvedResource;
 use crate::client::{ClientError, Lines, read_value};
+use crate::object::json_fields::{at, text};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -65,10 +66,7 @@ pub async fn run(args: &GetArgs, session: &Session, target: &ResolvedResource) -
         read_value(get(&session.client, &object, &[], fetch::PLAIN).await?).await?;
     }
     let answer = read_value(get(&session.client, &path, &query, accept).await?).await?;
-    let mut version = answer["metadata"]["resourceVersion"]
-        .as_str()
-        .unwrap_or_default()
-        .to_owned();
+    let mut version = text(&answer, "/metadata/resourceVersion").to_owned();
     show_list(args, session, target, &mut printers, answer)?;
     loop {
         let mut query = query.clone();
@@ -97,8 +95,8 @@ pub async fn run(args: &GetArgs, session: &Session, target: &ResolvedResource) -
 
 /// The resourceVersion of the event's object or, in a Table, of its row.
 pub fn event_version(object: &Value) -> Option<String> {
-    let own = object["metadata"]["resourceVersion"].as_str();
-    let row = object["rows"][0]["object"]["metadata"]["resourceVersion"].as_str();
+    let own = at(object, "/metadata/resourceVersion").and_then(Value::as_str);
+    let row = at(object, "/rows/0/object/metadata/resourceVersion").and_then(Value::as_str);
     own.filter(|version| !version.is_empty())
         .or(row)
         .map(str::to_owned)

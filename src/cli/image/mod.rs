@@ -7,6 +7,7 @@ use super::connect::{ClientArgs, Session, get, request};
 use super::print::table;
 use crate::client::{Client, ClientError, Lines, encode_segment, read_value};
 use crate::image::Image;
+use crate::object::json_fields::at;
 use anyhow::Context;
 use axum::body::Body;
 use clap::Subcommand;
@@ -92,11 +93,12 @@ async fn node(
     let list = client
         .send_value(Method::GET, "/api/v1/nodes", None)
         .await?;
-    let names: Vec<&str> = list["items"]
-        .as_array()
+    let names: Vec<&str> = list
+        .get("items")
+        .and_then(Value::as_array)
         .into_iter()
         .flatten()
-        .filter_map(|node| node["metadata"]["name"].as_str())
+        .filter_map(|node| at(node, "/metadata/name").and_then(Value::as_str))
         .collect();
     match names.as_slice() {
         // The kubeconfig may be for a different cluster than that of this host's node.
@@ -131,11 +133,12 @@ async fn list(session: &Session, images: &str, full_ids: bool) -> Outcome {
     let images: Vec<Image> = serde_json::from_value(answer)
         .map_err(|cause| ClientError::Decode(format!("the list of images: {cause}")))?;
     let header = ["IMAGE", "TAG", "IMAGE ID", "SIZE"].map(str::to_owned);
-    let mut lines = vec![header.to_vec()];
-    for image in &images {
-        lines.extend(rows(image, full_ids));
-    }
-    lines[1..].sort();
+    let mut lines: Vec<_> = images
+        .iter()
+        .flat_map(|image| rows(image, full_ids))
+        .collect();
+    lines.sort();
+    lines.insert(0, header.to_vec());
     print!("{}", table::render(&lines, &mut Vec::new()));
     Ok(ExitCode::SUCCESS)
 }

@@ -3,6 +3,7 @@
 use super::size;
 use crate::client::{ClientError, Lines};
 use crate::image::Progress;
+use crate::object::json_fields::text;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::Value;
 use std::collections::HashMap;
@@ -12,11 +13,12 @@ use std::io::IsTerminal;
 fn read_line(line: &[u8]) -> Result<Progress, anyhow::Error> {
     let value: Value = serde_json::from_slice(line)
         .map_err(|cause| ClientError::Decode(format!("progress: {cause}")))?;
-    if value["phase"] == "error" {
+    if text(&value, "/phase") == "error" {
         anyhow::bail!(
             "{}",
-            value["message"]
-                .as_str()
+            value
+                .get("message")
+                .and_then(Value::as_str)
                 .unwrap_or("the node gave no reason")
         );
     }

@@ -1,6 +1,7 @@
 //! Parses `app=web tier-` into keys to set and to remove, and applies them to a map.
 
 use super::MetadataField;
+use crate::object::json_fields::FieldsMut;
 use serde_json::{Map as JsonMap, Value, json};
 
 /// Keys to set and keys to remove.
@@ -27,7 +28,9 @@ pub fn split(arguments: &[String], map: MetadataField) -> Result<(Vec<String>, P
         }
         match word.split_once('=') {
             Some((key, value)) => pairs.set.push((key.to_owned(), value.to_owned())),
-            None => pairs.remove.push(word[..word.len() - 1].to_owned()),
+            None => pairs
+                .remove
+                .push(word.strip_suffix('-').unwrap_or(word).to_owned()),
         }
     }
     if let Some(both) = pairs
@@ -90,7 +93,7 @@ impl Pairs {
         }
         let mut metadata = json!({map.field(): changes});
         if let Some(version) = resource_version {
-            metadata["resourceVersion"] = json!(version);
+            metadata.set("resourceVersion", json!(version));
         }
         json!({"metadata": metadata})
     }

@@ -66,7 +66,11 @@ pub(super) async fn members(session: &Session) -> Result<Value, anyhow::Error> {
 /// The node with this name or key.
 async fn find(session: &Session, typed: &str) -> Result<Value, anyhow::Error> {
     let members = members(session).await?;
-    let mut items = members["items"].as_array().into_iter().flatten();
+    let mut items = members
+        .get("items")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
     let found = items.find(|item| item["name"] == typed || item["key"] == typed);
     found
         .cloned()

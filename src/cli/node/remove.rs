@@ -5,6 +5,7 @@ use super::super::connect::Session;
 use super::{MEMBERS_PATH, find, replace_authority, text};
 use crate::client::DeleteParams;
 use crate::node::KEY_ANNOTATION;
+use crate::object::json_fields::boolean;
 use anyhow::Context;
 use http::Method;
 use k8s_openapi::api::core::v1::Node;
@@ -47,7 +48,7 @@ pub async fn run(args: RemoveArgs, session: &Session) -> Outcome {
         json!({"name": typed})
     };
     print!("{}", removal_text(&removed));
-    if args.stolen && removed["heldKeys"] == true {
+    if args.stolen && boolean(&removed, "/heldKeys") {
         let replaced = replace_authority::replace_authority(session).await;
         replaced.context(
             "the node was removed, but the cluster still trusts the certificate authority whose key it had; when the nodes named here are back, run `coracle certs rotate-ca --finish` (--force does not wait for them)",

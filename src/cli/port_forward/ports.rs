@@ -1,5 +1,6 @@
 //! Parses the port pairs of the command line.
 
+use crate::object::json_fields::{self, at};
 use anyhow::Context;
 use serde_json::Value;
 
@@ -45,7 +46,12 @@ fn container_port(text: &str, pod: &Value) -> Result<u16, anyhow::Error> {
     }
     ["containers", "initContainers"]
         .iter()
-        .flat_map(|list| pod["spec"][list].as_array().into_iter().flatten())
+        .flat_map(|list| {
+            at(pod, "/spec").unwrap_or_default()[list]
+                .as_array()
+                .into_iter()
+                .flatten()
+        })
         .flat_map(|container| container["ports"].as_array().into_iter().flatten())
         .find(|port| port["name"] == text)
         .and_then(|port| u16::try_from(port["containerPort"].as_u64()?).ok())
@@ -53,7 +59,10 @@ fn container_port(text: &str, pod: &Value) -> Result<u16, anyhow::Error> {
 }
 
 fn ports_of(service: &Value) -> impl Iterator<Item = &Value> {
-    service["spec"]["ports"].as_array().into_iter().flatten()
+    at(service, "/spec/ports")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
 }
 
 fn service_port(text: &str, service: &Value) -> Result<u16, anyhow::Error> {
@@ -73,7 +82,7 @@ fn target_port(requested: u16, service: &Value, pod: &Value) -> Result<u16, anyh
     let port = ports_of(service).find(|port| port["port"] == requested);
     let target = port.map_or(&Value::Null, |port| &port["targetPort"]);
     // A headless service forwards nothing, so the given port is the pod's.
-    if service["spec"]["clusterIP"] == "None" && target.is_null() {
+    if json_fields::text(service, "/spec/clusterIP") == "None" && target.is_null() {
         return Ok(requested);
     }
     match target {

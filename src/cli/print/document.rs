@@ -1,5 +1,6 @@
 //! Prints objects as YAML or JSON, with sorted keys like kubectl.
 
+use crate::object::json_fields;
 pub use crate::object::yaml::sorted;
 use serde_json::Value;
 use std::fmt::Write;
@@ -41,7 +42,7 @@ pub fn without_managed_fields(mut object: Value) -> Value {
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");
     }
-    if object["kind"] == "List"
+    if json_fields::text(&object, "/kind") == "List"
         && let Some(items) = object.get_mut("items").and_then(Value::as_array_mut)
     {
         for item in items {

@@ -4,6 +4,7 @@ use super::document;
 use super::object_format::ObjectFormat;
 use crate::cli::discovery::Resource;
 use crate::cli::write_args::WriteArgs;
+use crate::object::json_fields;
 use serde_json::{Value, json};
 use std::cell::Cell;
 
@@ -53,7 +54,7 @@ impl<'a> ResultPrinter<'a> {
         object: &Value,
         done: &str,
     ) -> Result<String, anyhow::Error> {
-        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        let name = json_fields::text(object, "/metadata/name");
         let before = self.printed.replace(self.printed.get() + 1);
         let label = format!("{}/{name}", resource.label());
         let Some(format) = &self.args.output else {

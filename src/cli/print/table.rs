@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#receiving-resources-as-tables>
 
 use super::escape::escape;
+use crate::object::json_fields::at;
 use serde::Deserialize;
 use serde_json::Value;
 use std::fmt::Write;
@@ -107,7 +108,7 @@ impl Printer {
     }
 
     fn cells(&self, row: &Row, style: &Style) -> Vec<String> {
-        let metadata = &row.object["metadata"];
+        let metadata = at(&row.object, "/metadata").unwrap_or_default();
         let namespace = style.namespace.then(|| {
             metadata["namespace"]
                 .as_str()
@@ -124,7 +125,7 @@ impl Printer {
             }
         });
         let chosen = style.label_columns.iter().map(|label| {
-            let value = metadata["labels"][label].as_str();
+            let value = metadata["labels"].get(label).and_then(Value::as_str);
             value.unwrap_or_default().to_owned()
         });
         let labels = style.labels.then(|| labels(&metadata["labels"]));

@@ -1,5 +1,6 @@
 //! The result of a session: the `Status` on the error channel.
 
+use crate::object::json_fields::{at, text};
 use serde_json::Value;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -16,18 +17,26 @@ impl SessionResult {
         let Ok(status) = serde_json::from_slice::<Value>(content) else {
             return SessionResult::Failure(String::from_utf8_lossy(content).into_owned());
         };
-        if status["status"] == "Success" {
+        if text(&status, "/status") == "Success" {
             return SessionResult::Success;
         }
-        let exit = status["details"]["causes"]
-            .as_array()
+        let exit = at(&status, "/details/causes")
+            .and_then(Value::as_array)
             .into_iter()
             .flatten()
             .find(|cause| cause["reason"] == "ExitCode")
             .and_then(|cause| cause["message"].as_str()?.parse().ok());
         match exit {
-            Some(code) if status["reason"] == "NonZeroExitCode" => SessionResult::Exit(code),
-            _ => SessionResult::Failure(status["message"].as_str().unwrap_or("unknown").to_owned()),
+            Some(code) if text(&status, "/reason") == "NonZeroExitCode" => {
+                SessionResult::Exit(code)
+            }
+            _ => SessionResult::Failure(
+                status
+                    .get("message")
+                    .and_then(Value::as_str)
+                    .unwrap_or("unknown")
+                    .to_owned(),
+            ),
         }
     }
 }

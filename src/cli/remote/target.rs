@@ -4,7 +4,9 @@ use super::workload::{Purpose, find_pod};
 use crate::cli::connect::Session;
 use crate::cli::logs::{default_container, fetch_pod};
 use crate::client::object_path;
+use crate::object::json_fields::at;
 use anyhow::Context;
+use serde_json::Value;
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -59,7 +61,7 @@ impl Target {
         let until = tokio::time::Instant::now() + Duration::from_secs(seconds);
         loop {
             let pod = fetch_pod(&session.client, &session.namespace, &name).await?;
-            match pod["status"]["phase"].as_str() {
+            match at(&pod, "/status/phase").and_then(Value::as_str) {
                 Some(phase @ ("Succeeded" | "Failed")) => anyhow::bail!(
                     "cannot use a container of a completed pod; current phase is {phase}"
                 ),
@@ -96,7 +98,12 @@ impl Target {
     pub fn container_spec(&self, container: &str) -> Result<&serde_json::Value, anyhow::Error> {
         ["containers", "initContainers", "ephemeralContainers"]
             .iter()
-            .flat_map(|list| self.pod["spec"][list].as_array().into_iter().flatten())
+            .flat_map(|list| {
+                at(&self.pod, "/spec").unwrap_or_default()[list]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+            })
             .find(|spec| spec["name"] == container)
             .with_context(|| format!("container {container} not found in pod {}", self.name))
     }

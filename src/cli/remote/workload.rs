@@ -6,7 +6,7 @@ use crate::cli::discovery::Discovery;
 use crate::cli::logs::pod_name;
 use crate::cli::select::{SelectArgs, references};
 use crate::client::{Client, object_path, read_value};
-use crate::object::json_fields::{integer, list, map, text};
+use crate::object::json_fields::{at, integer, list, map, text};
 use crate::object::selector::written;
 use anyhow::Context;
 use http::Method;
@@ -90,7 +90,7 @@ pub async fn find_pods(
 
 /// The label selector of an object's pods, as a query parameter.
 fn selector(kind: &str, object: &Value) -> Result<String, anyhow::Error> {
-    let selector = &object["spec"]["selector"];
+    let selector = at(object, "/spec/selector").unwrap_or_default();
     let written = match kind {
         "Service" | "ReplicationController" => written(&json!({"matchLabels": selector})),
         "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet" | "Job" => written(selector),

@@ -4,7 +4,7 @@ use crate::cli::connect::{Session, get, items};
 use crate::cli::print::document;
 use crate::cli::select::SelectedObject;
 use crate::client::{PatchType, object_path, read_value};
-use crate::object::json_fields::{integer, list, map, text};
+use crate::object::json_fields::{FieldsMut, at, integer, list, map, text};
 use serde_json::{Map, Value, json};
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
@@ -67,8 +67,8 @@ pub async fn fetch(
                 .any(|owner| text(owner, "/uid") == uid && owner["controller"] == true)
         })
         .filter_map(|mut object| {
-            object["apiVersion"] = json!("apps/v1");
-            object["kind"] = json!(kind);
+            object.set("apiVersion", "apps/v1");
+            object.set("kind", json!(kind));
             revision(object, deployment)
         })
         .collect();
@@ -78,9 +78,14 @@ pub async fn fetch(
 
 fn revision(object: Value, deployment: bool) -> Option<Revision> {
     let (number, mut template) = if deployment {
-        (revision_of(&object)?, object["spec"]["template"].clone())
+        (
+            revision_of(&object)?,
+            at(&object, "/spec/template").unwrap_or_default().clone(),
+        )
     } else {
-        let template = object["data"]["spec"]["template"].clone();
+        let template = at(&object, "/data/spec/template")
+            .unwrap_or_default()
+            .clone();
         (integer(&object, "/revision"), template)
     };
     if let Some(fields) = template.as_object_mut() {
@@ -178,7 +183,10 @@ pub fn same_template(one: &Value, other: &Value) -> bool {
 /// The patch for a rollback. A Deployment also gets the revision's annotations, but keeps `OWN_ANNOTATIONS`.
 pub fn rollback(chosen: &SelectedObject, target: &Revision) -> (PatchType, Value) {
     if chosen.reference.resource.kind != "Deployment" {
-        return (PatchType::StrategicMerge, target.object["data"].clone());
+        return (
+            PatchType::StrategicMerge,
+            target.object.get("data").cloned().unwrap_or_default(),
+        );
     }
     let own = |name: &str| OWN_ANNOTATIONS.contains(&name);
     let part = |object: &Value, keep: &dyn Fn(&str) -> bool| -> Map<String, Value> {

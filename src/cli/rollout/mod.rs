@@ -17,7 +17,7 @@ use super::select::{SelectArgs, SelectedObject, Selection, select};
 use super::write_args::WriteArgs;
 use crate::client::PatchType;
 use crate::object::duration::parse_seconds;
-use crate::object::json_fields::boolean;
+use crate::object::json_fields::{FieldsMut, at, boolean};
 use clap::Subcommand;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -306,7 +306,10 @@ async fn undo(
         !boolean(&chosen.object, "/spec/paused"),
         "you cannot rollback a paused deployment; resume it first with 'coracle rollout resume' and try again"
     );
-    if history::same_template(&target.template, &chosen.object["spec"]["template"]) {
+    if history::same_template(
+        &target.template,
+        at(&chosen.object, "/spec/template").unwrap_or_default(),
+    ) {
         println!(
             "{} skipped rollback (current template already matches revision {})",
             chosen.reference.label(),
@@ -317,7 +320,7 @@ async fn undo(
     let (how, change) = history::rollback(chosen, target);
     let mut object = chosen.object.clone();
     if args.write.is_client() {
-        object["spec"]["template"] = target.template.clone();
+        object.set(["spec", "template"], target.template.clone());
     } else {
         let query = args.write.query();
         object = chosen

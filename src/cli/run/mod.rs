@@ -11,7 +11,7 @@ use super::connect::ClientArgs;
 use super::new_object::{parse_labels, resource_of, with_overrides};
 use super::print::result::ResultPrinter;
 use super::write_args::{DryRun, Validate, WriteArgs};
-use crate::object::json_fields::text;
+use crate::object::json_fields::{FieldsMut, text};
 use clap::ValueEnum;
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
@@ -184,7 +184,7 @@ pub async fn run(args: RunArgs, client: ClientArgs) -> Outcome {
     for object in &mut objects {
         let resource = resource_of(object)?;
         if let Some(namespace) = client.namespace.as_ref().filter(|_| resource.namespaced) {
-            object["metadata"]["namespace"] = json!(namespace);
+            object.set(["metadata", "namespace"], json!(namespace));
         }
         if args.save_config {
             *object = apply::with_last_applied(object)?;
@@ -212,7 +212,9 @@ pub async fn run(args: RunArgs, client: ClientArgs) -> Outcome {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let pod = &objects[0];
+    let Some(pod) = objects.first() else {
+        anyhow::bail!("no pod was created");
+    };
     let container = text(pod, "/spec/containers/0/name").to_owned();
     let outcome = follow::follow(&args, &session, text(pod, "/metadata/name"), &container).await;
     if args.rm {

@@ -1,6 +1,7 @@
 //! Builds the Pod and the Service for `run`.
 
 use crate::cli::new_object::new_object;
+use crate::object::json_fields::FieldsMut;
 use anyhow::Context;
 use serde_json::{Map, Value, json};
 
@@ -26,10 +27,10 @@ pub struct PodOptions<'a> {
 pub fn pod(plan: PodOptions) -> Value {
     let mut container = json!({"name": plan.name, "image": plan.image, "resources": {}});
     if !plan.env.is_empty() {
-        container["env"] = Value::Array(plan.env);
+        container.set("env", plan.env);
     }
     if let Some(port) = plan.port {
-        container["ports"] = json!([{"containerPort": port}]);
+        container.set("ports", json!([{"containerPort": port}]));
     }
     if !plan.words.is_empty() {
         let field = if plan.words_are_command {
@@ -37,10 +38,10 @@ pub fn pod(plan: PodOptions) -> Value {
         } else {
             "args"
         };
-        container[field] = json!(plan.words);
+        container.set(field, json!(plan.words));
     }
     if let Some(pull) = plan.pull {
-        container["imagePullPolicy"] = json!(pull);
+        container.set("imagePullPolicy", json!(pull));
     }
     for (field, set) in [
         ("stdin", plan.stdin),
@@ -48,21 +49,24 @@ pub fn pod(plan: PodOptions) -> Value {
         ("tty", plan.tty),
     ] {
         if set {
-            container[field] = json!(true);
+            container.set(field, true);
         }
     }
     if plan.privileged {
-        container["securityContext"] = json!({"privileged": true});
+        container.set("securityContext", json!({"privileged": true}));
     }
     let mut pod = new_object("v1", "Pod", plan.name);
-    pod["metadata"]["labels"] = plan.labels.clone();
+    pod.set(["metadata", "labels"], plan.labels.clone());
     if !plan.annotations.is_empty() {
-        pod["metadata"]["annotations"] = Value::Object(plan.annotations);
+        pod.set(["metadata", "annotations"], plan.annotations);
     }
-    pod["spec"] = json!({
-        "containers": [container], "dnsPolicy": "ClusterFirst", "restartPolicy": plan.restart,
-    });
-    pod["status"] = json!({});
+    pod.set(
+        "spec",
+        json!({
+            "containers": [container], "dnsPolicy": "ClusterFirst", "restartPolicy": plan.restart,
+        }),
+    );
+    pod.set("status", json!({}));
     pod
 }
 
@@ -70,12 +74,15 @@ pub fn pod(plan: PodOptions) -> Value {
 pub fn service(name: &str, own_labels: Option<&Value>, labels: &Value, port: u16) -> Value {
     let mut service = new_object("v1", "Service", name);
     if let Some(own) = own_labels {
-        service["metadata"]["labels"] = own.clone();
+        service.set(["metadata", "labels"], own.clone());
     }
-    service["spec"] = json!({
-        "ports": [{"port": port, "protocol": "TCP", "targetPort": port}], "selector": labels,
-    });
-    service["status"] = json!({"loadBalancer": {}});
+    service.set(
+        "spec",
+        json!({
+            "ports": [{"port": port, "protocol": "TCP", "targetPort": port}], "selector": labels,
+        }),
+    );
+    service.set("status", json!({"loadBalancer": {}}));
     service
 }
 

@@ -3,7 +3,7 @@
 use crate::cli::apply::three_way;
 use crate::cli::create::quantities;
 use crate::cli::new_object::parse_labels;
-use crate::object::json_fields::{list, text};
+use crate::object::json_fields::{FieldsMut, list, text};
 use anyhow::Context;
 use serde_json::{Map, Value, json};
 
@@ -137,7 +137,7 @@ impl Change {
                     kind == "Service",
                     "setting a selector is only supported for Services"
                 );
-                object["spec"]["selector"] = selector.clone();
+                object.set(["spec", "selector"], selector.clone());
                 return Ok(());
             }
             Change::Subjects(subjects) => {
@@ -151,7 +151,7 @@ impl Change {
                         all.push(subject.clone());
                     }
                 }
-                object["subjects"] = Value::Array(all);
+                object.set("subjects", all);
                 return Ok(());
             }
             _ => {}
@@ -169,7 +169,7 @@ impl Change {
             Change::Images(images) => {
                 for (name, image) in images {
                     let found = each_container(spec, name, |container| {
-                        container["image"] = json!(image);
+                        container.set("image", json!(image));
                         Ok(())
                     })?;
                     anyhow::ensure!(found, "unable to find container named \"{name}\"");
@@ -186,7 +186,7 @@ impl Change {
                     if env.is_empty() {
                         container.as_object_mut().map(|fields| fields.remove("env"));
                     } else {
-                        container["env"] = Value::Array(env);
+                        container.set("env", env);
                     }
                     Ok(())
                 })?;
@@ -204,7 +204,7 @@ impl Change {
                 let found = each_container(spec, containers, |container| {
                     for (field, amounts) in [("limits", limits), ("requests", requests)] {
                         for (name, amount) in amounts {
-                            container["resources"][field][name] = amount.clone();
+                            container.set(["resources", field, name], amount.clone());
                         }
                     }
                     Ok(())
@@ -212,10 +212,10 @@ impl Change {
                 anyhow::ensure!(found, "unable to find container named {containers}");
             }
             Change::ServiceAccount(name) => {
-                spec["serviceAccountName"] = json!(name);
+                spec.set("serviceAccountName", json!(name));
                 // The deprecated field; the server keeps both equal.
                 if !spec["serviceAccount"].is_null() {
-                    spec["serviceAccount"] = json!(name);
+                    spec.set("serviceAccount", json!(name));
                 }
             }
             Change::Selector(_) | Change::Subjects(_) => {}

@@ -14,9 +14,10 @@ use super::print::result::ResultPrinter;
 use super::select::{SelectArgs, SelectedObject, Selection, select};
 use super::write_args::{DryRun, WriteArgs};
 use crate::client::PatchType;
+use crate::object::json_fields::{self, FieldsMut};
 use change::Change;
 use clap::Subcommand;
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[derive(Debug, clap::Args)]
 pub struct SetArgs {
@@ -271,7 +272,7 @@ async fn set(
             return Ok(());
         }
         if let Some(expected) = expected {
-            let now = object["metadata"]["resourceVersion"].as_str();
+            let now = json_fields::at(object, "/metadata/resourceVersion").and_then(Value::as_str);
             anyhow::ensure!(
                 now == Some(expected),
                 "the object has resource version {}, not {expected}",
@@ -287,7 +288,7 @@ async fn set(
             if !write.is_client() {
                 let mut patch = change::patch(object, &after);
                 if let Some(expected) = expected {
-                    patch["metadata"]["resourceVersion"] = json!(expected);
+                    patch.set(["metadata", "resourceVersion"], json!(expected));
                 }
                 let how = PatchType::StrategicMerge;
                 after = reference

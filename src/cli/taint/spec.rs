@@ -1,7 +1,7 @@
 //! Parses `dedicated=gpu:NoSchedule old-` and applies it to a node's taints.
 //! <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_taint/>
 
-use crate::object::json_fields::text;
+use crate::object::json_fields::{FieldsMut, text};
 use serde_json::{Value, json};
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
@@ -97,7 +97,7 @@ impl Taint {
     fn to_value(&self) -> Value {
         let mut taint = json!({"key": self.key, "effect": self.effect});
         if !self.value.is_empty() {
-            taint["value"] = json!(self.value);
+            taint.set("value", json!(self.value));
         }
         taint
     }

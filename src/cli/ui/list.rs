@@ -2,6 +2,7 @@
 
 use crate::cli::print::escape::one_line;
 use crate::cli::print::table::{Column, Row, Table, cell};
+use crate::object::json_fields;
 use crate::object::time;
 use ratatui::crossterm::event::KeyCode;
 use serde_json::Value;
@@ -29,7 +30,7 @@ pub struct List {
 
 fn key_of(row: &Row) -> Key {
     let field = |name: &str| {
-        row.object["metadata"][name]
+        json_fields::at(&row.object, "/metadata").unwrap_or_default()[name]
             .as_str()
             .unwrap_or_default()
             .to_owned()
@@ -131,7 +132,8 @@ impl List {
                 let first = has_namespaces.then(|| namespace.clone());
                 let own = shown().map(|(at, column)| {
                     // The server's answer is as old as the last change.
-                    let created = row.object["metadata"]["creationTimestamp"].as_str();
+                    let created = json_fields::at(&row.object, "/metadata/creationTimestamp")
+                        .and_then(Value::as_str);
                     match created {
                         Some(created) if column.name == "Age" => time::age(created, now),
                         _ => one_line(&cell(row.cells.get(at).unwrap_or(&Value::Null))),

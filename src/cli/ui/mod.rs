@@ -143,7 +143,8 @@ impl Screen {
                 *terminal = ratatui::init();
                 let ended = ended?;
                 if !ended.success() {
-                    self.app.notice = format!("{} ended with {ended}", words[0]);
+                    let verb = words.first().map_or("", String::as_str);
+                    self.app.notice = format!("{verb} ended with {ended}");
                 }
             }
         }

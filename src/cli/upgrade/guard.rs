@@ -163,7 +163,7 @@ async fn wait_until_ready(listening: &UnixDatagram) {
     let mut note = [0; MESSAGE_BYTES_MAX];
     loop {
         match listening.recv(&mut note).await {
-            Ok(length) if contains_ready(&note[..length]) => return,
+            Ok(length) if note.get(..length).is_some_and(contains_ready) => return,
             Ok(_) => {}
             Err(error) => {
                 tracing::warn!("cannot receive notifications of the new node: {error}");

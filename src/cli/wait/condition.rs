@@ -1,7 +1,7 @@
 //! Parses `wait --for`, and checks whether an object meets the condition.
 
 use crate::cli::json_path::{Template, go_text};
-use crate::object::json_fields::{integer, list, text};
+use crate::object::json_fields::{at, integer, list, text};
 use serde_json::Value;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -28,8 +28,11 @@ impl WaitCondition {
         if lower == "create" {
             return Ok(WaitCondition::Create);
         }
-        if lower.starts_with("condition=") {
-            let rest = &typed["condition=".len()..];
+        let after = |prefix: &str| {
+            let (start, rest) = typed.split_at_checked(prefix.len())?;
+            start.eq_ignore_ascii_case(prefix).then_some(rest)
+        };
+        if let Some(rest) = after("condition=") {
             let (kind, status) = rest.split_once('=').unwrap_or((rest, "true"));
             if kind.is_empty() || status.is_empty() {
                 return Err(format!(
@@ -41,8 +44,8 @@ impl WaitCondition {
                 status: status.to_owned(),
             });
         }
-        if lower.starts_with("jsonpath=") {
-            return path(&typed["jsonpath=".len()..]);
+        if let Some(rest) = after("jsonpath=") {
+            return path(rest);
         }
         Err(format!(
             "unrecognized condition: {typed:?}: use create, delete, condition=NAME[=STATUS] or jsonpath='{{.path}}'[=VALUE]"
@@ -83,16 +86,10 @@ impl WaitCondition {
 /// `{.status.phase}=Running`, `'{.status.phase}'`, `.status.phase=Running`
 fn path(typed: &str) -> Result<WaitCondition, String> {
     let bare = typed.trim_matches(['\'', '"']);
-    let (expression, value) = match bare.rfind('}') {
-        Some(end) => (
-            &bare[..=end],
-            bare[end + 1..].trim_start_matches(['\'', '"']),
-        ),
-        None => match bare.split_once('=') {
-            Some((expression, _)) => (expression, &bare[expression.len()..]),
-            None => (bare, ""),
-        },
-    };
+    let end = bare.rfind('}').map(|at| at + 1).or_else(|| bare.find('='));
+    let parts = end.and_then(|end| bare.split_at_checked(end));
+    let (expression, value) = parts.unwrap_or((bare, ""));
+    let value = value.trim_start_matches(['\'', '"']);
     let value = match value.strip_prefix('=') {
         Some("") => return Err(format!("{typed:?}: the value after = is missing")),
         Some(value) => Some(value.trim_matches(['\'', '"']).to_owned()),
@@ -116,7 +113,7 @@ fn has_condition(object: &Value, kind: &str, status: &str) -> bool {
         .is_some_and(|condition| {
             // Ignore a condition that was observed for an older spec.
             let own = condition["observedGeneration"].as_i64();
-            let observed = own.or(object["status"]["observedGeneration"].as_i64());
+            let observed = own.or(at(object, "/status/observedGeneration").and_then(Value::as_i64));
             observed.is_none_or(|observed| observed >= generation)
                 && text(condition, "/status").eq_ignore_ascii_case(status)
         })

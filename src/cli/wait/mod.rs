@@ -13,6 +13,7 @@ use super::object_ref::ObjectRef;
 use super::object_watch::follow;
 use super::select::{SelectArgs, references};
 use crate::object::duration;
+use crate::object::json_fields::text;
 use condition::WaitCondition;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -68,10 +69,7 @@ async fn wait(
                     print_met(reference);
                     return Ok(());
                 }
-                object["metadata"]["uid"]
-                    .as_str()
-                    .unwrap_or_default()
-                    .clone_into(&mut uid);
+                text(&object, "/metadata/uid").clone_into(&mut uid);
             }
             // The object is already deleted, as requested. kubectl prints nothing in this case.
             Err(cause) if cause.is_not_found() && *awaited == WaitCondition::Delete => {

@@ -9,7 +9,7 @@ use crate::diagnosis::gather::{events, fetch, gather, volume_nodes};
 use crate::diagnosis::jobs::newest_job;
 use crate::diagnosis::object_facts::ObjectFacts;
 use crate::diagnosis::pod::diagnose;
-use crate::object::json_fields::{boolean, list as list_at, text};
+use crate::object::json_fields::{at, boolean, list as list_at, text};
 use crate::object::selector::LabelSelector;
 use serde_json::Value;
 
@@ -92,7 +92,7 @@ async fn unhealthy_pod(
     session: &Session,
     object: &Value,
 ) -> Result<Option<(String, Vec<Cause>)>, anyhow::Error> {
-    let selector = &object["spec"]["selector"];
+    let selector = at(object, "/spec/selector").unwrap_or_default();
     // A ReplicationController's selector is a plain map of labels.
     let selector =
         if selector.get("matchLabels").is_some() || selector.get("matchExpressions").is_some() {
