@@ -27,13 +27,8 @@ libfuzzer=${LIBFUZZER:-${found[-1]}}
 
 # The libraries after libFuzzer are named again, because a static link resolves symbols in order.
 flags=(-Clink-arg="$libfuzzer" -Clink-arg=-Wl,-Bstatic,--start-group,-lstdc++,-lm,-lgcc_eh,-lgcc,-lc,--end-group)
-if [ -n "$quick" ]; then
-  # Only the targets' own code gets counters; all crates come from the build of the tests.
-  read -ra counters < <(fuzz/instrument.sh echo)
-  flags+=("${counters[@]}")
-else
-  export RUSTC_WORKSPACE_WRAPPER=$PWD/fuzz/instrument.sh
-fi
+# With --quick all crates come from the build of the tests, without counters.
+[ -n "$quick" ] || export RUSTC_WORKSPACE_WRAPPER=$PWD/fuzz/instrument.sh
 cargo rustc --locked -p coracle-fuzz --example fuzz --features libfuzzer -- "${flags[@]}"
 
 build=${CARGO_TARGET_DIR:-target}
@@ -57,7 +52,7 @@ run() {
   # libFuzzer's limits only cover inputs, not the target's preparation.
   timeout -s KILL $((seconds + 900)) "$program" "$target" "${corpus[@]}" "${limits[@]}" "${length[@]}" \
     -max_total_time="$seconds" -artifact_prefix="$out/$target-" > "$log" 2>&1 || code=$?
-  awk -v target="$target" '/^#[0-9]+.* cov: / { runs = substr($1, 2); for (i = 1; i < NF; i++) figure[$i] = $(i + 1) }
+  awk -v target="$target" '/^#[0-9]+.* rss: / { runs = substr($1, 2); for (i = 1; i < NF; i++) figure[$i] = $(i + 1) }
     END { printf "%-16s %10d inputs %7d edges %7s\n", target, runs, figure["cov:"], figure["rss:"] }' "$log"
   if [ "$code" = 0 ] && grep -q '^Done [1-9]' "$log" && ! grep -q 'panicked at' "$log"; then
     touch "$TMPDIR/$target.passed"

@@ -175,7 +175,7 @@ impl Mutator {
             }
             (Value::String(text), 3..10) => *text = scalars::edited(text, random),
             (value, _) => {
-                *value = self.new_value(place.name, place.of, Some(place.value), 0, random)
+                *value = self.new_value(place.name, place.of, Some(place.value), 0, random);
             }
         }
         None
