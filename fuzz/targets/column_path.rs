@@ -1,13 +1,13 @@
 //! The JSONPath of a custom kind's column: any text is refused, or gives a cell.
 
-use coracle_custom_resources::{Definition, check_definition, default_definition};
+use super::definition::compile;
 use serde_json::json;
 
 pub fn run(bytes: &[u8]) {
     let Ok(path) = std::str::from_utf8(bytes) else {
         return;
     };
-    let mut definition = json!({
+    let definition = json!({
         "metadata": {"name": "sites.example.com"},
         "spec": {
             "group": "example.com",
@@ -20,11 +20,11 @@ pub fn run(bytes: &[u8]) {
             }],
         },
     });
-    default_definition(&mut definition);
-    if !check_definition(&definition, None).is_empty() {
+    let Some(compiled) = compile(definition) else {
+        // Otherwise a mistake in the definition above would let every input pass.
+        assert_ne!(path, ".a", "the plainest path is refused");
         return;
-    }
-    let compiled = Definition::compile(&definition).expect("a definition without errors");
+    };
     let object = json!({"a": {"b.c": "é", "d": [{"e": "x", "f": 1.5}, {"e": "y", "f": [[null]]}]}});
     for column in &compiled.version("v1").expect("its only version").columns {
         column.cell(&object, 0);

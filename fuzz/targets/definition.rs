@@ -1,7 +1,9 @@
 //! Custom resource definitions: a schema with any rules is refused or can check any object, and what it has defaulted
 //! and pruned once stays the same.
 
-use coracle_custom_resources::{Definition, check_definition, default_definition};
+use coracle_custom_resources::{
+    Definition, check_definition, default_definition, prepare_definition,
+};
 use serde_json::{Value, json};
 
 /// Two JSON documents: a schema for `spec`, and an object.
@@ -10,12 +12,20 @@ fn read(bytes: &[u8]) -> Option<(Value, Value)> {
     Some((documents.next()?.ok()?, documents.next()?.ok()?))
 }
 
+/// Takes the steps of a create. `None`: the definition is refused.
+pub fn compile(mut definition: Value) -> Option<Definition> {
+    default_definition(&mut definition);
+    prepare_definition(&mut definition, None);
+    let is_valid = check_definition(&definition, None).is_empty();
+    is_valid.then(|| Definition::compile(&definition).expect("a definition without errors"))
+}
+
 pub fn run(bytes: &[u8]) {
     let Some((schema, object)) = read(bytes) else {
         return;
     };
     let schema = json!({"type": "object", "properties": {"spec": schema}});
-    let mut definition = json!({
+    let definition = json!({
         "metadata": {"name": "sites.example.com"},
         "spec": {
             "group": "example.com",
@@ -24,11 +34,9 @@ pub fn run(bytes: &[u8]) {
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}}],
         },
     });
-    default_definition(&mut definition);
-    if !check_definition(&definition, None).is_empty() {
+    let Some(compiled) = compile(definition) else {
         return;
-    }
-    let compiled = Definition::compile(&definition).expect("a definition without errors");
+    };
     let version = compiled.version("v1").expect("its only version");
     let mut object = json!({"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "a"}, "spec": object});
     if version.prune(&mut object).wrong_type.is_some() {
