@@ -4,7 +4,7 @@
 //! users follow 50 logs and keep 50 commands open. All the time pods are replaced and objects changed, so deletions,
 //! statuses and new files must get through. It fails if the agent was ever not Ready. `--logs N` and `--execs N` change
 //! the number of open streams.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 #[path = "../tests/common/busybox.rs"]
 mod busybox;

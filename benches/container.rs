@@ -1,5 +1,5 @@
 //! Time to start a container, run `true` and remove it, in alternation with runc.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod gauge;
 

@@ -3,7 +3,7 @@
 //! Queries go over loopback sockets, as many at once as the server can take. The rate is based on the server's own CPU
 //! time, so the client's does not count. Debian's dnsmasq, if installed, answers the same queries.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 #[path = "gauge/mod.rs"]
 mod gauge;

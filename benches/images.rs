@@ -3,7 +3,7 @@
 //!
 //! The nodes are in network namespaces. Only the first one knows a way to the registry: a proxy that passes 1 MB/s and
 //! counts the bytes. Pods with the image start on all nodes at once.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 #[path = "../tests/image/archives.rs"]
 #[allow(dead_code)]

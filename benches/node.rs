@@ -3,6 +3,8 @@
 //! The store's speed is measured beside etcd in `benches/store.rs`, the start of a container beside runc in
 //! `benches/container.rs`.
 
+#![allow(clippy::indexing_slicing, clippy::string_slice)]
+
 #[path = "../tests/common/busybox.rs"]
 mod busybox;
 #[path = "../tests/common/mod.rs"]

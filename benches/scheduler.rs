@@ -4,7 +4,7 @@
 //! watch, and each is placed and assumed. Input and decisions are the same in every run. The time includes reading the
 //! pod objects, which the scheduler does for each pod.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 use axum::body::Body;
 use coracle::api::{Api, Identity, NodeTransport, User};

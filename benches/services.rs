@@ -4,7 +4,7 @@
 //! comparison all rules are also created from scratch, as a proxy without state would do for each change. Needs root
 //! and `nft`.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod gauge;
 

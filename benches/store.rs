@@ -5,7 +5,7 @@
 //! gRPC API. Rounds of both alternate. Bytes are `write_bytes` of `/proc/<pid>/io`: what each process caused to be
 //! written to block devices, without the file system's own journal.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod gauge;
 

@@ -294,7 +294,7 @@ impl Node {
         self.run_unpaused(name, async move { Work::part(name, &stop, part).await });
     }
 
-    /// For a part that is needed to get out of a crash loop.
+    /// For a part that pauses and restarts by itself, or is needed to get out of a crash loop.
     fn run_unpaused(
         &mut self,
         name: &'static str,

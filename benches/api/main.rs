@@ -3,7 +3,7 @@
 //! Peers are upstream's control plane, if `kube-apiserver` and `etcd` are installed, and the binary that
 //! `CORACLE_PEER_BIN` names. `cargo bench --bench api -- reads` runs one part: `writes`, `reads`, `watches`, `pods`,
 //! `idle`, `definitions`, `ten-thousand`, `size`.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 #[path = "../../tests/common/busybox.rs"]
 mod busybox;

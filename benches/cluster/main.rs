@@ -3,6 +3,8 @@
 //! A real `coracle up` with simulated nodes that are API clients (`fleet`). There are three parts, each on a node of
 //! its own; `cargo bench --bench cluster -- thousand`, `ten-thousand` or `idle` runs one.
 
+#![allow(clippy::indexing_slicing, clippy::string_slice)]
+
 #[path = "../../tests/common/mod.rs"]
 mod common;
 mod fleet;

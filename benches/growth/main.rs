@@ -2,7 +2,7 @@
 //!
 //! Time and memory should grow at most tenfold. Each size has a new node. `cargo bench --bench growth -- services` runs one
 //! part: `objects`, `services`, `pods`, `image`, `logs`.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 #[path = "../../tests/common/busybox.rs"]
 mod busybox;

@@ -6,7 +6,7 @@
 //! the machine affects all of them. Each figure is the median of its rounds, each ratio the median of the ratios within
 //! a round. `cargo bench --bench overlay -- quic` measures one path: `veth`, `kernel-vxlan`, `kernel-vxlan-pods`,
 //! `wireguard-go`, `quic`, `vxlan`.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 #[path = "../../tests/common/mod.rs"]
 mod common;

@@ -3,7 +3,7 @@
 //!
 //! Real nodes in network namespaces. Each part has a cluster of its own and takes less than two minutes.
 //! `cargo bench --bench quorum -- writes` runs one: `writes`, `failover`, `memory`, `idle`, `snapshot`, `heartbeats`.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod bare;
 #[path = "../../tests/common/mod.rs"]

@@ -4,7 +4,7 @@
 //! container that sleeps. The pods are deployed and replaced, get Services, and some are replaced again. Then a third of
 //! the nodes is cut off and brought back. Run it with two sizes to see what grows faster than the cluster. The default
 //! takes half an hour on two cores, and up to 15 GiB.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 #[path = "../../tests/common/busybox.rs"]
 mod busybox;

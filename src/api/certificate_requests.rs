@@ -14,6 +14,7 @@ use super::{Api, Call, User};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_mesh::identity::{AlternativeName, ApprovedUsage, CertificateRequest};
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_fields::{Fields, list, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -133,10 +134,10 @@ impl Api {
             };
             if applies && self.decide(user, &attributes)?.allowed {
                 let now = Timestamp::now();
-                object["status"] = json!({"conditions": [{
+                object.set("status", json!({"conditions": [{
                     "type": APPROVED, "status": "True", "reason": "AutoApproved", "message": message,
                     "lastUpdateTime": timestamp(now), "lastTransitionTime": timestamp(now),
-                }]});
+                }]}));
                 self.sign(object, now);
                 break;
             }
@@ -219,7 +220,7 @@ impl Api {
                 }
                 Err(why) => Err(why),
             };
-        let status = &mut object["status"];
+        let status = object.field_mut("status");
         match signed {
             Ok(pem) => status["certificate"] = STANDARD.encode(pem).into(),
             Err(why) => {
@@ -227,7 +228,7 @@ impl Api {
                     "type": FAILED, "status": "True", "reason": "SignerValidationFailure", "message": why,
                     "lastUpdateTime": timestamp(now), "lastTransitionTime": timestamp(now),
                 });
-                if let Some(conditions) = status["conditions"].as_array_mut() {
+                if let Some(conditions) = status.field_mut("conditions").as_array_mut() {
                     conditions.push(failed);
                 }
             }
@@ -297,12 +298,15 @@ fn set_condition_times(before: &Value, object: &mut Value, now: Timestamp) {
             .iter()
             .find(|old| old["type"] == one["type"] && old["status"] == one["status"]);
         if one["lastUpdateTime"].is_null() {
-            one["lastUpdateTime"] = timestamp(now).into();
+            one.set("lastUpdateTime", timestamp(now));
         }
         if one["lastTransitionTime"].is_null() {
             let since = same.map(|old| old["lastTransitionTime"].clone());
             let since = since.filter(|since| !since.is_null());
-            one["lastTransitionTime"] = since.unwrap_or_else(|| timestamp(now).into());
+            one.set(
+                "lastTransitionTime",
+                since.unwrap_or_else(|| timestamp(now).into()),
+            );
         }
     }
 }

@@ -112,7 +112,7 @@ fn assign(
         return Ok(None);
     }
     if requested.is_empty() {
-        write_addresses(&mut object["spec"], &families, allocate(store)?);
+        write_addresses(object.field_mut("spec"), &families, allocate(store)?);
         return Ok(None);
     }
     let address: IpAddr = requested.parse().map_err(|_| {
@@ -122,7 +122,7 @@ fn assign(
         invalid_field(object, kind, "spec.clusterIPs", why)
     })?;
     if let Some(claimed) = claimed_ipv4(address) {
-        write_addresses(&mut object["spec"], &families, claimed);
+        write_addresses(object.field_mut("spec"), &families, claimed);
         return Ok(None);
     }
     // An address of another ServiceCIDR has no counterpart in the other family.

@@ -200,10 +200,10 @@ fn use_disruption(kind: &Kind, budget: &mut Value, pod: &str, now: &str) -> ApiR
         }));
     }
     let observed = integer(budget, "/status/observedGeneration");
-    let status = &mut budget["status"];
-    status["disruptionsAllowed"] = (allowed - 1).into();
+    let status = budget.field_mut("status");
+    status.set("disruptionsAllowed", allowed - 1);
     if !status["disruptedPods"].is_object() {
-        status["disruptedPods"] = json!({});
+        status.set("disruptedPods", json!({}));
     }
     // The controller then no longer counts this pod as healthy.
     status.set(["disruptedPods", pod], now);
@@ -225,7 +225,7 @@ fn set_disruption_target(pod: &mut Value, now: &str) {
         return;
     }
     set_condition(
-        &mut pod["status"],
+        pod.field_mut("status"),
         json!({
             "type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
             "message": "Eviction API: evicting", "lastTransitionTime": now,
@@ -236,9 +236,9 @@ fn set_disruption_target(pod: &mut Value, now: &str) {
 /// Sets a condition. It keeps its transition time while its status stays the same.
 fn set_condition(status: &mut Value, mut condition: Value) {
     if !status["conditions"].is_array() {
-        status["conditions"] = json!([]);
+        status.set("conditions", json!([]));
     }
-    let Some(conditions) = status["conditions"].as_array_mut() else {
+    let Some(conditions) = status.field_mut("conditions").as_array_mut() else {
         return;
     };
     let kind = condition.field("type").clone();

@@ -3,6 +3,7 @@
 //! <https://kubernetes.io/docs/concepts/services-networking/dual-stack/>
 
 use super::bootstrap::{SERVICE_NETWORK, SERVICE_NETWORK_V6};
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_fields::{list, text};
 use serde_json::{Value, json};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -85,9 +86,9 @@ pub fn write_addresses(spec: &mut Value, families: &[&str], claimed: Ipv4Addr) {
         _ => claimed.to_string(),
     });
     let addresses: Vec<String> = addresses.collect();
-    spec["clusterIP"] = json!(addresses.first());
-    spec["clusterIPs"] = json!(addresses);
-    spec["ipFamilies"] = json!(families);
+    spec.set("clusterIP", json!(addresses.first()));
+    spec.set("clusterIPs", json!(addresses));
+    spec.set("ipFamilies", json!(families));
 }
 
 #[cfg(test)]

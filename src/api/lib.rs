@@ -541,7 +541,7 @@ impl Api {
                 };
                 let apis = apis.iter().map(AggregatedApi::path).collect::<Vec<_>>();
                 // A document of many custom kinds has megabytes.
-                let making = tokio::task::spawn_blocking(move || {
+                let making = coracle_containment::spawn_blocking(move || {
                     openapi::respond(&target, &uri, &headers, &custom, &apis, &extensions)
                 });
                 return making

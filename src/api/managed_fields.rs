@@ -91,7 +91,7 @@ pub fn expand(object: &mut Value) {
 
 /// Removes the owners, which are larger than most objects, from a copy for admission.
 pub fn remove(object: &mut Value) {
-    if let Some(metadata) = object["metadata"].as_object_mut() {
+    if let Some(metadata) = object.field_mut("metadata").as_object_mut() {
         metadata.shift_remove(STORED);
         metadata.shift_remove("managedFields");
     }

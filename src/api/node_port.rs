@@ -123,7 +123,7 @@ impl PortAllocator<'_> {
                     None => self.allocate()?,
                 },
             };
-            port["nodePort"] = node_port.into();
+            port.set("nodePort", node_port);
             same.insert((protocol, node_port));
         }
         Ok(())

@@ -77,7 +77,7 @@ impl Api {
             }
             set_scheduled(pod, &now);
             // The pod is scheduled, so it no longer waits for a preemption on its nominated node.
-            if let Some(status) = pod["status"].as_object_mut() {
+            if let Some(status) = pod.field_mut("status").as_object_mut() {
                 status.shift_remove("nominatedNodeName");
             }
             Ok(())

@@ -108,6 +108,21 @@ async fn an_undecodable_object_is_reported_and_not_absent() {
 }
 
 #[tokio::test]
+async fn a_null_that_an_earlier_release_stored_is_decoded() {
+    let script = ScriptedTransport::default();
+    let service = r#"{"apiVersion":"v1","kind":"Service","metadata":{"name":"old","namespace":"default"},"status":
+        {"conditions":[{"type":"A","status":"True","reason":"R","message":"","lastTransitionTime":null}]}}"#;
+    script
+        .answers
+        .lock()
+        .unwrap()
+        .push_back(list(&[service.to_owned()], 7, ""));
+    let mut events =
+        informer::<k8s_openapi::api::core::v1::Service>(&Client::new(script), Scope::default());
+    assert!(matches!(events.next().await, Some(Event::Restarted(listed)) if listed.len() == 1));
+}
+
+#[tokio::test]
 async fn pages_events_bookmarks_and_lost_history() {
     let script = ScriptedTransport::default();
     let watch = [

@@ -11,6 +11,8 @@ use serde::de::DeserializeOwned;
 #[derive(Debug, Clone)]
 pub struct Unreadable(pub Box<ObjectMeta>);
 
+type Decode<'a> = dyn FnMut(&[u8]) -> Result<(), ClientError> + 'a;
+
 /// Names the reading of an object in a collection.
 pub struct Reading<'a> {
     pub work: Work,
@@ -41,12 +43,14 @@ impl<'a> Reading<'a> {
 
     pub fn decode<K: DeserializeOwned>(&self, json: &[u8]) -> Result<K, Unreadable> {
         let mut decoded = None;
-        self.attempt(&mut || body::decode(json).map(|object| decoded = Some(object)));
+        self.attempt(json, &mut |json| {
+            body::decode(json).map(|object| decoded = Some(object))
+        });
         decoded.ok_or_else(|| self.unreadable())
     }
 
     /// Not generic, so that the binary has it once.
-    fn attempt(&self, decode: &mut dyn FnMut() -> Result<(), ClientError>) {
+    fn attempt(&self, json: &[u8], decode: &mut Decode<'_>) {
         if self.work.is_set_aside() {
             return;
         }
@@ -54,10 +58,11 @@ impl<'a> Reading<'a> {
             // Somebody has changed it.
             self.work.forget();
         }
+        let mut decode = || decode(json).or_else(|error| decode(&normalized(json).ok_or(error)?));
         // A second panic sets it aside.
         if let Ok(Err(error)) = self
             .work
-            .run(&mut *decode)
+            .run(&mut decode)
             .or_else(|_| self.work.run(decode))
         {
             let name = json_text::text(self.metadata, "/name");
@@ -87,6 +92,20 @@ impl<'a> Reading<'a> {
             ..ObjectMeta::default()
         }))
     }
+}
+
+/// The object as the API would store it today. Earlier releases stored nulls where the types have none.
+fn normalized(json: &[u8]) -> Option<Vec<u8>> {
+    let kind = coracle_schema::kind(
+        &json_text::text(json, "/apiVersion"),
+        &json_text::text(json, "/kind"),
+    )?;
+    let mut object = serde_json::from_slice(json).ok()?;
+    // A value of the wrong type must not be dropped.
+    coracle_schema::normalize(kind, &mut object)
+        .wrong_type
+        .is_none()
+        .then(|| object.to_string().into_bytes())
 }
 
 fn number(object: &[u8], name: &str) -> Option<i64> {

@@ -34,13 +34,13 @@ pub async fn accept<F>(
                 let connection = socket.connection();
                 // Boxed, because an async block would hold the large future twice.
                 let serving = Box::pin(serve(socket, address));
-                connections.spawn(async move {
+                connections.spawn(coracle_containment::task("connection", async move {
                     tokio::select! {
                         biased;
                         () = serving => {}
                         () = connection.closed() => {}
                     }
-                });
+                }));
             }
             Err(error) => {
                 tracing::warn!("cannot accept a connection: {error}");

@@ -4,7 +4,7 @@ use super::unread_body;
 use axum::body::Body;
 use http::{Request, Response};
 use hyper::body::Incoming;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
 use std::convert::Infallible;
@@ -65,6 +65,16 @@ pub async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         .map_err(CloseReason::Handshake)
 }
 
+/// Runs each HTTP/2 stream as a task whose panic ends only that stream.
+#[derive(Clone)]
+struct StreamExecutor;
+
+impl<F: Future + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
+    fn execute(&self, stream: F) {
+        tokio::spawn(coracle_containment::task("connection", stream));
+    }
+}
+
 /// Counts a request as unanswered until it is dropped.
 struct Unanswered(watch::Sender<usize>);
 
@@ -107,7 +117,7 @@ where
             Ok::<_, Infallible>(response)
         }
     });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+    let mut builder = auto::Builder::new(StreamExecutor);
     let mut http1 = builder.http1();
     http1
         .timer(TokioTimer::new())

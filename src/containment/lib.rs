@@ -25,4 +25,4 @@ pub use history::{open, report};
 pub use panics::{Panicked, install_panic_hook};
 pub use record_file::remove;
 pub use runaway::count_allocation;
-pub use work::{Kind, Work, current_part, inherit, inherit_blocking, object_version};
+pub use work::{Kind, Work, current_part, inherit, object_version, spawn_blocking, task};

@@ -27,9 +27,13 @@ fn act(directory: &Path, action: &str) {
             assert_eq!(oom_score(), "1000\n");
         }
         "child" => {
-            let child =
-                crate::inherit_blocking(|| crate::planted::fault("test", "overflow-in-test"));
-            std::thread::spawn(child).join().unwrap();
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .build()
+                .unwrap();
+            let child = || crate::planted::fault("test", "overflow-in-test");
+            runtime
+                .block_on(async { crate::spawn_blocking(child).await })
+                .unwrap();
         }
         planted => crate::planted::fault("test", planted),
     };

@@ -215,6 +215,20 @@ impl Work {
         let part = pin!(Work::part(name, stop, future));
         Work(String::new()).contain(part).await
     }
+
+    /// Runs the part that `start` returns, and a new one after each panic.
+    pub async fn restarting_part<F: Future<Output = ()>>(
+        name: &'static str,
+        stop: &CancellationToken,
+        start: impl Fn() -> F,
+    ) {
+        while Work::restartable_part(name, stop, Box::pin(start()))
+            .await
+            .is_err()
+        {
+            tracing::error!("{name} panicked, and starts again");
+        }
+    }
 }
 
 /// Wraps a task that the current work spawns: it has that work's name, and its panic becomes the error of its join handle.
@@ -223,10 +237,18 @@ pub fn inherit<F: Future>(future: F) -> impl Future<Output = F::Output> {
     async move { work.contain(future).await.unwrap_or_else(Panicked::resume) }
 }
 
-/// Like [`inherit`], for a blocking thread.
-pub fn inherit_blocking<T>(code: impl FnOnce() -> T) -> impl FnOnce() -> T {
+/// tokio's `spawn_blocking`, in the manner of [`inherit`].
+pub fn spawn_blocking<T: Send + 'static>(
+    code: impl FnOnce() -> T + Send + 'static,
+) -> tokio::task::JoinHandle<T> {
     let work = Work(notes::of_scopes());
-    move || work.run(code).unwrap_or_else(Panicked::resume)
+    tokio::task::spawn_blocking(move || work.run(code).unwrap_or_else(Panicked::resume))
+}
+
+/// Wraps a task that may end alone with a panic, such as a connection.
+pub fn task<F: Future>(name: &str, future: F) -> impl Future<Output = ()> + use<F> {
+    let (work, future) = (Work::task(name), Box::pin(future));
+    async move { drop(work.contain(future).await) }
 }
 
 #[cfg(test)]

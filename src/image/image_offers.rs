@@ -233,7 +233,7 @@ pub fn new_salt() -> String {
 
 /// Proofs that a pod has these credentials for a repository. They do not show the credentials.
 pub async fn prove(salt: String, repository: String, credentials: Vec<Credentials>) -> Vec<String> {
-    let proving = tokio::task::spawn_blocking(move || {
+    let proving = coracle_containment::spawn_blocking(move || {
         let prove = |one: Credentials| {
             let secret = Keyring::for_every_registry(one).fingerprint();
             let salt = format!("{salt} {repository}");

@@ -226,7 +226,7 @@ impl Images {
         {
             let removed = self.remove_unused_layers_or_warn();
             // This may delete gigabytes, so it must not block an async thread.
-            if let Err(error) = tokio::task::spawn_blocking(move || drop(removed)).await {
+            if let Err(error) = coracle_containment::spawn_blocking(move || drop(removed)).await {
                 tracing::warn!(%error, "cannot remove unused layers; the next start tries again");
             }
         }

@@ -5,7 +5,6 @@
 //! links. The last component is never followed.
 
 use super::xattr;
-use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstatat, mkdirat, mknodat};
@@ -14,7 +13,7 @@ use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
@@ -362,22 +361,12 @@ pub(super) fn make_node(
 /// Removes `name`, including a directory's content.
 pub(super) fn remove(parent: &OwnedFd, name: &OsStr) -> Result<(), Errno> {
     match unlinkat(Some(parent.as_raw_fd()), name, UnlinkatFlags::NoRemoveDir) {
-        Err(Errno::EISDIR | Errno::EPERM) => {}
+        Err(Errno::EISDIR) => {}
         other => return other,
     }
-    let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let mut directory = Dir::openat(Some(parent.as_raw_fd()), name, flags, Mode::empty())?;
-    let names: Vec<OsString> = directory
-        .iter()
-        .map(|entry| entry.map(|entry| OsString::from_vec(entry.file_name().to_bytes().to_vec())))
-        .collect::<Result<_, _>>()?;
-    let inner = open_existing(parent, name)?.into();
-    for inside in names {
-        if inside != "." && inside != ".." {
-            remove(&inner, &inside)?;
-        }
-    }
-    unlinkat(Some(parent.as_raw_fd()), name, UnlinkatFlags::RemoveDir)
+    let path = Path::new(&format!("/proc/self/fd/{}", parent.as_raw_fd())).join(name);
+    coracle_host::remove_dir_all(path)
+        .map_err(|error| error.raw_os_error().map_or(Errno::EIO, Errno::from_raw))
 }
 
 #[cfg(test)]

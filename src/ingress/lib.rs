@@ -63,7 +63,16 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
     let tls = certificates::server_config(certificates.clone());
     let forwarder = Arc::new(forward::Forwarder::new(receiver, parts.catalog));
     let limit = coracle_connections::ConnectionLimit::new(parts.connections_max);
-    let watching = sync::run(parts.client.clone(), routes, certificates, stop.clone());
+    let (client, ends) = (parts.client.clone(), stop.clone());
+    let start = || {
+        sync::run(
+            client.clone(),
+            routes.clone(),
+            certificates.clone(),
+            ends.clone(),
+        )
+    };
+    let watching = coracle_containment::Work::restarting_part("ingress controller", &ends, start);
     tokio::join!(
         watching,
         classes::create_class(parts.client, stop.clone()),

@@ -204,7 +204,7 @@ fn cpu(requests: &Amounts) -> i64 {
 async fn blocking(
     work: impl FnOnce() -> Result<(), LimitError> + Send + 'static,
 ) -> Result<(), LimitError> {
-    match tokio::task::spawn_blocking(work).await {
+    match coracle_containment::spawn_blocking(work).await {
         Ok(result) => result,
         // The task is only cancelled when the runtime shuts down.
         Err(_) => Ok(()),

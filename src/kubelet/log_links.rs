@@ -39,7 +39,7 @@ pub async fn restore(dirs: Dirs, pods: Arc<Pods>, stop: CancellationToken) {
             watch.changed().await;
             tokio::time::sleep(RESTORE_DELAY).await;
             let (dirs, views) = (dirs.clone(), pods.views());
-            let restored = tokio::task::spawn_blocking(move || {
+            let restored = coracle_containment::spawn_blocking(move || {
                 for view in &views {
                     restore_pod(&dirs, view);
                 }

@@ -273,6 +273,7 @@ pub async fn run(
         stop: stop.clone(),
         listed: false,
         static_pods: Vec::new(),
+        misses_static_pods: false,
         mirrors: HashMap::new(),
     };
     // Start static pods first: they need no API, and the first list must not remove them as orphans.
@@ -281,6 +282,7 @@ pub async fn run(
     if let Some(files) = files {
         let mut source = StaticPodReader::new(files, &manager.ctx.facts.name);
         let first = source.read();
+        manager.misses_static_pods = source.has_failed;
         manager.static_pods_changed(first.clone()).await;
         reading.spawn(source.run(first, changes, stop.clone()));
     }
@@ -317,6 +319,8 @@ struct Manager {
     listed: bool,
     /// The pods from files.
     static_pods: Vec<Arc<Pod>>,
+    /// A file could not be read at the start, so a running static pod may be missing from them.
+    misses_static_pods: bool,
     /// Mirror pods in the API, by namespace and name.
     mirrors: HashMap<(String, String), Arc<Pod>>,
 }
@@ -342,7 +346,7 @@ impl Manager {
                 }
                 if !self.listed {
                     self.listed = true;
-                    self.clear_orphans(&alive).await;
+                    self.clear_orphans(alive).await;
                 }
                 self.mirrors_listed(&list);
                 for pod in list {
@@ -535,9 +539,13 @@ impl Manager {
     }
 
     /// Removes leftovers of pods that were deleted from the API while this process was not running.
-    async fn clear_orphans(&mut self, alive: &HashSet<String>) {
+    async fn clear_orphans(&mut self, mut alive: HashSet<String>) {
+        let static_suffix = format!("-{}", self.ctx.node_name);
         for sandbox in self.ctx.runtime.sandboxes().await {
             let uid = &sandbox.spec.pod_uid;
+            if self.misses_static_pods && sandbox.spec.name.ends_with(&static_suffix) {
+                alive.insert(uid.clone());
+            }
             if alive.contains(uid) {
                 continue;
             }
@@ -561,8 +569,7 @@ impl Manager {
             Then::Forget
         });
         let dirs = self.ctx.dirs.clone();
-        let alive = alive.clone();
-        let cleared = tokio::task::spawn_blocking(move || {
+        let cleared = coracle_containment::spawn_blocking(move || {
             unreported::retain(&unreported::directory(&dirs.pods), |uid| {
                 alive.contains(uid)
             });

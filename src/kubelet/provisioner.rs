@@ -168,7 +168,7 @@ async fn create(ctx: &Context, root: &Path, claim: &PersistentVolumeClaim) -> Re
     };
     let directory = root.join(directory_name(claim));
     let path = directory.clone();
-    let result = tokio::task::spawn_blocking(move || {
+    let result = coracle_containment::spawn_blocking(move || {
         std::fs::create_dir_all(&path)?;
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(MODE))
     });
@@ -307,7 +307,7 @@ async fn delete(ctx: &Context, root: &Path, volume: &PersistentVolume) -> Result
             .await;
         return failed.map(drop).map_err(|e| e.to_string());
     }
-    let removed = tokio::task::spawn_blocking(move || super::volumes::remove_tree(&path));
+    let removed = coracle_containment::spawn_blocking(move || super::volumes::remove_tree(&path));
     removed
         .await
         .map_err(|e| e.to_string())?

@@ -23,7 +23,7 @@ use coracle_image::Image;
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -34,6 +34,8 @@ const EDIT_DELAY: Duration = Duration::from_millis(250);
 /// Maximum decide-and-act rounds before the worker observes again: more than the longest possible chain (prepare, start
 /// and remove every container), so it only stops a bug from looping forever.
 const ROUNDS_MAX: usize = 512;
+/// A pod with very many containers reports its status this often while they are started.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Wait after a failed action without its own back-off.
 pub const RETRY_MS: i64 = 2_000;
 /// Wait before repeating a confirmed deletion.
@@ -193,7 +195,7 @@ impl Worker {
 
     /// One sync: read changes, act until nothing is left to do, report the status.
     async fn sync(&mut self) -> Next {
-        let mut wake_ms = None;
+        let (mut wake_ms, mut reported) = (None, Instant::now());
         for _ in 0..ROUNDS_MAX {
             self.refresh();
             if std::mem::take(&mut self.is_relabelled) {
@@ -230,6 +232,10 @@ impl Worker {
                     return Next::Exit;
                 }
                 self.act(action).await;
+                if reported.elapsed() > PROGRESS_INTERVAL {
+                    Box::pin(self.report()).await;
+                    reported = Instant::now();
+                }
                 if self.pause_until_ms.is_some() || self.desired.has_changed().unwrap_or(true) {
                     break;
                 }

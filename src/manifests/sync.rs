@@ -155,7 +155,7 @@ impl Sync {
     async fn read_folders(&self, watch: &mut Watch) -> Vec<Folder> {
         loop {
             let paths = self.settings.folders.clone();
-            let reading = tokio::task::spawn_blocking(move || {
+            let reading = coracle_containment::spawn_blocking(move || {
                 let reader = Reader::default();
                 let folders = paths.iter().map(|path| reader.read_folder(path));
                 (folders.collect(), reader.into_directories())
@@ -396,7 +396,7 @@ impl Sync {
         mut status: Status,
     ) -> Result<Option<Outdated>, ClientError> {
         let path = item.path.clone();
-        let reading = tokio::task::spawn_blocking(move || Reader::default().objects(&path));
+        let reading = coracle_containment::spawn_blocking(move || Reader::default().objects(&path));
         let objects = match reading.await {
             // Otherwise it has just changed, and is read again.
             Ok(Ok(objects)) if checksum(&objects) == source.checksum => objects,

@@ -203,8 +203,11 @@ impl Node {
             };
             // Manifests may hold any object, also roles.
             let client = client("system:coracle:manifests", &["system:masters"]);
-            let applying = manifests::run(settings, client, self.stop.child_token());
-            self.run("manifests", applying);
+            let stop = self.stop.child_token();
+            self.run_unpaused("manifests", async move {
+                let start = || manifests::run(settings.clone(), client.clone(), stop.clone());
+                coracle_containment::Work::restarting_part("manifests", &stop, start).await;
+            });
         }
         let upgrades = FolderSettings {
             folders: config.upgrade_dirs.clone(),

@@ -24,7 +24,7 @@ impl Node {
     /// Starts the catalog for this node's proxy, DNS and ingress.
     pub(super) fn start_catalog(&mut self, client: &Client) -> Catalog {
         let (catalog, keeping) = Catalog::new(client.clone(), self.stop.child_token());
-        self.run("Service catalog", keeping);
+        self.run_unpaused("Service catalog", keeping);
         catalog
     }
 

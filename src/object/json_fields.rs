@@ -1,6 +1,7 @@
 //! Reads fields of JSON objects by pointer, and writes them without a panic. A missing field, or one of another type,
 //! reads as empty.
 
+use crate::footprint::Footprint;
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -157,21 +158,7 @@ impl FieldsMut for Value {
 
 /// Estimates the memory of a value. Short values take up to a hundred times the bytes of their text.
 pub fn memory_bytes(value: &Value) -> usize {
-    /// A name, its hash and its place in the index.
-    const FIELD_BYTES: usize = 64;
-    /// The first allocation of a map has room for three fields.
-    const MAP_BYTES: usize = 256;
-    let inner = match value {
-        Value::String(text) => text.len(),
-        Value::Array(items) => items.iter().map(memory_bytes).sum(),
-        Value::Object(fields) if !fields.is_empty() => {
-            let field =
-                |(name, value): (&String, _)| FIELD_BYTES + name.len() + memory_bytes(value);
-            MAP_BYTES + fields.iter().map(field).sum::<usize>()
-        }
-        _ => 0,
-    };
-    size_of::<Value>() + inner
+    (Footprint::ITEM + Footprint::of_value(value).total()) as usize
 }
 
 /// Whether arrays and objects are nested more than `levels` deep. Stops at that depth.

@@ -230,7 +230,7 @@ fn image_locality(cluster: &Cluster, tracked: &TrackedPod, nodes: &[usize]) -> O
     let most = IMAGE_BYTES_MAX.saturating_mul(containers);
     Some(each(cluster, nodes, |_, _, info| {
         let there = images.iter().filter(|(n, _)| info.images.contains_key(*n));
-        let bytes: i64 = there.map(|(_, bytes)| *bytes).sum();
+        let bytes = there.map(|(_, bytes)| *bytes).fold(0, i64::saturating_add);
         let bytes = bytes.clamp(IMAGE_BYTES_MIN, most);
         SCORE_MAX * (bytes - IMAGE_BYTES_MIN) / (most - IMAGE_BYTES_MIN)
     }))

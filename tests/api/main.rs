@@ -1,6 +1,8 @@
 //! The Kubernetes API as unmodified kubectl, the `kube` crate and the Python client use it. Needs root: it runs a whole
 //! node.
 
+#![allow(clippy::indexing_slicing, clippy::string_slice)]
+
 #[path = "../common/busybox.rs"]
 mod busybox;
 #[path = "../common/mod.rs"]

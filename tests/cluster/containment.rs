@@ -114,7 +114,10 @@ fn three_servers_outlive_planted_faults() {
     let bystanders = [0, 1, 2].map(|node| Pod::on(&site.lab, node).name);
     let processes = bystanders.clone().map(|name| container(&site.lab, &name));
     for fault in ["panic", "overflow", "allocation"] {
-        for place in ["request", "controller", "kubelet"] {
+        for place in ["request", "controller", "kubelet", "definition"] {
+            if place == "definition" && fault != "overflow" {
+                continue;
+            }
             let (name, began, deaths) =
                 (format!("{fault}-in-{place}"), Instant::now(), site.deaths);
             let (object, shown) = plant(&mut site, place, &name);
@@ -192,6 +195,35 @@ fn plant(site: &mut Site, place: &str, name: &str) -> (String, String) {
                 format!("deployment/{name}"),
                 format!("has set deployment/{name} aside"),
             )
+        }
+        "definition" => {
+            let full_name = format!("{name}.example.com");
+            let definition = serde_json::json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+                "metadata": {"name": full_name}, "spec": {"group": "example.com", "scope": "Cluster",
+                "names": {"plural": name, "kind": "Planted"}, "versions": [{"name": "v1", "served": true, "storage": true,
+                "schema": {"openAPIV3Schema": {"type": "object"}}}]}});
+            let _ = first.kubectl_input(
+                &["create", "--validate=false", "-f", "-"],
+                &definition.to_string(),
+            );
+            site.supervise("all servers set it aside", |lab| {
+                // Objects without a schema must be refused.
+                let object =
+                    r#"{"apiVersion":"example.com/v1","kind":"Planted","metadata":{"name":"a"}}"#;
+                let create = [
+                    "create",
+                    "--raw",
+                    &format!("/apis/example.com/v1/{name}"),
+                    "-f",
+                    "-",
+                ];
+                lab.nodes.iter().all(|node| {
+                    assert!(!node.kubectl_input(&create, object).ok);
+                    has_set_aside(node, &full_name)
+                })
+            });
+            let object = format!("customresourcedefinition/{full_name}");
+            (object.clone(), format!("has set {object} aside"))
         }
         _ => {
             let node = format!(

@@ -1,6 +1,6 @@
 //! Real nodes in network namespaces of their own, as one cluster.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod access;
 mod agents;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// A cgroup of 256 MiB. Declare it before its node, so that it is dropped after it.
+/// A cgroup of 256 MiB, until it is dropped.
 pub struct MemoryCap(PathBuf);
 
 impl MemoryCap {
@@ -26,6 +26,11 @@ impl MemoryCap {
 
 impl Drop for MemoryCap {
     fn drop(&mut self) {
+        // Only an empty cgroup can be removed.
+        let processes = std::fs::read_to_string(self.0.join("cgroup.procs")).unwrap_or_default();
+        for process in processes.lines() {
+            let _ = std::fs::write(self.0.with_file_name("cgroup.procs"), process);
+        }
         let _ = std::fs::remove_dir(&self.0);
     }
 }

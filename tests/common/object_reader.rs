@@ -2,10 +2,10 @@
 
 use super::{TestNode, WAIT_TIMEOUT};
 use coracle::cli::discovery::Discovery;
-use coracle::cli::json_path::Template;
 use coracle::client::https::HttpsTransport;
 use coracle::client::kubeconfig::{self, Sources};
 use coracle::client::{Client, ClientError};
+use coracle::object::json_path::Template;
 use http::Method;
 use serde_json::Value;
 use std::sync::OnceLock;

@@ -13,7 +13,7 @@
 //! Coracle and its data are removed from the boards.** The results are printed as a table and written to
 //! `target/hil/junit.xml`.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod board;
 mod faults;

@@ -1,6 +1,6 @@
 //! Images with a real registry (Debian's `docker-registry`), `skopeo` and real overlay mounts. Needs root, but no
 //! network.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod archives;
 mod crashes;

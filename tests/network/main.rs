@@ -1,7 +1,7 @@
 //! The pod network on the real kernel. Each test runs in a network namespace of its own, so the host is neither seen
 //! nor changed. Needs root, `ip`, `nft`, `nsenter`, `unshare` and `busybox`; without root each test prints SKIPPED and
 //! passes.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod dual_stack;
 mod host_ports;

@@ -1,5 +1,7 @@
 //! Tests on one real node with real containers, driven by unmodified kubectl. They need root.
 
+#![allow(clippy::indexing_slicing, clippy::string_slice)]
+
 #[path = "../common/busybox.rs"]
 mod busybox;
 #[path = "../common/mod.rs"]
@@ -43,6 +45,8 @@ mod log_flood;
 mod logs;
 mod manifests;
 mod memory_budgets;
+#[path = "../common/memory_cap.rs"]
+mod memory_cap;
 mod mounts;
 mod network_policies;
 mod networking;

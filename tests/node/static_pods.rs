@@ -8,6 +8,7 @@ pub const TESTS: &[(&str, fn())] = &[
         "files_become_pods_and_mirrors",
         files_become_pods_and_mirrors,
     ),
+    ("outlive_an_unreadable_file", outlive_an_unreadable_file),
     ("run_while_the_api_refuses_writes", || {
         in_mount_namespace(run_while_the_api_refuses_writes);
     }),
@@ -17,6 +18,29 @@ fn file(name: &str, says: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Pod\nmetadata:\n  name: {name}\n  labels: {{app: {name}}}\nspec:\n  terminationGracePeriodSeconds: 1\n  containers:\n  - name: main\n    image: {IMAGE}\n    command: [sh, -c, 'echo {says}; exec sleep 3600']\n"
     )
+}
+
+fn outlive_an_unreadable_file() {
+    let mut node = TestNode::prepare();
+    let dir = node.use_manifest_dir();
+    std::fs::create_dir_all(&dir).expect("directory");
+    let text = file("web", "one");
+    std::fs::write(dir.join("web.yaml"), &text).expect("a file");
+    node.up();
+    crate::import_busybox(&node);
+    let pod = format!("pod/web-{}", node.name);
+    node.wait_for("default", &pod, "{.status.phase}", "Running");
+    node.kill_hard();
+    // Too large to be read.
+    std::fs::write(dir.join("web.yaml"), text + &"\n".repeat(3 << 20)).expect("a file");
+    node.up();
+    // The mirror pod goes after the orphans have been removed.
+    assert!(eventually(|| node
+        .value("default", &pod, "{.metadata.name}")
+        .is_empty()));
+    let data_dir = node.data_dir();
+    node.coracle(&["ps", "--data-dir", &data_dir.to_string_lossy()])
+        .must_say("web-");
 }
 
 fn files_become_pods_and_mirrors() {

@@ -3,7 +3,7 @@
 //! It has a small harness of its own, because the crash tests start this binary again as their victim
 //! ([`crash::VICTIM`], [`crash_points::CHILD`]). Arguments that are not options select tests by name, as in `cargo test --test store crash`.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod crash;
 mod crash_points;

@@ -5,6 +5,7 @@
 use crate::decode_stored;
 use crate::kinds::INGRESS_CLASS_ANNOTATION as CLASS_ANNOTATION;
 use crate::status::ApiResult;
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_fields::{Fields, map, text};
 use coracle_object::storage::DEFAULT_CLASS;
 use coracle_store::{ListOptions, Store};
@@ -50,7 +51,7 @@ pub fn complete(store: &Store, reference: &ClassReference, object: &mut Value) -
         classes.push(decode_stored(&stored.json)?);
     }
     let class = newest_default(&classes, reference.default_annotation);
-    if let (Some(class), Some(spec)) = (class, object["spec"].as_object_mut()) {
+    if let (Some(class), Some(spec)) = (class, object.field_mut("spec").as_object_mut()) {
         spec.insert(reference.field.into(), class.into());
     }
     Ok(())

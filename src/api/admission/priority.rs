@@ -3,6 +3,7 @@
 
 use crate::decode_stored;
 use crate::status::ApiResult;
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_fields::{boolean, integer, text};
 use coracle_store::{Key, ListOptions, Store};
 use serde_json::{Value, json};
@@ -72,7 +73,7 @@ fn complete(pod: &mut Value, class: Option<&Value>) -> Result<(), String> {
     } else {
         policy
     };
-    let Some(spec) = pod["spec"].as_object_mut() else {
+    let Some(spec) = pod.field_mut("spec").as_object_mut() else {
         return Ok(());
     };
     if let Some(requested) = spec.get("priority").and_then(Value::as_i64)

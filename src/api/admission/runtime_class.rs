@@ -5,6 +5,7 @@
 use crate::decode_stored;
 use crate::kinds::merge_tolerations;
 use crate::status::ApiResult;
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_fields::{list, map, text};
 use coracle_object::quantity::Quantity;
 use coracle_store::{Key, Store};
@@ -55,7 +56,7 @@ fn complete(pod: &mut Value, class: &Value) -> Result<(), String> {
     let more = list(class, "/scheduling/tolerations");
     let tolerations =
         (!more.is_empty()).then(|| merge_tolerations(list(pod, "/spec/tolerations"), more));
-    let Some(spec) = pod["spec"].as_object_mut() else {
+    let Some(spec) = pod.field_mut("spec").as_object_mut() else {
         return Ok(());
     };
     if !overhead.is_empty() {

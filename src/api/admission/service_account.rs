@@ -76,7 +76,7 @@ fn mount_token(pod: &mut Value, suffix: &str) {
         }
     }
     if used && is_new {
-        push(&mut pod["spec"], "volumes", volume(&name));
+        push(pod.field_mut("spec"), "volumes", volume(&name));
     }
 }
 

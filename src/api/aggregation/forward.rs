@@ -128,7 +128,7 @@ impl Api {
     async fn front_proxy_certificate(&self) -> ApiResult<Arc<CertifiedKey>> {
         let front_proxy = self.inner.identity.front_proxy.clone();
         // The first call creates it on disk.
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = coracle_containment::spawn_blocking(move || {
             let credential = front_proxy().map_err(|error| error.to_string())?;
             certified_key(&credential)
         });

@@ -22,7 +22,9 @@ use super::kinds::{Kind, Subresource};
 use super::outbound::JsonClient;
 use super::status::ApiResult;
 use compiled_cache::CompiledCache;
+use coracle_containment::{Work, object_version, planted};
 use coracle_custom_resources::Definition;
+use coracle_object::json_fields::text;
 use coracle_object::selector::SelectableField;
 use coracle_store::{Change, Key, Revision, Store, Watch};
 use serde::Deserialize;
@@ -107,7 +109,26 @@ impl Slot {
             Compiled::NotYet => {}
         }
         let (revision, source) = self.source()?;
-        match Definition::compile(&source) {
+        let generation = source
+            .pointer("/metadata/generation")
+            .and_then(Value::as_i64);
+        let version = object_version(text(&source, "/metadata/uid"), generation, "");
+        let path = format_args!(
+            "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{}",
+            self.name
+        );
+        let work = Work::object("API server", path, &version);
+        if work.is_set_aside() {
+            return None;
+        }
+        let compile = || {
+            planted::fault(
+                "definition",
+                self.name.split('.').next().unwrap_or_default(),
+            );
+            Definition::compile(&source)
+        };
+        match work.run(compile).ok()? {
             Ok(definition) => {
                 let definition = self.cache.insert(definition);
                 *compiled = Compiled::Done(revision, Arc::downgrade(&definition));

@@ -15,6 +15,7 @@ use super::status::{ApiError, ApiResult};
 use super::{Api, User, decode_stored};
 use coracle_exposition::MetricType::{Counter, Gauge};
 use coracle_exposition::TextEncoder;
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_fields::{Fields, integer, text};
 use coracle_store::{Expect, Key, ListOptions, Op, Store, StoreError, Txn, Watch};
 use http::{HeaderMap, HeaderName};
@@ -326,10 +327,10 @@ pub fn set_dangling(store: &Store, schema: &mut Value) -> ApiResult<()> {
         "This FlowSchema references the PriorityLevelConfiguration object named {level:?} {end}"
     );
     if text(schema, "/status/conditions/0/message") != message {
-        schema["status"] = json!({"conditions": [{
+        schema.set("status", json!({"conditions": [{
             "type": "Dangling", "status": status, "lastTransitionTime": timestamp(Timestamp::now()),
             "reason": reason, "message": message,
-        }]});
+        }]}));
     }
     Ok(())
 }

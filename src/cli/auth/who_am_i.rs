@@ -6,8 +6,8 @@ use crate::cli::Outcome;
 use crate::cli::connect::Session;
 use crate::cli::print::object_format::ObjectFormat;
 use crate::cli::print::table::render;
-use crate::object::json_path::go_text;
 use crate::object::json_fields::at;
+use crate::object::json_path::go_text;
 use serde_json::Value;
 use std::process::ExitCode;
 

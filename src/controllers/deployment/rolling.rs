@@ -46,8 +46,11 @@ fn scale_down_old(sets: &mut ReplicaSets, shape: &RolloutLimits) -> bool {
     let new_unavailable = sets
         .new
         .as_ref()
-        .map_or(0, |new| new.size - new.available());
-    let spare = sets.size() - shape.min_available() - new_unavailable;
+        .map_or(0, |new| new.size.saturating_sub(new.available()));
+    let spare = sets
+        .size()
+        .saturating_sub(shape.min_available())
+        .saturating_sub(new_unavailable);
     if spare <= 0 {
         return false;
     }

@@ -344,7 +344,11 @@ fn a_name_collision_changes_the_hash() {
         ..Deployment::default()
     };
     // As the controller keeps it.
-    let template = PackedDeployment::from(template).unpack().spec.template;
+    let template = PackedDeployment::from(template)
+        .unpack()
+        .unwrap()
+        .spec
+        .template;
     let name = format!("web-{}", template::hash(&template, None));
     let other = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": {"namespace": "a", "name": name, "uid": "x"},
         "spec": {"replicas": 0, "selector": {"matchLabels": {"app": "other"}},

@@ -287,7 +287,8 @@ fn replication_controllers_work_like_replica_sets() {
         .iter()
         .next()
         .unwrap()
-        .to_replica_set();
+        .to_replica_set()
+        .unwrap();
     assert_eq!(of(&view).as_deref(), Some("web"));
 }
 

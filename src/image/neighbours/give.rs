@@ -149,8 +149,9 @@ impl Images {
             return refuse(stream, &Frame::Busy).await;
         };
         let (frames, mut queue) = mpsc::channel(FRAMES_QUEUE);
-        let reading =
-            tokio::task::spawn_blocking(move || read_frames(&layer, hops, request.from, &frames));
+        let reading = coracle_containment::spawn_blocking(move || {
+            read_frames(&layer, hops, request.from, &frames)
+        });
         let (mut pace, mut adjusted) = (Pace::new(self.round_trip(to)), Instant::now());
         let mut next = adjusted;
         while let Some(frame) = queue.recv().await {

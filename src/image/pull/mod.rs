@@ -439,7 +439,7 @@ impl Pull<'_> {
         )?;
         let (offers, id) = (Arc::clone(&images.offers), content.id.to_string());
         let offer = content.offer;
-        let _ = tokio::task::spawn_blocking(move || offers.store(&id, &offer)).await;
+        let _ = coracle_containment::spawn_blocking(move || offers.store(&id, &offer)).await;
         Ok(pulled)
     }
 

@@ -35,7 +35,7 @@ pub(super) async fn unpack(
         total_bytes,
     };
     let sending = sender.clone();
-    let unpacking = tokio::task::spawn_blocking(move || {
+    let unpacking = coracle_containment::spawn_blocking(move || {
         let mut failure = None;
         let reader = TransferReader {
             inner: tokio_util::io::SyncIoBridge::new(reader),

@@ -48,7 +48,7 @@ impl Worker {
         };
         let runtime = self.ctx.runtime.clone();
         let own = container.clone();
-        let task = self.hooks.spawn(async move {
+        let task = self.hooks.spawn(coracle_containment::inherit(async move {
             let result = run(&runtime, &target, &own, &handler).await;
             HookResult {
                 container: own.name,
@@ -56,7 +56,7 @@ impl Worker {
                 stage,
                 result,
             }
-        });
+        }));
         self.hook_handles.insert(name, task);
     }
 

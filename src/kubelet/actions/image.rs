@@ -42,7 +42,7 @@ impl Worker {
                     self.event(about, Kind::Warning, "InspectFailed", lost);
                 }
                 let pull = self.pull(name.to_string(), &container);
-                self.pulls.spawn(pull);
+                self.pulls.spawn(coracle_containment::inherit(pull));
                 let message = format!("Pulling image \"{reference}\"");
                 let record = self.state.record(name);
                 let state = record.map(|r| r.image_state.start_pull());

@@ -186,7 +186,8 @@ impl Worker {
         }
         let dirs = self.ctx.dirs.clone();
         let uid = self.uid.clone();
-        let cleaned = tokio::task::spawn_blocking(move || volumes::remove_pod(&dirs, &uid)).await;
+        let cleaned =
+            coracle_containment::spawn_blocking(move || volumes::remove_pod(&dirs, &uid)).await;
         match cleaned {
             Ok(Ok(())) => self.state.cleaned_up = true,
             Ok(Err(error)) => {
@@ -201,7 +202,7 @@ impl Worker {
     }
 
     pub(super) async fn remove_dirs(&mut self, list: Vec<PathBuf>) {
-        let result = tokio::task::spawn_blocking(move || {
+        let result = coracle_containment::spawn_blocking(move || {
             list.iter().try_for_each(|d| volumes::remove_dir(d))
         })
         .await;

@@ -77,7 +77,7 @@ impl Worker {
         let on_disk = self.ctx.dirs.volumes(&self.uid);
         let in_memory = self.ctx.dirs.volumes_in_memory(&self.uid);
         let ownership = Ownership::of(pod);
-        let writing = tokio::task::spawn_blocking(move || {
+        let writing = coracle_containment::spawn_blocking(move || {
             let mut paths = BTreeMap::new();
             for (name, plan) in files {
                 let failed = |error| Failure::new(&name, error);

@@ -128,7 +128,7 @@ impl Worker {
         let in_memory = self.ctx.dirs.volumes_in_memory(&self.uid);
         let ownership = Ownership::of(&pod);
         let store = self.ctx.puller.images().clone();
-        let creating = tokio::task::spawn_blocking(move || {
+        let creating = coracle_containment::spawn_blocking(move || {
             for (name, plan) in &plans {
                 if let Some(path) = drivers_volumes.get(name) {
                     paths.insert(name.clone(), path.clone());
@@ -279,7 +279,8 @@ impl Worker {
         }
         let dirs = self.ctx.dirs.clone();
         let uid = self.uid.clone();
-        let freed = tokio::task::spawn_blocking(move || volumes::remove_volumes(&dirs, &uid)).await;
+        let freed =
+            coracle_containment::spawn_blocking(move || volumes::remove_volumes(&dirs, &uid)).await;
         match freed {
             Ok(Ok(())) => {
                 self.volume_updates.clear();

@@ -140,7 +140,8 @@ impl Csi {
         }
         if !record.is_ready && applies_group(volume, settings, capabilities) {
             let path = target.clone();
-            let changed = tokio::task::spawn_blocking(move || ownership.apply(&path, false));
+            let changed =
+                coracle_containment::spawn_blocking(move || ownership.apply(&path, false));
             let changed = changed.await.map_err(|error| error.to_string())?;
             changed.map_err(|error| error.to_string())?;
         }

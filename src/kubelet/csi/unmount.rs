@@ -102,7 +102,7 @@ impl Csi {
 
 /// Removes what a driver has left, mounts included.
 async fn remove(path: PathBuf) -> Result<(), String> {
-    let removed = tokio::task::spawn_blocking(move || remove_left(&path)).await;
+    let removed = coracle_containment::spawn_blocking(move || remove_left(&path)).await;
     let removed = removed.map_err(|error| error.to_string())?;
     removed.map_err(|error| error.to_string())
 }

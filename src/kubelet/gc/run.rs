@@ -116,7 +116,7 @@ impl Collector {
             let (id, size) = (one.image.id, one.image.size_bytes);
             let (images, pods_use, id_removed) = (self.images.clone(), self.in_use(), id.clone());
             // A pod may have started to use the image meanwhile, so the store checks again under its own lock.
-            let removing = tokio::task::spawn_blocking(move || {
+            let removing = coracle_containment::spawn_blocking(move || {
                 images.remove_unpinned(&id_removed, &|id| pods_use.contains(id))
             });
             match removing.await {
@@ -150,7 +150,8 @@ impl Collector {
                 continue;
             }
             let (dirs, orphan) = (self.dirs.clone(), uid.clone());
-            let removing = tokio::task::spawn_blocking(move || volumes::remove_pod(&dirs, &orphan));
+            let removing =
+                coracle_containment::spawn_blocking(move || volumes::remove_pod(&dirs, &orphan));
             match removing.await {
                 Ok(Ok(())) => tracing::info!(uid, "removed the directory of a deleted pod"),
                 Ok(Err(error)) => {

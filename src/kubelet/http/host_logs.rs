@@ -32,7 +32,7 @@ pub async fn serve(request: Request<Body>) -> Result<Response<Body>, HttpError> 
         .decode_utf8_lossy()
         .into_owned();
     let requested = path.clone();
-    let looking = tokio::task::spawn_blocking(move || find(Path::new(ROOT), &requested));
+    let looking = coracle_containment::spawn_blocking(move || find(Path::new(ROOT), &requested));
     let found = looking.await.map_err(io::Error::other);
     match found.and_then(|found| found) {
         // Relative links in the page need the trailing slash.

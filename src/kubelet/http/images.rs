@@ -101,7 +101,7 @@ async fn import_blocking<R>(
 where
     R: tokio::io::AsyncRead + Unpin + Send + 'static,
 {
-    let task = tokio::task::spawn_blocking(move || {
+    let task = coracle_containment::spawn_blocking(move || {
         images.import(&mut reader, &move |progress| {
             send_progress(&lines, &progress);
         })
@@ -128,8 +128,9 @@ pub async fn remove(
         }
         Ok(Some(_)) => {}
     }
-    let removed =
-        tokio::task::spawn_blocking(move || images.remove(&reference, &|id| used.contains(id)));
+    let removed = coracle_containment::spawn_blocking(move || {
+        images.remove(&reference, &|id| used.contains(id))
+    });
     match removed.await {
         Ok(Ok(())) => {
             server.ctx.node_changed.notify_one();

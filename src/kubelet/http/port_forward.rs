@@ -48,14 +48,17 @@ pub async fn port_forward(
         tracing::debug!(offered = ?spdy_protocols(request.headers()), "port-forward over SPDY");
         let (upgrading, response) = spdy_upgrade(request, PROTOCOL)?;
         // The task ends with the connection.
-        tokio::spawn(async move {
-            match upgrading.await {
-                Ok(upgraded) => {
-                    until_pod_finished(view, serve(TokioIo::new(upgraded), target)).await;
+        tokio::spawn(coracle_containment::task(
+            "port-forward stream",
+            async move {
+                match upgrading.await {
+                    Ok(upgraded) => {
+                        until_pod_finished(view, serve(TokioIo::new(upgraded), target)).await;
+                    }
+                    Err(error) => tracing::debug!(%error, "the connection was not upgraded"),
                 }
-                Err(error) => tracing::debug!(%error, "the connection was not upgraded"),
-            }
-        });
+            },
+        ));
         return Ok(response);
     }
     let ports = channels::ports(&query(request.uri()))?;

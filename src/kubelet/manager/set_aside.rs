@@ -5,7 +5,7 @@ use super::{DesiredState, PodView};
 use crate::events::{Kind, RecordEvents};
 use crate::{Context, unreported, volumes};
 use coracle_client::{DeleteParams, version_of};
-use coracle_containment::{PAUSE, Work, inherit_blocking};
+use coracle_containment::{PAUSE, Work, spawn_blocking};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::sync::Arc;
@@ -123,13 +123,11 @@ async fn remove(ctx: &Context, state: &DesiredState) -> Result<(), String> {
         precondition_resource_version: None,
     };
     let dirs = ctx.dirs.clone();
-    let remove_files = inherit_blocking(move || {
+    let removing = spawn_blocking(move || {
         unreported::delete(&unreported::directory(&dirs.pods), &uid);
         volumes::remove_pod(&dirs, &uid).map_err(|error| error.to_string())
     });
-    tokio::task::spawn_blocking(remove_files)
-        .await
-        .map_err(|error| error.to_string())??;
+    removing.await.map_err(|error| error.to_string())??;
     if state.deleted {
         return Ok(());
     }

@@ -96,7 +96,11 @@ impl ProbeTask {
             let began = Instant::now();
             let mut outcome = Outcome::unknown("it was never tried");
             for _ in 0..TRIES_MAX {
-                outcome = attempt(&ctx, &uid, &container, &what).await;
+                let trying = std::pin::pin!(attempt(&ctx, &uid, &container, &what));
+                let tried = coracle_containment::Work::task("prober")
+                    .contain(trying)
+                    .await;
+                outcome = tried.unwrap_or_else(|_| Outcome::unknown("a bug ended the probe"));
                 if !matches!(outcome, Outcome::Error { .. }) {
                     break;
                 }

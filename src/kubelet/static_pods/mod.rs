@@ -44,6 +44,8 @@ pub struct StaticPodReader {
     config: StaticPods,
     node: String,
     files: BTreeMap<String, FileState>,
+    /// The directory or a file could not be read at some time.
+    pub has_failed: bool,
 }
 
 /// The last content read from a file.
@@ -59,6 +61,7 @@ impl StaticPodReader {
             config,
             node: node.to_string(),
             files: BTreeMap::new(),
+            has_failed: false,
         }
     }
 
@@ -70,6 +73,7 @@ impl StaticPodReader {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeSet::new(),
             Err(error) => {
                 tracing::warn!(dir = %dir.display(), %error, "cannot read static pods; running ones are kept");
+                self.has_failed = true;
                 return self.pods();
             }
         };
@@ -82,6 +86,7 @@ impl StaticPodReader {
                 Ok(text) => self.take(name, &path, text),
                 Err(error) => {
                     tracing::warn!(file = %path.display(), %error, "cannot read static pod; other files are not affected");
+                    self.has_failed = true;
                 }
             }
         }
@@ -133,7 +138,7 @@ impl StaticPodReader {
             let dir = self.config.dir.clone();
             let attached = watch.attach(&dir);
             // Read after starting the watch, so that no change is missed.
-            let read = tokio::task::spawn_blocking(move || {
+            let read = coracle_containment::spawn_blocking(move || {
                 let pods = self.read();
                 (self, pods)
             });

@@ -85,7 +85,7 @@ async fn measure(csi: &Csi, newest: &Arc<Newest>, volumes: BTreeMap<Claim, Claim
         }
     }
     let to = newest.clone();
-    let reading = tokio::task::spawn_blocking(move || {
+    let reading = coracle_containment::spawn_blocking(move || {
         for (claim, path) in here {
             let disk = path.exists().then(|| filesystem(&path)).flatten();
             to.set(claim, disk);

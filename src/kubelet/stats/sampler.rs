@@ -110,7 +110,7 @@ impl Stats {
             self.runtime.clone(),
             self.readers.clone(),
         );
-        let taking = tokio::task::spawn_blocking(move || {
+        let taking = coracle_containment::spawn_blocking(move || {
             let mut readers = readers.lock().unwrap_or_else(PoisonError::into_inner);
             take_sample(&views, &runtime, &mut readers)
         });
@@ -145,7 +145,7 @@ impl Stats {
         }
         let (pod, dirs) = (view.pod.clone(), self.dirs.clone());
         let began = Instant::now();
-        let walking = tokio::task::spawn_blocking(move || pod_disk(&pod, &dirs));
+        let walking = coracle_containment::spawn_blocking(move || pod_disk(&pod, &dirs));
         let found = Arc::new(walking.await.unwrap_or_default());
         let here = self.pods.uids();
         disks.retain(|uid, _| here.contains(uid));

@@ -18,7 +18,7 @@ impl Worker {
     /// The pod with its last status, from disk if that one was never reported.
     pub(super) async fn with_last_status(&mut self) -> Arc<Pod> {
         let (all, uid) = (self.all_unreported(), self.uid.clone());
-        let saved = tokio::task::spawn_blocking(move || unreported::load(&all, &uid)).await;
+        let saved = coracle_containment::spawn_blocking(move || unreported::load(&all, &uid)).await;
         self.unreported = saved.ok().flatten();
         let reported = self.pod.status.as_ref();
         let newer = self.unreported.as_ref();
@@ -40,7 +40,7 @@ impl Worker {
         }
         let (all, uid, copy) = (self.all_unreported(), self.uid.clone(), status.clone());
         let keeping = move || unreported::save(&all, &uid, &copy);
-        match tokio::task::spawn_blocking(keeping).await {
+        match coracle_containment::spawn_blocking(keeping).await {
             Ok(Ok(())) => self.unreported = Some(status),
             Ok(Err(error)) => {
                 tracing::warn!(pod = %self.name(), %error, "unreported pod status not saved to disk");
@@ -55,7 +55,8 @@ impl Worker {
     pub(crate) async fn delete_unreported(&mut self) {
         if self.unreported.take().is_some() {
             let (all, uid) = (self.all_unreported(), self.uid.clone());
-            let _ = tokio::task::spawn_blocking(move || unreported::delete(&all, &uid)).await;
+            let _ =
+                coracle_containment::spawn_blocking(move || unreported::delete(&all, &uid)).await;
         }
     }
 

@@ -31,18 +31,21 @@ pub async fn serve(shared: &Arc<MeshState>, link: &Arc<PeerConnection>) -> Strin
             Ok((send, receive)) => {
                 let (shared, link) = (shared.clone(), link.clone());
                 let counted = StreamGuard::new(&link);
-                shared.tasks.clone().spawn(async move {
-                    let stream = Incoming {
-                        send,
-                        receive,
-                        counted,
-                    };
-                    tokio::select! {
-                        () = handle_stream(&shared, &link, stream) => {}
-                        _ = link.connection.closed() => {}
-                        () = shared.stop.cancelled() => {}
-                    }
-                });
+                shared
+                    .tasks
+                    .clone()
+                    .spawn(coracle_containment::task("mesh stream", async move {
+                        let stream = Incoming {
+                            send,
+                            receive,
+                            counted,
+                        };
+                        tokio::select! {
+                            () = handle_stream(&shared, &link, stream) => {}
+                            _ = link.connection.closed() => {}
+                            () = shared.stop.cancelled() => {}
+                        }
+                    }));
             }
             Err(error) => return error.to_string(),
         }

@@ -40,7 +40,11 @@ impl Catalog {
         stop: CancellationToken,
     ) -> (Catalog, impl Future<Output = ()> + Send) {
         let (sender, views) = watch::channel(Arc::default());
-        (Catalog { views }, sync::sync(client, sender, stop))
+        let syncing = async move {
+            let start = || sync::sync(client.clone(), sender.clone(), stop.clone());
+            coracle_containment::Work::restarting_part("Service catalog", &stop, start).await;
+        };
+        (Catalog { views }, syncing)
     }
 
     /// A catalog that never changes, for tests.

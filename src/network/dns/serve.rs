@@ -44,6 +44,7 @@ async fn datagrams(
 ) {
     // One byte more than the limit, to detect truncated packets.
     let mut packet = [0; REQUEST_BYTES_MAX + 1];
+    let work = coracle_containment::Work::task("DNS server");
     loop {
         let (length, asker) = match socket.recv_from(&mut packet).await {
             Ok(received) => received,
@@ -56,7 +57,8 @@ async fn datagrams(
         let Some(packet) = packet.get(..length) else {
             continue;
         };
-        match names.begin(packet, Transport::Udp) {
+        let begun = work.run(|| names.begin(packet, Transport::Udp));
+        match begun.unwrap_or(Step::Ignore) {
             Step::Ignore => {}
             // If the send buffer is full, the answer is lost and the client asks again.
             Step::Answer(answer) => drop(socket.try_send_to(&answer, asker)),
@@ -66,12 +68,12 @@ async fn datagrams(
                     continue;
                 };
                 let (names, socket, stop) = (names.clone(), socket.clone(), stop.clone());
-                tasks.spawn(async move {
+                tasks.spawn(coracle_containment::task("DNS server", async move {
                     if let Some(answer) = stop.run_until_cancelled(names.resolve(*pending)).await {
                         drop(socket.send_to(&answer, asker).await);
                     }
                     drop(share);
-                });
+                }));
             }
         }
     }

@@ -33,7 +33,7 @@ pub fn complete(
             Propagation::HostToContainer => "rslave",
             Propagation::Bidirectional => "rshared",
         };
-        if let Some(options) = entry["options"].as_array_mut() {
+        if let Some(options) = entry.field_mut("options").as_array_mut() {
             options.push(option.into());
         }
     }

@@ -85,8 +85,10 @@ async fn identities(server: &Server) -> Vec<Identity> {
     ];
     let identity = |(name, user): (&'static str, Option<User>)| {
         let members = name.starts_with("removed").then_some(REMOVED);
-        let members = members.into_iter().collect();
-        (name, ClientCertificate { user, members })
+        let mut certificate = ClientCertificate::default();
+        certificate.user = user;
+        certificate.members.extend(members);
+        (name, certificate)
     };
     all.map(identity).into()
 }

@@ -145,7 +145,7 @@ impl Hooks {
             _ if path.starts_with("/mark/") => {
                 let annotations = &asked["object"]["metadata"]["annotations"];
                 let marks = annotations["marks"].as_str().unwrap_or_default();
-                let marks = format!("{marks}{}", &path["/mark/".len()..]);
+                let marks = format!("{marks}{}", path.trim_start_matches("/mark/"));
                 let (field, value) = if annotations.is_object() {
                     ("/metadata/annotations/marks", json!(marks))
                 } else {

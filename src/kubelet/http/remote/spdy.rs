@@ -75,12 +75,12 @@ pub(super) fn serve(
 ) -> Result<Response<Body>, HttpError> {
     let (upgrading, response) = upgrade(request, V4)?;
     // The task ends with the connection.
-    tokio::spawn(async move {
+    tokio::spawn(coracle_containment::task("exec stream", async move {
         match upgrading.await {
             Ok(upgraded) => serve_upgraded(upgraded, requested, starting).await,
             Err(error) => tracing::debug!(%error, "the connection was not upgraded"),
         }
-    });
+    }));
     Ok(response)
 }
 
