@@ -1,6 +1,7 @@
 //! The pod manager: runs one worker per pod bound to this node, passes changes to it, and removes leftovers of deleted
 //! pods.
 
+mod orphans;
 mod set_aside;
 mod static_pods;
 
@@ -14,8 +15,6 @@ use super::pod::state::{PodFailure, PodState, containers};
 use super::spec::pod_resources::{Amounts, pod_requests};
 use super::static_pods::mirror::{Mirror, is_mirror};
 use super::static_pods::{StaticPodReader, StaticPods};
-use super::unreported;
-use super::volumes;
 use super::worker::Worker;
 use crate::events::RecordEvents;
 use coracle_client::informer::{Event, Scope, informer_with_unreadable};
@@ -535,57 +534,6 @@ impl Manager {
             // The old handle stays until then, so that nothing of the pod looks unused.
             Some(desired) if then == Then::StartAgain => Box::pin(self.start(desired)).await,
             _ => drop(self.pods.lock().remove(&uid)),
-        }
-    }
-
-    /// Removes leftovers of pods that were deleted from the API while this process was not running.
-    async fn clear_orphans(&mut self, mut alive: HashSet<String>) {
-        let static_suffix = format!("-{}", self.ctx.node_name);
-        for sandbox in self.ctx.runtime.sandboxes().await {
-            let uid = &sandbox.spec.pod_uid;
-            if self.misses_static_pods && sandbox.spec.name.ends_with(&static_suffix) {
-                alive.insert(uid.clone());
-            }
-            if alive.contains(uid) {
-                continue;
-            }
-            tracing::info!(pod = %format!("{}/{}", sandbox.spec.namespace, sandbox.spec.name), uid, "removing an orphaned pod: it is not in the API");
-            if let Err(error) = self.ctx.runtime.remove_sandbox(uid).await {
-                tracing::warn!(uid, %error, "orphaned sandbox not removed; the next start tries again");
-            }
-            if let Err(error) = self.ctx.network.detach(uid).await {
-                tracing::warn!(uid, %error, "orphaned address not freed; the next start tries again");
-            }
-        }
-        let uids: Vec<String> = alive.iter().cloned().collect();
-        self.ctx.policies.retain(&uids).await;
-        if let Err(error) = self.ctx.network.retain(&uids).await {
-            tracing::warn!(%error, "orphaned addresses not freed; the next start tries again");
-        }
-        let removing = self.ctx.csi.clone();
-        let removing = removing.clear_orphans(alive.clone(), self.stop.clone());
-        self.workers.spawn(async {
-            removing.await;
-            Then::Forget
-        });
-        let dirs = self.ctx.dirs.clone();
-        let cleared = coracle_containment::spawn_blocking(move || {
-            unreported::retain(&unreported::directory(&dirs.pods), |uid| {
-                alive.contains(uid)
-            });
-            for root in dirs.roots() {
-                for entry in std::fs::read_dir(root).into_iter().flatten().flatten() {
-                    let name = entry.file_name();
-                    if let Some(uid) = name.to_str().filter(|uid| !alive.contains(*uid))
-                        && let Err(error) = volumes::remove_pod(&dirs, uid)
-                    {
-                        tracing::warn!(uid, %error, "orphaned pod directory not removed; the next start tries again");
-                    }
-                }
-            }
-        });
-        if let Err(error) = cleared.await {
-            tracing::warn!(%error, "orphaned pod directories not removed; the next start tries again");
         }
     }
 }

@@ -6,10 +6,16 @@ use crate::memory_cap::MemoryCap;
 use crate::pod::{Pod, container_process};
 use std::time::Instant;
 
-pub const TESTS: &[(&str, fn())] = &[(
-    "three_servers_outlive_planted_faults",
-    three_servers_outlive_planted_faults,
-)];
+pub const TESTS: &[(&str, fn())] = &[
+    (
+        "three_servers_outlive_planted_faults",
+        three_servers_outlive_planted_faults,
+    ),
+    (
+        "a_server_that_restarts_behind_keeps_a_new_pod",
+        a_server_that_restarts_behind_keeps_a_new_pod,
+    ),
+];
 
 struct Site {
     lab: Lab,
@@ -241,4 +247,37 @@ fn plant(site: &mut Site, place: &str, name: &str) -> (String, String) {
             (format!("pod/{name}"), format!("has set pod/{name} aside"))
         }
     }
+}
+
+/// Until it hears the leader, a restarted server knows only what it had flushed.
+fn a_server_that_restarts_behind_keeps_a_new_pod() {
+    let mut lab = Lab::new();
+    lab.start_first_server();
+    lab.join_nodes(2, 0);
+    let (last, token) = (lab.add_node(), lab.token(&[]));
+    // Flushes every ten seconds.
+    lab.nodes[last].profile = "pi-zero-2-w";
+    lab.join(last, 0, &token, "server");
+    lab.await_ready(last);
+    lab.await_voters(0, 3);
+    // A clean stop flushes the Node, without which the kubelet could do nothing.
+    lab.nodes[last].stop();
+    lab.nodes[last].up();
+    let pod = format!("pod/{}", Pod::on(&lab, last).name);
+    let uid = lab.nodes[0].value("default", &pod, "{.metadata.uid}");
+    let process = container_process(&uid);
+    lab.nodes[last].kill_hard();
+    lab.partition(&[last], &[0, 1]);
+    lab.nodes[last].up_unready();
+    let is_decided = |log: String| {
+        log.contains("kept until a quorum") || log.contains("removing an orphaned pod")
+    };
+    assert!(
+        eventually(|| is_decided(lab.nodes[last].log())),
+        "{}",
+        lab.nodes[last].log()
+    );
+    lab.heal();
+    assert!(eventually(|| lab.nodes[0].kubectl(&["logs", &pod]).ok));
+    assert_eq!(container_process(&uid), process);
 }

@@ -1,5 +1,7 @@
 //! Limits the memory of a node's process, as on a small board.
 
+#![allow(clippy::unwrap_used)]
+
 use std::path::{Path, PathBuf};
 
 /// A cgroup of 256 MiB, until it is dropped.

@@ -1,11 +1,11 @@
 //! Runs a pod's worker as a work of its own, and holds a pod that is set aside: its containers stay as they are, and it
 //! can be deleted.
 
-use super::{DesiredState, PodView};
+use super::{DesiredState, PodView, orphans};
+use crate::Context;
 use crate::events::{Kind, RecordEvents};
-use crate::{Context, unreported, volumes};
 use coracle_client::{DeleteParams, version_of};
-use coracle_containment::{PAUSE, Work, spawn_blocking};
+use coracle_containment::{PAUSE, Work};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::sync::Arc;
@@ -104,33 +104,15 @@ pub async fn hold(ctx: Arc<Context>, mut desired: watch::Receiver<DesiredState>)
 async fn remove(ctx: &Context, state: &DesiredState) -> Result<(), String> {
     let meta = &state.pod.metadata;
     let uid = meta.uid.clone().ok_or("it has no uid")?;
-    ctx.runtime
-        .remove_sandbox(&uid)
-        .await
-        .map_err(|error| error.to_string())?;
-    ctx.network
-        .detach(&uid)
-        .await
-        .map_err(|error| error.to_string())?;
-    ctx.policies.remove(&uid).await;
-    ctx.csi
-        .unmount_pod(&uid)
-        .await
-        .map_err(|(volume, error)| format!("volume {volume}: {error}"))?;
-    let params = DeleteParams {
-        grace_period_seconds: Some(0),
-        precondition_uid: Some(uid.clone()),
-        precondition_resource_version: None,
-    };
-    let dirs = ctx.dirs.clone();
-    let removing = spawn_blocking(move || {
-        unreported::delete(&unreported::directory(&dirs.pods), &uid);
-        volumes::remove_pod(&dirs, &uid).map_err(|error| error.to_string())
-    });
-    removing.await.map_err(|error| error.to_string())??;
+    orphans::remove(ctx, &uid).await?;
     if state.deleted {
         return Ok(());
     }
+    let params = DeleteParams {
+        grace_period_seconds: Some(0),
+        precondition_uid: Some(uid),
+        precondition_resource_version: None,
+    };
     let name = meta.name.as_deref().unwrap_or_default();
     match ctx
         .client
