@@ -41,6 +41,8 @@ program=$TMPDIR/fuzz
 cp "$build/$(rustc --print host-tuple)/debug/examples/fuzz" "$program"
 [ ${#targets[@]} -gt 0 ] || mapfile -t targets < <("$program")
 limits=(-timeout=30 -rss_limit_mb=768)
+# The check of a change must not depend on luck.
+[ -z "$quick" ] || limits+=(-seed=1)
 
 # Prints one line of figures, and what went wrong. Only a target that passes leaves a mark.
 run() {

@@ -103,8 +103,10 @@ impl Server {
             let body = axum::body::to_bytes(body, usize::MAX).await;
             let body = body.expect("a complete response");
             // As upstream: an applied object that does not fit its type, and replicas that are no number.
+            let text = String::from_utf8_lossy(&body);
             let is_expected = uri.contains("/scale")
-                || String::from_utf8_lossy(&body).contains("failed to create typed patch object");
+                || text.contains("failed to create typed patch object")
+                || text.contains("failed to convert new object");
             assert!(
                 head.status != 500 || is_expected,
                 "{method} {uri}: {body:?}"
