@@ -4,6 +4,7 @@
 use super::Api;
 use super::status::{ApiError, ApiResult};
 use axum::body::Body;
+use coracle_containment::storage;
 use coracle_raft::ReadError;
 use http::{HeaderValue, Response, StatusCode, Uri, header};
 use std::fmt::Write;
@@ -11,13 +12,20 @@ use std::fmt::Write;
 /// The checks behind each path, by upstream's names. `etcd` stands for the cluster's store. It fails if no quorum
 /// confirms the newest state, because then reads and writes fail too.
 const CHECKS: &[&str] = &["ping", "etcd"];
+/// A server whose disk takes no writes is alive, but clients should use another one.
+const READY_CHECKS: &[&str] = &["ping", "etcd", "storage"];
 
 impl Api {
     /// Runs all checks, or the one in the path (`/readyz/etcd`).
     pub(super) async fn health(&self, uri: &Uri) -> ApiResult<Response<Body>> {
         let path = uri.path().trim_matches('/');
+        let checks = if path.starts_with("readyz") {
+            READY_CHECKS
+        } else {
+            CHECKS
+        };
         if let Some((_, check)) = path.split_once('/') {
-            if !CHECKS.contains(&check) {
+            if !checks.contains(&check) {
                 return Err(ApiError::no_resource());
             }
             return Ok(match self.check(check).await {
@@ -35,7 +43,7 @@ impl Api {
         }
         // Writing into a String cannot fail.
         let (mut output, mut is_well) = (String::new(), true);
-        for check in CHECKS {
+        for check in checks {
             if excluded.iter().any(|name| name == check) {
                 let _ = writeln!(output, "[+]{check} excluded: ok");
             } else if let Err(error) = self.check(check).await {
@@ -47,7 +55,7 @@ impl Api {
                 let _ = writeln!(output, "[+]{check} ok");
             }
         }
-        excluded.retain(|name| !CHECKS.contains(&name.as_str()));
+        excluded.retain(|name| !checks.contains(&name.as_str()));
         if !excluded.is_empty() {
             excluded.sort_unstable();
             excluded.dedup();
@@ -65,14 +73,18 @@ impl Api {
         })
     }
 
-    async fn check(&self, name: &str) -> Result<(), ReadError> {
-        if name != "etcd" {
-            return Ok(());
-        }
-        match self.inner.writer.read_index().await {
-            // Another server answers requests for this one.
-            Err(ReadError::Behind) => Ok(()),
-            reached => reached,
+    async fn check(&self, name: &str) -> Result<(), String> {
+        match name {
+            "etcd" => match self.inner.writer.read_index().await {
+                // Another server answers requests for this one.
+                Ok(()) | Err(ReadError::Behind) => Ok(()),
+                Err(error) => Err(error.to_string()),
+            },
+            // Anybody may read this, so it has no path.
+            "storage" => {
+                storage::fault().map_or(Ok(()), |fault| Err(format!("{:?}", fault.reason)))
+            }
+            _ => Ok(()),
         }
     }
 }

@@ -243,10 +243,7 @@ fn make(directory: &Path) -> Result<(), BackupError> {
 }
 
 fn remove(directory: &Path) -> Result<(), BackupError> {
-    match coracle_host::remove_dir_all(directory) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(BackupError::file(directory)(e)),
-        _ => Ok(()),
-    }
+    coracle_host::remove_if_present(directory).map_err(BackupError::file(directory))
 }
 
 fn rename(from: &Path, to: &Path) -> Result<(), BackupError> {

@@ -206,6 +206,9 @@ struct DoctorArgs {
     /// Fix what can be fixed safely.
     #[arg(long)]
     fix: bool,
+    /// Instead of the host, check all data of this node against its checksums. The node may be running or stopped.
+    #[arg(long, conflicts_with = "fix")]
+    verify: bool,
 }
 
 /// Parses the command line, runs the verb and prints its error.
@@ -347,6 +350,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
         Verb::Encryption(args) => client_verb(encryption::run(args, client)),
         Verb::Upgrade(args) => client_verb(upgrade::run_verb(args, client.data_dir)),
         Verb::Reset(args) => client_verb(reset::run(args, client.data_dir)),
+        Verb::Doctor(args) if args.verify => doctor::verify::run(&client.data_dir),
         Verb::Doctor(args) => Ok(doctor::run(args.fix, &client.data_dir)),
         Verb::Profile(args) => profile::run(args),
         Verb::Explain(args) => client_verb(explain::run(args, client)),

@@ -15,6 +15,7 @@ pub mod planted;
 mod record_file;
 mod runaway;
 mod signals;
+pub mod storage;
 mod work;
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// After a panic in these sources the replicated state may be half changed.
-const FATAL_SOURCES: [&str; 4] = ["src/store/", "src/raft/", "/sled-", "/openraft-"];
+const FATAL_SOURCES: [&str; 4] = ["src/store/", "src/raft/", SLED, "/openraft-"];
+const SLED: &str = "/sled-";
 
 static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
 
@@ -33,6 +34,12 @@ pub fn install_panic_hook() {
     std::panic::set_hook(Box::new(move |panic| {
         print(panic);
         if !IS_CAUGHT.get() || is_fatal(panic) {
+            if panic
+                .location()
+                .is_some_and(|place| place.file().contains(SLED))
+            {
+                crate::storage::mark_panic();
+            }
             signals::mark(Cause::Panic, notes::held_slot());
             std::process::abort();
         }

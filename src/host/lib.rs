@@ -3,11 +3,14 @@
 pub mod back_off;
 mod directory_watch;
 mod memory;
+pub mod mirror;
 pub mod mounts;
+mod page_cache;
 mod remove;
 mod replace;
 
 pub use directory_watch::{DirectoryWatch, WatchState};
 pub use memory::{mapped_file_bytes, memory_available, memory_limit};
-pub use remove::remove_dir_all;
+pub use page_cache::drop_cached_pages;
+pub use remove::{remove_dir_all, remove_if_present};
 pub use replace::{replace, replace_durably, replace_private};

@@ -11,6 +11,14 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+/// [`remove_dir_all`] for a file or tree that may not exist.
+pub fn remove_if_present(path: impl AsRef<Path>) -> io::Result<()> {
+    match remove_dir_all(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        done => done,
+    }
+}
+
 /// Like [`std::fs::remove_dir_all`], which empties whatever is mounted in the tree, and recurses as deep as a container
 /// has nested its directories.
 ///

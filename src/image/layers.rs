@@ -11,9 +11,11 @@ use super::ImageError;
 use super::decompress::decompress;
 use super::digest::{Digest, HashingReader};
 use super::durable::{TempDir, free_bytes, replace, sync_parent, sync_tree};
+use super::layer_checksum::{Checksums, Reading};
 use super::neighbours::ArrivingLayer;
 use super::tar_record::{self, Growth, Phase, RecordedLayer, RecordingReader, TarRecorder};
 use super::unpack::{LAYER_BYTES_MAX, UnpackError, UnpackedLayer, unpack};
+use super::verify::Verified;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -33,7 +35,11 @@ const GROWTH_MAX: u64 = 1100;
 const GROWTH_FREE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The file beside a layer's tree that lists implicit directories.
-const IMPLICIT_DIRECTORIES_FILE: &str = "undescribed";
+pub(super) const IMPLICIT_DIRECTORIES_FILE: &str = "undescribed";
+/// A layer without this file counts as incomplete.
+pub(super) const SIZE_FILE: &str = "bytes";
+/// Has a directory for the current boot, with the damaged layers that were replaced: containers may still run on them.
+const REPLACED: &str = "replaced";
 
 /// The expected properties of a layer's stream.
 #[derive(Debug, Clone)]
@@ -56,16 +62,28 @@ struct LayerSize {
 #[derive(Debug)]
 pub(super) struct Layers {
     dir: PathBuf,
+    pub verified: Verified,
 }
 
 impl Layers {
+    /// Changes nothing on disk.
+    pub fn at(dir: &Path) -> Layers {
+        Layers {
+            dir: dir.into(),
+            verified: Verified::default(),
+        }
+    }
+
     pub fn open(dir: &Path) -> Result<Layers, ImageError> {
-        let layers = Layers { dir: dir.into() };
+        let layers = Layers::at(dir);
         for sub in ["layers", "l", "tmp"] {
             let path = dir.join(sub);
             fs::create_dir_all(&path).map_err(|error| ImageError::io("create", &path, error))?;
         }
         remove_contents(&layers.tmp())?;
+        if dir.join(REPLACED).exists() && !layers.replaced().exists() {
+            remove_contents(&dir.join(REPLACED))?;
+        }
         Ok(layers)
     }
 
@@ -73,7 +91,12 @@ impl Layers {
         self.dir.join("tmp")
     }
 
-    fn layer_dir(&self, diff_id: &Digest) -> PathBuf {
+    fn replaced(&self) -> PathBuf {
+        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        self.dir.join(REPLACED).join(boot.trim())
+    }
+
+    pub fn layer_dir(&self, diff_id: &Digest) -> PathBuf {
         self.dir.join("layers").join(diff_id.hex())
     }
 
@@ -110,14 +133,17 @@ impl Layers {
         }
     }
 
-    /// Moves the rest of a damaged layer away. Its files are deleted when the result is dropped.
-    pub fn discard(&self, diff_id: &Digest) -> Result<Option<TempDir>, ImageError> {
+    /// Moves the rest of a damaged layer away. It stays until the next boot; a second one of the same layer is deleted
+    /// when the result is dropped.
+    fn discard(&self, diff_id: &Digest) -> Result<Option<TempDir>, ImageError> {
         let directory = self.layer_dir(diff_id);
         if fs::symlink_metadata(&directory).is_err() {
             return Ok(None);
         }
         let scratch = TempDir::new(&self.tmp())?;
-        fs::rename(&directory, scratch.path().join("old"))
+        fs::create_dir_all(self.replaced())
+            .and_then(|()| fs::rename(&directory, self.replaced().join(diff_id.hex())))
+            .or_else(|_| fs::rename(&directory, scratch.path().join("old")))
             .map_err(|error| ImageError::io("remove", &directory, error))?;
         sync_parent(&directory)?;
         Ok(Some(scratch))
@@ -134,7 +160,7 @@ impl Layers {
     }
 
     fn read_size(&self, diff_id: &Digest) -> Result<LayerSize, ImageError> {
-        let path = self.layer_dir(diff_id).join("bytes");
+        let path = self.layer_dir(diff_id).join(SIZE_FILE);
         let text =
             fs::read_to_string(&path).map_err(|error| ImageError::io("read", &path, error))?;
         let mut numbers = text.split_whitespace().map(str::parse);
@@ -215,10 +241,19 @@ impl Layers {
 
     /// Moves a finished layer (`fs` in `scratch`) to its final path.
     pub fn commit(&self, diff_id: &Digest, scratch: TempDir, bytes: u64) -> Result<(), ImageError> {
-        let path = scratch.path().join("bytes");
+        let path = scratch.path().join(SIZE_FILE);
         let top = list_directory(&scratch.path().join("fs"))?.len();
         fs::write(&path, format!("{bytes} {top}"))
             .map_err(|error| ImageError::io("write", &path, error))?;
+        match Checksums::compute(scratch.path(), Reading::QUICK) {
+            Ok(checksums) => checksums
+                .write(scratch.path())
+                .map_err(|error| ImageError::io("write", scratch.path(), error))?,
+            // For example, its paths are too long.
+            Err(error) => {
+                tracing::warn!(layer = %diff_id, %error, "damage to this layer will not be found");
+            }
+        }
         sync_tree(scratch.path())?;
         let directory = self.layer_dir(diff_id);
         // A layer that is still unreadable, although this one was just written and read, is replaced.
@@ -228,7 +263,10 @@ impl Layers {
             self.discard(diff_id)?
         };
         match fs::rename(scratch.path(), &directory) {
-            Ok(()) => sync_parent(&directory),
+            Ok(()) => {
+                self.verified.insert(diff_id);
+                sync_parent(&directory)
+            }
             // Another pull added the same verified layer first.
             Err(_) if self.is_complete(diff_id) => Ok(()),
             Err(error) => Err(ImageError::io("create", &directory, error)),
@@ -369,6 +407,7 @@ impl Layers {
     /// Removes all layers and links except those in `keep`. The files are deleted when the result is dropped; this can
     /// take long, so do not drop it with a lock held.
     pub fn sweep(&self, keep: &BTreeSet<Digest>) -> Result<Vec<TempDir>, ImageError> {
+        self.verified.retain(|diff_id| keep.contains(diff_id));
         let mut removed = Vec::new();
         for entry in list_directory(&self.dir.join("layers"))? {
             let name = entry.file_name().and_then(|name| name.to_str());

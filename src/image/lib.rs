@@ -31,6 +31,7 @@ mod hello;
 mod image_offers;
 mod import;
 mod inventory;
+mod layer_checksum;
 mod layers;
 mod manifest;
 mod media;
@@ -49,6 +50,7 @@ mod tar_record;
 mod tree;
 mod types;
 mod unpack;
+mod verify;
 mod xattr;
 mod zstd;
 
@@ -60,6 +62,7 @@ pub use pull::{PullOrigin, PulledImage, WithoutRegistry};
 pub use reference::Reference;
 pub use sources::{ConfigFiles, Credentials, Keyring};
 pub use types::{Image, ImageConfig, Progress, RootFs};
+pub use verify::LayerScrub;
 
 use coracle_profile::ImageProfile;
 use digest::Digest;
@@ -74,7 +77,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 /// This node's images. Shared; all methods take `&self`.
 #[derive(Debug)]
@@ -99,6 +102,7 @@ pub struct Images {
     silent_registries: pull::SilentRegistries,
     /// The binary for the built-in image.
     executable: PathBuf,
+    damage_found: Notify,
 }
 
 #[derive(Debug)]
@@ -155,6 +159,7 @@ impl Images {
             given: GivenLayers::default(),
             silent_registries: pull::SilentRegistries::default(),
             executable: executable.to_owned(),
+            damage_found: Notify::new(),
         };
         // Report an invalid file now, not only at the first pull.
         if let Err(error) = images.files.read() {

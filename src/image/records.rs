@@ -1,12 +1,13 @@
-//! Records of the images and their names: small JSON files, each replaced atomically.
+//! Records of the images and their names: small JSON files, each replaced atomically and kept with a second copy.
 //!
 //! `images/<hex of id>.json` describes an image; `names.json` maps every full name, by tag or digest, to an image. One
 //! rename moves a name to another image. An image is written before its names and removed after them.
 
 use super::digest::Digest;
-use super::durable::{replace, sync_parent};
-use super::layers::list_directory;
+use super::durable::sync_parent;
 use super::{Image, ImageConfig, ImageError};
+use coracle_containment::storage::report_repair;
+use coracle_host::mirror;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -41,25 +42,18 @@ impl Records {
             images: BTreeMap::new(),
             names: BTreeMap::new(),
         };
-        for path in list_directory(&folder)? {
-            if path
-                .extension()
-                .is_some_and(|extension| extension == "json")
-            {
-                let record: Record = read(&path)?;
-                records.images.insert(record.id.clone(), record);
-            } else {
-                // The temporary file of an interrupted write.
-                fs::remove_file(&path).map_err(|error| ImageError::io("remove", &path, error))?;
+        for path in mirror::list(&folder).map_err(|error| ImageError::io("list", &folder, error))? {
+            let record =
+                read::<Record>(&path)?.filter(|record| records.record_path(&record.id) == path);
+            match record {
+                Some(record) => drop(records.images.insert(record.id.clone(), record)),
+                None => {
+                    mirror::remove(&path)
+                        .map_err(|error| ImageError::io("remove", &path, error))?;
+                }
             }
         }
-        let names = records.names_path();
-        if names
-            .try_exists()
-            .map_err(|error| ImageError::io("read", &names, error))?
-        {
-            records.names = read(&names)?;
-        }
+        records.names = read(&records.names_path())?.unwrap_or_default();
         records
             .names
             .retain(|_, id| records.images.contains_key(id));
@@ -148,7 +142,7 @@ impl Records {
         self.names.retain(|_, target| target != id);
         self.save_names()?;
         let path = self.record_path(id);
-        fs::remove_file(&path).map_err(|error| ImageError::io("remove", &path, error))?;
+        mirror::remove(&path).map_err(|error| ImageError::io("remove", &path, error))?;
         sync_parent(&path)?;
         self.images.remove(id);
         Ok(())
@@ -204,10 +198,21 @@ fn to_json<T: Serialize>(value: &T) -> Result<Vec<u8>, ImageError> {
     serde_json::to_vec(value).map_err(|error| ImageError::Aborted(error.to_string()))
 }
 
-fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, ImageError> {
-    let bytes = fs::read(path).map_err(|error| ImageError::io("read", path, error))?;
-    serde_json::from_slice(&bytes).map_err(|error| ImageError::Malformed {
-        what: path.display().to_string(),
-        why: format!("{error}; remove the file, then pull or import its images again"),
-    })
+fn replace(path: &Path, bytes: &[u8]) -> Result<(), ImageError> {
+    mirror::write(path, bytes).map_err(|error| ImageError::io("write", path, error))
+}
+
+/// `None`: the file is missing, or damaged although the node has repaired what it could.
+fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>, ImageError> {
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        bytes => bytes.map_err(|error| ImageError::io("read", path, error))?,
+    };
+    let damaged = |error: &_| {
+        report_repair(format!(
+            "{} was damaged ({error}); its images are fetched again",
+            path.display()
+        ));
+    };
+    Ok(serde_json::from_slice(&bytes).inspect_err(damaged).ok())
 }

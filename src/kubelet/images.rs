@@ -51,6 +51,17 @@ impl Puller {
         &self.images
     }
 
+    /// Whether the image's files are as they were unpacked. If not, the next [`pull_decision`] says so.
+    pub async fn verify(&self, image: &Image) -> bool {
+        if self.images.is_verified(image) {
+            return true;
+        }
+        let (images, image) = (self.images.clone(), image.clone());
+        let verifying = coracle_containment::spawn_blocking(move || images.verify(&image));
+        // A bug in the check must not keep containers from starting.
+        verifying.await.unwrap_or(true)
+    }
+
     /// Pulls `reference`, or joins a pull in progress. The pull continues until it is done or its last waiter is
     /// dropped.
     pub async fn pull(&self, reference: &str, keyring: Keyring) -> PullResult {
@@ -145,9 +156,10 @@ pub fn pull_decision(images: &Images, container: &Container) -> PullDecision {
         Some((None, image)) => (Some(image), None),
         Some((Some(layer), image)) => {
             let lost = format!(
-                "Image \"{reference}\" is damaged: files of its layer {layer} are missing on this node's disk; check the disk"
+                "Image \"{reference}\" is damaged: files of its layer {layer} are missing or changed on this node's disk; check the disk"
             );
             tracing::warn!(image = reference, layer, "image is damaged on disk");
+            images.announce_damage();
             // No registry has it.
             let mended = built_in && images.repair_built_in().is_ok();
             (mended.then_some(image), Some(lost))

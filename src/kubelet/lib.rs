@@ -121,6 +121,7 @@ pub struct ResolverConfig {
 
 pub use devices::{DeviceFlag, Devices};
 pub use eviction::{Flags as EvictionFlags, Settings};
+pub use node_conditions::fault_conditions;
 pub use node_ips::{DetectSecondary, NodeIps};
 pub use power_status::{FIRMWARE_FILE, PowerStatus, Sensors};
 pub use volumes::{HELPER_VERB, helper_main, unmount};

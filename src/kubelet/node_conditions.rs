@@ -3,6 +3,7 @@
 use super::eviction::Pressure;
 use super::pod::status::time;
 use super::power_status::PowerStatus;
+use coracle_containment::storage::Fault;
 use k8s_openapi::api::core::v1::NodeCondition;
 
 /// A condition's type, and its reason and message when true and when false.
@@ -57,23 +58,52 @@ const THROTTLED: ConditionTexts = (
     ),
     ("ProcessorRunsFreely", "the CPU is not throttled"),
 );
+/// A node has this condition once its disk or its store has failed.
+const STORAGE_FAULT: &str = "StorageFault";
+const STORAGE_WORKS: (&str, &str) = ("StorageWorks", "the data directory can be written");
 const READY: (&str, &str) = ("KubeletReady", "kubelet is posting ready status");
+
+/// Only the conditions that a fault sets.
+pub fn fault_conditions(fault: &Fault) -> Vec<NodeCondition> {
+    let mut all = conditions(
+        Pressure::default(),
+        PowerStatus::default(),
+        Some(fault),
+        None,
+        super::now_ms(),
+    );
+    all.retain(|condition| [STORAGE_FAULT, "Ready"].contains(&condition.type_.as_str()));
+    all
+}
 
 /// Updates this node's own conditions in `old`. Unchanged ones keep their transition time.
 pub fn conditions(
     pressure: Pressure,
     power: PowerStatus,
+    fault: Option<&Fault>,
     old: Option<&Vec<NodeCondition>>,
     now_ms: i64,
 ) -> Vec<NodeCondition> {
     let mut list = old.cloned().unwrap_or_default();
+    let reason = fault
+        .map(|fault| format!("{:?}", fault.reason))
+        .unwrap_or_default();
+    let failed = (reason.as_str(), fault.map_or("", |fault| &fault.message));
+    let has_failed = fault.is_some()
+        || list
+            .iter()
+            .any(|condition| condition.type_ == STORAGE_FAULT);
     for (holds, (kind, yes, no)) in [
         (Some(pressure.memory), MEMORY),
         (Some(pressure.disk), DISK),
         (Some(pressure.pids), PIDS),
         (power.under_voltage, UNDER_VOLTAGE),
         (power.throttled, THROTTLED),
-        (Some(true), ("Ready", READY, READY)),
+        (
+            has_failed.then_some(fault.is_some()),
+            (STORAGE_FAULT, failed, STORAGE_WORKS),
+        ),
+        (Some(fault.is_none()), ("Ready", READY, failed)),
     ] {
         let Some(holds) = holds else {
             continue;
@@ -115,7 +145,7 @@ mod tests {
                 .map(|condition| format!("{}={}", condition.type_, condition.status))
                 .collect()
         };
-        let silent = conditions(calm, PowerStatus::default(), None, 0);
+        let silent = conditions(calm, PowerStatus::default(), None, None, 0);
         let four = [
             "MemoryPressure=False",
             "DiskPressure=False",
@@ -127,12 +157,12 @@ mod tests {
             under_voltage: Some(true),
             throttled: Some(false),
         };
-        let current = conditions(calm, weak, Some(&silent), 5_000);
+        let current = conditions(calm, weak, None, Some(&silent), 5_000);
         assert_eq!(
             names(&current)[4..],
             ["UnderVoltage=True", "Throttled=False"]
         );
         assert_eq!(current[3], silent[3]);
-        assert_eq!(conditions(calm, weak, Some(&current), 9_000), current);
+        assert_eq!(conditions(calm, weak, None, Some(&current), 9_000), current);
     }
 }

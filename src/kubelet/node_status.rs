@@ -10,6 +10,7 @@ use super::machine::NodeProperties;
 use super::node_conditions::conditions;
 use super::power_status::{PowerStatus, Sensors};
 use coracle_client::{Client, ClientError, PatchType};
+use coracle_containment::storage::{self, Fault};
 use coracle_image::Images;
 use k8s_openapi::api::core::v1::{
     ContainerImage, DaemonEndpoint, Node, NodeAddress, NodeDaemonEndpoints, NodeFeatures, NodeSpec,
@@ -38,6 +39,7 @@ const RETRY: Duration = Duration::from_secs(2);
 pub struct MachineState {
     pub pressure: Pressure,
     pub power_status: PowerStatus,
+    pub storage_fault: Option<Fault>,
     /// Resources whose devices are present.
     pub plugged_in: Vec<String>,
     /// Attached volumes of storage drivers.
@@ -126,6 +128,7 @@ pub fn node_status(
         conditions: Some(conditions(
             state.pressure,
             state.power_status,
+            state.storage_fault.as_ref(),
             old.conditions.as_ref(),
             now_ms,
         )),
@@ -178,6 +181,7 @@ pub async fn run(
     let mut has_failed = false;
     // Periodic checks rarely find a change, so they do not bother the leader (as upstream's first attempt).
     let (cached, mut is_periodic) = (client.clone().with_cached_reads(), false);
+    let mut faults = storage::fault_changes();
     let mut sensors = Sensors::find(Path::new("/"));
     loop {
         let sync = async {
@@ -185,6 +189,7 @@ pub async fn run(
             let state = MachineState {
                 pressure: *sources.pressure.borrow(),
                 power_status: sensors.read(super::now_ms()),
+                storage_fault: storage::fault(),
                 plugged_in: fixed.devices.plugged_in(),
                 volumes_in_use: csi.volumes_in_use(),
                 plugins: sources.device_plugins.amounts(),
@@ -222,6 +227,7 @@ pub async fn run(
         is_periodic = tokio::select! {
             () = stop.cancelled() => return,
             () = csi.node_changed.notified() => false,
+            _ = faults.changed() => false,
             () = tokio::time::sleep(wait) => !has_failed,
         };
     }

@@ -244,6 +244,13 @@ async fn reject(ctx: &Context, claim: &PersistentVolumeClaim, why: &str) {
     tracing::info!(claim = name, "{message}");
 }
 
+/// Whether [`directory_name`] has named this directory of a node's claims.
+pub fn is_claim_directory(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str());
+    name.is_some_and(|name| name.starts_with("pvc-"))
+        && path.with_file_name("").ends_with("storage")
+}
+
 fn directory_name(claim: &PersistentVolumeClaim) -> String {
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
     let meta = &claim.metadata;

@@ -232,6 +232,7 @@ pub async fn connect_and_greet(
         match handshake::hello_as_dialler(shared, connection.clone(), origin).await {
             Ok(_) => Ok(()),
             Err(error) => {
+                super::clones::note_refusal(shared, &connection);
                 // The peer's close reason is more useful than "connection closed".
                 let text = connection
                     .close_reason()

@@ -4,6 +4,7 @@
 //! the connection by ending its side of the stream; only then does the other side register it, so an aborted dial
 //! leaves no state behind.
 
+use super::clones::refuse_clone;
 use super::connection::{ConnectionDeps, PeerConnection, canonical};
 use super::decide::{ConnectionFacts, ConnectionKey};
 use super::identity::{CertificateFacts, read_facts};
@@ -107,6 +108,16 @@ pub async fn hello_as_accepter(
     shared
         .check_admission(certificate.peer.id)
         .map_err(|rejected| reject(&connection, &rejected))?;
+    if refuse_clone(
+        shared,
+        &certificate.peer,
+        theirs.hello.incarnation,
+        &connection,
+    )
+    .await
+    {
+        return Err(HelloError::Rejected("another board has the same key"));
+    }
     let own = own_opening(shared, &connection, 0, None);
     let key = ConnectionKey {
         dialler: certificate.peer.id,
@@ -171,7 +182,7 @@ fn judge(
         },
         relayed: via.is_some(),
     };
-    if shared.identify(&certificate.peer).server && shared.time.raise(theirs.hello.time) {
+    if shared.identify(&certificate.peer).server && shared.time.hear(id, theirs.hello.time) {
         tracing::info!(peer = %certificate.peer.name, "mesh: raised the time floor to a server's time");
     }
     let parts = ConnectionDeps {

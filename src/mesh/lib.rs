@@ -19,6 +19,7 @@
 //! functions (`decide`, `wire`, `join::token`, `join::proof`); the rest does I/O.
 
 mod accept;
+mod clones;
 mod config;
 mod connection;
 mod datagrams;

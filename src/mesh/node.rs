@@ -99,6 +99,7 @@ impl Mesh {
             connections: watch::Sender::new(0),
             banned: watch::Sender::new(banned),
             witnesses: watch::Sender::default(),
+            refused_as_clone: watch::Sender::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             services: RwLock::new(HashMap::new()),
@@ -281,6 +282,16 @@ impl Mesh {
         }
     }
 
+    /// Waits until a server says that another running node has this one's key, and returns its words.
+    pub async fn refused_as_clone(&self) -> String {
+        let mut refusals = self.shared.refused_as_clone.subscribe();
+        let refusal = refusals.wait_for(Option::is_some).await;
+        refusal
+            .ok()
+            .and_then(|words| words.clone())
+            .unwrap_or_default()
+    }
+
     /// The address book, for the owner to persist.
     pub fn book(&self) -> Vec<BookEntry> {
         self.shared.table().book.entries()
@@ -357,7 +368,7 @@ impl Mesh {
 
     /// Whether this node's certificate is due for renewal by the time floor. See also [`identity::is_renewal_due`].
     pub fn renewal_due(&self, certificate_pem: &str) -> bool {
-        identity::is_renewal_due(certificate_pem, self.shared.time.now())
+        identity::is_renewal_due(certificate_pem, self.shared.time.for_renewal())
     }
 
     /// Sends one request on its own stream and returns the answer. Dials the peer if it is not connected. Dropping the

@@ -62,6 +62,8 @@ pub struct MeshState {
     pub banned: watch::Sender<BTreeSet<PeerId>>,
     /// Witnesses by the membership: certificates of older versions do not tell them from servers.
     pub witnesses: watch::Sender<BTreeSet<PeerId>>,
+    /// Set when a server has refused this node, because another one with its key is connected.
+    pub refused_as_clone: watch::Sender<Option<String>>,
     pub stop: CancellationToken,
     pub tasks: TaskTracker,
     pub services: RwLock<HashMap<Service, Arc<RegisteredHandler>>>,
@@ -300,6 +302,13 @@ impl MeshState {
         self.connections.send_modify(|count| *count += 1);
         self.serve(link.clone());
         if let Some(loser) = loser {
+            if loser.facts.incarnations != link.facts.incarnations {
+                // Its process has ended. If it is a clone instead, it dials again and is refused.
+                loser.close(
+                    CloseCode::Superseded,
+                    "another process has connected with this key",
+                );
+            }
             self.tasks.spawn(retire::run(self.clone(), loser));
         }
         Ok(link)

@@ -5,9 +5,13 @@
 //! process has run since. The floor is never ahead of the true time. A certificate that has expired by the floor has
 //! truly expired, and a wrong clock cannot lock a node out.
 //!
-//! The floor is raised by its owner (from the persisted floor or a synchronised clock) and by servers' floors in
-//! authenticated handshakes. It never falls. The owner persists the values from [`TimeFloor::watch`].
+//! The floor is raised by its owner (from the persisted floor or a synchronised clock), and by two sources that agree: servers'
+//! floors in authenticated handshakes, and the system clock. So one node with a wrong time moves no other. Only an operator
+//! lowers it. The owner persists the values from [`TimeFloor::watch`].
 
+use crate::peer::PeerId;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::watch;
@@ -44,10 +48,22 @@ impl Mark {
     }
 }
 
+/// 0 if it is not credible.
+fn system_clock() -> UnixSeconds {
+    let clock = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
+    if clock <= CREDIBLE_SECONDS_MAX {
+        clock
+    } else {
+        0
+    }
+}
+
 /// A shared time floor. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct TimeFloor {
     mark: Arc<watch::Sender<Mark>>,
+    /// The floor of each server at its last handshake.
+    servers: Arc<Mutex<BTreeMap<PeerId, Mark>>>,
 }
 
 impl TimeFloor {
@@ -59,6 +75,7 @@ impl TimeFloor {
                 floor,
                 at: Instant::now(),
             })),
+            servers: Arc::default(),
         }
     }
 
@@ -70,9 +87,46 @@ impl TimeFloor {
     /// The floor, or the system clock if that is later and credible. It may be ahead of the true time, so nothing is
     /// refused by it. New certificates count from it, because other programs check them against their own clocks.
     pub fn best_known(&self) -> UnixSeconds {
-        let clock = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
-        let credible = Some(clock).filter(|clock| *clock <= CREDIBLE_SECONDS_MAX);
-        self.now().max(credible.unwrap_or(0))
+        self.now().max(system_clock())
+    }
+
+    /// The floor, or the lowest of the servers' floors if that is later: they check this node's certificate against theirs.
+    pub fn for_renewal(&self) -> UnixSeconds {
+        let now = Instant::now();
+        let lowest = self.servers.lock().values().map(|mark| mark.at(now)).min();
+        self.now().max(lowest.unwrap_or(0))
+    }
+
+    /// Notes a server's floor, and raises this one as far as a second source confirms. Returns whether it rose.
+    pub fn hear(&self, server: PeerId, floor: UnixSeconds) -> bool {
+        let at = Instant::now();
+        let mut servers = self.servers.lock();
+        servers.insert(
+            server,
+            Mark {
+                floor: floor.min(CREDIBLE_SECONDS_MAX),
+                at,
+            },
+        );
+        let mut times: Vec<UnixSeconds> = servers.values().map(|mark| mark.at(at)).collect();
+        times.push(system_clock());
+        times.sort_unstable();
+        times
+            .iter()
+            .nth_back(1)
+            .is_some_and(|confirmed| self.raise(*confirmed))
+    }
+
+    /// Lowers a wrong floor to an operator's time, and forgets those of the servers.
+    pub fn lower(&self, time: UnixSeconds) {
+        self.servers.lock().clear();
+        let at = Instant::now();
+        self.mark.send_modify(|mark| {
+            *mark = Mark {
+                floor: mark.at(at).min(time.max(EPOCH_SECONDS)),
+                at,
+            }
+        });
     }
 
     /// Raises the floor to a trusted source's time. Returns whether it rose.
@@ -90,10 +144,10 @@ impl TimeFloor {
         is_notable
     }
 
-    /// Waits until the floor was raised notably, not just by the passing of time: the moment to persist it.
+    /// Waits until the floor was changed notably, not just by the passing of time: the moment to persist it.
     pub async fn watch(&self, last: UnixSeconds) -> UnixSeconds {
         let mut marks = self.mark.subscribe();
-        let enough = |mark: &Mark| mark.at(Instant::now()) >= last.saturating_add(NOTABLE_SECONDS);
+        let enough = |mark: &Mark| mark.at(Instant::now()).abs_diff(last) >= NOTABLE_SECONDS;
         // Never fails: `self` holds the sender.
         match marks.wait_for(enough).await {
             Ok(mark) => mark.at(Instant::now()),
@@ -137,5 +191,17 @@ mod tests {
         assert!(floor.raise(EPOCH_SECONDS + 1000));
         assert!(floor.watch(EPOCH_SECONDS + 10).await >= EPOCH_SECONDS + 1000);
         assert!(floor.until(EPOCH_SECONDS + 2000) <= Duration::from_secs(1000));
+    }
+
+    #[test]
+    fn only_two_sources_raise_the_floor_and_an_operator_lowers_it() {
+        let (time, far) = (TimeFloor::new(0), CREDIBLE_SECONDS_MAX - 1000);
+        time.hear(PeerId(1), far);
+        time.hear(PeerId(1), far);
+        assert!(time.now().abs_diff(system_clock()) < NOTABLE_SECONDS);
+        assert!(time.hear(PeerId(2), far - 500));
+        assert!(time.now().abs_diff(far - 500) < NOTABLE_SECONDS);
+        time.lower(EPOCH_SECONDS + 7);
+        assert!(time.for_renewal() < EPOCH_SECONDS + NOTABLE_SECONDS);
     }
 }

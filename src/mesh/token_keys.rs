@@ -43,6 +43,10 @@ impl TokenKeys {
     /// Opens the keys in `directory` (the authority's), or creates them.
     pub fn open(directory: &Path) -> Result<TokenKeys, IdentityError> {
         SigningKey::open(directory)?;
+        TokenKeys::open_existing(directory)
+    }
+
+    pub fn open_existing(directory: &Path) -> Result<TokenKeys, IdentityError> {
         let files = collect_keys(directory, &TOKEN_KEY_FILES)?;
         let keys = Keys::read(&files).map_err(|cause| IdentityError::Broken {
             path: directory.join(signing::FILE),

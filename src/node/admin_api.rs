@@ -96,6 +96,9 @@ impl AdminApi for ServerAdminApi {
                 "/coracle/snapshot" | "/coracle/encryption" | "/coracle/encryption/rotate" => {
                     ApiError::method_not_allowed().into_response()
                 }
+                "/coracle/time" if method == Method::POST => {
+                    super::time_reset::answer(&report.mesh, request.uri()).await
+                }
                 "/coracle/members" if method == Method::GET => members.list(),
                 "/coracle/snapshots" if method == Method::GET => snapshots(&directory),
                 "/coracle/status" if method == Method::GET => status(&report.client).await,

@@ -8,11 +8,13 @@ use super::pod_networks::{PodNetworks, check_agent_network};
 use super::pods::{KubeletOptions, PodRuntime};
 use super::replica::transport::ReplicaTransport;
 use super::replica::{self, Replica};
+use super::storage_health::ObjectStore;
 use super::{Node, NodeConfig, bind, certificates, overlay, removal, server_discovery};
 use anyhow::Context;
 use coracle_client::Client;
 use coracle_client::https::HttpsTransport;
 use coracle_client::kubeconfig::Endpoint;
+use coracle_mesh::identity::NodeIdentity;
 use coracle_mesh::rpc::Router;
 use coracle_mesh::{MeshIdentity, Service};
 use std::sync::Arc;
@@ -77,15 +79,7 @@ impl Node {
             );
         }
         self.forward_kubelet_port(config.kubelet_listen, servers.clone());
-        let (credential, trusted_pem) = membership
-            .identity
-            .credential()?
-            .context("this node's certificate is missing")?;
-        let endpoint = endpoint(&MeshIdentity {
-            credential,
-            trusted_pem,
-        });
-        let transport = HttpsTransport::with_dial(&endpoint, Arc::new(servers))?;
+        let transport = transport_to_servers(&membership.identity, servers)?;
         let client = self
             .transport_with_replica(&config, transport.clone())
             .await?;
@@ -99,6 +93,7 @@ impl Node {
             certificates::serve_own_certificate(Router::new(), membership.identity.clone());
         let router = certificates::on_authority_change(own_certificate, notify.clone());
         let router = removal::accept_list(router, membership.removals.clone());
+        let router = super::time_reset::accept(router, membership.mesh.clone());
         membership.mesh.serve(
             Service::Identity,
             Arc::new(server_discovery::RouterHandler(router)),
@@ -147,6 +142,7 @@ impl Node {
             "replica",
             replica.clone().run_flusher(self.stop.child_token()),
         );
+        self.watch_storage(config, ObjectStore::Replica(replica.clone()))?;
         let listener = replica::local::listen(&directory)
             .with_context(|| format!("{}: its socket", directory.display()))?;
         let view = replica::local::view(replica.clone(), &config.data_dir);
@@ -155,6 +151,21 @@ impl Node {
         let client = Client::new(ReplicaTransport::new(servers, replica).await);
         Ok(client.with_agent("kubelet"))
     }
+}
+
+/// Reaches the other nodes' API as this node.
+pub(super) fn transport_to_servers(
+    identity: &NodeIdentity,
+    servers: ServerDialer,
+) -> Result<HttpsTransport, anyhow::Error> {
+    let (credential, trusted_pem) = identity
+        .credential()?
+        .context("this node's certificate is missing")?;
+    let endpoint = endpoint(&MeshIdentity {
+        credential,
+        trusted_pem,
+    });
+    Ok(HttpsTransport::with_dial(&endpoint, Arc::new(servers))?)
 }
 
 /// The servers' API endpoint with this node's certificate.

@@ -3,6 +3,7 @@
 //! An NTP client marks the kernel's clock as synchronised. Other nodes get the time floor from servers' handshakes.
 #![allow(unsafe_code)] // adjtimex(2) is not wrapped by nix.
 
+use coracle_containment::storage::report_problem;
 use coracle_mesh::TimeFloor;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
@@ -10,13 +11,20 @@ use tokio_util::sync::CancellationToken;
 /// Interval between checks. The floor advances by itself; only jumps matter.
 const CHECK_INTERVAL: Duration = Duration::from_mins(10);
 
+/// A join token lasts an hour by default.
+const AHEAD_MAX: Duration = Duration::from_mins(30);
+
 /// Runs until `stop`.
 pub async fn follow_system_clock(time: TimeFloor, stop: CancellationToken) {
     loop {
-        if let Some(now) = synchronised_now()
-            && time.raise(now)
-        {
-            tracing::info!("the system clock is synchronised; the time floor is now {now}");
+        match synchronised_now() {
+            Some(now) if time.raise(now) => tracing::info!("the system clock is synchronised; the time floor is now {now}"),
+            Some(now) if time.now() > now + AHEAD_MAX.as_secs() => report_problem(
+                "a node's time floor is ahead of its synchronised clock, so it takes certificates and tokens for expired".to_owned(),
+                "run `coracle certs reset-time` on a computer with the right time",
+                CHECK_INTERVAL,
+            ),
+            _ => {}
         }
         tokio::select! {
             () = tokio::time::sleep(CHECK_INTERVAL) => {}

@@ -7,7 +7,7 @@ use coracle_network::{ClusterCidr, PodCidr};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-const FILE: &str = "cluster.json";
+pub(crate) const FILE: &str = "cluster.json";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -33,11 +33,15 @@ impl ClusterConfig {
     pub fn read(data_dir: &Path) -> Result<Option<ClusterConfig>, anyhow::Error> {
         private_file::read(
             &data_dir.join(FILE),
-            "holds the node's cluster membership and is damaged; restore it from a backup, or run `coracle reset` to make it a new node",
+            "holds the node's cluster membership and is damaged, as is its second copy; restore it from a copy of this directory, or delete it and start the node, which says how to go on",
         )
     }
 
+    pub(crate) fn exists(data_dir: &Path) -> bool {
+        data_dir.join(FILE).exists()
+    }
+
     pub fn write(&self, data_dir: &Path) -> Result<(), anyhow::Error> {
-        private_file::write(&data_dir.join(FILE), self)
+        private_file::write_mirrored(&data_dir.join(FILE), self)
     }
 }

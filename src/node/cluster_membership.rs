@@ -1,21 +1,22 @@
 //! This node's cluster membership: created, joined, or restored after a restart. Starts the mesh.
 
 use super::cluster_config::ClusterConfig;
-use super::cluster_seed;
+use super::member_record::MemberRecord;
 use super::pod_networks::check_agent_network;
 use super::removal::{self, RemovedNodesList};
+use super::{certificates, cluster_seed, data_dir, host_record, lost_identity, time_reset};
 use anyhow::Context;
 use coracle_mesh::identity::{
     Authority, NodeIdentity, NodeSubject, certificates, fingerprint, install_keys, write_private,
 };
 use coracle_mesh::join::{JoinConfig, JoinRequest, Role, Token, join};
 use coracle_mesh::rpc::Router;
-use coracle_mesh::{BookEntry, Config, Limits, Mesh, MeshIdentity, Service, TimeFloor};
+use coracle_mesh::{BookEntry, Config, Limits, Mesh, MeshIdentity, PeerId, Service, TimeFloor};
 use coracle_network::PodCidr;
 use coracle_network::overlay::Mode;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -72,7 +73,10 @@ pub struct ClusterMembership {
     pub removals: RemovedNodesList,
     /// Servers only.
     pub authority: Option<Arc<Authority>>,
-    _lock: DirectoryLock,
+    /// The members outside the store; `None`: this node has never been one.
+    pub members: Option<MemberRecord>,
+    /// Keep it while the node runs: commands tell by it whether they may touch the files.
+    pub lock: Arc<DirectoryLock>,
 }
 
 /// The lock on the data directory.
@@ -90,10 +94,28 @@ impl ClusterMembership {
     ) -> Result<ClusterMembership, anyhow::Error> {
         let data_dir = &config.data_dir;
         let lock = lock(data_dir)?;
+        data_dir::write_format(data_dir)?;
+        let has_token = config
+            .join
+            .as_ref()
+            .is_some_and(|plan| plan.token.is_some());
+        let stored = match ClusterConfig::read(data_dir)? {
+            Some(stored) if lost_identity::is_kept(data_dir, &stored, has_token)? => Some(stored),
+            _ => None,
+        };
+        if stored.is_none() && config.join.is_none() {
+            lost_identity::check_may_create(data_dir)?;
+        }
         let identity = NodeIdentity::open(&data_dir.join("identity"))?;
+        let has_run = stored
+            .as_ref()
+            .filter(|_| data_dir.join(host_record::FILE).exists());
+        let members = MemberRecord::read(data_dir)
+            .or_else(|| Some(MemberRecord::guess(has_run?, identity.id())));
+        let has_run = has_run.is_some();
         let time = TimeFloor::new(read_time(data_dir));
         let mut moved_to = &[][..];
-        let cluster_config = match (ClusterConfig::read(data_dir)?, &config.join) {
+        let cluster_config = match (stored, &config.join) {
             (Some(stored), None) => stored,
             (Some(stored), Some(plan)) => {
                 moved_to = &plan.servers;
@@ -123,10 +145,7 @@ impl ClusterMembership {
                 cluster_config.overlay
             );
         }
-        let authority = match cluster_config.role {
-            Role::Server => Some(Arc::new(Authority::open(&pki_dir(data_dir))?)),
-            Role::Agent | Role::Witness => None,
-        };
+        data_dir::leave_mark(data_dir);
         let mesh = start_mesh(config, &identity, time)?;
         let witnesses = cluster_config
             .contacts
@@ -136,7 +155,10 @@ impl ClusterMembership {
         let removals = RemovedNodesList::open(mesh.clone(), data_dir)?;
         // Register this before anything can talk to other nodes, so that removed nodes are known in time.
         let heeding = removal::accept_list(Router::new(), removals.clone());
-        mesh.serve(Service::Identity, Arc::new(heeding));
+        mesh.serve(
+            Service::Identity,
+            Arc::new(time_reset::accept(heeding, mesh.clone())),
+        );
         // An agent does not need witnesses.
         let agent = cluster_config.role == Role::Agent;
         for contact in cluster_config
@@ -148,13 +170,30 @@ impl ClusterMembership {
             let addresses = contact.addresses.iter().chain(moved_to);
             mesh.add_peer(contact.id, addresses.copied().collect());
         }
+        for (id, addresses) in members.iter().flat_map(|members| &members.addresses) {
+            mesh.add_peer(PeerId(*id), addresses.clone());
+        }
+        let mut authority = None;
+        if cluster_config.role == Role::Server {
+            let known = members
+                .iter()
+                .flat_map(|members| members.voters.iter().chain(members.addresses.keys()));
+            let others: BTreeSet<PeerId> = known
+                .map(|id| PeerId(*id))
+                .filter(|id| *id != mesh.id())
+                .collect();
+            let opened =
+                certificates::open_authority(&pki_dir(data_dir), has_run, &mesh, &others).await;
+            authority = Some(Arc::new(opened?));
+        }
         Ok(ClusterMembership {
             cluster_config,
             identity,
             mesh,
             removals,
             authority,
-            _lock: lock,
+            members,
+            lock: Arc::new(lock),
         })
     }
 }
@@ -277,7 +316,7 @@ fn start_mesh(
 ) -> Result<Mesh, anyhow::Error> {
     let (credential, trusted_pem) = identity.credential()?.with_context(|| {
         format!(
-            "{}: the node's certificate is missing; restore it from a backup, or run `coracle reset` to make it a new node",
+            "{}: the node's certificate is missing",
             config.data_dir.join("identity").display()
         )
     })?;
@@ -294,8 +333,8 @@ fn start_mesh(
     Ok(Mesh::start(mesh)?)
 }
 
-const ADDRESS_BOOK_FILE: &str = "peers.json";
-const TIME_FILE: &str = "time";
+pub const ADDRESS_BOOK_FILE: &str = "peers.json";
+pub const TIME_FILE: &str = "time";
 
 /// The persisted address book. If it is damaged, finding peers only takes longer.
 fn read_book(data_dir: &Path) -> Vec<BookEntry> {

@@ -7,7 +7,7 @@
 use super::private_file;
 use anyhow::Context;
 use coracle_client::Client;
-use coracle_mesh::identity::{Authority, Credential, write_private};
+use coracle_mesh::identity::{Authority, Credential};
 use coracle_object::join_token::{JoinToken, NAMESPACE};
 use k8s_openapi::api::core::v1::Secret;
 use serde::{Deserialize, Serialize};
@@ -63,7 +63,10 @@ pub fn install(path: &Path, data_dir: &Path, pki: &Path) -> Result<(), anyhow::E
     Authority::create(pki, &authority)
         .with_context(|| format!("{}: this file {MEANING}", path.display()))?;
     let tokens = serde_json::to_vec(&seed.tokens)?;
-    Ok(write_private(&data_dir.join(PENDING_TOKENS), &tokens)?)
+    Ok(coracle_host::replace_private(
+        &data_dir.join(PENDING_TOKENS),
+        &tokens,
+    )?)
 }
 
 /// Deletes the seed once its cluster exists. `trusted_pem`: the authorities of this node's cluster.

@@ -2,12 +2,14 @@
 //! so that `coracle reset` can always clean up everything.
 
 use anyhow::Context;
+use coracle_host::mirror;
 use coracle_network::{CLUSTER_CIDR, NetworkConfig, PodCidr};
 use coracle_runtime::RuntimeConfig;
 use serde::{Deserialize, Serialize};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+pub(crate) const FILE: &str = "host.json";
 /// The directory for sockets and locks: on tmpfs, so that it is empty after a reboot.
 pub const RUN_DIR: &str = "/run/coracle";
 /// Where device plugins and storage drivers look for a kubelet.
@@ -29,11 +31,30 @@ pub struct HostRecord {
     pub network: NetworkConfig,
 }
 
+/// The file's content. Older versions ignore the format, and write the file again without it.
+#[derive(Serialize)]
+struct Versioned<'a> {
+    format: u32,
+    #[serde(flatten)]
+    record: &'a HostRecord,
+}
+
 impl HostRecord {
+    /// The record, if an older version has written it. Damage leaves no valid record with exactly their fields.
+    pub(crate) fn read_if_unversioned(data_dir: &Path) -> Option<HostRecord> {
+        let text = std::fs::read(data_dir.join(FILE)).ok()?;
+        let fields: serde_json::Map<_, _> = serde_json::from_slice(&text).ok()?;
+        let is_old = |name: &String| ["run_dir", "cgroup_root", "network"].contains(&name.as_str());
+        fields
+            .keys()
+            .all(is_old)
+            .then(|| serde_json::from_slice(&text).ok())?
+    }
+
     /// The record in `data_dir`; `None` if no node ever started there.
     pub fn read(data_dir: &Path) -> Result<Option<HostRecord>, anyhow::Error> {
-        let path = data_dir.join("host.json");
-        let text = match std::fs::read(&path) {
+        let path = data_dir.join(FILE);
+        let text = match mirror::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => {
@@ -47,13 +68,15 @@ impl HostRecord {
 
     /// Durable when it returns, because host changes follow.
     pub fn write(&self, data_dir: &Path) -> Result<(), anyhow::Error> {
-        let path = data_dir.join("host.json");
-        let text = serde_json::to_vec_pretty(self)?;
+        let path = data_dir.join(FILE);
+        let text = serde_json::to_vec_pretty(&Versioned {
+            format: super::data_dir::FORMAT,
+            record: self,
+        })?;
         if std::fs::read(&path).is_ok_and(|present| present == text) {
             return Ok(());
         }
-        coracle_host::replace_durably(&path, &text)
-            .with_context(|| format!("cannot write {}", path.display()))
+        mirror::write(&path, &text).with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// The record of a node with default settings.

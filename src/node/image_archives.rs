@@ -59,7 +59,7 @@ impl ImageArchives {
                 continue;
             };
             let now = (data.size(), data.mtime());
-            let present = |id: &String| matches!(self.images.find(id), Ok(Some(_)));
+            let present = |id: &String| matches!(self.images.find(id), Ok(Some(image)) if self.images.damaged_layer(&image).is_none());
             let known = self.imported.get(&path).filter(|known| {
                 (known.size, known.modified_seconds) == now && known.images.iter().all(present)
             });
@@ -125,7 +125,10 @@ impl ImageArchives {
                 .iter()
                 .filter_map(|folder| folder.ancestors().find_map(|path| path.canonicalize().ok()));
             if watch.set(existing.collect::<BTreeSet<_>>()) {
-                watch.changed().await;
+                tokio::select! {
+                    () = watch.changed() => {}
+                    () = self.images.damage_found() => {}
+                }
                 watch.settled(SETTLE, SETTLE_MAX).await;
             }
             let importing = tokio::task::spawn_blocking(move || {

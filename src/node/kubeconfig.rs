@@ -1,11 +1,10 @@
 //! The admin kubeconfig of a server, and the server's names and addresses.
 
 use super::NodeConfig;
+use anyhow::Context;
 use base64::Engine as _;
 use coracle_mesh::PeerId;
-use coracle_mesh::identity::{
-    Authority, CertificateSubject, Credential, ServerNames, write_private,
-};
+use coracle_mesh::identity::{Authority, CertificateSubject, Credential, ServerNames};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
@@ -38,7 +37,7 @@ pub fn write(
     if std::fs::read(path).is_ok_and(|present| present == text.as_bytes()) {
         return Ok(());
     }
-    Ok(write_private(path, text.as_bytes())?)
+    coracle_host::replace_private(path, text.as_bytes()).with_context(|| path.display().to_string())
 }
 
 /// <https://kubernetes.io/docs/concepts/configuration/organize-cluster-access-kubeconfig/>

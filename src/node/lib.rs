@@ -13,6 +13,7 @@ mod cluster_config;
 mod cluster_membership;
 pub mod cluster_seed;
 pub mod cluster_upgrade;
+pub mod data_dir;
 mod dns;
 pub mod host_record;
 mod http_message;
@@ -25,6 +26,8 @@ mod kubelet_proxy;
 mod leader_forwarding;
 mod leader_tasks;
 mod leadership;
+mod lost_identity;
+mod member_record;
 mod members;
 mod neighbours;
 pub mod overlay;
@@ -33,15 +36,19 @@ mod pods;
 mod policies;
 pub mod private_directory;
 pub mod private_file;
+mod private_socket;
 pub mod process;
 mod raft_member;
 mod raft_transport;
 mod ready;
 mod removal;
 pub mod replica;
+pub mod scrub;
 mod server;
 mod server_discovery;
 mod services;
+mod storage_health;
+mod time_reset;
 mod tunnel;
 mod witness;
 mod zone;
@@ -72,6 +79,7 @@ pub use cluster_config::ClusterConfig;
 pub use cluster_membership::JoinPlan;
 pub use ingress::IngressListeners;
 pub use join_policy::KEY_ANNOTATION;
+pub use lost_identity::replace_if_lost as replace_lost_identity;
 pub use removal::{Revocations, SnapshotAccess};
 pub use witness::{Witness, WitnessConfig};
 
@@ -205,10 +213,14 @@ pub struct Node {
     tasks: Vec<(&'static str, JoinHandle<()>)>,
     /// The start time by this board's clock, which its heartbeats use too.
     started: Timestamp,
+    _lock: std::sync::Arc<cluster_membership::DirectoryLock>,
 }
 
 /// How long a task may take to stop before it is abandoned.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A server on the LAN answers in milliseconds.
+const CLONE_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Node {
     /// Starts all parts; returns once the API answers.
@@ -241,6 +253,7 @@ impl Node {
             stop: CancellationToken::new(),
             tasks: Vec::new(),
             started: Timestamp::now(),
+            _lock: membership.lock.clone(),
         };
         match node.start_parts(config, membership).await {
             Ok(()) => Ok(node),
@@ -269,12 +282,50 @@ impl Node {
             "clock",
             clock::follow_system_clock(time, self.stop.child_token()),
         );
+        self.rule_out_clone().await?;
         match membership.cluster_config.role {
             Role::Server => self.start_server(config, membership).await,
             Role::Agent => self.start_agent(config, membership).await,
             Role::Witness => anyhow::bail!(
                 "this directory belongs to a witness; start it with `coracle witness`"
             ),
+        }
+    }
+
+    /// Gives the servers a moment to refuse this node, before it starts pods that another board runs.
+    async fn rule_out_clone(&self) -> Result<(), anyhow::Error> {
+        let mut connections = self.mesh.connections();
+        if self.mesh.peers().is_empty() {
+            return Ok(());
+        }
+        tokio::select! {
+            words = self.mesh.refused_as_clone() => anyhow::bail!(clone_refusal(&words)),
+            _ = tokio::time::timeout(CLONE_CHECK_TIMEOUT, connections.wait_for(|count| *count > 0)) => Ok(()),
+        }
+    }
+
+    /// Starts the checks of the disk and of the data on it.
+    fn watch_storage(
+        &mut self,
+        config: &NodeConfig,
+        store: storage_health::ObjectStore,
+    ) -> Result<(), anyhow::Error> {
+        let data_dir = config.data_dir.clone();
+        self.run_until_stop(
+            "disk check",
+            storage_health::watch(data_dir.clone(), store.clone()),
+        );
+        let scrub = scrub::Scrub { data_dir, store };
+        self.run_until_stop("scrub", scrub.clone().run_daily());
+        self.run_until_stop("scrub on request", scrub.serve(&config.run_dir)?);
+        Ok(())
+    }
+
+    /// Resolves when this process cannot go on. `Ok`: a new one repairs the store.
+    pub async fn failed(&self) -> Result<(), anyhow::Error> {
+        tokio::select! {
+            () = storage_health::restart_is_due() => Ok(()),
+            words = self.mesh.refused_as_clone() => Err(anyhow::Error::msg(clone_refusal(&words))),
         }
     }
 
@@ -293,6 +344,18 @@ impl Node {
     fn run(&mut self, name: &'static str, part: impl Future<Output = ()> + Send + 'static) {
         let (stop, part) = (self.stop.clone(), Box::pin(part) as BoxFuture<'static, ()>);
         self.run_unpaused(name, async move { Work::part(name, &stop, part).await });
+    }
+
+    /// For a part that has nothing to finish when the node stops.
+    fn run_until_stop(
+        &mut self,
+        name: &'static str,
+        part: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let stop = self.stop.clone();
+        self.run(name, async move {
+            stop.run_until_cancelled(part).await;
+        });
     }
 
     /// For a part that pauses and restarts by itself, or is needed to get out of a crash loop.
@@ -322,6 +385,12 @@ impl Node {
         }
         self.mesh.stop().await;
     }
+}
+
+fn clone_refusal(words: &str) -> String {
+    format!(
+        "this node is kept out: {words}, with the same key. If this SD card is a copy, run `coracle reset` here, which deletes the copied volumes too, and join under another name. If the other one is, switch that board off"
+    )
 }
 
 /// The addresses announced to peers.

@@ -20,5 +20,10 @@ pub fn read<T: DeserializeOwned>(path: &Path, meaning: &str) -> Result<Option<T>
 
 pub fn write(path: &Path, value: &impl Serialize) -> Result<(), anyhow::Error> {
     let text = serde_json::to_vec_pretty(value)?;
-    Ok(write_private(path, &text)?)
+    coracle_host::replace_private(path, &text).with_context(|| path.display().to_string())
+}
+
+/// With a second copy. The file must be one of `data_dir::small_files`.
+pub(crate) fn write_mirrored(path: &Path, value: &impl Serialize) -> Result<(), anyhow::Error> {
+    Ok(write_private(path, &serde_json::to_vec_pretty(value)?)?)
 }

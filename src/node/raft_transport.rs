@@ -1,5 +1,6 @@
 //! Carries raft's messages over the mesh.
 
+use super::cluster_membership::ClusterMembership;
 use bytes::Bytes;
 use coracle_mesh::{CallError, Handler, Mesh, Peer, PeerId, Refusal, Service};
 use coracle_raft::{MessageHandler, NodeId, PeerError, PeerTransport};
@@ -7,7 +8,22 @@ use futures::future::{BoxFuture, FutureExt};
 use std::time::Duration;
 
 /// Sends messages to other members.
-pub struct MeshRaftTransport(pub Mesh);
+pub struct MeshRaftTransport {
+    mesh: Mesh,
+    voters: Option<Vec<NodeId>>,
+}
+
+impl MeshRaftTransport {
+    pub fn new(membership: &ClusterMembership) -> MeshRaftTransport {
+        MeshRaftTransport {
+            mesh: membership.mesh.clone(),
+            voters: membership
+                .members
+                .as_ref()
+                .map(|members| members.voters.clone()),
+        }
+    }
+}
 
 impl PeerTransport for MeshRaftTransport {
     fn call(
@@ -16,7 +32,7 @@ impl PeerTransport for MeshRaftTransport {
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
-        let mesh = self.0.clone();
+        let mesh = self.mesh.clone();
         async move {
             let answer = mesh
                 .call(PeerId(to), Service::Raft, request, deadline)
@@ -24,6 +40,10 @@ impl PeerTransport for MeshRaftTransport {
             answer.map_err(|error| failed(to, &error))
         }
         .boxed()
+    }
+
+    fn recorded_voters(&self) -> Option<Vec<NodeId>> {
+        self.voters.clone()
     }
 }
 

@@ -2,7 +2,7 @@
 //! leader.
 
 use super::absent_nodes::dial_absent_nodes;
-use super::api_gateway;
+use super::api_gateway::{self, ServerDialer};
 use super::certificates::{self, ApiCertificate, CertificatesApi};
 use super::cluster_config::ClusterConfig;
 use super::cluster_membership::{ClusterMembership, pki_dir};
@@ -15,6 +15,7 @@ use super::pod_networks::PodNetworks;
 use super::pods::{KubeletOptions, PodRuntime};
 use super::raft_member::{follow_members, member_addresses};
 use super::removal::{self, AnnouncementStatus, NodeRemover};
+use super::storage_health::{ObjectStore, report_through};
 use super::{
     Node, NodeConfig, admin_api, bind, kubeconfig, overlay, pod_networks, server_discovery,
 };
@@ -194,7 +195,12 @@ impl Node {
         }));
         self.run(
             "members",
-            follow_members(control.clone(), mesh.clone(), self.stop.child_token()),
+            follow_members(
+                control.clone(),
+                mesh.clone(),
+                config.data_dir.clone(),
+                self.stop.child_token(),
+            ),
         );
         if !config.apply_dirs.is_empty() {
             let settings = coracle_manifests::Settings {
@@ -230,6 +236,18 @@ impl Node {
                 (token_keys.clone(), removal.clone(), announcements.clone());
             certificates::rotate_compromised_keys(keys, removal, told, term)
         });
+        self.watch_storage(&config, ObjectStore::Raft(raft.scrub()))?;
+        let (dialer, identity) = (ServerDialer::new(mesh.clone()), membership.identity.clone());
+        let others = move || {
+            Ok(Client::new(super::agent::transport_to_servers(
+                &identity,
+                dialer.clone(),
+            )?))
+        };
+        self.run_until_stop(
+            "reporting disk faults",
+            report_through(others, config.node_name.clone()),
+        );
         self.raft = Some(raft);
         self.start_kubelet(config, runtime, role).await
     }
@@ -343,6 +361,7 @@ impl Node {
         port: u16,
     ) {
         let stop = self.stop.child_token();
+        let pki = pki_dir(&config.data_dir);
         let (path, by, config) = (self.kubeconfig.clone(), authority.clone(), config.clone());
         let member = membership.mesh.id();
         let rewrite = move || {
@@ -366,6 +385,8 @@ impl Node {
         let notify = Arc::new(Notify::new());
         let router = certificates::on_authority_change(router, notify.clone());
         let router = removal::accept_list(router, membership.removals.clone());
+        let router = super::time_reset::accept(router, mesh.clone());
+        let router = certificates::serve_keys(router, pki);
         mesh.serve(
             Service::Identity,
             Arc::new(server_discovery::RouterHandler(router)),

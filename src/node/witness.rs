@@ -5,9 +5,9 @@
 //! (`raft::membership`); it serves no requests meanwhile.
 
 use super::cluster_membership::{
-    ClusterMembership, JoinPlan, MembershipConfig, persist_mesh_state,
+    ClusterMembership, DirectoryLock, JoinPlan, MembershipConfig, persist_mesh_state,
 };
-use super::raft_member::follow_members;
+use super::raft_member::{await_rejoin, follow_members};
 use super::raft_transport::{MeshRaftTransport, RaftHandler};
 use super::{
     STOP_TIMEOUT, certificates, mesh_addresses, private_directory, removal, server_discovery,
@@ -83,6 +83,7 @@ pub struct Witness {
     raft: Raft,
     stop: CancellationToken,
     tasks: Vec<(&'static str, JoinHandle<()>)>,
+    _lock: Arc<DirectoryLock>,
 }
 
 impl Witness {
@@ -142,7 +143,7 @@ impl Witness {
             number: mesh.id().0,
             member,
         };
-        let peers = Arc::new(MeshRaftTransport(mesh.clone()));
+        let peers = Arc::new(MeshRaftTransport::new(membership));
         let disk = Arc::new(SmallDisk::new(StdDisk));
         let raft = Raft::open_on(disk, &data_dir.join("store"), &STORE_PROFILE, me, peers).await?;
         mesh.serve(Service::Raft, Arc::new(RaftHandler(raft.message_handler())));
@@ -152,6 +153,7 @@ impl Witness {
             raft,
             stop: stop.clone(),
             tasks: Vec::new(),
+            _lock: membership.lock.clone(),
         };
         let control = witness.raft.control();
         witness.run(
@@ -162,6 +164,7 @@ impl Witness {
         let own = certificates::serve_own_certificate(Router::new(), membership.identity.clone());
         let own = certificates::on_authority_change(own, notify.clone());
         let own = removal::accept_list(own, membership.removals.clone());
+        let own = super::time_reset::accept(own, mesh.clone());
         mesh.serve(
             Service::Identity,
             Arc::new(server_discovery::RouterHandler(own)),
@@ -170,6 +173,7 @@ impl Witness {
         let renewing =
             certificates::renew_in_time(on, identity, None, |_| {}, notify, stop.child_token());
         witness.run("certificate", renewing);
+        await_rejoin(&witness.raft, &data_dir.join("store")).await;
         let status = control.status();
         let is_member = status
             .members
@@ -188,7 +192,10 @@ impl Witness {
             }
         }
         // Until it is a member, the list from the join is more accurate.
-        witness.run("members", follow_members(control, mesh, stop.child_token()));
+        witness.run(
+            "members",
+            follow_members(control, mesh, data_dir.to_owned(), stop.child_token()),
+        );
         Ok(witness)
     }
 
@@ -199,12 +206,15 @@ impl Witness {
     /// Returns the reason when the witness cannot continue because its disk failed. Nothing else would report an idle
     /// witness.
     pub async fn failed(&self) -> String {
-        let control = self.raft.control();
+        let (control, store) = (self.raft.control(), self.raft.scrub());
         loop {
-            if let Some(why) = control.status().ended {
+            if let Some(why) = store.failure() {
                 return why;
             }
-            control.changed().await;
+            tokio::select! {
+                () = control.changed() => {}
+                words = self.mesh.refused_as_clone() => return super::clone_refusal(&words),
+            }
         }
     }
 

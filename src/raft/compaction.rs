@@ -7,6 +7,7 @@
 
 use super::Types;
 use super::core::Core;
+use super::local_snapshot::LocalSnapshot;
 use super::log::Log;
 use super::voter_selection::PRESENT_SILENCE_MAX;
 use openraft::ServerState;
@@ -36,7 +37,7 @@ pub struct LogExtent {
 }
 
 impl LogExtent {
-    fn entries(self) -> u64 {
+    pub fn entries(self) -> u64 {
         self.end.saturating_sub(self.first)
     }
 
@@ -108,14 +109,20 @@ pub fn last_to_purge(situation: &Situation) -> Option<u64> {
 }
 
 /// Purges the log whenever it exceeds its limits. Sleeps while idle.
-pub async fn run(core: Arc<Core>, log: Log, bounds: Bounds, stop: CancellationToken) {
+pub async fn run(
+    core: Arc<Core>,
+    log: Log,
+    snapshot: Arc<LocalSnapshot>,
+    bounds: Bounds,
+    stop: CancellationToken,
+) {
     tokio::select! {
         () = stop.cancelled() => {}
-        () = compact(&core, &log, bounds) => {}
+        () = compact(&core, &log, &snapshot, bounds) => {}
     }
 }
 
-async fn compact(core: &Core, log: &Log, bounds: Bounds) {
+async fn compact(core: &Core, log: &Log, snapshot: &LocalSnapshot, bounds: Bounds) {
     let mut applied = core.applied.clone();
     let witness = core.peers.local_member.member.witness;
     loop {
@@ -128,6 +135,7 @@ async fn compact(core: &Core, log: &Log, bounds: Bounds) {
         }
         let extent = log.extent();
         if !is_due(extent, bounds, witness) {
+            snapshot.limit_purge(&core.raft, extent, None).await;
             continue;
         }
         let half = log.first_of_newest(bounds.bytes / 2).await;
@@ -139,10 +147,15 @@ async fn compact(core: &Core, log: &Log, bounds: Bounds) {
             half: half.unwrap_or(extent.first),
             witness,
         };
-        let Some(upto) = last_to_purge(&situation) else {
-            continue;
-        };
-        purge_upto(&core.raft, upto).await;
+        let wanted = last_to_purge(&situation);
+        let mut upto = snapshot.limit_purge(&core.raft, extent, wanted).await;
+        if extent.exceeds(bounds, LAGGING_FACTOR) {
+            // The next round takes a snapshot, because the log no longer reaches the last one.
+            upto = wanted;
+        }
+        if let Some(upto) = upto {
+            purge_upto(&core.raft, upto).await;
+        }
     }
 }
 

@@ -2,10 +2,15 @@
 
 use super::disk_space::DiskSpace;
 use super::leader_lease::LeaderLease;
+use super::log::abstention;
 use super::peer_client::PeerClient;
 use super::pre_vote::is_quorum;
+use super::snapshot_stream::SnapshotStream;
+use super::standing::Standing;
+use super::wire::Position;
 use super::{NodeId, Types};
-use openraft::{LogId, ServerState, Vote};
+use coracle_store::Store;
+use openraft::{LogId, ServerState, Snapshot, SnapshotMeta, Vote};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -27,6 +32,8 @@ pub struct Core {
     pub peers: PeerClient,
     pub disk_space: DiskSpace,
     pub lease: LeaderLease,
+    pub standing: Standing,
+    pub store: Store,
     /// Index of the newest applied entry.
     pub applied: watch::Receiver<u64>,
     /// Whether another member has sent a vote or entry since this process started.
@@ -67,6 +74,8 @@ impl Core {
         raft: openraft::Raft<Types>,
         peers: PeerClient,
         disk_space: DiskSpace,
+        standing: Standing,
+        store: Store,
         applied: watch::Receiver<u64>,
         found: Option<u64>,
     ) -> Core {
@@ -75,6 +84,8 @@ impl Core {
             peers,
             disk_space,
             lease: LeaderLease::default(),
+            standing,
+            store,
             applied,
             peer_message_seen: AtomicBool::new(false),
             transferring_leadership: AtomicBool::new(false),
@@ -210,6 +221,39 @@ impl Core {
                 .clone(),
         });
         moment.await.ok()
+    }
+
+    /// Waits for an append under way, whose entries others may already have.
+    pub async fn position(&self) -> Option<Position> {
+        let term = self.raft_state().await?.vote.leader_id.term;
+        let last = self.last_log();
+        Some(Position { term, last })
+    }
+
+    pub fn last_log(&self) -> Option<LogId<NodeId>> {
+        self.raft.data_metrics().borrow().last_log
+    }
+
+    /// Whether this member's log is sure to have all that it ever acknowledged.
+    pub fn may_stand(&self) -> bool {
+        let limits = self.standing.limits();
+        !limits.is_mute && !limits.is_rejoining && self.last_log() >= limits.log_floor
+    }
+
+    /// Makes openraft store a newer vote without any other effect. False: it has stopped.
+    pub async fn adopt_vote(&self, vote: Vote<NodeId>) -> bool {
+        let nothing = Snapshot {
+            meta: SnapshotMeta::default(),
+            snapshot: Box::new(SnapshotStream::outgoing(self.store.clone(), Vec::new())),
+        };
+        self.raft.install_full_snapshot(vote, nothing).await.is_ok()
+    }
+
+    /// Rules out votes up to this term, and leaders before it.
+    pub async fn abstain_upto(&self, term: u64) {
+        if term > self.server_metrics().vote.leader_id.term {
+            self.adopt_vote(abstention(term)).await;
+        }
     }
 
     /// The voters of each active configuration.

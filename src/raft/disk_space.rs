@@ -2,6 +2,7 @@
 
 use super::WriteError;
 use coracle_store::disk::Disk;
+use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +16,8 @@ pub struct DiskSpace {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     no_better_leader: AtomicBool,
+    /// Another reason why the disk takes no writes.
+    fault: Mutex<Option<String>>,
 }
 
 impl DiskSpace {
@@ -23,6 +26,7 @@ impl DiskSpace {
             disk,
             dir,
             no_better_leader: AtomicBool::new(false),
+            fault: Mutex::new(None),
         }
     }
 
@@ -35,8 +39,15 @@ impl DiskSpace {
         self.no_better_leader.load(Ordering::SeqCst)
     }
 
-    /// An error if the disk has too little space for new writes.
+    pub fn set_fault(&self, fault: Option<String>) {
+        *self.fault.lock() = fault;
+    }
+
+    /// An error if the disk has too little space for new writes, or takes none.
     pub fn check(&self) -> Result<(), WriteError> {
+        if let Some(fault) = &*self.fault.lock() {
+            return Err(WriteError::Disk(fault.clone()));
+        }
         let free = self.disk.free_bytes(&self.dir);
         let free = free.map_err(|e| WriteError::Disk(format!("{}: {e}", self.dir.display())))?;
         if free < FREE_BYTES_MIN {

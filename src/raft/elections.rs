@@ -19,6 +19,9 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a witness waits for a lagging member that requested a pre-vote.
 const LAGGING_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Interval between checks while this member may not stand.
+const STANDING_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 pub async fn run(core: Arc<Core>, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
@@ -31,6 +34,10 @@ async fn elections(core: &Core) {
     let mut tries = 0;
     loop {
         metrics.mark_unchanged();
+        if !core.may_stand() {
+            tokio::time::sleep(STANDING_POLL_INTERVAL).await;
+            continue;
+        }
         let view = view(core, tries);
         if view.leading || view.leader_silence < pre_vote::SILENCE_MIN {
             tries = 0;
@@ -54,7 +61,9 @@ async fn elections(core: &Core) {
                 if request_pre_votes(core).await {
                     let _voting = core.peers.activity.begin_voting();
                     // The leader may have been heard meanwhile, and have this member's promise.
-                    if core.peers.activity.leader_silence() >= pre_vote::SILENCE_MIN {
+                    if core.peers.activity.leader_silence() >= pre_vote::SILENCE_MIN
+                        && core.may_stand()
+                    {
                         start_election(core).await;
                     }
                 }
@@ -102,7 +111,7 @@ fn view(core: &Core, tries: u32) -> ElectionView {
 
 /// Whether the others would vote for this member.
 async fn request_pre_votes(core: &Core) -> bool {
-    let last = core.raft.data_metrics().borrow().last_log;
+    let last = core.last_log();
     let request = Request::PreVote { last };
     let configs = core.configs();
     let mut answers: BTreeMap<NodeId, Verdict> = BTreeMap::new();

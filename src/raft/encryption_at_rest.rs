@@ -1,6 +1,7 @@
 //! Encryption of a running member's Secrets: reports the keys in use and rotates them without interruption.
 
 use super::compaction;
+use super::local_snapshot::LocalSnapshot;
 use super::log::purged_index;
 use super::open::Raft;
 use super::segments::Segments;
@@ -32,6 +33,7 @@ pub struct EncryptionAtRest {
     sealed: Arc<EncryptedEngine>,
     applier: Arc<Applier>,
     segments: Arc<Mutex<Segments>>,
+    local_snapshot: Arc<LocalSnapshot>,
     member: openraft::Raft<Types>,
 }
 
@@ -71,6 +73,7 @@ impl Raft {
             sealed: Arc::clone(&self.encrypted_engine),
             applier: Arc::clone(&self.applier),
             segments: Arc::clone(&self.segments),
+            local_snapshot: Arc::clone(&self.local_snapshot),
             member: self.core.raft.clone(),
         }
     }
@@ -143,6 +146,7 @@ impl EncryptionAtRest {
         let Some(upto) = applied.map(|log| log.index) else {
             return;
         };
+        self.local_snapshot.renew(&self.member).await;
         if !compaction::purge_upto(&self.member, upto).await {
             return tracing::warn!("cannot purge the log, keeping an old encryption key");
         }

@@ -168,7 +168,7 @@ async fn disk(core: &Core) {
         if core.peers.disk_stall.is_stalled() {
             transfer_during_stall(core).await;
         } else if core.disk_space.is_low() {
-            tracing::warn!("the disk is full; transferring leadership to another member");
+            tracing::warn!("the disk takes no writes; transferring leadership to another member");
             let handed = transfer_leadership(core).await;
             core.disk_space.set_no_better_leader(!handed);
             if !handed {

@@ -17,6 +17,10 @@
 //! - An idle member writes nothing: heartbeats are not entries, the committed position is not saved, and a start
 //!   applies the log again from the last applied position.
 //!
+//! A start verifies the store and repairs it (`repair`). A member that may have forgotten a vote or an entry takes no part
+//! until the others have made it a learner (`rejoin`); the only voter rebuilds its state from a snapshot and its log
+//! (`local_snapshot`). A disk that went back in time is found with the others' help (`start_check`).
+//!
 //! With less than [`FREE_BYTES_MIN`] of free space, proposals fail with [`WriteError::Disk`] before they reach the log,
 //! until there is space again. Meanwhile another member with free space leads. This member follows, using preallocated
 //! log space (`segments`); when that is used up, appends wait as for a stalled disk. Any other error in the log or
@@ -40,7 +44,9 @@ mod encryption_at_rest;
 mod leader_lease;
 mod leadership_transfer;
 mod leadership_watch;
+mod local_snapshot;
 mod log;
+mod log_salvage;
 mod member;
 mod member_activity;
 mod membership;
@@ -55,18 +61,25 @@ mod pre_vote;
 mod proposer;
 mod read_index;
 mod records;
+mod rejoin;
+mod repair;
 mod replication_progress;
+mod scrub;
 mod segments;
+mod set_aside;
 mod snapshot_frames;
 mod snapshot_receiver;
 mod snapshot_sender;
 mod snapshot_stream;
+mod standing;
+mod start_check;
 mod state_machine;
 mod status;
 mod takeover;
 #[cfg(test)]
 mod tests;
 mod voter_selection;
+mod watermark;
 mod wire;
 
 use coracle_store::{Txn, TxnOutcome};
@@ -87,6 +100,8 @@ pub use open::Raft;
 pub use peer_transport::{MESSAGE_BYTES_MAX, PeerError, PeerTransport, SingleNode};
 pub use proposer::{TXN_BYTES_MAX, Writer};
 pub use read_index::ReadError;
+pub use repair::{mark_for_migration, verify_stopped};
+pub use scrub::StoreScrub;
 pub use snapshot_frames::SnapshotReader;
 pub use status::{MemberStatus, Status};
 pub use voter_selection::REPLACE_AFTER;
@@ -167,9 +182,17 @@ pub enum OpenError {
     #[error("{path}: cannot open the store: {cause}")]
     Open { path: String, cause: String },
     #[error(
-        "{path}: cannot open the store: {missing} entries of its log are missing, probably after a crash of an earlier version. If the cluster has other servers, run `coracle node remove` for this node on one of them and `coracle reset` here, and join again. Otherwise `coracle recover` continues without these writes, or `coracle snapshot restore --force` goes back to a snapshot"
+        "{path}: the store is damaged, and the writes of {missing} log entries are lost (last write: {last_write}). No other server votes, so none can supply them. `coracle recover` continues without these writes; `coracle snapshot restore --force FILE` goes back to a snapshot"
     )]
-    MissingEntries { path: String, missing: u64 },
+    MissingEntries {
+        path: String,
+        missing: u64,
+        last_write: String,
+    },
+    #[error(
+        "{path}: the store with all objects of the cluster is lost ({cause}), and no other server votes. If its disk is not mounted, mount it. Otherwise run `coracle recover` on another server, or `coracle snapshot restore --force FILE` here; volumes and images stay"
+    )]
+    Lost { path: String, cause: String },
     #[error("cannot create a cluster: {cause}")]
     Found { cause: String },
 }

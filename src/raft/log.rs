@@ -4,8 +4,10 @@
 use super::compaction::LogExtent;
 use super::disk_stall::DiskStall;
 use super::records;
+use super::repair::State;
 use super::replication_progress::ReplicationProgress;
 use super::segments::{AppendOutcome, Segments};
+use super::watermark::Watermark;
 use super::{NodeId, Types};
 use coracle_store::disk::{Disk, blocking};
 use coracle_store::encryption_keys::EncryptionKeys;
@@ -21,7 +23,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -45,6 +46,7 @@ pub struct Log {
     /// Encrypts entries that contain Secrets.
     keys: Arc<EncryptionKeys>,
     segments: Arc<Mutex<Segments>>,
+    watermark: Arc<Watermark>,
     tail: Arc<Mutex<Tail>>,
     stall: Arc<DiskStall>,
     replication_progress: Arc<ReplicationProgress>,
@@ -90,17 +92,16 @@ impl Tail {
 }
 
 impl Log {
-    /// `dir` contains the log's files; `applier` flushes the state when log entries are purged.
     pub fn open(
         disk: Arc<dyn Disk>,
-        dir: &Path,
-        engine: Arc<dyn Engine>,
-        applier: Arc<Applier>,
-        keys: Arc<EncryptionKeys>,
+        state: &State,
+        segments: Segments,
+        watermark: Watermark,
         stall: Arc<DiskStall>,
         lease: mpsc::Sender<()>,
     ) -> Result<Log, EngineError> {
-        let segments = Segments::open(Arc::clone(&disk), dir)?;
+        let engine: Arc<dyn Engine> = Arc::clone(&state.sealed) as _;
+        let (applier, keys) = (Arc::clone(&state.applier), Arc::clone(state.sealed.keys()));
         let tail = Tail::read(&segments, &keys, read(&*engine, PURGED)?)?;
         Ok(Log {
             disk,
@@ -108,6 +109,7 @@ impl Log {
             applier,
             keys,
             segments: Arc::new(Mutex::new(segments)),
+            watermark: Arc::new(watermark),
             tail: Arc::new(Mutex::new(tail)),
             stall,
             replication_progress: Arc::default(),
@@ -127,11 +129,9 @@ impl Log {
         if first > needed {
             return Ok(first - needed);
         }
-        // Earlier versions could write the position before the state, or remove files without writing it.
+        // After a repair. Earlier versions could also write the position before the state, or remove files without it.
         if !(first..=needed).contains(&kept) {
-            tracing::warn!(
-                "moving the log's purge position from {kept} to {needed}, after a crash"
-            );
+            tracing::warn!("moving the log's purge position from {kept} to {needed}");
             self.applier.flush_with(purge_position(applied)?)?;
             *tail = Tail::read(&files, &self.keys, applied)?;
         }
@@ -141,6 +141,28 @@ impl Log {
             files.purge(purged.index)?;
         }
         Ok(0)
+    }
+
+    /// Replaces a lost vote by an abstention in the newest term that this member is known to have seen.
+    pub async fn restore_vote(
+        &mut self,
+        applied: Option<LogId<NodeId>>,
+    ) -> Result<(), StorageError<NodeId>> {
+        let last = self
+            .tail()
+            .last
+            .max(applied)
+            .map_or(0, |id| id.leader_id.term);
+        let term = last.max(self.watermark.get().term);
+        if self
+            .read_vote()
+            .await?
+            .map_or(0, |vote| vote.leader_id.term)
+            < term
+        {
+            self.save_vote(&abstention(term)).await?;
+        }
+        Ok(())
     }
 
     /// Makes each purge wait until the state machine has applied its entries.
@@ -199,12 +221,15 @@ impl Log {
         let records = Arc::new(records);
         let mut logged = false;
         loop {
-            let again = Arc::clone(&records);
-            if self
-                .with_segments(move |files| files.append(&again))
-                .await?
-                == AppendOutcome::Flushed
-            {
+            let (again, watermark) = (Arc::clone(&records), Arc::clone(&self.watermark));
+            let append = move |files: &mut Segments| {
+                let outcome = files.append(&again)?;
+                if let (AppendOutcome::Flushed, Some((last, _))) = (outcome, again.last()) {
+                    watermark.raise_end(last + 1);
+                }
+                Ok(outcome)
+            };
+            if self.with_segments(append).await? == AppendOutcome::Flushed {
                 if logged {
                     self.stall.set_full(false);
                 }
@@ -350,18 +375,20 @@ impl RaftLogStorage<Types> for Log {
         let bytes =
             encode(&Some(vote)).map_err(|e| StorageIOError::write_vote(AnyError::new(&e)))?;
         batch.put(VOTE.to_vec(), bytes);
-        let engine = Arc::clone(&self.engine);
+        let (engine, watermark) = (Arc::clone(&self.engine), Arc::clone(&self.watermark));
+        let term = vote.leader_id.term;
         let done = blocking(&*self.disk, move || {
             engine.write(batch)?;
-            engine.flush()
+            engine.flush()?;
+            Ok(watermark.set_term(term)?)
         })
         .await;
         done.map_err(|e| StorageIOError::write_vote(AnyError::new(&e)).into())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<NodeId>>, StorageError<NodeId>> {
-        let vote: Option<Vote<NodeId>> =
-            read(&*self.engine, VOTE).map_err(|e| StorageIOError::read_vote(AnyError::new(&e)))?;
+        let vote =
+            stored_vote(&*self.engine).map_err(|e| StorageIOError::read_vote(AnyError::new(&e)))?;
         Ok(vote.map(|vote| match self.stepped_down {
             // A vote for itself, as it was before others had confirmed it.
             Some(own) if vote.leader_id.voted_for() == Some(own) => {
@@ -398,9 +425,10 @@ impl RaftLogStorage<Types> for Log {
 
     async fn truncate(&mut self, from: LogId<NodeId>) -> Result<(), StorageError<NodeId>> {
         let keys = Arc::clone(&self.keys);
-        let first = self.extent().first;
+        let (first, watermark) = (self.extent().first, Arc::clone(&self.watermark));
         let (last, bytes) = self
             .with_segments(move |files| {
+                watermark.lower_end(from.index)?;
                 files.truncate(from.index)?;
                 // A purged record may still be in the file, encrypted with a key that is gone.
                 let previous = from.index.saturating_sub(1).max(first);
@@ -462,7 +490,16 @@ impl RaftLogStorage<Types> for Log {
     }
 }
 
-fn next_index(id: Option<LogId<NodeId>>) -> u64 {
+/// A vote for nobody: it refuses all candidates of its term, and follows that term's leader.
+pub fn abstention(term: u64) -> Vote<NodeId> {
+    Vote::new(term, 0)
+}
+
+pub fn stored_vote(engine: &dyn Engine) -> Result<Option<Vote<NodeId>>, EngineError> {
+    read(engine, VOTE)
+}
+
+pub fn next_index(id: Option<LogId<NodeId>>) -> u64 {
     id.map_or(0, |id| id.index + 1)
 }
 

@@ -27,6 +27,8 @@ pub struct MembershipManager {
     news: Arc<Notify>,
     /// openraft allows one change at a time.
     changing: Arc<Mutex<()>>,
+    /// Keeps the choice of voters from seeing a rejoining member as removed.
+    choosing: Arc<Mutex<()>>,
     /// Milliseconds a voter may be silent before it is replaced.
     replace_after: Arc<AtomicU64>,
 }
@@ -36,6 +38,7 @@ impl Default for MembershipManager {
         MembershipManager {
             news: Arc::default(),
             changing: Arc::default(),
+            choosing: Arc::default(),
             replace_after: Arc::new(AtomicU64::new(millis(voter_selection::REPLACE_AFTER))),
         }
     }
@@ -83,6 +86,39 @@ impl MembershipManager {
         let changed = self.apply(core, change).await;
         self.news.notify_one();
         changed
+    }
+
+    /// Removes a member that has lost data, and adds it as a learner. openraft then forgets what it had acknowledged.
+    pub async fn rejoin(&self, core: &Core, number: NodeId, member: Member) -> Answer {
+        if !core.leads() || core.peers.local_member.member.witness {
+            return not_leader(core);
+        }
+        let _choosing = self.choosing.lock().await;
+        let known = node(core, number);
+        let standby = known.as_ref().is_some_and(|known| known.standby);
+        tracing::warn!(
+            "{} ({number:016x}) has lost data, and returns as a learner",
+            member.name
+        );
+        let mut voters = core.configs().pop().unwrap_or_default();
+        voters.remove(&number);
+        let steps = [
+            votes(core, number).then_some(ChangeMembers::ReplaceAllVoters(voters)),
+            known.map(|_| ChangeMembers::RemoveNodes(BTreeSet::from([number]))),
+            Some(ChangeMembers::AddNodes(BTreeMap::from([(
+                number,
+                Member { standby, ..member },
+            )]))),
+        ];
+        for change in steps.into_iter().flatten() {
+            match self.apply(core, change).await {
+                Answer::Yes => {}
+                refused => return refused,
+            }
+        }
+        core.peers.activity.record_message(number);
+        let position = core.position().await;
+        position.map_or(Answer::Refused(Refusal::Closed), Answer::Position)
     }
 
     /// Handles an operator's request.
@@ -184,6 +220,7 @@ impl MembershipManager {
             }
             let members = core.server_metrics().membership_config.nodes().count();
             if members > 1 && core.leads() {
+                let choosing = self.choosing.lock().await;
                 if let Some(voters) = voter_selection::next_voters(&self.situation(core)) {
                     tracing::info!("changing the voters to {voters:x?}");
                     let change = ChangeMembers::ReplaceAllVoters(voters);
@@ -191,6 +228,7 @@ impl MembershipManager {
                         tracing::info!("cannot change the voters now: {why}");
                     }
                 }
+                drop(choosing);
                 announced = update_witnesses(core, announced).await;
                 tokio::select! {
                     () = tokio::time::sleep(CHECK_INTERVAL) => {}
@@ -209,7 +247,6 @@ impl MembershipManager {
     }
 }
 /// Tells witnesses the last entry that all replicas have, if it has advanced.
-/// Says to witnesses up to where every replica has the log, where that is more than before.
 async fn update_witnesses(core: &Core, announced: u64) -> u64 {
     let status = super::status::status(core);
     let (witnesses, replicas): (Vec<_>, Vec<_>) =

@@ -35,6 +35,17 @@ impl Raft {
         }
     }
 
+    /// Waits until a member that has lost data has caught up.
+    pub async fn rejoined(&self) {
+        // Never closed: `self` holds the sender.
+        let _ = self
+            .core
+            .standing
+            .changes()
+            .wait_for(|limits| !limits.is_rejoining)
+            .await;
+    }
+
     /// Adds this member to the cluster of the `known` members, as a learner; the leader makes it a voter if one is
     /// needed. Returns once it has caught up.
     pub async fn join(&self, known: &[NodeId], patience: Duration) -> Result<(), MemberError> {
@@ -77,7 +88,8 @@ impl MembershipControl {
         // The timer covers earlier changes, and a leader that lost its quorum.
         let timer = tokio::time::sleep(POLL_INTERVAL);
         tokio::select! {
-            _ = metrics.changed() => {}
+            // A stopped openraft sends no changes.
+            Ok(()) = metrics.changed() => {}
             () = timer => {}
         }
     }

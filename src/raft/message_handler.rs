@@ -5,13 +5,12 @@ use super::pre_vote::{self, VoterState};
 use super::proposer::ProposalQueue;
 use super::read_index::ReadIndexClient;
 use super::snapshot_receiver::SnapshotReceiver;
-use super::snapshot_stream::SnapshotStream;
 use super::wire::{self, Answer, Refusal, Request};
 use super::{NodeId, WriteError};
 use bytes::Bytes;
-use coracle_store::Store;
+use coracle_containment::storage::report_repair;
+use openraft::Vote;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use openraft::{Snapshot, SnapshotMeta, Vote};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +26,6 @@ struct Inner {
     core: Arc<Core>,
     queue: ProposalQueue,
     reads: ReadIndexClient,
-    store: Store,
     incoming: SnapshotReceiver,
     /// Leaders whose entries are being written: a stalled disk must not collect the same entries repeatedly.
     writing: Mutex<BTreeSet<NodeId>>,
@@ -39,7 +37,6 @@ impl MessageHandler {
         core: Arc<Core>,
         queue: ProposalQueue,
         reads: ReadIndexClient,
-        store: Store,
         membership: super::membership::MembershipManager,
     ) -> MessageHandler {
         MessageHandler {
@@ -47,7 +44,6 @@ impl MessageHandler {
                 core,
                 queue,
                 reads,
-                store,
                 incoming: SnapshotReceiver::default(),
                 writing: Mutex::default(),
                 membership,
@@ -71,6 +67,18 @@ impl MessageHandler {
             Some(request) if !allows(&request) => Answer::Refused(Refusal::Unfit(
                 "a witness may only vote and pass on log entries".to_owned(),
             )),
+            // The sender may be mute, so these are no signs of a member that takes part.
+            Some(Request::Position) => self.parts.position(from).await,
+            Some(Request::Rejoin(member)) => {
+                self.parts
+                    .membership
+                    .rejoin(&self.parts.core, from, member)
+                    .await
+            }
+            Some(_) if self.parts.core.standing.limits().is_mute => {
+                self.parts.core.standing.record_caller(from);
+                Answer::Refused(Refusal::Closed)
+            }
             Some(request) => {
                 self.parts.core.peers.activity.record_message(from);
                 self.parts.respond(from, request).await
@@ -97,6 +105,15 @@ impl Inner {
             core.peers.activity.record_forwarded(from);
         }
         match request {
+            Request::Append(AppendEntriesRequest { vote, .. })
+            | Request::SnapshotBegin { vote, .. }
+                if self.has_diverged(vote) =>
+            {
+                core.standing
+                    .discard_store("it is from before the other servers joined")
+                    .await;
+                Answer::Refused(Refusal::Closed)
+            }
             Request::Append(rpc) if is_from_candidate(&rpc.vote, from) => {
                 self.append(from, rpc).await
             }
@@ -136,7 +153,7 @@ impl Inner {
             Request::HandOver { vote } if is_from_candidate(&vote, from) => {
                 let current = core.server_metrics().vote;
                 // A leader with a full disk could not accept writes.
-                if vote == current && !core.disk_space.is_low() {
+                if vote == current && !core.disk_space.is_low() && core.may_stand() {
                     core.peers.activity.record_transfer_request(vote);
                     Answer::Yes
                 } else {
@@ -173,8 +190,35 @@ impl Inner {
                 core.peers.activity.record_replicated(vote, upto);
                 Answer::Yes
             }
+            Request::Reverted { vote } if is_from_candidate(&vote, from) => {
+                if vote >= core.server_metrics().vote && core.standing.begin_rejoin() {
+                    report_repair("this member's disk went back in time and lacks log entries that it had stored; it gets them from the leader".to_owned());
+                }
+                Answer::Yes
+            }
+            Request::Digest(revision) => Answer::Digest(super::scrub::digest(core, revision).await),
             _ => Answer::Refused(Refusal::NotUnderstood),
         }
+    }
+
+    /// A former member must not learn the term of a cluster that was recovered without it.
+    async fn position(&self, from: NodeId) -> Answer {
+        let membership = self.core.server_metrics().membership_config;
+        if membership.membership().get_node(&from).is_none() {
+            return Answer::Refused(Refusal::NotMember);
+        }
+        let position = self.core.position().await;
+        position.map_or(Answer::Refused(Refusal::Closed), Answer::Position)
+    }
+
+    /// Whether this member leads a cluster of its own, although another one leads a later term. Then its disk is from
+    /// before the others joined, and what it has written since conflicts with the cluster's log.
+    fn has_diverged(&self, leader: Vote<NodeId>) -> bool {
+        let metrics = self.core.server_metrics();
+        let members = metrics.membership_config.nodes().map(|(number, _)| *number);
+        members.eq([self.core.number()])
+            && leader > metrics.vote
+            && !self.core.standing.limits().is_rejoining
     }
 
     /// Whether this member still follows the leader with `vote`.
@@ -223,7 +267,7 @@ impl Inner {
             asker_votes: core.configs().iter().any(|voters| voters.contains(&asker)),
             leading: core.leads(),
             silence: core.peers.activity.leader_silence(),
-            last: core.raft.data_metrics().borrow().last_log,
+            last: core.last_log().max(core.standing.limits().log_floor),
         }
     }
 
@@ -260,14 +304,11 @@ impl Inner {
             }
             return Answer::Vote(VoteResponse::new(moment.vote, state.last, false));
         }
-        if moment.vote.is_committed() && request.vote > moment.vote {
-            let nothing = Snapshot {
-                meta: SnapshotMeta::default(),
-                snapshot: Box::new(SnapshotStream::outgoing(self.store.clone(), Vec::new())),
-            };
-            if let Err(e) = core.raft.install_full_snapshot(request.vote, nothing).await {
-                return closed(e);
-            }
+        if moment.vote.is_committed()
+            && request.vote > moment.vote
+            && !core.adopt_vote(request.vote).await
+        {
+            return Answer::Refused(Refusal::Closed);
         }
         match core.raft.vote(request).await {
             Ok(response) => Answer::Vote(response),

@@ -55,6 +55,10 @@ pub struct PeerNetwork {
     committed: Option<LogId<NodeId>>,
     /// The request sent instead of appends while this leader has no quorum.
     reachability_check: Option<AbortOnDropHandle<Result<Answer, PeerError>>>,
+    /// The last entry that the member has confirmed to this client.
+    confirmed: Option<LogId<NodeId>>,
+    /// Tells the member that it has lost entries.
+    revert_notice: Option<AbortOnDropHandle<()>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +73,8 @@ enum Failed {
     Ended,
     #[error("this member has lost its quorum; checking whether member {0:016x} is reachable")]
     Deaf(NodeId),
+    #[error("member {0:016x} has lost entries that it had acknowledged")]
+    Reverted(NodeId),
 }
 
 impl Failed {
@@ -91,6 +97,8 @@ impl RaftNetworkFactory<Types> for Network {
             send_heartbeat: None,
             committed: None,
             reachability_check: None,
+            confirmed: None,
+            revert_notice: None,
         }
     }
 }
@@ -101,6 +109,27 @@ impl PeerNetwork {
             Answer::Refused(refusal) => Failed::Refused(self.to, refusal),
             _ => Failed::Unexpected(self.to),
         }
+    }
+
+    /// openraft cannot go back behind a confirmed entry, so the member has to rejoin.
+    fn report_revert(&mut self, vote: Vote<NodeId>) -> Failed {
+        if self
+            .revert_notice
+            .as_ref()
+            .is_none_or(AbortOnDropHandle::is_finished)
+        {
+            let (links, to) = (self.links.clone(), self.to);
+            // If it is lost, the next heartbeat finds the same.
+            let call = async move {
+                drop(
+                    links
+                        .call(to, &Request::Reverted { vote }, HEARTBEAT_DEADLINE)
+                        .await,
+                );
+            };
+            self.revert_notice = Some(AbortOnDropHandle::new(tokio::spawn(call)));
+        }
+        Failed::Reverted(self.to)
     }
 
     /// Sends a heartbeat, without waiting for entries under way.
@@ -193,7 +222,10 @@ impl RaftNetwork<Types> for PeerNetwork {
             return Err(self.check_reachable(&rpc).await.unreachable().into());
         }
         let last = rpc.entries.last().map(|entry| entry.log_id);
-        let vote = rpc.vote;
+        let (vote, prev) = (rpc.vote, rpc.prev_log_id);
+        // Taken before the call: a conflict is proof only if the entry was confirmed before it was asked for.
+        let was_confirmed =
+            prev.is_some() && prev <= self.confirmed.max(self.links.matched(self.to));
         let is_news = std::mem::replace(&mut self.committed, rpc.leader_commit) < rpc.leader_commit;
         if last.is_none() && is_news && self.do_entries_follow(&rpc).await {
             return Ok(AppendEntriesResponse::Success);
@@ -211,7 +243,13 @@ impl RaftNetwork<Types> for PeerNetwork {
         } else {
             self.beat(rpc).await.map(|answer| (answer, None))
         };
+        if let Ok((Answer::Append(AppendEntriesResponse::Success), sent)) = &answered {
+            self.confirmed = self.confirmed.max(*sent).max(prev);
+        }
         let answer = match answered {
+            Ok((Answer::Append(AppendEntriesResponse::Conflict), _)) if was_confirmed => {
+                Err(self.report_revert(vote))
+            }
             Ok((Answer::Append(AppendEntriesResponse::Success), sent)) if sent < last => {
                 Ok(AppendEntriesResponse::PartialSuccess(sent))
             }

@@ -4,15 +4,19 @@
 use super::disk_stall::DiskStall;
 use super::log::{Log, encode};
 use super::open::lock;
+use super::repair::{Outcome, Parts, Repair};
+use super::segments::Segments;
+use super::set_aside::{LOG, REJOIN};
 use super::snapshot_stream::OutgoingSnapshot;
 use super::state_machine::{InterruptedSnapshot, Progress, StateMachine};
 use super::takeover::LEGACY_MEMBER;
+use super::watermark::Watermark;
 use super::{Member, NodeId, OpenError, Types};
 use coracle_profile::StoreProfile;
+use coracle_store::digest_engine::Trust;
 use coracle_store::disk::{Disk, Lock, blocking};
-use coracle_store::encrypted_engine::EncryptedEngine;
-use coracle_store::engine::{Engine, EngineError};
-use coracle_store::{Applier, Revision, Row, StdDisk, Store};
+use coracle_store::engine::EngineError;
+use coracle_store::{Revision, Row, StdDisk, Store};
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{CommittedLeaderId, LogId, Membership, RaftLogReader, StoredMembership, Vote};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,28 +64,38 @@ pub async fn build(
 ) -> Result<(), OpenError> {
     let failed = open_error(dir);
     let disk: Arc<dyn Disk> = Arc::new(StdDisk);
-    let (on, directory, cache_bytes) = (Arc::clone(&disk), dir.to_owned(), profile.cache_bytes);
+    let repair = offline_repair(dir, profile);
     let end = LogId::new(CommittedLeaderId::new(term, LEGACY_MEMBER), 1);
     let tag = encode(&single_voter_at(end)).map_err(|e| failed(&e))?;
     let (lease, _leases) = mpsc::channel(1);
     let built = blocking(&*disk, move || {
-        let error = |e: std::io::Error| EngineError(format!("{}: {e}", directory.display()));
-        on.make_dir(&directory).map_err(error)?;
-        let engine = on.engine(&directory.join("db"), cache_bytes)?;
-        let sealed = EncryptedEngine::open(engine, &on, &directory)?;
-        let keys = Arc::clone(sealed.keys());
-        let engine: Arc<dyn Engine> = Arc::new(sealed);
-        // There are no watches, so no history is needed.
-        let (applier, _) = Applier::open(Arc::clone(&engine), 0, 0)?;
-        applier.replace(rows, revision, &tag)?;
-        let (applier, stall) = (Arc::new(applier), without_waiting());
-        let logs = directory.join("log");
-        let log = Log::open(Arc::clone(&on), &logs, engine, applier, keys, stall, lease)?;
-        on.sync_dir(&directory).map_err(error)?;
-        Ok(log)
+        let (disk, dir) = (Arc::clone(&repair.disk), &repair.dir);
+        disk.make_dir(dir)?;
+        let state = repair.open_state(Trust::Never)?;
+        state.applier.replace(rows, revision, &tag)?;
+        let segments = Segments::open(Arc::clone(&disk), &dir.join(LOG))?;
+        let watermark = Watermark::open(&*disk, dir)?;
+        disk.sync_dir(dir)?;
+        Log::open(disk, &state, segments, watermark, without_waiting(), lease)
     });
     let mut log = built.await.map_err(|e| failed(&e))?;
     end_old_log(&mut log, end).await.map_err(|e| failed(&e))
+}
+
+fn offline_repair(dir: &Path, profile: &StoreProfile) -> Repair {
+    Repair {
+        disk: Arc::new(StdDisk),
+        dir: dir.to_owned(),
+        // There are no watches, so no history is needed.
+        profile: StoreProfile {
+            history_entries: 0,
+            history_bytes: 0,
+            ..profile.clone()
+        },
+        number: LEGACY_MEMBER,
+        voters: None,
+        accepts_loss: true,
+    }
 }
 
 /// Reports a full disk at once, because a user waits for the result.
@@ -140,43 +154,35 @@ pub async fn recover(
     let failed = open_error(dir);
     let disk: Arc<dyn Disk> = Arc::new(StdDisk);
     let _lock = lock_store(dir)?;
-    let (on, directory, cache_bytes) = (Arc::clone(&disk), dir.to_owned(), profile.cache_bytes);
-    let sealed = blocking(&*disk, move || {
-        let engine = on.engine(&directory.join("db"), cache_bytes)?;
-        EncryptedEngine::open(engine, &on, &directory)
-    })
-    .await
-    .map_err(|e| failed(&e))?;
-    let keys = Arc::clone(sealed.keys());
-    let engine: Arc<dyn Engine> = Arc::new(sealed);
-    let (applier, tag) = Applier::open(
-        Arc::clone(&engine),
-        profile.history_entries,
-        profile.history_bytes,
-    )
-    .map_err(|e| failed(&e))?;
-    let applier = Arc::new(applier);
+    let repair = offline_repair(dir, profile);
+    let parts = blocking(&*disk, move || Ok(repair.run())).await;
+    let Parts {
+        state,
+        segments,
+        watermark,
+        outcome,
+    } = parts.map_err(|e| failed(&e))??;
     let (lease, _leases) = mpsc::channel(1);
-    let mut log = Log::open(
+    let seen_term = watermark.get().term;
+    let log = Log::open(
         Arc::clone(&disk),
-        &dir.join("log"),
-        Arc::clone(&engine),
-        Arc::clone(&applier),
-        keys,
+        &state,
+        segments,
+        watermark,
         without_waiting(),
         lease.clone(),
-    )
-    .map_err(|e| failed(&e))?;
+    );
+    let mut log = log.map_err(|e| failed(&e))?;
+    let unsent = InterruptedSnapshot::default();
     let mut machine = StateMachine::open(
         Arc::clone(&disk),
-        Arc::clone(&applier),
-        &tag,
+        &state,
         dir.to_owned(),
         false,
-        InterruptedSnapshot::default(),
+        unsent,
         lease,
-    )
-    .map_err(|e| failed(&e))?;
+    );
+    let applier = state.applier;
     let missing = log.check_against_state(machine.last_applied());
     let missing = missing.map_err(|e| failed(&e))?;
     let applied = apply_all(&mut log, &mut machine, missing)
@@ -193,7 +199,7 @@ pub async fn recover(
         ));
     };
     let vote = log.read_vote().await.map_err(|e| failed(&e))?;
-    let term = vote.map_or(0, |vote| vote.leader_id().term);
+    let term = vote.map_or(0, |vote| vote.leader_id().term).max(seen_term);
     let term = term.max(last.leader_id.term).saturating_add(TERMS_AHEAD);
     let end = LogId::new(CommittedLeaderId::new(term, LEGACY_MEMBER), last.index + 1);
     let revision = Revision(applier.store().revision().0.saturating_add(bump));
@@ -206,10 +212,14 @@ pub async fn recover(
     .await
     .map_err(|e| failed(&e))?;
     end_old_log(&mut log, end).await.map_err(|e| failed(&e))?;
+    REJOIN.clear(&*disk, dir).map_err(|e| failed(&e))?;
     Ok(RecoveryResult {
         members,
         applied,
-        missing,
+        missing: match outcome {
+            Outcome::Repaired { lost } => lost,
+            Outcome::Intact | Outcome::Rejoins => missing,
+        },
         revision,
     })
 }

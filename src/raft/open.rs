@@ -4,6 +4,7 @@ use super::compaction::Bounds;
 use super::core::Core;
 use super::disk_space::DiskSpace;
 use super::disk_stall::DiskStall;
+use super::local_snapshot::LocalSnapshot;
 use super::log::Log;
 use super::membership::MembershipManager;
 use super::message_handler::MessageHandler;
@@ -11,17 +12,20 @@ use super::network::Network;
 use super::peer_client::PeerClient;
 use super::proposer::{Proposer, Writer};
 use super::read_index::ReadError;
+use super::repair::{Outcome, Parts, Repair, State};
 use super::segments::Segments;
+use super::standing::{Limits, Standing};
 use super::state_machine::StateMachine;
 use super::{
     LocalMember, Member, NodeId, OpenError, PeerTransport, SingleNode, Types, compaction,
-    elections, leadership_transfer, read_index, takeover,
+    elections, leadership_transfer, read_index, rejoin, takeover,
 };
 use bytes::Bytes;
 use coracle_profile::StoreProfile;
+use coracle_store::digest_engine::DigestEngine;
 use coracle_store::disk::{Disk, Lock, blocking};
 use coracle_store::encrypted_engine::EncryptedEngine;
-use coracle_store::engine::Engine;
+use coracle_store::engine::{Engine, EngineError};
 use coracle_store::{Applier, StdDisk, Store};
 use openraft::storage::RaftLogStorage;
 use openraft::{Config, ServerState, SnapshotPolicy};
@@ -55,7 +59,8 @@ pub struct Raft {
     pub(super) dir: PathBuf,
     pub(super) encrypted_engine: Arc<EncryptedEngine>,
     pub(super) segments: Arc<Mutex<Segments>>,
-    engine: Arc<dyn Engine>,
+    pub(super) rows: Arc<DigestEngine>,
+    pub(super) local_snapshot: Arc<LocalSnapshot>,
     pub(super) applier: Arc<Applier>,
     tasks: Vec<JoinHandle<()>>,
     proposer: JoinHandle<()>,
@@ -103,63 +108,55 @@ impl Raft {
         };
         disk.make_dir(dir).map_err(|e| failed(&e))?;
         let lock = lock(&*disk, dir)?;
-        let (path, cache_bytes) = (dir.join("db"), profile.cache_bytes);
-        let (on, in_dir) = (Arc::clone(&disk), dir.to_owned());
-        let sealed = blocking(&*disk, move || {
-            let engine = on.engine(&path, cache_bytes)?;
-            EncryptedEngine::open(engine, &on, &in_dir)
-        })
-        .await
-        .map_err(|e| failed(&e))?;
-        let sealed = Arc::new(sealed);
-        let engine: Arc<dyn Engine> = Arc::clone(&sealed) as _;
+        let voters = peers.recorded_voters();
+        let repair = Repair {
+            disk: Arc::clone(&disk),
+            dir: dir.to_owned(),
+            profile: profile.clone(),
+            number: me.number,
+            voters: voters.clone(),
+            accepts_loss: false,
+        };
+        let parts = blocking(&*disk, move || Ok(repair.run())).await;
+        let Parts {
+            state,
+            segments,
+            watermark,
+            outcome,
+        } = parts.map_err(|e| failed(&e))??;
         let (lease, leases) = mpsc::channel(1);
-        let (applier, tag) = Applier::open(
-            Arc::clone(&engine),
-            profile.history_entries,
-            profile.history_bytes,
-        )
-        .map_err(|e| failed(&e))?;
-        let store = applier.store();
-        let applier = Arc::new(applier);
         let stall = Arc::new(DiskStall::default());
-        let mut log = Log::open(
+        let log = Log::open(
             Arc::clone(&disk),
-            &dir.join("log"),
-            Arc::clone(&engine),
-            Arc::clone(&applier),
-            Arc::clone(sealed.keys()),
+            &state,
+            segments,
+            watermark,
             Arc::clone(&stall),
             lease.clone(),
-        )
-        .map_err(|e| failed(&e))?;
+        );
+        let mut log = log.map_err(|e| failed(&e))?;
         let segments = log.segments();
         let links = PeerClient::new(me, peers, stall);
         let me = &links.local_member;
+        let unsent = Arc::clone(&links.interrupted_snapshot);
         let mut machine = StateMachine::open(
             Arc::clone(&disk),
-            Arc::clone(&applier),
-            &tag,
+            &state,
             dir.to_owned(),
             me.member.witness,
-            Arc::clone(&links.interrupted_snapshot),
+            unsent,
             lease,
-        )
-        .map_err(|e| failed(&e))?;
-        let missing = log.check_against_state(machine.last_applied());
-        let missing = missing.map_err(|e| failed(&e))?;
-        if missing > 0 {
-            let path = dir.display().to_string();
-            return Err(OpenError::MissingEntries { path, missing });
-        }
-        log.purge_only_applied(machine.applied());
-        takeover::adopt(&mut log, &mut machine, me)
+        );
+        let State {
+            rows,
+            sealed,
+            applier,
+            ..
+        } = state;
+        let store = applier.store();
+        align(&mut log, &mut machine, me, outcome)
             .await
             .map_err(|e| failed(&e))?;
-        let members = takeover::members(&mut log, &mut machine);
-        if members.await.map_err(|e| failed(&e))? != BTreeSet::from([me.number]) {
-            log.step_down(me.number);
-        }
         if me.member.witness {
             let result = log.use_small_files(profile.log_bytes).await;
             result.map_err(|e| failed(&e))?;
@@ -196,7 +193,30 @@ impl Raft {
             disk.sync_dir(path).map_err(|e| failed(&e))?;
         }
         let disk_space = DiskSpace::new(Arc::clone(&disk), dir.to_owned());
-        let core = Arc::new(Core::new(raft, links, disk_space, applied, found));
+        let standing = Standing::new(Arc::clone(&disk), dir.to_owned());
+        let core = Arc::new(Core::new(
+            raft,
+            links,
+            disk_space,
+            standing,
+            store.clone(),
+            applied,
+            found,
+        ));
+        let has_other_voters = !core.other_voters().is_empty();
+        // A repaired log may show voters that no record has named.
+        if outcome == Outcome::Rejoins || (outcome != Outcome::Intact && has_other_voters) {
+            core.standing.begin_rejoin();
+            core.standing
+                .store_rejoining(true)
+                .await
+                .map_err(|e| failed(&e))?;
+        }
+        core.standing.set_unless_rejoining(Limits {
+            is_mute: has_other_voters,
+            ..Limits::default()
+        });
+        let local_snapshot = Arc::new(LocalSnapshot::open(Arc::clone(&disk), dir.to_owned()));
         let stop = CancellationToken::new();
         let (queue, proposer) = Proposer::new();
         let (reads, rounds) = read_index::new();
@@ -205,22 +225,28 @@ impl Raft {
             Arc::clone(&core),
             queue.clone(),
             reads.clone(),
-            store.clone(),
             manager.clone(),
         );
         let tasks = vec![
             tokio::spawn(run_flusher(
                 Arc::clone(&disk),
                 Arc::clone(&applier),
+                Arc::clone(&rows),
                 Duration::from_millis(profile.flush_ms),
                 stop.clone(),
             )),
             tokio::spawn(elections::run(Arc::clone(&core), stop.clone())),
+            tokio::spawn(rejoin::run(
+                Arc::clone(&core),
+                voters.unwrap_or_default(),
+                stop.clone(),
+            )),
             tokio::spawn(rounds.run(Arc::clone(&core), stop.clone())),
             tokio::spawn(manager.clone().run(Arc::clone(&core), stop.clone())),
             tokio::spawn(compaction::run(
                 Arc::clone(&core),
                 files,
+                Arc::clone(&local_snapshot),
                 bounds,
                 stop.clone(),
             )),
@@ -240,7 +266,8 @@ impl Raft {
             dir: dir.to_owned(),
             encrypted_engine: sealed,
             segments,
-            engine,
+            rows,
+            local_snapshot,
             applier,
             tasks,
             proposer,
@@ -301,7 +328,7 @@ impl Raft {
 
     /// Size of the store's files in bytes.
     pub fn size_on_disk(&self) -> Option<u64> {
-        self.engine.size_on_disk().ok()
+        self.rows.size_on_disk().ok()
     }
 
     /// Index of the last log entry. As writes are grouped, this is the number of groups.
@@ -322,7 +349,8 @@ impl Raft {
             dir: _,
             encrypted_engine: sealed,
             segments,
-            engine,
+            rows,
+            local_snapshot,
             applier,
             tasks,
             proposer,
@@ -355,7 +383,7 @@ impl Raft {
         drop(store);
         let flushed = blocking(&*disk, move || {
             let flushed = applier.flush();
-            drop((applier, engine, sealed, segments));
+            drop((applier, rows, sealed, segments, local_snapshot));
             flushed
         });
         if let Err(e) = flushed.await {
@@ -366,10 +394,39 @@ impl Raft {
     }
 }
 
+/// Makes log, vote and membership fit the state and this member, before openraft reads them.
+async fn align(
+    log: &mut Log,
+    machine: &mut StateMachine,
+    me: &LocalMember,
+    outcome: Outcome,
+) -> Result<(), EngineError> {
+    let missing = log.check_against_state(machine.last_applied())?;
+    if missing > 0 {
+        return Err(EngineError(format!(
+            "its log begins {missing} entries after its state"
+        )));
+    }
+    let restored = log.restore_vote(machine.last_applied()).await;
+    restored.map_err(|e| EngineError(e.to_string()))?;
+    log.purge_only_applied(machine.applied());
+    // A member that catches up passes through old memberships.
+    if outcome != Outcome::Rejoins {
+        takeover::adopt(log, machine, me).await?;
+    }
+    if outcome != Outcome::Intact
+        || takeover::members(log, machine).await? != BTreeSet::from([me.number])
+    {
+        log.step_down(me.number);
+    }
+    Ok(())
+}
+
 /// Flushes the state when changes have waited for `wait`, so that a restart replays little. Sleeps while idle.
 async fn run_flusher(
     disk: Arc<dyn Disk>,
     applier: Arc<Applier>,
+    rows: Arc<DigestEngine>,
     wait: Duration,
     stop: CancellationToken,
 ) {
@@ -389,8 +446,15 @@ async fn run_flusher(
             return;
         }
         changes.mark_unchanged();
-        let applier = Arc::clone(&applier);
-        if let Err(e) = blocking(&*disk, move || applier.flush()).await {
+        let (applier, rows) = (Arc::clone(&applier), Arc::clone(&rows));
+        let flush = move || {
+            applier.flush()?;
+            if let Err(e) = rows.shrink() {
+                tracing::warn!("cannot give back the unused space of the store's files: {e}");
+            }
+            Ok(())
+        };
+        if let Err(e) = blocking(&*disk, flush).await {
             // Acknowledged writes are safe: the log keeps them until a flush succeeds.
             tracing::warn!("cannot flush the state, keeping it in the log: {e}");
         }

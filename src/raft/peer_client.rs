@@ -8,7 +8,7 @@ use super::pre_vote::is_quorum;
 use super::state_machine::InterruptedSnapshot;
 use super::wire::{self, Answer, Refusal, Request};
 use super::{LocalMember, NodeId};
-use openraft::Vote;
+use openraft::{LogId, Vote};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -76,6 +76,12 @@ impl PeerClient {
             *voter == self.local_member.number || self.activity.silence(*voter) < QUORUM_TIMEOUT
         });
         !is_quorum(&configs, &reachable)
+    }
+
+    /// The last entry that a member has confirmed to this leader.
+    pub fn matched(&self, member: NodeId) -> Option<LogId<NodeId>> {
+        let metrics = self.metrics.get()?.borrow();
+        *metrics.replication.as_ref()?.get(&member)?
     }
 
     pub async fn call(

@@ -27,6 +27,11 @@ pub trait PeerTransport: Send + Sync + 'static {
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>>;
+
+    /// The voters by a record outside the store, which outlives its damage. `None`: this node was never a member.
+    fn recorded_voters(&self) -> Option<Vec<NodeId>> {
+        None
+    }
 }
 
 /// The transport of a single-node cluster, which has no peers.

@@ -5,10 +5,12 @@
 //! writes its pages several times. The newest file may end in zeros, which the next records overwrite: their sync then
 //! changes no metadata, and so needs no commit of the file system's journal.
 
+use coracle_host::mirror::is_damage;
 use coracle_store::disk::{Disk, DiskFile};
 use coracle_store::engine::EngineError;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -53,9 +55,12 @@ pub enum AppendOutcome {
     DiskFull,
 }
 
-impl Segments {
-    /// Opens the files in `dir`. A record cut off by a crash ends the log and is removed.
-    pub fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Segments, EngineError> {
+/// The log's files as they are on disk, unchanged so far.
+#[derive(Debug)]
+pub struct LogFiles(Segments);
+
+impl LogFiles {
+    pub fn read(disk: Arc<dyn Disk>, dir: &Path) -> Result<LogFiles, EngineError> {
         let failed = |e: io::Error| error(dir, &e);
         disk.make_dir(dir).map_err(failed)?;
         let mut paths = Vec::new();
@@ -66,27 +71,85 @@ impl Segments {
             }
         }
         paths.sort();
-        let last = paths.last().map(|(first, _)| *first);
-        let mut files: VecDeque<Segment> = VecDeque::new();
-        for (first, path) in paths {
-            let segment = Segment::open(&*disk, path, first, Some(first) == last)?;
-            if let Some(before) = files.back()
-                && before.next() != first
-            {
-                return Err(EngineError(format!(
-                    "{}: the log has a gap before this file: it should begin at {}",
-                    segment.path.display(),
-                    before.next()
-                )));
-            }
-            files.push_back(segment);
-        }
-        Ok(Segments {
+        let files = paths
+            .into_iter()
+            .map(|(first, path)| Segment::read(&*disk, path, first));
+        Ok(LogFiles(Segments {
+            files: files.collect::<Result<_, _>>()?,
             disk,
             dir: dir.to_owned(),
-            files,
             file_bytes: FILE_BYTES,
-        })
+        }))
+    }
+
+    /// The entries of each file, up to its first invalid record.
+    pub fn entries(&self) -> Vec<Range<u64>> {
+        self.0
+            .files
+            .iter()
+            .map(|file| file.first..file.next())
+            .collect()
+    }
+
+    /// The index after the last entry.
+    pub fn end(&self) -> u64 {
+        self.0.files.back().map_or(0, Segment::next)
+    }
+
+    /// The files that the next one does not continue.
+    pub fn damaged(&self) -> impl Iterator<Item = &Path> {
+        let pairs = self.0.files.iter().zip(self.0.files.iter().skip(1));
+        pairs
+            .filter(|(file, next)| file.next() != next.first)
+            .map(|(file, _)| &*file.path)
+    }
+
+    /// Leaves out all files but those at these positions, and returns their paths.
+    pub fn keep_only(&mut self, keep: Range<usize>) -> Vec<PathBuf> {
+        let files = std::mem::take(&mut self.0.files).into_iter().enumerate();
+        let (kept, others): (Vec<_>, Vec<_>) = files.partition(|(at, _)| keep.contains(at));
+        self.0.files = kept.into_iter().map(|(_, file)| file).collect();
+        others.into_iter().map(|(_, file)| file.path).collect()
+    }
+
+    /// A record cut off by a crash ends the log and is removed.
+    pub fn open(mut self) -> Result<Segments, EngineError> {
+        if let Some(path) = self.damaged().next() {
+            return Err(EngineError(format!(
+                "{}: the log has a gap after this file",
+                path.display()
+            )));
+        }
+        if let Some(file) = self.0.files.back_mut() {
+            let cut = if file.length > file.bytes {
+                file.file.set_len(file.bytes)
+            } else {
+                Ok(())
+            };
+            // A killed process may have written records without syncing them. From now on they count as durable.
+            cut.and_then(|()| file.file.sync_all())
+                .map_err(|e| error(&file.path, &e))?;
+            file.length = file.bytes;
+        }
+        Ok(self.0)
+    }
+}
+
+impl Segments {
+    /// Opens or creates an undamaged log.
+    pub fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Segments, EngineError> {
+        LogFiles::read(disk, dir)?.open()
+    }
+
+    /// Checks that all files still have their names, and makes the next reads reach the disk.
+    pub fn check_on_disk(&self) -> Result<(), EngineError> {
+        for Segment { path, .. } in &self.files {
+            self.disk
+                .open(path)
+                .map_err(|e| error(path, &e))?
+                .drop_cached_pages();
+        }
+        Ok(())
     }
 
     /// Starts new files at `bytes`, for a short log.
@@ -165,15 +228,18 @@ impl Segments {
     pub fn read(&self, from: u64, to: u64) -> Result<Vec<Vec<u8>>, EngineError> {
         let mut payloads = Vec::new();
         for file in &self.files {
-            for (index, (offset, length)) in (file.first..).zip(&file.records) {
+            for (index, (offset, _)) in (file.first..).zip(&file.records) {
                 if index < from || index >= to {
                     continue;
                 }
-                let mut payload = vec![0; *length as usize];
-                file.file
-                    .read_exact_at(&mut payload, *offset)
-                    .map_err(|e| error(&file.path, &e))?;
-                payloads.push(payload);
+                let payload = read_record(&*file.file, offset - HEADER_BYTES as u64, index);
+                let damaged =
+                    || EngineError(format!("{}: entry {index} is damaged", file.path.display()));
+                payloads.push(
+                    payload
+                        .map_err(|e| error(&file.path, &e))?
+                        .ok_or_else(damaged)?,
+                );
             }
         }
         Ok(payloads)
@@ -266,43 +332,17 @@ impl Segments {
 }
 
 impl Segment {
-    fn open(
-        disk: &dyn Disk,
-        path: PathBuf,
-        first: u64,
-        newest: bool,
-    ) -> Result<Segment, EngineError> {
+    fn read(disk: &dyn Disk, path: PathBuf, first: u64) -> Result<Segment, EngineError> {
         let failed = |e: io::Error| error(&path, &e);
         let file = disk.open(&path).map_err(failed)?;
         let length = file.len().map_err(failed)?;
         let mut positions = Vec::new();
         let mut offset = 0;
         while let Some(payload) =
-            next_record(&*file, offset, first + positions.len() as u64).map_err(failed)?
+            read_record(&*file, offset, first + positions.len() as u64).map_err(failed)?
         {
-            positions.push((offset + HEADER_BYTES as u64, payload));
-            offset += HEADER_BYTES as u64 + u64::from(payload);
-        }
-        if offset < length {
-            if !newest {
-                return Err(EngineError(format!(
-                    "{}: damaged at byte {offset}",
-                    path.display()
-                )));
-            }
-            let mut header = [0; HEADER_BYTES];
-            file.read_at(&mut header, offset).map_err(failed)?;
-            if header != [0; HEADER_BYTES] {
-                tracing::info!(
-                    "{}: truncated at byte {offset}, because an append was interrupted",
-                    path.display()
-                );
-            }
-            file.set_len(offset).map_err(failed)?;
-        }
-        if newest {
-            // A killed process may have written records without syncing them. From now on they count as durable.
-            file.sync_all().map_err(failed)?;
+            positions.push((offset + HEADER_BYTES as u64, payload.len() as u32));
+            offset += (HEADER_BYTES + payload.len()) as u64;
         }
         Ok(Segment {
             path,
@@ -310,7 +350,7 @@ impl Segment {
             first,
             records: positions,
             bytes: offset,
-            length: offset,
+            length,
             reserved: false,
         })
     }
@@ -369,8 +409,8 @@ impl Segment {
     }
 }
 
-/// The payload's length if a complete and valid record starts here.
-fn next_record(file: &dyn DiskFile, offset: u64, expected: u64) -> io::Result<Option<u32>> {
+/// The payload, if a complete and valid record starts here.
+fn read_record(file: &dyn DiskFile, offset: u64, expected: u64) -> io::Result<Option<Vec<u8>>> {
     let mut header = [0; HEADER_BYTES];
     if !read_whole(file, &mut header, offset)? {
         return Ok(None);
@@ -392,13 +432,13 @@ fn next_record(file: &dyn DiskFile, offset: u64, expected: u64) -> io::Result<Op
     let mut payload = vec![0; length as usize];
     let sound = read_whole(file, &mut payload, offset + HEADER_BYTES as u64)?
         && checksum(expected, &payload) == sum;
-    Ok(sound.then_some(length))
+    Ok(sound.then_some(payload))
 }
 
 fn read_whole(file: &dyn DiskFile, into: &mut [u8], offset: u64) -> io::Result<bool> {
     match file.read_exact_at(into, offset) {
         Ok(()) => Ok(true),
-        Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
+        Err(e) if e.kind() == io::ErrorKind::UnexpectedEof || is_damage(&e) => Ok(false),
         Err(e) => Err(e),
     }
 }

@@ -26,7 +26,7 @@ const PAGE_ROWS: usize = 64;
 /// The file of a stream being received.
 const RECEIVING: &str = "snapshot.part";
 /// The file of a completely received stream being installed.
-const PENDING: &str = "snapshot";
+pub const PENDING: &str = "snapshot";
 
 /// An outgoing or incoming snapshot.
 #[derive(Debug)]
@@ -65,11 +65,19 @@ impl SnapshotStream {
 
     /// `dir` is the store's directory, with the keys to encrypt the received stream.
     pub async fn incoming(disk: &Arc<dyn Disk>, dir: &Path) -> Result<SnapshotStream, EngineError> {
+        SnapshotStream::to_file(disk, dir, RECEIVING).await
+    }
+
+    pub async fn to_file(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        name: &'static str,
+    ) -> Result<SnapshotStream, EngineError> {
         let (on, dir) = (Arc::clone(disk), dir.to_owned());
-        let path = dir.join(RECEIVING);
+        let path = dir.join(name);
         let writing = blocking(&**disk, move || {
             let keys = EncryptionKeys::open(&on, &dir)?;
-            let path = dir.join(RECEIVING);
+            let path = dir.join(name);
             let file = on.receive(&path).map_err(|e| io_error(&path, &e))?;
             Ok((file, keys))
         });
@@ -230,7 +238,7 @@ pub fn remove_partial(disk: &dyn Disk, dir: &Path) -> Result<(), EngineError> {
     Ok(())
 }
 
-fn open(
+pub fn open(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     path: &Path,
@@ -254,21 +262,32 @@ pub fn install(
     dir: &Path,
     path: &Path,
 ) -> Result<Progress, EngineError> {
-    let (head, rows) = open(disk, dir, path)?;
-    let progress = snapshot_frames::progress(&head)?;
-    let SnapshotHeader { revision, tag } = head;
-    applier.replace(rows, revision, &tag)?;
-    applier.flush()?;
+    let progress = load(disk, applier, dir, path)?;
     disk.remove(path)
         .and_then(|()| disk.sync_dir(dir))
         .map_err(|e| io_error(path, &e))?;
     Ok(progress)
 }
 
-/// The IDs of the keys needed for received streams in `dir`.
+/// Durably replaces the state with the verified stream in `path`.
+pub fn load(
+    disk: &Arc<dyn Disk>,
+    applier: &Applier,
+    dir: &Path,
+    path: &Path,
+) -> Result<Progress, EngineError> {
+    let (head, rows) = open(disk, dir, path)?;
+    let progress = snapshot_frames::progress(&head)?;
+    let SnapshotHeader { revision, tag } = head;
+    applier.replace(rows, revision, &tag)?;
+    applier.flush()?;
+    Ok(progress)
+}
+
+/// The IDs of the keys needed for the snapshots in `dir`.
 pub fn keys_in_use(disk: &dyn Disk, dir: &Path) -> Result<Vec<u32>, EngineError> {
     let mut keys = Vec::new();
-    for path in [RECEIVING, PENDING].map(|name| dir.join(name)) {
+    for path in [RECEIVING, PENDING, super::local_snapshot::FILE].map(|name| dir.join(name)) {
         keys.extend(key_of(disk, &path).map_err(|e| io_error(&path, &e))?);
     }
     Ok(keys)

@@ -1,6 +1,7 @@
 //! The state machine: passes committed entries to the store's applier and records the position.
 
-use super::log::{decode, encode};
+use super::log::encode;
+use super::repair::State;
 use super::snapshot_stream::{self, SnapshotStream};
 use super::{Member, NodeId, Outcomes, Proposal, Types};
 use coracle_store::Applier;
@@ -45,26 +46,16 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// `tag` is the position that the applier found beside the state; `dir` is for incoming snapshots.
+    /// `dir` is for incoming snapshots.
     pub fn open(
         disk: Arc<dyn Disk>,
-        applier: Arc<Applier>,
-        tag: &[u8],
+        state: &State,
         dir: PathBuf,
         witness: bool,
         unsent: InterruptedSnapshot,
         lease: mpsc::Sender<()>,
-    ) -> Result<StateMachine, EngineError> {
-        let mut progress = match tag {
-            [] => Progress::default(),
-            tag => decode(tag)?,
-        };
-        // After a crash while installing a snapshot: the file is complete, so install it again.
-        if let Some(pending) = snapshot_stream::pending_install(&*disk, &dir)? {
-            snapshot_stream::verify(&disk, &dir, &pending)?;
-            progress = snapshot_stream::install(&disk, &applier, &dir, &pending)?;
-        }
-        snapshot_stream::remove_partial(&*disk, &dir)?;
+    ) -> StateMachine {
+        let (applier, progress) = (Arc::clone(&state.applier), state.progress.clone());
         let progress_built = progress.applied;
         let machine = StateMachine {
             disk,
@@ -78,7 +69,7 @@ impl StateMachine {
             _lease: lease,
         };
         machine.report();
-        Ok(machine)
+        machine
     }
 
     pub fn last_applied(&self) -> Option<LogId<NodeId>> {

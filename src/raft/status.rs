@@ -26,6 +26,8 @@ pub struct Status {
     pub stalled: bool,
     /// Why raft has stopped, if it has; the node must be restarted.
     pub ended: Option<String>,
+    /// Whether it has lost data and not caught up since. Its members may then be out of date.
+    pub rejoining: bool,
     pub members: Vec<MemberStatus>,
 }
 
@@ -88,6 +90,7 @@ pub fn status(core: &Core) -> Status {
             .as_ref()
             .err()
             .map(ToString::to_string),
+        rejoining: core.standing.limits().is_rejoining,
         members: members.collect(),
     }
 }

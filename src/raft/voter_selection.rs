@@ -88,7 +88,11 @@ pub fn next_voters(situation: &Situation) -> Option<BTreeSet<NodeId>> {
     }
     if chosen.len() < server_seats + usize::from(witness_seat) {
         let all_may = now.iter().all(|n| may.iter().any(|m| m.number == *n));
-        if all_may && now.len() % 2 == 1 {
+        // An even number is kept while a learner catches up: fewer voters would be fewer copies.
+        let awaits_learner = may
+            .iter()
+            .any(|m| !m.votes && m.is_present() && !m.is_ready());
+        if all_may && (now.len() % 2 == 1 || awaits_learner) {
             return None;
         }
         if chosen.len() % 2 == 0 {

@@ -2,7 +2,8 @@
 
 use super::{Member, NodeId, Proposal, Types};
 use bytes::Bytes;
-use coracle_store::TxnOutcome;
+use coracle_store::digest_engine::Digest;
+use coracle_store::{Revision, TxnOutcome};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::{LogId, SnapshotMeta, Vote};
 use serde::de::DeserializeOwned;
@@ -53,6 +54,21 @@ pub enum Request {
     Held { vote: Vote<NodeId>, upto: u64 },
     /// Like `Confirm`, and the receiver promises to elect nobody else for a while. Older versions do not understand it.
     Promise { vote: Vote<NodeId> },
+    /// Asks for the receiver's term and last entry.
+    Position,
+    /// The sender has lost data, and asks the leader to remove it and add it as a learner.
+    Rejoin(Member),
+    /// The leader with this vote has found that the receiver lacks entries that it had acknowledged.
+    Reverted { vote: Vote<NodeId> },
+    /// Asks for the digest of all objects at a revision.
+    Digest(Revision),
+}
+
+/// How far a member has come.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Position {
+    pub term: u64,
+    pub last: Option<LogId<NodeId>>,
 }
 
 impl Request {
@@ -67,11 +83,14 @@ impl Request {
             | Request::Promise { .. }
             | Request::ReadPoint
             | Request::HandOver { .. }
+            | Request::Position
+            | Request::Reverted { .. }
             | Request::Held { .. } => true,
             // As another kind of member it would be sent all objects.
-            Request::Admit(member) => member.witness,
+            Request::Admit(member) | Request::Rejoin(member) => member.witness,
             Request::Write(_)
             | Request::Change(_)
+            | Request::Digest(_)
             | Request::SnapshotBegin { .. }
             | Request::SnapshotChunk { .. } => false,
         }
@@ -111,6 +130,8 @@ pub enum Answer {
         vote: Vote<NodeId>,
     },
     Refused(Refusal),
+    Position(Position),
+    Digest(Option<Digest>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

@@ -38,7 +38,7 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Free space for files in `dir`.
+    /// Free space for files in `dir`; none if no file can be created.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
 
     /// Locks `path` for this process until the result is dropped; `WouldBlock` while another process holds it.
@@ -46,6 +46,9 @@ pub trait Disk: Debug + Send + Sync + 'static {
 
     /// Opens or creates the storage engine in `dir`.
     fn engine(&self, dir: &Path, cache_bytes: u64) -> Result<Arc<dyn Engine>, EngineError>;
+
+    /// Durably moves the closed engine in `dir`, if there is one, to `aside`. An earlier one there is removed.
+    fn set_engine_aside(&self, dir: &Path, aside: &Path) -> Result<(), EngineError>;
 
     /// Where to run blocking work on this disk.
     fn pool(&self) -> DiskPool {
@@ -76,6 +79,9 @@ pub trait DiskFile: Debug + Send + Sync {
 
     /// Makes the contents and all metadata except the name durable (fsync(2)).
     fn sync_all(&self) -> io::Result<()>;
+
+    /// Makes the next reads reach the disk.
+    fn drop_cached_pages(&self) {}
 
     /// Fills `into`, or returns `UnexpectedEof`.
     fn read_exact_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {

@@ -162,6 +162,14 @@ impl Engine for EncryptedEngine {
         self.inner.has_space()
     }
 
+    fn reload(&self) -> Result<(), EngineError> {
+        self.inner.reload()
+    }
+
+    fn shrink(&self) -> Result<(), EngineError> {
+        self.inner.shrink()
+    }
+
     fn size_on_disk(&self) -> Result<u64, EngineError> {
         self.inner.size_on_disk()
     }
@@ -270,6 +278,10 @@ mod tests {
             assert!(error.contains("coracle snapshot restore"), "{error}");
         };
         std::fs::remove_file(&path).unwrap();
+        open(dir.path()).unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), original);
+        std::fs::remove_file(&path).unwrap();
+        std::fs::remove_file(dir.path().join(encryption_keys::COPY)).unwrap();
         refused("is missing");
         for at in 0..original.len() {
             let mut bytes = original.clone();

@@ -10,6 +10,7 @@ use super::key_encryption_key::KeyEncryptionKey;
 use bytes::Bytes;
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
+use coracle_containment::storage::report_repair;
 use data_encoding::HEXLOWER;
 use parking_lot::RwLock;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -21,6 +22,8 @@ use std::sync::Arc;
 
 /// The file in the store's directory.
 pub const FILE: &str = "secrets.keys";
+/// The second copy, with the same content. It is written last.
+pub const COPY: &str = ".secrets.keys.copy";
 /// Zero as a two-byte varint, and the format's version.
 const MARK: [u8; 3] = [0x80, 0x00, 1];
 const ID_BYTES: usize = 4;
@@ -43,10 +46,10 @@ pub struct EncryptionKeys {
 }
 
 /// Oldest first; the last one encrypts new values.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 struct KeyRing(Vec<Key>);
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 struct Key {
     id: u32,
     bytes: [u8; KEY_BYTES],
@@ -93,10 +96,24 @@ impl EncryptionKeys {
         outer: Option<KeyEncryptionKey>,
     ) -> Result<Option<EncryptionKeys>, EngineError> {
         let path = dir.join(FILE);
-        let Some((ring, was_locked)) = read(&**disk, &path, outer.as_ref())? else {
-            return Ok(None);
+        let [first, second] =
+            [FILE, COPY].map(|name| read(&**disk, &dir.join(name), outer.as_ref()));
+        let ((ring, was_locked), is_whole) = match (first, second) {
+            (Ok(Some(first)), second) => {
+                let is_same = matches!(&second, Ok(Some(second)) if *second == first);
+                (first, is_same)
+            }
+            (_, Ok(Some(second))) => {
+                report_repair(format!(
+                    "{} was damaged, and is restored from its second copy",
+                    path.display()
+                ));
+                (second, false)
+            }
+            (Ok(None), Ok(None)) => return Ok(None),
+            (Err(error), _) | (_, Err(error)) => return Err(error),
         };
-        if outer.is_some() && !was_locked {
+        if !is_whole || (outer.is_some() && !was_locked) {
             write(&**disk, &path, outer.as_ref(), &ring)?;
         }
         Ok(Some(EncryptionKeys {
@@ -105,6 +122,35 @@ impl EncryptionKeys {
             key_encryption_key: outer,
             ring: RwLock::new(ring),
         }))
+    }
+
+    /// Whether the keys in `dir` are encrypted with a key-encryption key, and both copies agree. If they cannot be read
+    /// then, the key is wrong and nothing is damaged.
+    pub fn are_locked(disk: &dyn Disk, dir: &Path) -> bool {
+        let [first, second] = [FILE, COPY].map(|name| read_text(disk, &dir.join(name)));
+        let (Ok(Some(first)), Ok(second)) = (first, second) else {
+            return false;
+        };
+        serde_json::from_slice::<EncryptedKeyFile>(&first).is_ok()
+            && second.is_none_or(|second| second == first)
+    }
+
+    /// Writes both copies again if one is missing or damaged.
+    pub fn repair(&self) -> Result<(), EngineError> {
+        let (ring, outer) = (self.ring.write(), self.key_encryption_key.as_ref());
+        let is_right = |name: &&str| {
+            let found = read(&*self.disk, &self.path.with_file_name(name), outer);
+            matches!(found, Ok(Some((found, _))) if found == *ring)
+        };
+        if [FILE, COPY].iter().all(is_right) {
+            return Ok(());
+        }
+        write(&*self.disk, &self.path, outer, &ring)?;
+        report_repair(format!(
+            "{} or its second copy was damaged, and is written again",
+            self.place()
+        ));
+        Ok(())
     }
 
     /// Creates the first key in `dir`, durable before it is used.
@@ -315,12 +361,7 @@ fn parse(text: &[u8]) -> Option<KeyRing> {
     keys.collect::<Option<Vec<_>>>().map(KeyRing)
 }
 
-/// The keys, and whether their file was encrypted.
-fn read(
-    disk: &dyn Disk,
-    path: &Path,
-    outer: Option<&KeyEncryptionKey>,
-) -> Result<Option<(KeyRing, bool)>, EngineError> {
+fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, EngineError> {
     let failed = |e: io::Error| EngineError(format!("{}: {e}", path.display()));
     if !disk.exists(path).map_err(failed)? {
         return Ok(None);
@@ -331,6 +372,18 @@ fn read(
         .take(FILE_BYTES_MAX)
         .read_to_end(&mut text)
         .map_err(failed)?;
+    Ok(Some(text))
+}
+
+/// The keys, and whether their file was encrypted.
+fn read(
+    disk: &dyn Disk,
+    path: &Path,
+    outer: Option<&KeyEncryptionKey>,
+) -> Result<Option<(KeyRing, bool)>, EngineError> {
+    let Some(mut text) = read_text(disk, path)? else {
+        return Ok(None);
+    };
     let locked = serde_json::from_slice::<EncryptedKeyFile>(&text).ok();
     let was_locked = locked.is_some();
     if let Some(EncryptedKeyFile { locked }) = locked {
@@ -347,7 +400,7 @@ fn read(
     Ok(Some((ring, was_locked)))
 }
 
-/// Replaces the file atomically and durably.
+/// Replaces each copy atomically and durably.
 fn write(
     disk: &dyn Disk,
     path: &Path,
@@ -373,14 +426,15 @@ fn write(
         text = serde_json::to_vec(&EncryptedKeyFile { locked }).map_err(failed)?;
     }
     let fresh = path.with_extension("new");
-    let written = || {
+    let written = |path: &Path| {
         let file = disk.create(&fresh)?;
         file.write_all_at(&text, 0)?;
         file.sync_all()?;
         disk.rename(&fresh, path)?;
         disk.sync_dir(path.parent().unwrap_or(Path::new(".")))
     };
-    written().map_err(|e: io::Error| EngineError(format!("{}: {e}", path.display())))
+    let both = written(path).and_then(|()| written(&path.with_file_name(COPY)));
+    both.map_err(|e: io::Error| EngineError(format!("{}: {e}", path.display())))
 }
 
 fn damaged(path: &Path) -> EngineError {

@@ -57,6 +57,16 @@ pub trait Engine: std::fmt::Debug + Send + Sync + 'static {
         true
     }
 
+    /// Forgets all cached data and opens the files again, as after a reboot. The caller excludes writes.
+    fn reload(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Rewrites the files without their unused space. The caller excludes writes.
+    fn shrink(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     /// Size of the engine's files in bytes.
     fn size_on_disk(&self) -> Result<u64, EngineError>;
 }

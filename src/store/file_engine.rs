@@ -47,13 +47,7 @@ impl FileEngine {
         if disk.exists(&path).map_err(failed)? {
             let opened = disk.open(&path).map_err(failed)?;
             let length = opened.len().map_err(failed)?;
-            let damaged = || {
-                EngineError(format!(
-                    "{}: this file is damaged, and this node's raft vote is lost. Remove the node from the cluster \
-                     (coracle node remove), empty its data directory and join again",
-                    path.display()
-                ))
-            };
+            let damaged = || EngineError(format!("{}: this file is damaged", path.display()));
             if length > BYTES_MAX {
                 return Err(damaged());
             }
@@ -230,7 +224,7 @@ mod tests {
             bytes[at] ^= 1;
             std::fs::write(&path, &bytes).unwrap();
             let error = open(dir.path()).unwrap_err().to_string();
-            assert!(error.contains("join again"), "{error}");
+            assert!(error.contains("rows: this file is damaged"), "{error}");
             std::fs::write(&path, &sound[..at]).unwrap();
             open(dir.path()).unwrap_err();
         }

@@ -15,6 +15,7 @@
 
 mod apply;
 mod cache_estimate;
+pub mod digest_engine;
 pub mod disk;
 pub mod encrypted_engine;
 pub mod encryption_keys;
@@ -25,6 +26,7 @@ pub mod key_encryption_key;
 mod list;
 mod rows;
 mod scan;
+mod sled_database;
 mod sled_engine;
 mod small_disk;
 mod std_disk;
@@ -45,12 +47,13 @@ pub use rows::{Row, object_key, objects_end};
 pub use scan::Scan;
 pub use sled_engine::SledEngine;
 pub use small_disk::SmallDisk;
-pub use std_disk::StdDisk;
+pub use std_disk::{StdDisk, is_out_of_inodes};
 pub use subscriptions::FieldValue;
 pub use usage::Weigh;
 pub use watch::Watch;
 
 use bytes::Bytes;
+use digest_engine::Digest;
 use engine::{Engine, EngineError};
 use history::History;
 use parking_lot::{Mutex, MutexGuard};
@@ -58,6 +61,9 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use write_buffer::WriteBuffer;
+
+/// Objects in memory while their digest is computed.
+const DIGEST_PAGE_ROWS: usize = 64;
 
 /// The cluster's revision: one counter for all keys, incremented by every committed transaction.
 #[derive(
@@ -258,6 +264,16 @@ impl Store {
         limit: usize,
     ) -> Result<Vec<(String, Row)>, StoreError> {
         list::rows_at(&self.shared, revision, "", after, limit)
+    }
+
+    /// The digest of all objects at `revision`, which is the same on all healthy servers.
+    pub fn digest_at(&self, revision: Revision) -> Result<Digest, StoreError> {
+        let mut digest = Digest::default();
+        for object in self.scan("", DIGEST_PAGE_ROWS).at(revision) {
+            let object = object?;
+            digest.add(object.key.0.as_bytes(), &object.json);
+        }
+        Ok(digest)
     }
 
     /// All changes after `from` to keys with `prefix`, oldest first, followed by new ones.

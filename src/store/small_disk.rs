@@ -58,6 +58,10 @@ impl<D: Disk + Clone + 'static> Disk for SmallDisk<D> {
     fn engine(&self, dir: &Path, _cache_bytes: u64) -> Result<Arc<dyn Engine>, EngineError> {
         Ok(Arc::new(FileEngine::open(Arc::new(self.clone()), dir)?))
     }
+    fn set_engine_aside(&self, dir: &Path, aside: &Path) -> Result<(), EngineError> {
+        self.inner.set_engine_aside(dir, aside)
+    }
+
     fn pool(&self) -> DiskPool {
         self.inner.pool()
     }

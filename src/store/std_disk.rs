@@ -66,6 +66,9 @@ impl Disk for StdDisk {
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         let stat = nix::sys::statvfs::statvfs(dir)?;
+        if is_out_of_inodes(&stat) {
+            return Ok(0);
+        }
         #[allow(clippy::useless_conversion)] // 32 bits wide on some targets
         let free =
             u64::from(stat.blocks_available()).saturating_mul(u64::from(stat.fragment_size()));
@@ -89,6 +92,21 @@ impl Disk for StdDisk {
     fn engine(&self, dir: &Path, cache_bytes: u64) -> Result<Arc<dyn Engine>, EngineError> {
         Ok(Arc::new(SledEngine::open(dir, cache_bytes)?))
     }
+
+    fn set_engine_aside(&self, dir: &Path, aside: &Path) -> Result<(), EngineError> {
+        if !dir.try_exists()? {
+            return Ok(());
+        }
+        super::sled_database::wait_until_unlocked(dir)?;
+        coracle_host::remove_if_present(aside)?;
+        std::fs::rename(dir, aside)?;
+        Ok(self.sync_dir(dir.parent().unwrap_or(dir))?)
+    }
+}
+
+/// sled needs a file for each large page, and does not recover if it gets none. Some file systems have no fixed number.
+pub fn is_out_of_inodes(stat: &nix::sys::statvfs::Statvfs) -> bool {
+    stat.files() > 0 && stat.files_available() < 128
 }
 
 fn create(path: &Path) -> io::Result<File> {
@@ -126,6 +144,10 @@ impl DiskFile for File {
             done => Ok(done?),
         }
     }
+    fn drop_cached_pages(&self) {
+        coracle_host::drop_cached_pages(self);
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         File::sync_data(self)
     }

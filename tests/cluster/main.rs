@@ -10,12 +10,14 @@ mod access;
 mod agents;
 #[path = "../common/busybox.rs"]
 mod busybox;
+mod cards;
 mod certificates;
 mod cluster_upgrades;
 mod console;
 mod containment;
 mod failures;
 mod hostile;
+mod identities;
 mod images;
 mod joining;
 mod lab;
@@ -47,6 +49,8 @@ fn main() -> std::process::ExitCode {
     let all = groups![
         access,
         agents,
+        cards,
+        identities,
         certificates,
         joining,
         failures,

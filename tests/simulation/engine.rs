@@ -7,6 +7,7 @@ use coracle_store::disk::Disk;
 use coracle_store::engine::{self, Batch, Engine, EngineError};
 use rand::Rng;
 use rand::rngs::SmallRng;
+use rand::seq::IteratorRandom;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -27,6 +28,24 @@ impl Rows {
     pub fn sync(&mut self) {
         for batch in self.batches.drain(..) {
             apply(&mut self.durable, &batch);
+        }
+    }
+
+    /// What a power cut now would leave at least.
+    pub fn durable(&self) -> Rows {
+        Rows {
+            newest: self.durable.clone(),
+            durable: self.durable.clone(),
+            batches: Vec::new(),
+        }
+    }
+
+    /// Loses a row without an error, as sled does with a damaged page.
+    pub fn lose_one(&mut self, random: &mut SmallRng) {
+        self.sync();
+        if let Some(key) = self.durable.keys().choose(random).cloned() {
+            self.durable.remove(&key);
+            self.newest.remove(&key);
         }
     }
 

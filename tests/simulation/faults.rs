@@ -1,5 +1,6 @@
 //! Random faults, derived from the seed.
 
+use crate::cards::Cards;
 use crate::disk::Condition;
 use crate::network::LinkQuality;
 use crate::world::World;
@@ -123,6 +124,7 @@ pub async fn run(world: &Arc<World>, seed: u64) {
     let end = tokio::time::Instant::now() + DURATION;
     // Some simulations have many faults, some few.
     let pause_ms = *[400, 1500, 4000].choose(&mut random).unwrap_or(&1500);
+    let (mut cards, has_bad_cards) = (Cards::default(), random.random_bool(0.75));
     loop {
         let pause = Duration::from_millis(random.random_range(1..2 * pause_ms));
         if tokio::time::Instant::now() + pause >= end {
@@ -131,6 +133,15 @@ pub async fn run(world: &Arc<World>, seed: u64) {
         }
         tokio::time::sleep(pause).await;
         let fault = choose(&mut random, world.members.len());
+        if has_bad_cards {
+            cards.was_full |= matches!(fault, Fault::Space { .. });
+            cards.look(world, &mut random).await;
+            match random.random_range(0..10) {
+                0..=2 => cards.damage(world, &mut random),
+                3 => cards.roll_back(world, &mut random).await,
+                _ => {}
+            }
+        }
         world.trace.add(format_args!("fault: {fault:?}"));
         apply(world, fault).await;
     }
@@ -209,7 +220,7 @@ async fn apply(world: &Arc<World>, fault: Fault) {
     }
 }
 
-fn restart_later(world: &Arc<World>, member: usize, after_ms: u64) {
+pub fn restart_later(world: &Arc<World>, member: usize, after_ms: u64) {
     let world = Arc::clone(world);
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_millis(after_ms)).await;
@@ -225,7 +236,9 @@ pub fn end(world: &Arc<World>) {
     for member in 0..world.members.len() {
         world.condition(member, |condition| *condition = Condition::default());
         world.members[member].set_clock(0);
-        let ended = world.life(member).and_then(|life| life.raft.status().ended);
+        let ended = world
+            .life(member)
+            .and_then(|life| life.raft.scrub().failure());
         if let Some(why) = ended {
             // After an error of its log a raft member stays stopped until it is restarted.
             let number = world.members[member].number;

@@ -1,4 +1,4 @@
-//! Simulates whole clusters, each in one thread under virtual time, with network and disk faults derived from a seed.
+//! Simulates whole clusters, each in one thread under virtual time, with network faults, disk faults and bad cards derived from a seed.
 //!
 //! `cargo test --test simulation` runs [`SEEDS`] seeds; `-- --seeds N` runs N of them, `-- --from N` starts at seed N.
 //! `-- --seed N` repeats one and prints every event, also with a deliberate defect: `--defect lying-disks`,
@@ -11,6 +11,7 @@
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod api;
+mod cards;
 mod clients;
 mod control_plane;
 mod disk;

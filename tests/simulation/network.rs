@@ -83,12 +83,18 @@ impl Network {
     }
 
     /// Connects a new life of a member to the network.
-    pub fn connect(&self, member: NodeId, life: u64) -> MemberConnection {
+    pub fn connect(
+        &self,
+        member: NodeId,
+        life: u64,
+        recorded_voters: Option<Vec<NodeId>>,
+    ) -> MemberConnection {
         self.state().lives.insert(member, life);
         MemberConnection {
             network: self.clone(),
             member,
             life,
+            recorded_voters,
         }
     }
 
@@ -147,6 +153,7 @@ pub struct MemberConnection {
     network: Network,
     member: NodeId,
     life: u64,
+    recorded_voters: Option<Vec<NodeId>>,
 }
 
 impl MemberConnection {
@@ -227,6 +234,10 @@ impl MemberConnection {
 }
 
 impl PeerTransport for MemberConnection {
+    fn recorded_voters(&self) -> Option<Vec<NodeId>> {
+        self.recorded_voters.clone()
+    }
+
     fn call(
         &self,
         to: NodeId,

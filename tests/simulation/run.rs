@@ -274,6 +274,9 @@ async fn check_recovery(world: &Arc<World>, attempt: u64) -> Result<Revision, St
     for index in 0..world.members.len() {
         let number = world.members[index].number;
         let life = world.life(index).ok_or(format!("{number} is not up"))?;
+        if life.raft.status().rejoining {
+            return Err(format!("{number} has not rejoined"));
+        }
         if life.witness {
             continue;
         }

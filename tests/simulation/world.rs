@@ -9,7 +9,7 @@ use crate::record::Record;
 use crate::trace::Trace;
 use crate::watchers;
 use coracle_profile::StoreProfile;
-use coracle_raft::{LocalMember, NodeId, OpenError, Raft};
+use coracle_raft::{LocalMember, MembershipControl, NodeId, OpenError, Raft};
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,7 @@ const DIR: &str = "/var/lib/coracle/store";
 const RETRY: Duration = Duration::from_millis(300);
 
 /// Deliberate defects that the checks must detect.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Defects {
     /// Disks report unsynced data as synced.
     pub lying_disks: bool,
@@ -50,7 +50,7 @@ pub struct World {
 pub struct Member {
     pub number: NodeId,
     pub me: LocalMember,
-    platter: SimulatedDisk,
+    pub platter: SimulatedDisk,
     slot: Mutex<Slot>,
     clock: AtomicI64,
 }
@@ -63,6 +63,9 @@ struct Slot {
     /// Being started or stopped.
     busy: bool,
     condition: Condition,
+    /// The voters as a node records them outside its store.
+    voters: Option<Vec<NodeId>>,
+    has_bad_card: bool,
 }
 
 /// A member from one start to its stop or crash.
@@ -108,6 +111,10 @@ impl Member {
         }
         slot.busy = true;
         Some(slot.lives)
+    }
+
+    pub fn set_bad_card(&self, is_bad: bool) {
+        self.slot().has_bad_card = is_bad;
     }
 
     pub fn set_clock(&self, seconds: i64) {
@@ -174,7 +181,7 @@ impl World {
         while let Some(number) = self.members[index].begin_start() {
             let opened = self.open(&self.members[index], number).await;
             match self.register(index, number, opened) {
-                Ok(Some(life)) => return self.start_observers(life),
+                Ok(Some(life)) => return self.start_observers(index, life),
                 Ok(None) => return,
                 Err(e) => {
                     let number = self.members[index].number;
@@ -227,7 +234,13 @@ impl World {
     }
 
     /// Starts the tasks that record what a member does.
-    fn start_observers(self: &Arc<World>, life: Arc<Life>) {
+    fn start_observers(self: &Arc<World>, index: usize, life: Arc<Life>) {
+        let (world, control, over) = (Arc::clone(self), life.raft.control(), life.over.clone());
+        tokio::spawn(
+            over.run_until_cancelled_owned(
+                async move { world.follow_voters(index, control).await },
+            ),
+        );
         tokio::spawn(watchers::record_leadership(
             Arc::clone(self),
             Arc::clone(&life),
@@ -241,8 +254,31 @@ impl World {
         }
     }
 
+    /// Also checks that no other fault is taken for damage: two such mistakes would stop a cluster of three.
+    async fn follow_voters(&self, index: usize, control: MembershipControl) {
+        loop {
+            let status = control.status();
+            let voters = status.members.iter().filter(|member| member.votes);
+            let voters: Vec<NodeId> = voters.map(|member| member.number).collect();
+            if !status.rejoining && !voters.is_empty() {
+                self.members[index].slot().voters = Some(voters);
+            }
+            if status.rejoining
+                && !self.members[index].slot().has_bad_card
+                && self.defects == Defects::default()
+            {
+                self.record().violate(format!(
+                    "{} rejoins, although its card is good",
+                    status.number
+                ));
+            }
+            control.changed().await;
+        }
+    }
+
     async fn open(&self, member: &Member, life: u64) -> Result<Raft, OpenError> {
-        let port = self.network.connect(member.number, life);
+        let voters = member.slot().voters.clone();
+        let port = self.network.connect(member.number, life, voters);
         let disk = Arc::new(member.platter.handle());
         let me = member.me.clone();
         Raft::open_on(disk, Path::new(DIR), &self.profile, me, Arc::new(port)).await

@@ -340,7 +340,7 @@ async fn health_lists_each_check() {
         (
             "/readyz?verbose",
             200,
-            "[+]ping ok\n[+]etcd ok\nreadyz check passed\n",
+            "[+]ping ok\n[+]etcd ok\n[+]storage ok\nreadyz check passed\n",
         ),
         (
             "/healthz?verbose&exclude=etcd",

@@ -28,6 +28,8 @@ enum CertsVerb {
         #[arg(long, requires = "finish")]
         force: bool,
     },
+    /// Correct nodes that believe in a later time than this computer's, and so take certificates and tokens for expired.
+    ResetTime,
 }
 
 const PATH: &str = "/coracle/certificates";
@@ -38,6 +40,21 @@ pub async fn run(args: CertsArgs, client: ClientArgs) -> Outcome {
         None | Some(CertsVerb::Ls) => {
             let certificates = client.send_value(Method::GET, PATH, None).await?;
             print!("{}", render(&certificates));
+        }
+        Some(CertsVerb::ResetTime) => {
+            let now = jiff::Timestamp::now();
+            let path = format!("/coracle/time?now={}", now.as_second());
+            let answer = client.send_value(Method::POST, &path, None).await?;
+            let count = |key: &str| answer.get(key).and_then(Value::as_u64).unwrap_or(0);
+            println!(
+                "{} node(s) no longer count from a time after {now:.0}.",
+                count("nodes")
+            );
+            anyhow::ensure!(
+                count("missed") == 0,
+                "{} node(s) did not answer; repeat this when they are back",
+                count("missed")
+            );
         }
         Some(CertsVerb::RotateCa { finish: false, .. }) => {
             let path = format!("{PATH}/rotate");

@@ -21,7 +21,7 @@ pub struct RecoverArgs {
 pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
     host::require_root("recover")?;
     let store = data_dir.join("store");
-    let has_store = store.join("db").try_exists();
+    let has_store = store.try_exists();
     anyhow::ensure!(
         has_store.with_context(|| store.display().to_string())?,
         "{}: this directory has no server's store; set the server's directory with --data-dir",
@@ -31,6 +31,7 @@ pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
     if !args.yes {
         confirm(data_dir)?;
     }
+    coracle_node::data_dir::prepare(data_dir)?;
     let recovered = coracle_raft::recover(&store, &profile.store, REVISION_BUMP)
         .await
         .with_context(|| format!("cannot recover the store in {}", data_dir.display()))?;
@@ -43,6 +44,9 @@ pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
             "{} log entries were missing. Their writes are lost, and so are later changes of the same objects.",
             recovered.missing
         );
+    }
+    if coracle_node::replace_lost_identity(data_dir)? {
+        println!("This node's identity was lost, and it gets a new one. Agents must join again.");
     }
     for (number, name) in &recovered.members {
         if !name.is_empty() {

@@ -247,6 +247,7 @@ fn start(
     let settings = args.pressure.settings(&profile)?;
     host::require_root("up")?;
     log_to_stderr("info");
+    coracle_node::data_dir::prepare(&data_dir)?;
     let cluster = ClusterConfig::read(&data_dir)?;
     let node_name = args.member.node_name(cluster.as_ref())?;
     if let Some(known) = &cluster {
@@ -392,6 +393,8 @@ pub enum StopReason {
     Requested,
     /// `coracle upgrade` wants to try another binary.
     Upgrade,
+    /// The store has failed, and a new process repairs it.
+    Repair,
 }
 
 impl StopReason {
@@ -399,6 +402,7 @@ impl StopReason {
         match self {
             StopReason::Requested => Ok(ExitCode::SUCCESS),
             StopReason::Upgrade => Err(upgrade::become_guard(data_dir)),
+            StopReason::Repair => Ok(upgrade::start_again()),
         }
     }
 }
@@ -426,12 +430,13 @@ async fn serve(config: NodeConfig) -> Result<StopReason, anyhow::Error> {
         }
     };
     let ended = tokio::select! {
-        ended = stop.next_reason(&data_dir) => ended,
-        () = async { tokio::join!(notification, memory_trim::trim_periodically()); } => StopReason::Requested,
+        ended = stop.next_reason(&data_dir) => Ok(ended),
+        failed = node.failed() => failed.map(|()| StopReason::Repair),
+        () = async { tokio::join!(notification, memory_trim::trim_periodically()); } => Ok(StopReason::Requested),
     };
     tracing::info!("stopping; containers keep running");
     tokio::select! {
-        () = node.stop() => Ok(ended),
+        () = node.stop() => ended,
         // A second signal stops the process immediately.
         () = stop.wait() => {
             tracing::warn!("stopped immediately, without a clean shutdown");

@@ -22,6 +22,7 @@ pub struct WitnessArgs {
 
 pub fn run(args: WitnessArgs, data_dir: PathBuf) -> Outcome {
     log_to_stderr("info");
+    coracle_node::data_dir::prepare(&data_dir)?;
     let cluster = ClusterConfig::read(&data_dir)?;
     let config = WitnessConfig {
         data_dir,

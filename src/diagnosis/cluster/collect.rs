@@ -4,6 +4,7 @@ use super::capacity::capacity_problem;
 use super::faults::fault_problems;
 use super::nodes::{NodeFacts, node_problems, node_states};
 use super::problems::{certificate_problems, first_expiry, server_problems, upgrade_problem};
+use super::storage::storage_problems;
 use super::unhealthy_pods::{Unhealthy, failed_jobs, pod_problem};
 use super::{ClusterStatus, NodeLoad, ObjectName, PodCounts, Problem, Severity};
 use crate::applied_manifest;
@@ -11,7 +12,7 @@ use crate::cause::Cause;
 use crate::gather::{fetch, gather, items};
 use crate::object_facts::ObjectFacts;
 use coracle_client::{Client, ClientError};
-use coracle_containment::Report;
+use coracle_containment::{Report, storage};
 use coracle_object::json_fields::text;
 use futures::StreamExt;
 use serde::Deserialize;
@@ -38,7 +39,7 @@ pub async fn collect(client: &Client) -> Result<ClusterStatus, ClientError> {
     reader
         .each("/api/v1/nodes", |node| nodes.push(node))
         .await?;
-    let (loads, faults) = loads(client, &nodes).await;
+    let (loads, (faults, storage)) = loads(client, &nodes).await;
     let facts = NodeFacts {
         nodes: &nodes,
         members: members.as_ref(),
@@ -46,6 +47,15 @@ pub async fn collect(client: &Client) -> Result<ClusterStatus, ClientError> {
         now: now.as_second(),
     };
     let mut problems = node_problems(&facts);
+    // A single server cannot store the condition of its own disk.
+    for problem in storage
+        .iter()
+        .flat_map(|(node, report)| storage_problems(node, report))
+    {
+        if problems.iter().all(|known| known.title != problem.title) {
+            problems.push(problem);
+        }
+    }
     problems.extend(members.iter().flat_map(server_problems));
     problems.extend(fault_problems(client, &faults).await);
     let (pods, unhealthy) = reader.pods(now.as_second()).await;
@@ -166,11 +176,13 @@ async fn explain(client: &Client, unhealthy: Unhealthy) -> Vec<Problem> {
     problems
 }
 
+type ByNode<T> = BTreeMap<String, T>;
+
 /// The measurements and faults of the nodes' kubelets. Nodes that do not answer in time, and old versions, are left out.
 async fn loads(
     client: &Client,
     nodes: &[Value],
-) -> (BTreeMap<String, NodeLoad>, BTreeMap<String, Report>) {
+) -> (ByNode<NodeLoad>, (ByNode<Report>, ByNode<storage::Report>)) {
     let names = nodes.iter().map(|node| text(node, "/metadata/name"));
     let names: Vec<String> = names.map(str::to_owned).collect();
     futures::stream::iter(names)
@@ -182,8 +194,13 @@ async fn loads(
                 .get("containment")
                 .map_or(Ok(Report::default()), Report::deserialize)
                 .ok()?;
+            let storage = answer.get("storage").map(storage::Report::deserialize);
+            let storage = storage.and_then(Result::ok).unwrap_or_default();
             let load = serde_json::from_value(answer).ok()?;
-            Some(((name.clone(), load), (name, faults)))
+            Some((
+                (name.clone(), load),
+                ((name.clone(), faults), (name, storage)),
+            ))
         })
         .buffer_unordered(CONCURRENT_NODES)
         .filter_map(|found| async move { found })

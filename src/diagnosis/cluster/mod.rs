@@ -5,6 +5,7 @@ mod collect;
 mod faults;
 mod nodes;
 mod problems;
+mod storage;
 mod unhealthy_pods;
 
 pub use collect::collect;

@@ -1,5 +1,6 @@
 //! The nodes' states, and what is wrong with them. Pure.
 
+use super::storage::out_of_service;
 use super::{NodeLoad, NodeState, ObjectName, Problem, Severity};
 use crate::cause::Cause;
 use crate::pod_facts::condition;
@@ -111,6 +112,13 @@ fn conditions(node: &Value, now: i64) -> Vec<(Severity, Cause)> {
         let cause = |problem: String| Cause::new(problem).said(message);
         found.push(match (kind, status) {
             ("Ready", "True") => continue,
+            ("Ready", "False") if text(condition(node, "StorageFault"), "/status") == "True" => {
+                continue;
+            }
+            ("StorageFault", "True") => (
+                Severity::Act,
+                out_of_service(name, text(one, "/reason"), message),
+            ),
             ("Ready", "False") => {
                 let cause =
                     cause(format!("node {name} is not ready")).mend("look at the node's log");

@@ -31,8 +31,8 @@ impl Worker {
         };
         let about = Some((init, name));
         let now_ms = now_ms();
-        let Some(image) = self.chosen_image(name) else {
-            // The worker lost the image between two steps: check it again.
+        let Some(image) = self.intact_image(name, attempt).await else {
+            // The image is damaged, or the worker lost it between two steps: check it again.
             if let Some(record) = self.state.containers.get_mut(name) {
                 record.image_state = ImageState::Unknown;
             }
@@ -127,6 +127,7 @@ impl Worker {
             Err(error) => {
                 let message = error.to_string();
                 record.start_failed(attempt, &message, crate::now_ms());
+                self.ctx.puller.images().suspect(&image);
                 self.remove_failed_start(name, attempt).await;
                 self.event(
                     about,
@@ -137,6 +138,19 @@ impl Worker {
                 self.event(about, Kind::Warning, "Failed", format!("Error: {message}"));
             }
         }
+    }
+
+    async fn intact_image(&mut self, name: &str, attempt: u32) -> Option<Image> {
+        let image = self.chosen_image(name)?;
+        if attempt > 0 {
+            self.ctx.puller.images().suspect(&image);
+        }
+        if self.ctx.puller.verify(&image).await {
+            return Some(image);
+        }
+        // If the disk is read-only the damage cannot be marked, and the image is read again and again.
+        self.pause();
+        None
     }
 
     /// Removes what a failed start left in the runtime, if anything.

@@ -221,6 +221,9 @@ impl Worker {
             image_pull_policy: pull_policy.map(str::to_string),
             ..Container::default()
         };
+        if let Ok(Some(present)) = self.ctx.puller.images().find(reference) {
+            self.ctx.puller.verify(&present).await;
+        }
         match pull_decision(self.ctx.puller.images(), &as_container) {
             PullDecision::Present(image) => Ok(*image),
             PullDecision::Invalid(message)

@@ -43,6 +43,7 @@ pub async fn board(State(server): State<Server>) -> Response<Body> {
         "diskBytes": disk.map(|disk| disk.capacity_bytes),
         "temperatureCelsius": temperature(root),
         "containment": coracle_containment::report(),
+        "storage": coracle_containment::storage::report(),
         "cardWearPercent": wear.map(|tenths| u64::from(tenths) * 10),
     });
     answer(value.to_string(), "application/json")

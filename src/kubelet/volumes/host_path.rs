@@ -1,15 +1,28 @@
 //! `hostPath` volumes: checks that the path has the expected type.
 
 use super::{VolumeError, disk};
+use crate::provisioner::is_claim_directory;
+use coracle_containment::storage::report_problem;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Long enough for an unattended site.
+const LOSS_SHOWN: Duration = Duration::from_hours(7 * 24);
 
 /// <https://kubernetes.io/docs/concepts/storage/volumes/#hostpath-volume-types>
 pub fn prepare(path: &Path, kind: &str) -> Result<PathBuf, VolumeError> {
     use std::os::unix::fs::FileTypeExt;
     match kind {
         "DirectoryOrCreate" if !path.exists() => {
+            if is_claim_directory(path) {
+                let problem = format!(
+                    "the data of a claim is lost: {} was gone, and its pod has started with an empty directory",
+                    path.display()
+                );
+                report_problem(problem, "restore it from your backup", LOSS_SHOWN);
+            }
             fs::create_dir_all(path).map_err(disk("create", path))?;
             fs::set_permissions(path, fs::Permissions::from_mode(0o755))
                 .map_err(disk("set the mode of", path))?;

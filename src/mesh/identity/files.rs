@@ -32,8 +32,9 @@ pub(super) fn make_private_directory(directory: &Path) -> Result<(), IdentityErr
 
 /// `None` if the file does not exist.
 pub(super) fn read_text(path: &Path) -> Result<Option<String>, IdentityError> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
+    match fs::read(path) {
+        // Damage shows when the text is parsed.
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(cause) => Err(IdentityError::File {
             path: path.to_owned(),
@@ -69,9 +70,9 @@ pub(super) fn write(
     )
 }
 
-/// Atomically writes a file that only its owner may read.
+/// Atomically writes a file that only its owner may read, and its second copy.
 pub fn write_private(path: &Path, contents: &[u8]) -> Result<(), IdentityError> {
-    coracle_host::replace_private(path, contents).map_err(|cause| IdentityError::File {
+    coracle_host::mirror::write(path, contents).map_err(|cause| IdentityError::File {
         path: path.to_owned(),
         cause,
     })

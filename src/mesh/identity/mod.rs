@@ -34,7 +34,7 @@ use std::path::PathBuf;
 pub enum IdentityError {
     #[error("{path}: {cause}", path = path.display())]
     File { path: PathBuf, cause: io::Error },
-    #[error("{path}: not a usable certificate or key ({cause}); remove the directory to create new ones, then distribute the kubeconfig again", path = path.display())]
+    #[error("{path}: not a usable certificate or key ({cause})", path = path.display())]
     Broken { path: PathBuf, cause: String },
     #[error("cannot make a certificate for {name}: {cause}")]
     Sign { name: String, cause: String },

@@ -50,6 +50,30 @@ impl NodeIdentity {
         })
     }
 
+    /// Checks that `directory` has a key, a certificate for it, and trusted authorities. Creates nothing.
+    pub fn check(directory: &Path) -> Result<(), IdentityError> {
+        let broken = |name: &str, cause: String| IdentityError::Broken {
+            path: directory.join(name),
+            cause,
+        };
+        let text = |name| {
+            read_text(&directory.join(name))?
+                .ok_or_else(|| broken(name, "it is missing".to_owned()))
+        };
+        let key = KeyPair::from_pem(&text(KEY)?).map_err(|cause| broken(KEY, cause.to_string()))?;
+        let facts = read_facts_pem(&text(CERTIFICATE)?)
+            .map_err(|cause| broken(CERTIFICATE, cause.to_string()))?;
+        if facts.peer.id != PeerId::of_key(&key.subject_public_key_info()) {
+            return Err(broken(CERTIFICATE, format!("it is not for {KEY}")));
+        }
+        match certificates(&text(TRUSTED)?) {
+            Ok(all) if !all.is_empty() && all.iter().all(|one| fingerprint(one).is_some()) => {
+                Ok(())
+            }
+            _ => Err(broken(TRUSTED, "it has no certificate".to_owned())),
+        }
+    }
+
     /// This node's ID.
     pub fn id(&self) -> PeerId {
         self.id

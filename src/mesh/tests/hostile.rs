@@ -123,8 +123,8 @@ async fn expired_members_may_only_renew_and_wrong_clocks_lock_nobody_out() {
         panic!("{refused:?}");
     };
     assert!(refusal.message.contains("expired"), "{refusal}");
-    // It learnt the server's time and knows that its renewal is due.
-    assert!(drawer.time().now() >= expired_from());
+    // One server does not move its time floor, but it knows that its renewal is due.
+    assert!(drawer.time().now() < expired_from());
     let own = cluster.identity("drawer", true).credential.certificate_pem;
     assert!(drawer.renewal_due(&own));
     let call = drawer.call(server.id(), Service::Identity, Bytes::new(), PATIENCE);

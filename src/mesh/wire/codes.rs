@@ -23,10 +23,12 @@ pub enum CloseCode {
     Done = 7,
     /// The hello timed out.
     Slow = 8,
+    /// Another running node has the peer's key.
+    Clone = 9,
 }
 
 impl CloseCode {
-    const ALL: [CloseCode; 9] = [
+    const ALL: [CloseCode; 10] = [
         CloseCode::Stopping,
         CloseCode::Superseded,
         CloseCode::Version,
@@ -36,6 +38,7 @@ impl CloseCode {
         CloseCode::Busy,
         CloseCode::Done,
         CloseCode::Slow,
+        CloseCode::Clone,
     ];
 
     pub fn code(self) -> VarInt {

@@ -6,6 +6,7 @@
 
 mod api_certificate;
 mod authority;
+mod lost_keys;
 mod renewal;
 mod report;
 mod shared_keys;
@@ -13,6 +14,7 @@ mod token_keys;
 
 pub use api_certificate::ApiCertificate;
 pub use authority::{AUTHORITY, RotationError, finish_rotation, follow, rotate};
+pub use lost_keys::{open_authority, serve_keys};
 pub use renewal::{on_authority_change, renew_in_time, serve};
 pub use report::{CertificatesApi, serve_own_certificate};
 pub use token_keys::{KEYS as TOKEN_KEYS, follow_token_keys, rotate_compromised_keys};

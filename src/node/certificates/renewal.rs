@@ -174,7 +174,8 @@ async fn renew_if_due(
         return Ok(None);
     };
     let due = mesh.renewal_due(&credential.certificate_pem);
-    let expired = read_facts_pem(&credential.certificate_pem)?.not_after < mesh.time().now();
+    let expired =
+        read_facts_pem(&credential.certificate_pem)?.not_after < mesh.time().for_renewal();
     let renewed = match own {
         Some((authority, subject)) => {
             let trusted_now = authority.trusted_pem();
@@ -186,7 +187,7 @@ async fn renew_if_due(
                 certificate_pem: authority.sign_request(
                     &request,
                     subject,
-                    mesh.time().best_known(),
+                    mesh.time().best_known().max(mesh.time().for_renewal()),
                 )?,
                 trusted_pem: trusted_now,
             }

@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The last known nodes, so that pods can reach other nodes after a reboot before any server answers.
-const FILE: &str = "places.json";
+pub(crate) const FILE: &str = "places.json";
 
 /// The mesh annotations of this node's Node object.
 pub fn annotations(mesh: &Mesh, addresses: &[SocketAddr]) -> BTreeMap<String, String> {

@@ -2,14 +2,14 @@
 //!
 //! Each connection gets one report; nothing is read from it, so the server never waits for a client.
 
+use crate::private_socket;
 use anyhow::Context;
 use coracle_network::overlay::{Overlay, Report};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -25,24 +25,12 @@ pub fn serve(
     overlay: Overlay,
     stop: CancellationToken,
 ) -> io::Result<impl Future<Output = ()> + use<>> {
-    let path = run_dir.join(SOCKET);
-    match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let listener = UnixListener::bind(&path)?;
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
+    let listener = private_socket::listen(&run_dir.join(SOCKET))?;
     Ok(async move {
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = stop.cancelled() => return,
-            };
-            let Ok((mut reader, _)) = accepted else {
-                // Probably out of file descriptors, which is temporary.
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            };
+        while let Some(mut reader) = stop
+            .run_until_cancelled(private_socket::accept(&listener))
+            .await
+        {
             // Plain data always serializes.
             let report = serde_json::to_vec(&overlay.report()).unwrap_or_default();
             let _ = timeout(SEND_TIMEOUT, reader.write_all(&report)).await;

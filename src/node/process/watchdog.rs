@@ -2,13 +2,15 @@
 //!
 //! There may be two: the board's device (`--watchdog /dev/watchdog`,
 //! <https://docs.kernel.org/watchdog/watchdog-api.html>) and the service manager's (`WatchdogSec=`,
-//! sd_watchdog_enabled(3)). Both get keepalives while this process works. The board's gets them only while the data
-//! directory is writable, because a reboot may repair a file system, but a new process does not. A clean shutdown
+//! sd_watchdog_enabled(3)). Both get keepalives while this process works and its disk and store do: a new process
+//! repairs a store, and a reboot may repair a file system. A full disk is no reason for either.
+//! A clean shutdown
 //! disarms the board's watchdog. After a crash it stays armed, and resets the board unless the node is restarted in
 //! time.
 
 use super::notify;
 use anyhow::Context;
+use coracle_containment::storage::{self, Fault, Reason};
 use nix::sys::statvfs::{FsFlags, statvfs};
 use std::fs::File;
 use std::io::Write;
@@ -132,7 +134,7 @@ fn parse_manager_timeout(micros: Option<&str>, pid: Option<&str>, own: u32) -> O
     is_own.then(|| Duration::from_micros(micros))
 }
 
-/// Runs `work` and sends keepalives meanwhile; to `board` only while `data_dir` is writable.
+/// Runs `work` and sends keepalives meanwhile; only while `data_dir` can be used.
 pub async fn run_with_watchdogs<T>(
     board: Option<BoardWatchdog>,
     data_dir: &Path,
@@ -165,25 +167,24 @@ async fn send_keepalives(
 ) {
     let mut was_well = true;
     loop {
-        if let Some(board) = &mut board {
-            let path = data_dir.clone();
-            // If the disk hangs, this never returns, and no watchdog gets a keepalive.
-            let check = tokio::task::spawn_blocking(move || is_writable(&path));
-            let is_well = check.await.unwrap_or(false);
-            if is_well {
-                board.keepalive();
-            } else if was_well {
-                tracing::error!(
-                    "{} is read-only: {} gets no more keepalives and will reset this board",
-                    data_dir.display(),
-                    board.path.display()
-                );
+        let path = data_dir.clone();
+        // If the disk hangs, this never returns, and no watchdog gets a keepalive.
+        let check = tokio::task::spawn_blocking(move || is_writable(&path));
+        let is_half_dead =
+            |fault: Fault| !matches!(fault.reason, Reason::DiskFull | Reason::DiskOutOfInodes);
+        let is_well = check.await.unwrap_or(false) && !storage::fault().is_some_and(is_half_dead);
+        if is_well {
+            board.iter_mut().for_each(BoardWatchdog::keepalive);
+            if manager && let Err(error) = notify::notify(KEEPALIVE) {
+                tracing::warn!("cannot send a keepalive to the service manager: {error}");
             }
-            was_well = is_well;
+        } else if was_well {
+            tracing::error!(
+                "{} is read-only or has failed: the watchdogs get no more keepalives, and will restart this node or reset this board",
+                data_dir.display()
+            );
         }
-        if manager && let Err(error) = notify::notify(KEEPALIVE) {
-            tracing::warn!("cannot send a keepalive to the service manager: {error}");
-        }
+        was_well = is_well;
         tokio::time::sleep(pause).await;
     }
 }

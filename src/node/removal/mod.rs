@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-const FILE: &str = "removed-nodes.json";
+pub(crate) const FILE: &str = "removed-nodes.json";
 
 /// This node's copy of the list. Clones share it.
 #[derive(Clone)]
@@ -91,7 +91,7 @@ impl RemovedNodesList {
             state.is_kept = false;
         }
         if !state.is_kept {
-            match private_file::write(&self.path, &state.nodes) {
+            match private_file::write_mirrored(&self.path, &state.nodes) {
                 Ok(()) => state.is_kept = true,
                 Err(error) => tracing::error!(
                     "cannot save the list of removed nodes, so they are only rejected until this node restarts: {error:#}"

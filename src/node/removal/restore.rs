@@ -145,7 +145,7 @@ impl SnapshotAccess {
         let prepare = move |pki: &Path| -> Result<(), anyhow::Error> {
             // The server reads this file before it listens, and the cluster's list only afterwards.
             if removed != known {
-                private_file::write(&data_dir.join(FILE), &removed)?;
+                private_file::write_mirrored(&data_dir.join(FILE), &removed)?;
             }
             if is_new {
                 replace_keys(pki, member, now)?;

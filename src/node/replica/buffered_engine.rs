@@ -6,13 +6,14 @@ use coracle_store::engine::{Batch, Engine, EngineError, Rows};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// More changes are written at once: some fifty pods.
 const BYTES_MAX: usize = 256 * 1024;
 
 #[derive(Debug)]
-pub struct BufferedEngine<E> {
-    engine: E,
+pub struct BufferedEngine {
+    engine: Arc<dyn Engine>,
     changes: Mutex<Changes>,
 }
 
@@ -34,8 +35,8 @@ impl Changes {
     }
 }
 
-impl<E: Engine> BufferedEngine<E> {
-    pub fn new(engine: E) -> BufferedEngine<E> {
+impl BufferedEngine {
+    pub fn new(engine: Arc<dyn Engine>) -> BufferedEngine {
         let changes = Mutex::default();
         BufferedEngine { engine, changes }
     }
@@ -57,7 +58,7 @@ impl<E: Engine> BufferedEngine<E> {
     }
 }
 
-impl<E: Engine> Engine for BufferedEngine<E> {
+impl Engine for BufferedEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let changed = self.changes().rows.get(key).cloned();
         changed.map_or_else(|| self.engine.get(key), Ok)
@@ -104,7 +105,8 @@ impl<E: Engine> Engine for BufferedEngine<E> {
 
     fn flush(&self) -> Result<(), EngineError> {
         self.write_out(&mut self.changes())?;
-        self.engine.flush()
+        self.engine.flush()?;
+        self.engine.shrink()
     }
 
     fn has_space(&self) -> bool {
@@ -126,7 +128,7 @@ mod tests {
     #[test]
     fn reads_show_all_changes_whether_written_or_not() {
         let dir = tempfile::tempdir().unwrap();
-        let engine = BufferedEngine::new(SledEngine::open(dir.path(), 1 << 20).unwrap());
+        let engine = BufferedEngine::new(Arc::new(SledEngine::open(dir.path(), 1 << 20).unwrap()));
         let (mut model, mut random) = (BTreeMap::new(), SmallRng::seed_from_u64(1));
         for step in 0..300_u16 {
             let key = vec![random.random_range(0..40)];

@@ -3,6 +3,7 @@
 
 use super::view::ReplicaView;
 use super::{Replica, directory};
+use crate::private_socket;
 use crate::{cluster_membership, tunnel};
 use anyhow::Context;
 use axum::body::Body;
@@ -13,10 +14,8 @@ use coracle_kubelet::unreported;
 use futures::future::{BoxFuture, FutureExt};
 use http::{Request, Response};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -28,14 +27,7 @@ const READERS_MAX: usize = 4;
 
 /// Opens the socket of the replica in `directory`.
 pub fn listen(directory: &Path) -> io::Result<UnixListener> {
-    let path = directory.join(SOCKET);
-    match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let listener = UnixListener::bind(&path)?;
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
-    Ok(listener)
+    private_socket::listen(&directory.join(SOCKET))
 }
 
 /// A read-only view of the replica of the node in `data_dir`.
@@ -51,14 +43,11 @@ pub async fn serve(listener: UnixListener, view: ReplicaView, stop: Cancellation
     let permits = Arc::new(Semaphore::new(READERS_MAX));
     let connections = TaskTracker::new();
     while let Ok(permit) = permits.clone().acquire_owned().await {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = stop.cancelled() => break,
-        };
-        let Ok((stream, _)) = accepted else {
-            // Probably out of file descriptors, which is temporary.
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            continue;
+        let Some(stream) = stop
+            .run_until_cancelled(private_socket::accept(&listener))
+            .await
+        else {
+            break;
         };
         let (view, stop) = (view.clone(), stop.clone());
         connections.spawn(async move {

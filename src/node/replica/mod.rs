@@ -31,8 +31,10 @@ pub mod view;
 pub use rows::Lookup;
 
 use bytes::Bytes;
-use coracle_store::Key;
+use coracle_containment::storage::report_repair;
+use coracle_store::disk::Disk;
 use coracle_store::engine::EngineError;
+use coracle_store::{Key, StdDisk, encryption_keys};
 use rows::Rows;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -47,6 +49,19 @@ const FLUSH_AFTER: Duration = Duration::from_secs(1);
 /// The directory of an agent's replica.
 pub fn directory(data_dir: &Path) -> PathBuf {
     data_dir.join("replica")
+}
+
+/// Makes the next start trust the replica as it is, if there is one.
+pub(crate) fn mark_for_migration(data_dir: &Path) -> std::io::Result<()> {
+    let directory = directory(data_dir);
+    if !directory.try_exists()? {
+        return Ok(());
+    }
+    coracle_host::replace_durably(&directory.join(rows::MIGRATE), &[])
+}
+
+pub(crate) fn verify_stopped(data_dir: &Path) -> Result<(), EngineError> {
+    Rows::open(&directory(data_dir)).map(drop)
 }
 
 /// The replica. Clones share it.
@@ -73,12 +88,17 @@ impl Replica {
     pub fn open(directory: &Path) -> Result<Replica, EngineError> {
         let rows = Rows::open(directory).or_else(|error| {
             let aside = directory.with_extension("damaged");
-            tracing::warn!(
-                "cannot read the replica of the objects that this node's pods need; starting a new one and keeping the old one as {}: {error}",
+            std::fs::create_dir_all(&aside)?;
+            StdDisk.set_engine_aside(&directory.join("rows"), &aside.join("rows"))?;
+            for name in [encryption_keys::FILE, encryption_keys::COPY] {
+                if directory.join(name).try_exists()? {
+                    std::fs::rename(directory.join(name), aside.join(name))?;
+                }
+            }
+            report_repair(format!(
+                "the replica of the objects that this node's pods need was damaged ({error}); the servers fill a new one, and the old one is kept as {}",
                 aside.display()
-            );
-            let _ = coracle_host::remove_dir_all(&aside);
-            std::fs::rename(directory, &aside)?;
+            ));
             Rows::open(directory)
         })?;
         Ok(Replica {
@@ -88,6 +108,16 @@ impl Replica {
                 failed: AtomicBool::new(false),
             }),
         })
+    }
+
+    /// Why it works again only after a restart.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.inner.rows.failure().map(|error| error.0)
+    }
+
+    /// Reads all rows. Blocks.
+    pub(crate) fn verify(&self, reloads: bool, progress: &dyn Fn(u64)) -> Result<(), EngineError> {
+        self.inner.rows.verify(reloads, progress)
     }
 
     /// Flushes changes soon after they are made, until `stop`. Idle while nothing changes.

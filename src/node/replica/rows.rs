@@ -2,10 +2,11 @@
 
 use super::buffered_engine::BufferedEngine;
 use bytes::Bytes;
+use coracle_store::digest_engine::{DigestEngine, Trust};
 use coracle_store::disk::Disk;
 use coracle_store::encrypted_engine::EncryptedEngine;
 use coracle_store::engine::{Batch, Engine, EngineError};
-use coracle_store::{Key, SledEngine, StdDisk, object_key, objects_end};
+use coracle_store::{Key, StdDisk, object_key, objects_end};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,6 +17,8 @@ const CACHE_BYTES: u64 = 1 << 20;
 /// Limit of stored objects: a hundred pods with the objects they refer to, and a thousand Services with some
 /// EndpointSlices each. Further objects are not stored.
 const OBJECTS_MAX: usize = 8192;
+/// An empty file: an older version has written rows without their digest.
+pub const MIGRATE: &str = "migrate";
 /// Key prefix of rows that mark completely listed collections.
 const LISTED: u8 = b'l';
 
@@ -32,6 +35,8 @@ pub enum Lookup {
 #[derive(Debug)]
 pub struct Rows {
     engine: EncryptedEngine,
+    /// The lowest layer of `engine`.
+    stored: Arc<DigestEngine>,
     /// Number of objects. Only this process writes, one change at a time, and small errors would not matter.
     count: AtomicUsize,
 }
@@ -43,16 +48,43 @@ impl Rows {
             .mode(0o700)
             .create(directory)?;
         let disk: Arc<dyn Disk> = Arc::new(StdDisk);
-        let sled = SledEngine::open(&directory.join("rows"), CACHE_BYTES)?;
-        let engine = EncryptedEngine::open(Arc::new(BufferedEngine::new(sled)), &disk, directory)?;
-        let rows = Rows {
-            engine,
-            count: AtomicUsize::new(0),
+        let migrate = directory.join(MIGRATE);
+        let trust = if migrate.try_exists()? {
+            Trust::Always
+        } else {
+            Trust::WithoutDigest
         };
+        let stored = Arc::new(DigestEngine::open(
+            &StdDisk,
+            &directory.join("rows"),
+            CACHE_BYTES,
+            trust,
+        )?);
+        coracle_host::remove_if_present(migrate)?;
+        let buffered = BufferedEngine::new(Arc::clone(&stored) as _);
+        let engine = EncryptedEngine::open(Arc::new(buffered), &disk, directory)?;
         let (from, to) = (object_key(""), objects_end(""));
-        let count = rows.engine.range(&from, &to).count();
-        rows.count.store(count, Ordering::Relaxed);
-        Ok(rows)
+        let count = engine
+            .range(&from, &to)
+            .try_fold(0, |count, row| row.map(|_| count + 1))?;
+        Ok(Rows {
+            engine,
+            stored,
+            count: AtomicUsize::new(count),
+        })
+    }
+
+    pub fn failure(&self) -> Option<EngineError> {
+        self.stored.failure()
+    }
+
+    /// `reloads`: also read what the engine has cached.
+    pub fn verify(&self, reloads: bool, progress: &dyn Fn(u64)) -> Result<(), EngineError> {
+        self.engine.keys().repair()?;
+        if reloads {
+            self.stored.reload()?;
+        }
+        self.stored.verify(progress)
     }
 
     pub fn flush(&self) -> Result<(), EngineError> {

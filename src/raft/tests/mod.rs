@@ -1,5 +1,6 @@
 //! Tests of log files after crashes, and of snapshots between stores.
 mod cluster;
+mod damage;
 mod net;
 mod purge;
 
@@ -322,6 +323,7 @@ async fn a_secret_is_nowhere_on_the_disk_and_old_keys_go() {
     raft.close().await;
     // Without its keys the store names the missing file, its path and what to do.
     std::fs::remove_file(store.join("secrets.keys")).unwrap();
+    std::fs::remove_file(store.join(".secrets.keys.copy")).unwrap();
     let error = super::Raft::open_single_node(&store, &store_profile())
         .await
         .unwrap_err();

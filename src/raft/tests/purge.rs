@@ -4,6 +4,8 @@
 use super::{copy_tree, store_profile, write_of};
 use crate::disk_stall::DiskStall;
 use crate::log::{Log, encode};
+use crate::repair::State;
+use crate::watermark::Watermark;
 use crate::{OpenError, Raft, recover};
 use coracle_store::engine::{Batch, Engine};
 use coracle_store::{OWNER, Revision, SledEngine, StdDisk};
@@ -42,6 +44,7 @@ async fn crash_during_purge(dir: &Path) {
     batch.put(vec![OWNER, b'p'], encode(&last).unwrap());
     engine.write(batch).unwrap();
     engine.flush().unwrap();
+    crate::mark_for_migration(dir).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,20 +87,18 @@ async fn a_truncation_needs_no_key_of_a_purged_record() {
     keys.rotate().unwrap();
     write(&raft, 1..2).await;
     let (lease, _leases) = tokio::sync::mpsc::channel(1);
-    let (engine, applier) = (
-        Arc::clone(&raft.encrypted_engine),
-        Arc::clone(&raft.applier),
-    );
-    let (files, stall) = (dir.path().join("log"), Arc::new(DiskStall::default()));
-    let log = Log::open(
-        Arc::new(StdDisk),
-        &files,
-        engine,
-        applier,
-        Arc::clone(&keys),
-        stall,
-        lease,
-    );
+    let state = State {
+        rows: Arc::clone(&raft.rows),
+        sealed: Arc::clone(&raft.encrypted_engine),
+        applier: Arc::clone(&raft.applier),
+        progress: crate::state_machine::Progress::default(),
+        log_start: 0,
+        term: None,
+    };
+    let files = super::segments(&dir.path().join("log")).unwrap();
+    let watermark = Watermark::open(&StdDisk, dir.path()).unwrap();
+    let stall = Arc::new(DiskStall::default());
+    let log = Log::open(Arc::new(StdDisk), &state, files, watermark, stall, lease);
     let mut log = log.unwrap();
     let second = log.get_log_state().await.unwrap().last_log_id.unwrap();
     let first = openraft::LogId::new(second.leader_id, second.index - 1);

@@ -18,6 +18,7 @@ mod propagation;
 mod recommendations;
 mod service_options;
 mod system;
+pub mod verify;
 
 #[cfg(test)]
 mod board_tests;

@@ -49,6 +49,7 @@ pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
     };
     if record.is_none() && !has_only_directory {
         check_no_foreign_files(&data_dir)?;
+        remove_mark(&data_dir, &mut Report::quiet());
         println!(
             "{} is not a node's data directory; nothing was removed (set the directory with --data-dir)",
             data_dir.display()
@@ -72,9 +73,11 @@ pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
         processes::stop(process).await?;
         report.removed("node process", &process.to_string());
     }
-    match record {
-        Some(record) => clear(&data_dir, &record, &mut report).await,
-        None => directory::remove(&data_dir, &mut report),
+    if let Some(record) = record {
+        clear(&data_dir, &record, &mut report).await;
+    } else {
+        directory::remove(&data_dir, &mut report);
+        remove_mark(&data_dir, &mut report);
     }
     report.finish()
 }
@@ -162,12 +165,24 @@ async fn clear(data_dir: &Path, record: &HostRecord, report: &mut Report) {
         directory::remove(&record.run_dir, report);
     }
     directory::remove(data_dir, report);
+    remove_mark(data_dir, report);
     if report.has_failures() {
         // With the record, a second reset finds the rest.
         let kept = std::fs::create_dir_all(data_dir).map_err(anyhow::Error::from);
         if let Err(cause) = kept.and_then(|()| record.write(data_dir)) {
             report.note(&format!("a second reset will not find the rest: {cause:#}"));
         }
+    }
+}
+
+/// Allows a new cluster in the directory.
+fn remove_mark(data_dir: &Path, report: &mut Report) {
+    if let Err(cause) = coracle_node::data_dir::remove_mark(data_dir) {
+        report.failed(
+            "mark beside",
+            &data_dir.display().to_string(),
+            &cause.into(),
+        );
     }
 }
 

@@ -69,6 +69,7 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         join_tokens: args.revoke_tokens,
         authority: args.new_authority,
     };
+    coracle_node::data_dir::check_format(data_dir)?;
     let amendments = access.revoke(&revocations, data_dir)?;
     coracle_node::private_directory::make_private(data_dir)?;
     let restored = coracle_backup::restore(

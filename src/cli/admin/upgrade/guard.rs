@@ -82,6 +82,13 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     exec_node(&record.installed, node)
 }
 
+/// Replaces this process by a new node with the same arguments, which needs no service manager. Returns only if that fails.
+pub fn start_again() -> ExitCode {
+    tracing::warn!("starting again, to repair the store");
+    let file = std::env::current_exe().unwrap_or_else(|_| RUNNING_BINARY.into());
+    exec_node(&file, &std::env::args_os().collect::<Vec<_>>())
+}
+
 /// Becomes a node again with `file`, or with the running binary if `file` cannot be executed.
 fn exec_node(file: &Path, node: &[OsString]) -> ExitCode {
     for file in [file, Path::new(RUNNING_BINARY)] {

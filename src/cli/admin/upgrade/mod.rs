@@ -13,7 +13,7 @@ mod record;
 mod step;
 mod upgrade_lease;
 
-pub use guard::{become_guard, is_guard, run as run_guard};
+pub use guard::{become_guard, is_guard, run as run_guard, start_again};
 pub use ready::ReadyNotifier;
 pub use step::run as run_step;
 

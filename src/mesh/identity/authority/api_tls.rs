@@ -55,13 +55,16 @@ impl Authority {
     }
 }
 
+/// 2049-12-30. A floor after the end of all certificates must not lock out the administrator who corrects it.
+const LAST_VALID_SECONDS: u64 = 2_524_435_200;
+
 /// A clock for rustls that returns the time floor.
 #[derive(Debug)]
 struct FloorTimeProvider(TimeFloor);
 
 impl TimeProvider for FloorTimeProvider {
     fn current_time(&self) -> Option<UnixTime> {
-        let now = Duration::from_secs(self.0.now());
+        let now = Duration::from_secs(self.0.now().min(LAST_VALID_SECONDS));
         Some(UnixTime::since_unix_epoch(now))
     }
 }

@@ -91,6 +91,12 @@ impl Authority {
         if read(directory, AUTHORITY)?.is_none() {
             write(directory, AUTHORITY, &make_root()?)?;
         }
+        Authority::open_existing(directory)
+    }
+
+    /// For a member of a cluster, which must never get another authority.
+    pub fn open_existing(directory: &Path) -> Result<Authority, IdentityError> {
+        rotation::finish_installation(directory)?;
         Ok(Authority {
             directory: directory.to_owned(),
             signing: RwLock::new(Arc::new(Signing::read(directory)?)),
@@ -252,11 +258,16 @@ impl Authority {
         Ok(credential)
     }
 
-    /// Whether a credential is signed by the current authority and includes the current cross-signed certificate, if
+    /// Whether a credential is whole, is signed by the current authority and includes the current cross-signed certificate, if
     /// any.
     fn is_current(&self, credential: &Credential) -> bool {
         let crossed = &self.signing().cross_signed_pem;
-        self.has_signed(&credential.certificate_pem)
+        let key = KeyPair::from_pem(&credential.key_pem).ok();
+        let key = key.map(|key| <[u8; 32]>::from(Sha256::digest(key.subject_public_key_info())));
+        let certified = certificates(&credential.certificate_pem).ok();
+        key.is_some()
+            && key == certified.and_then(|all| fingerprint(all.first()?))
+            && self.has_signed(&credential.certificate_pem)
             && credential.certificate_pem.ends_with(crossed.as_str())
             && certificates(&credential.certificate_pem)
                 .is_ok_and(|all| all.len() == 1 + usize::from(!crossed.is_empty()))

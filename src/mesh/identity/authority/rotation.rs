@@ -9,8 +9,6 @@ use super::root::make_successor;
 use super::{Authority, CROSS_SIGNED, Credential, IdentityError, PREVIOUS, Signing};
 use crate::identity::files::{read_text, write_private};
 use crate::identity::key_files::{KeyFiles, collect_keys};
-use std::fs;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -112,13 +110,10 @@ pub(super) fn finish_installation(directory: &Path) -> Result<(), IdentityError>
 }
 
 fn remove(path: &Path) -> Result<(), IdentityError> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(IdentityError::File {
-            path: path.to_owned(),
-            cause: error,
-        }),
-        _ => Ok(()),
-    }
+    coracle_host::mirror::remove(path).map_err(|cause| IdentityError::File {
+        path: path.to_owned(),
+        cause,
+    })
 }
 
 #[cfg(test)]
@@ -169,7 +164,7 @@ mod tests {
         let again = Authority::open(&pki).unwrap();
         assert_eq!(again.trusted_pem(), authority.trusted_pem());
         let alone = again.without_previous().unwrap();
-        fs::write(pki.join(PENDING), serde_json::to_vec(&alone).unwrap()).unwrap();
+        std::fs::write(pki.join(PENDING), serde_json::to_vec(&alone).unwrap()).unwrap();
         let again = Authority::open(&pki).unwrap();
         assert_eq!(again.trusted_pem(), second);
         assert!(!pki.join(PENDING).exists() && !pki.join(PREVIOUS).exists());

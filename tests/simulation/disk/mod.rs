@@ -4,6 +4,10 @@
 //! the last directory sync, a prefix survives. The key-value engine (`engine`) keeps a prefix of its unflushed batches.
 //! A [`Handle`] is valid from a member's start to its stop or crash; after that every operation on it fails.
 
+mod damage;
+
+pub use damage::{Damage, Image};
+
 use crate::engine::{MemoryEngine, Rows};
 use crate::trace::Trace;
 use coracle_store::disk::{Disk, DiskFile, DiskPool, IncomingFile, Lock};
@@ -19,6 +23,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
+/// The file that is written without a sync.
+const WATERMARK: &str = "watermark";
 /// Unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 /// Free space that a healthy disk reports.
@@ -249,6 +255,13 @@ impl State {
         inode.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
+    fn file_named(&self, name: &str) -> Option<u64> {
+        self.names
+            .iter()
+            .find(|(path, _)| path.ends_with(name))
+            .map(|(_, inode)| *inode)
+    }
+
     fn check_space(&self) -> io::Result<()> {
         if self.condition.full {
             return Err(io::ErrorKind::StorageFull.into());
@@ -429,6 +442,10 @@ impl Disk for Handle {
         Ok(Arc::new(MemoryEngine::new(self.clone())))
     }
 
+    fn set_engine_aside(&self, _dir: &Path, _aside: &Path) -> Result<(), EngineError> {
+        self.rows(|rows| *rows = Rows::default(), true)
+    }
+
     /// Usually fast, sometimes ten times slower.
     fn pool(&self) -> DiskPool {
         let Ok(mut state) = self.state() else {
@@ -510,6 +527,12 @@ impl DiskFile for File {
         } else {
             bytes.len() / 2
         };
+        let state = self.disk.state()?;
+        // It would expose the lie, and the repair would hide the defect from the checks.
+        if state.lies && state.file_named(WATERMARK) == Some(self.inode) {
+            return Ok(());
+        }
+        drop(state);
         let (at, bytes) = (offset as usize, bytes[..length].to_vec());
         self.with(|inode| inode.write(Write::Bytes { at, bytes }))?;
         fits

@@ -1,0 +1,132 @@
+//! Checksums of an unpacked layer, taken right after it was verified against its diff ID.
+//!
+//! `layers/<hex>/checksum` has three hexadecimal numbers: a sum over the tree's entries and the list of implicit
+//! directories, the CRC-32 of the tar record, and the CRC-32 of those two. They are quicker to check than the diff ID, and
+//! also cover modes, owners and layers without a tar record.
+
+use super::layers::IMPLICIT_DIRECTORIES_FILE;
+use super::tar_record;
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+const FILE: &str = "checksum";
+const BUFFER_BYTES: usize = 64 * 1024;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Checksums {
+    pub tree: u64,
+    pub record: u32,
+}
+
+/// How files are read.
+#[derive(Clone, Copy)]
+pub struct Reading<'a> {
+    /// Read from the disk, and leave nothing in the page cache.
+    pub is_uncached: bool,
+    /// Gets the bytes of each read, and may sleep.
+    pub progress: &'a dyn Fn(u64),
+}
+
+impl Reading<'_> {
+    pub const QUICK: Reading<'static> = Reading {
+        is_uncached: false,
+        progress: &|_| {},
+    };
+
+    /// The CRC-32 of a file; that of no bytes if it is missing.
+    fn file(self, path: &Path, buffer: &mut [u8]) -> io::Result<u32> {
+        // A new access time would be a write. Only the owner and root may ask for that.
+        let opened = File::options()
+            .read(true)
+            .custom_flags(nix::libc::O_NOATIME)
+            .open(path);
+        let mut file = match opened.or_else(|_| File::open(path)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
+            file => file?,
+        };
+        let mut hasher = crc32fast::Hasher::new();
+        self.drop_pages(&file);
+        while let Some(bytes @ [_, ..]) = file.read(buffer).map(|length| buffer.get(..length))? {
+            hasher.update(bytes);
+            (self.progress)(bytes.len() as u64);
+        }
+        self.drop_pages(&file);
+        Ok(hasher.finalize())
+    }
+
+    fn drop_pages(self, file: &File) {
+        if self.is_uncached {
+            coracle_host::drop_cached_pages(file);
+        }
+    }
+}
+
+impl Checksums {
+    /// Reads the whole layer in `directory`.
+    pub fn compute(directory: &Path, reading: Reading<'_>) -> io::Result<Checksums> {
+        let mut buffer = vec![0; BUFFER_BYTES];
+        let mut tree =
+            u64::from(reading.file(&directory.join(IMPLICIT_DIRECTORIES_FILE), &mut buffer)?);
+        // The contents of files with several names, by inode.
+        let mut linked = HashMap::new();
+        let mut directories = vec![PathBuf::from("fs")];
+        while let Some(parent) = directories.pop() {
+            for entry in fs::read_dir(directory.join(&parent))? {
+                let entry = entry?;
+                let (name, metadata) = (parent.join(entry.file_name()), entry.metadata()?);
+                let content = if let Some(known) = linked.get(&metadata.ino()) {
+                    *known
+                } else if metadata.is_file() {
+                    reading.file(&entry.path(), &mut buffer)?
+                } else if metadata.is_symlink() {
+                    crc32fast::hash(fs::read_link(entry.path())?.as_os_str().as_bytes())
+                } else {
+                    0
+                };
+                if metadata.is_file() && metadata.nlink() > 1 {
+                    linked.insert(metadata.ino(), content);
+                }
+                let of_name = crc32fast::hash(name.as_os_str().as_bytes());
+                let facts = [
+                    of_name,
+                    metadata.mode(),
+                    metadata.uid(),
+                    metadata.gid(),
+                    content,
+                ];
+                let of_entry = crc32fast::hash(facts.map(u32::to_le_bytes).as_flattened());
+                tree = tree.wrapping_add(u64::from(of_name) << 32 | u64::from(of_entry));
+                if metadata.is_dir() {
+                    directories.push(name);
+                }
+            }
+        }
+        let record = reading.file(&directory.join(tar_record::FILE), &mut buffer)?;
+        Ok(Checksums { tree, record })
+    }
+
+    /// `None`: the layer is from an older version, or the file is damaged.
+    pub fn read(directory: &Path) -> Option<Checksums> {
+        let text = fs::read_to_string(directory.join(FILE)).ok()?;
+        let mut numbers = text.split(' ');
+        let checksums = Checksums {
+            tree: u64::from_str_radix(numbers.next()?, 16).ok()?,
+            record: u32::from_str_radix(numbers.next()?, 16).ok()?,
+        };
+        (checksums.text() == text).then_some(checksums)
+    }
+
+    /// Needs no sync: a file that a power cut has torn counts as none.
+    pub fn write(self, directory: &Path) -> io::Result<()> {
+        fs::write(directory.join(FILE), self.text())
+    }
+
+    fn text(self) -> String {
+        let both = format!("{:016x} {:08x}", self.tree, self.record);
+        format!("{both} {:08x}", crc32fast::hash(both.as_bytes()))
+    }
+}

@@ -1,0 +1,31 @@
+//! The data directory as a whole: its format, the repair of its small files, and its disk.
+
+mod format;
+mod presence;
+pub(crate) mod small_files;
+
+pub use format::check as check_format;
+pub(crate) use format::{FORMAT, write as write_format};
+pub use presence::remove_mark;
+pub(crate) use presence::{check_never_used, leave_mark};
+
+use super::cluster_membership::lock;
+use std::path::Path;
+
+/// Makes the directory fit to be read: refuses a newer format, migrates an older one, and repairs small files.
+pub fn prepare(data_dir: &Path) -> Result<(), anyhow::Error> {
+    presence::check_mounted(data_dir)?;
+    if !data_dir.is_dir() {
+        return Ok(());
+    }
+    let _lock = lock(data_dir)?;
+    check_and_migrate(data_dir)?;
+    small_files::repair(data_dir);
+    Ok(())
+}
+
+/// The caller has locked the directory.
+pub(crate) fn check_and_migrate(data_dir: &Path) -> Result<(), anyhow::Error> {
+    format::check(data_dir)?;
+    format::migrate(data_dir)
+}

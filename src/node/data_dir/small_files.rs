@@ -1,0 +1,56 @@
+//! The small files that have a second copy.
+
+use coracle_containment::storage::{report_problem, report_repair};
+use coracle_host::mirror;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const FILES: [&str; 9] = [
+    super::format::FILE,
+    crate::cluster_config::FILE,
+    crate::cluster_membership::ADDRESS_BOOK_FILE,
+    crate::cluster_membership::TIME_FILE,
+    crate::host_record::FILE,
+    crate::member_record::FILE,
+    crate::overlay::FILE,
+    crate::removal::FILE,
+    "images/names.json",
+];
+/// All files in these have one.
+const DIRECTORIES: [&str; 3] = ["identity", "pki", "images/images"];
+/// Until the next scrub.
+const PROBLEM_SHOWN: Duration = Duration::from_hours(25);
+
+pub(super) fn all(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = FILES.map(|name| data_dir.join(name)).to_vec();
+    for directory in DIRECTORIES {
+        paths.extend(mirror::list(&data_dir.join(directory))?);
+    }
+    Ok(paths)
+}
+
+/// Repairs each file from its copy or the other way round. Returns what it has repaired, and what it could not.
+pub fn repair(data_dir: &Path) -> Vec<Result<String, String>> {
+    let failed = |path: &Path, error: io::Error| {
+        let problem = format!("cannot verify or repair {}: {error}", path.display());
+        report_problem(
+            problem.clone(),
+            "check the disk, then run `coracle doctor --verify`",
+            PROBLEM_SHOWN,
+        );
+        Err(problem)
+    };
+    let paths = match all(data_dir) {
+        Ok(paths) => paths,
+        Err(error) => return vec![failed(data_dir, error)],
+    };
+    let repaired = paths.iter().filter_map(|path| match mirror::repair(path) {
+        Ok(repair) => repair
+            .describe(path)
+            .inspect(|text| report_repair(text.clone()))
+            .map(Ok),
+        Err(error) => Some(failed(path, error)),
+    });
+    repaired.collect()
+}
