@@ -4,7 +4,8 @@
 #   cross/image.sh IMAGE [BINARY]     writes a copy: NAME.img becomes NAME-coracle.img
 #
 # IMAGE is Raspberry Pi OS or Debian for a Raspberry Pi, unpacked: a FAT boot partition, then an ext4 one. The default BINARY is
-# dist/coracle-aarch64 or dist/coracle-armv7, to match the image. The script adds the program and its service, enables the kernel's memory
+# dist/coracle-aarch64 or dist/coracle-armv7, to match the image; for the 32-bit Raspberry Pi OS, which also runs on a Pi Zero or Pi 1, it is
+# dist/coracle-armv6. The script adds the program and its service, enables the kernel's memory
 # cgroup, and puts `coracle.toml` on the boot partition, which every computer can read: the cluster to join, the node's name and labels.
 #
 # Needs mtools and e2fsprogs (debugfs); no root, nothing is mounted.
@@ -53,6 +54,7 @@ directory() {
 has /etc/systemd/system || stop_with "$image has no systemd"
 if [ -n "$binary" ]; then :
 elif has /usr/lib/aarch64-linux-gnu; then binary=dist/coracle-aarch64
+elif read_root /usr/lib/os-release | grep -qx 'ID=raspbian'; then binary=dist/coracle-armv6
 elif has /usr/lib/arm-linux-gnueabihf; then binary=dist/coracle-armv7
 else stop_with "$image is neither for aarch64 nor for armv7"
 fi

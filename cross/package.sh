@@ -6,7 +6,7 @@
 # Prints the names of these files. Needs dist/coracle-<arch>, built by cross/build.sh, and dpkg-deb for the .deb. Man pages and
 # completions come from running the binary, which for another architecture needs qemu-user-static.
 # DEBFULLNAME and DEBEMAIL name the maintainer. With the same binary and maintainer, the packages are the same byte for byte.
-# COMPRESSION=1 saves time for tests, where the binary is a large debug build.
+# For tests: BINARY and INTO replace the paths in dist/, and COMPRESSION=0 or 1 saves time with a large debug build.
 set -euo pipefail
 umask 022
 cd "$(dirname "$0")/.."
@@ -20,7 +20,7 @@ case $arch in
   x86_64) debian=amd64 ;;
   *) echo "usage: cross/package.sh aarch64|armv7|armv6|riscv64|x86_64" >&2; exit 2 ;;
 esac
-binary=dist/coracle-$arch
+binary=${BINARY:-dist/coracle-$arch} into=${INTO:-dist}
 [ -s "$binary" ] || { echo "there is no $binary; build it with cross/build.sh $arch" >&2; exit 2; }
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 # File times are those of the last commit, so that packages do not depend on the build time.
@@ -52,8 +52,8 @@ checksums() { (cd "$2" && find . -type f -printf '%P\n' | LC_ALL=C sort | xargs 
 checksums sha256sum "$work/$name" > "$work/sums"
 mv "$work/sums" "$work/$name/SHA256SUMS"
 tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -C "$work" -cf - "$name" |
-  gzip "-${COMPRESSION:-9}n" > "dist/$name.tar.gz"
-echo "dist/$name.tar.gz"
+  gzip "-$((${COMPRESSION:-9} > 0 ? ${COMPRESSION:-9} : 1))n" > "$into/$name.tar.gz"
+echo "$into/$name.tar.gz"
 command -v dpkg-deb >/dev/null || { echo "dpkg-deb is not installed: no .deb was created" >&2; exit 0; }
 
 # The project has no address. example.org is reserved, so nobody gets this mail.
@@ -95,6 +95,7 @@ Description: Kubernetes-compatible cluster for small boards
  controllers, kubelet, containers and the network between pods.
  It needs no etcd, containerd or CNI plugins.
 CONTROL
-package=dist/coracle_${version}_$debian${suffix:-}.deb
-dpkg-deb --root-owner-group -Zxz "-z${COMPRESSION:-6}" --build "$tree" "$package" >/dev/null
+package=$into/coracle_${version}_$debian${suffix:-}.deb
+[ "${COMPRESSION:-}" != 0 ] || compressor=none
+dpkg-deb --root-owner-group "-Z${compressor:-xz}" "-z${COMPRESSION:-6}" --build "$tree" "$package" >/dev/null
 echo "$package"

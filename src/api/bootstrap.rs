@@ -11,28 +11,54 @@ use super::{Api, User, flow_control};
 use axum::body::Body;
 use coracle_client::Transport;
 use coracle_object::json_fields::{Fields, FieldsMut, list};
+use coracle_store::{Key, Store};
 use futures::{StreamExt, TryStreamExt};
 use http::{Request, StatusCode, header};
+use ipnet::{IpAdd, Ipv4Net};
 use serde_json::{Value, json};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 /// <https://kubernetes.io/docs/concepts/overview/working-with-objects/namespaces/#initial-namespaces>
 const NAMESPACES: &[&str] = &["default", "kube-system", "kube-public", "kube-node-lease"];
 
-/// The API's Service has the first address of the service network.
-pub const API_ADDRESS: std::net::Ipv4Addr = std::net::Ipv4Addr::new(10, 43, 0, 1);
 pub const API_PORT: u16 = 443;
 /// The IPv6 service network of dual-stack clusters.
 pub const SERVICE_NETWORK_V6: (std::net::Ipv6Addr, u8) =
     (std::net::Ipv6Addr::new(0xfd00, 0x43, 0, 0, 0, 0, 0, 0), 112);
-/// The IPv4 service network and its prefix length.
-pub const SERVICE_NETWORK: (std::net::Ipv4Addr, u8) = (std::net::Ipv4Addr::new(10, 43, 0, 0), 16);
-/// Every node answers DNS queries on this address.
-pub const DNS_ADDRESS: std::net::Ipv4Addr = std::net::Ipv4Addr::new(10, 43, 0, 10);
+/// The default IPv4 service network, as in k3s.
+pub const SERVICE_NETWORK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 43, 0, 0), 16);
 pub const DNS_PORT: u16 = 53;
+
+const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 
 /// Concurrent writes, which share disk syncs of the raft log.
 const CONCURRENT_WRITES: usize = 16;
+
+/// The address of the API's Service.
+pub fn api_address(services: Ipv4Net) -> Ipv4Addr {
+    services.network().saturating_add(1)
+}
+
+/// Every node answers DNS queries on this address.
+pub fn dns_address(services: Ipv4Net) -> Ipv4Addr {
+    services.network().saturating_add(10)
+}
+
+/// The IPv4 service network of the cluster in `store`; `None`: the cluster is new.
+pub fn stored_service_network(store: &Store) -> Result<Option<Ipv4Net>, String> {
+    let get = |key: String| store.get(&Key(key)).map_err(|error| error.to_string());
+    let Some(stored) = get(format!("servicecidrs.networking.k8s.io/{DEFAULT_NAME}"))? else {
+        // Versions without ServiceCIDRs had only the default.
+        return Ok(get("services/default/kubernetes".to_owned())?.map(|_| SERVICE_NETWORK));
+    };
+    let object = crate::decode_stored(&stored.json).map_err(|error| error.message)?;
+    let network = list(&object, "/spec/cidrs")
+        .iter()
+        .find_map(|text| text.as_str()?.parse().ok());
+    network
+        .map(Some)
+        .ok_or_else(|| format!("the ServiceCIDR {DEFAULT_NAME} has no IPv4 network"))
+}
 
 /// Creates missing objects and completes those from older versions. Everything else stays unchanged, and a start that
 /// changes nothing writes nothing.
@@ -56,7 +82,10 @@ pub async fn bootstrap(api: &Api) -> Result<(), String> {
             built_in::cluster_role_bindings(),
         ));
     ensure_all(api, first.collect(), built_in::reconciled).await?;
-    let second = [service(), dns_service()].into_iter();
+    // Before the Services, so that a start that is interrupted between them knows their network.
+    ensure_all(api, vec![service_cidr(api)], with_networks).await?;
+    let services = api.service_networks().v4;
+    let second = [service(services), dns_service(services)].into_iter();
     let second = second.chain(priority_classes()).collect();
     ensure_all(api, second, |_, _| None).await?;
     // FlowSchemas refer to priority levels.
@@ -76,20 +105,37 @@ pub async fn bootstrap(api: &Api) -> Result<(), String> {
     ensure_all(api, local::built_in(api.inner.kinds), local::with_spec).await?;
     let class = api.ensure_local_class().await;
     class.map_err(|error| format!("cannot write the storage class: {}", error.message))?;
-    ensure_all(api, vec![service_cidr(api)], with_networks).await?;
     let addresses = api.repair_ip_addresses().await;
     addresses.map_err(|error| format!("cannot write the IP addresses: {}", error.message))?;
-    ensure_all(api, api_endpoints(api), with_endpoints).await
+    publish_address(api).await
 }
 
-fn service() -> (String, Value) {
+/// Makes this server the endpoint of the API's Service.
+async fn publish_address(api: &Api) -> Result<(), String> {
+    let objects = api_endpoints(api);
+    let slice = format!("{SLICES}/kubernetes");
+    let (_, present) = send(api, "GET", &slice, Body::empty()).await?;
+    let present: Value = serde_json::from_slice(&present).map_err(|error| error.to_string())?;
+    let family = present.field("addressType");
+    // An update cannot change it.
+    if !family.is_null()
+        && objects
+            .iter()
+            .all(|(_, object)| object.field("addressType") != family)
+    {
+        send(api, "DELETE", &slice, Body::empty()).await?;
+    }
+    ensure_all(api, objects, with_endpoints).await
+}
+
+fn service(services: Ipv4Net) -> (String, Value) {
     (
         "/api/v1/namespaces/default/services".to_owned(),
         json!({
             "apiVersion": "v1", "kind": "Service",
             "metadata": {"name": "kubernetes", "labels": {"component": "apiserver", "provider": "kubernetes"}},
             "spec": {
-                "clusterIP": API_ADDRESS.to_string(),
+                "clusterIP": api_address(services).to_string(),
                 "ports": [{"name": "https", "port": API_PORT, "protocol": "TCP", "targetPort": 6443}],
             },
         }),
@@ -97,7 +143,7 @@ fn service() -> (String, Value) {
 }
 
 /// Exists for users, under its usual name. Each node answers DNS queries itself.
-fn dns_service() -> (String, Value) {
+fn dns_service(services: Ipv4Net) -> (String, Value) {
     let port = |name: &str, protocol: &str| json!({"name": name, "port": DNS_PORT, "protocol": protocol, "targetPort": DNS_PORT});
     (
         "/api/v1/namespaces/kube-system/services".to_owned(),
@@ -105,7 +151,7 @@ fn dns_service() -> (String, Value) {
             "apiVersion": "v1", "kind": "Service",
             "metadata": {"name": "kube-dns", "labels": {"k8s-app": "kube-dns"}},
             "spec": {
-                "clusterIP": DNS_ADDRESS.to_string(),
+                "clusterIP": dns_address(services).to_string(),
                 "ports": [port("dns", "UDP"), port("dns-tcp", "TCP")],
             },
         }),
@@ -114,9 +160,9 @@ fn dns_service() -> (String, Value) {
 
 /// The networks that cluster IPs are from.
 fn service_cidr(api: &Api) -> (String, Value) {
-    let (address, prefix) = SERVICE_NETWORK;
-    let mut cidrs = vec![format!("{address}/{prefix}")];
-    if api.is_dual_stack() {
+    let networks = api.service_networks();
+    let mut cidrs = vec![networks.v4.to_string()];
+    if networks.is_dual {
         let (address, prefix) = SERVICE_NETWORK_V6;
         cidrs.push(format!("{address}/{prefix}"));
     }
@@ -149,10 +195,9 @@ fn priority_classes() -> impl Iterator<Item = (String, Value)> {
     })
 }
 
-/// The endpoints of the API's Service: this server. On clusters with several servers, the component that tracks the
-/// members maintains the addresses.
+/// The endpoints of the API's Service: this server, which is the leader.
 fn api_endpoints(api: &Api) -> Vec<(String, Value)> {
-    let address = api.inner.identity.address;
+    let address = *api.inner.address.lock();
     let ip = address.ip().to_string();
     let port = json!({"name": "https", "port": address.port(), "protocol": "TCP"});
     let slice = json!({
@@ -169,10 +214,7 @@ fn api_endpoints(api: &Api) -> Vec<(String, Value)> {
         "subsets": [{"addresses": [{"ip": ip}], "ports": [port]}],
     });
     vec![
-        (
-            "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices".to_owned(),
-            slice,
-        ),
+        (SLICES.to_owned(), slice),
         ("/api/v1/namespaces/default/endpoints".to_owned(), endpoints),
     ]
 }

@@ -67,6 +67,7 @@ pub use identity::{Identity, SignCertificate, has_signed};
 pub use transport::{AdminApi, LeaderRoute, LeaderTransport, NodeTransport};
 
 use aggregation::AggregatedApi;
+use allocation::ip_families::ServiceNetworks;
 use allocation::pod_cidrs;
 use axum::body::Body;
 use call::Call;
@@ -147,6 +148,10 @@ struct Inner {
     namespace_locks: namespace_locks::NamespaceLocks,
     /// Services may have IPv4 and IPv6 addresses.
     is_dual_stack: AtomicBool,
+    /// Unset: the default.
+    service_network: OnceLock<ipnet::Ipv4Net>,
+    /// The current address of this server.
+    address: parking_lot::Mutex<std::net::SocketAddr>,
     /// Unset in tests without an admin API.
     admin_api: OnceLock<Arc<dyn AdminApi>>,
     /// Unset on a single-server cluster.
@@ -230,6 +235,8 @@ impl Api {
                 kinds: kinds::all(),
                 request_metrics: request_metrics::RequestMetrics::default(),
                 audit: audit::Audit::default(),
+                address: parking_lot::Mutex::new(identity.address),
+                service_network: OnceLock::new(),
                 identity,
                 lease_cache: lease_cache::LeaseCache::default(),
                 watch_events: watch_events::EventCache::default(),
@@ -266,8 +273,26 @@ impl Api {
         self.inner.is_dual_stack.store(true, Ordering::Relaxed);
     }
 
-    fn is_dual_stack(&self) -> bool {
-        self.inner.is_dual_stack.load(Ordering::Relaxed)
+    /// Sets the IPv4 network of cluster IPs. Only the first call has an effect.
+    pub fn set_service_network(&self, network: ipnet::Ipv4Net) {
+        let _ = self.inner.service_network.set(network);
+    }
+
+    fn service_networks(&self) -> ServiceNetworks {
+        ServiceNetworks {
+            v4: self
+                .inner
+                .service_network
+                .get()
+                .copied()
+                .unwrap_or(bootstrap::SERVICE_NETWORK),
+            is_dual: self.inner.is_dual_stack.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Replaces the address in [`Identity`], for the next [`bootstrap::bootstrap`].
+    pub fn set_address(&self, address: std::net::IpAddr) {
+        self.inner.address.lock().set_ip(address);
     }
 
     /// Sets the handler of requests below `/coracle/`. Only the first call has an effect.

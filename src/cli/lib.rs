@@ -236,7 +236,8 @@ pub fn main(source: Source) -> ExitCode {
         return main(&rest);
     }
     let command = <Cli as clap::CommandFactory>::command;
-    let line = switches::expand(std::env::args_os().collect(), command);
+    let line = admin::service_file::without_comment(std::env::args_os().collect());
+    let line = switches::expand(line, command);
     let line = match config_file::expand(line, command) {
         Ok(line) => line,
         Err(error) => {

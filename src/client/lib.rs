@@ -10,6 +10,7 @@ pub mod informer;
 pub mod kubeconfig;
 pub mod object_versions;
 pub mod recorder;
+pub mod resolve;
 pub mod trusted_certificates;
 pub mod unverified_tls;
 pub mod verified_tls;

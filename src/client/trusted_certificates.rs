@@ -1,8 +1,8 @@
 //! Verifies a server's certificate: it must be signed by a trusted certificate, or be trusted itself.
 //!
 //! Registries at home and webhooks often have a self-signed certificate, which openssl marks as a CA. webpki rejects a CA
-//! certificate as a server's own; Go, and so containerd and Kubernetes, accepts any certificate that is explicitly
-//! trusted.
+//! certificate as a server's own; Go, and so containerd and Kubernetes, accepts it if it is trusted or signed by
+//! a trusted one.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
@@ -11,6 +11,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use std::sync::Arc;
 use std::time::Duration;
+use x509_parser::certificate::X509Certificate;
 use x509_parser::time::ASN1Time;
 
 #[derive(Debug)]
@@ -18,6 +19,8 @@ pub struct TrustedCertificates {
     pub certificates: Vec<CertificateDer<'static>>,
     /// Requires a signature by one of `certificates`, or by other authorities.
     pub signed: Arc<dyn ServerCertVerifier>,
+    /// Whether these other authorities are the system's.
+    pub trusts_system: bool,
 }
 
 /// Checks the validity period and purpose of a certificate that is explicitly trusted.
@@ -54,6 +57,60 @@ fn check_trusted_certificate(
     }
 }
 
+impl TrustedCertificates {
+    /// Whether the certificate is marked as a CA, and is trusted or signed by a trusted one.
+    fn is_trusted_authority(&self, certificate: &CertificateDer<'_>) -> bool {
+        let Some(own) = parse(certificate).filter(|own| own.is_ca()) else {
+            return false;
+        };
+        let system = if self.trusts_system {
+            rustls_native_certs::load_native_certs().certs
+        } else {
+            Vec::new()
+        };
+        let has_signed = |issuer: X509Certificate<'_>| {
+            issuer.subject() == own.issuer()
+                && issuer.is_ca()
+                // They would have to be checked.
+                && matches!(issuer.name_constraints(), Ok(None))
+                && own.verify_signature(Some(issuer.public_key())).is_ok()
+        };
+        let mut trusted = self.certificates.iter().chain(&system);
+        trusted.any(|trusted| trusted == certificate || parse(trusted).is_some_and(has_signed))
+    }
+}
+
+fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    x509_parser::parse_x509_certificate(certificate)
+        .ok()
+        .map(|(_, parsed)| parsed)
+}
+
+/// rustls shows an unknown algorithm as a list of bytes, and prints other causes with `Debug`.
+#[derive(thiserror::Error)]
+#[error(
+    "it is signed with an algorithm that Coracle cannot verify, such as ECDSA with P-521; use P-256, P-384 or RSA"
+)]
+struct UnsupportedAlgorithm;
+
+impl std::fmt::Debug for UnsupportedAlgorithm {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{self}")
+    }
+}
+
+fn in_plain_words(error: Error) -> Error {
+    match error {
+        Error::InvalidCertificate(
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => Error::InvalidCertificate(CertificateError::Other(rustls::OtherError(Arc::new(
+            UnsupportedAlgorithm,
+        )))),
+        other => other,
+    }
+}
+
 impl ServerCertVerifier for TrustedCertificates {
     fn verify_server_cert(
         &self,
@@ -63,14 +120,15 @@ impl ServerCertVerifier for TrustedCertificates {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if !self.certificates.iter().any(|named| named == end_entity) {
-            return self.signed.verify_server_cert(
+        if !self.certificates.contains(end_entity) && !self.is_trusted_authority(end_entity) {
+            let verified = self.signed.verify_server_cert(
                 end_entity,
                 intermediates,
                 server_name,
                 ocsp_response,
                 now,
             );
+            return verified.map_err(in_plain_words);
         }
         check_trusted_certificate(end_entity, now).map_err(Error::InvalidCertificate)?;
         verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;

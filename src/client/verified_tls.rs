@@ -56,6 +56,7 @@ fn config(ca_bundle: &[u8]) -> Result<ClientConfig, String> {
         let signed = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
         Arc::new(TrustedCertificates {
             certificates,
+            trusts_system: false,
             signed: signed.build().map_err(|error| error.to_string())?,
         })
     };

@@ -57,6 +57,8 @@ async fn next(
     limit: &ConnectionLimit,
 ) -> std::io::Result<(Socket, SocketAddr)> {
     let (stream, address) = listener.accept().await?;
+    // A socket for both families shows IPv4 clients as IPv6 addresses.
+    let address = SocketAddr::new(address.ip().to_canonical(), address.port());
     let _ = stream.set_nodelay(true);
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE);
     let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);

@@ -8,9 +8,11 @@ mod accept;
 pub mod body;
 pub mod http;
 mod limit;
+mod listen;
 mod socket;
 mod unread_body;
 
 pub use accept::accept;
 pub use limit::ConnectionLimit;
+pub use listen::listen;
 pub use socket::{Connection, Protection, Socket};

@@ -9,6 +9,7 @@
 
 mod faults;
 mod history;
+pub mod host_problems;
 mod notes;
 mod panics;
 pub mod planted;

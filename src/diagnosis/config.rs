@@ -109,11 +109,30 @@ pub fn start_failure(facts: &PodFacts, part: &Container, reason: &str, message: 
     explain_start(facts, part, message, cause)
 }
 
+/// What to write instead, if the memory limit has the wrong unit or none.
+pub fn memory_limit_advice(part: &Container) -> Option<String> {
+    let limit = coracle_object::json_fields::text(part.spec, "/resources/limits/memory");
+    let (number, meaning) = match limit.strip_suffix('m') {
+        Some(number) => (number, "thousandths of a byte"),
+        None => (limit, "bytes"),
+    };
+    let number = number
+        .parse::<u32>()
+        .ok()
+        .filter(|number| *number < 1 << 16)?;
+    Some(format!(
+        "its memory limit {limit} means {number} {meaning}: write {number}Mi"
+    ))
+}
+
 /// Explains the runtime's error message.
 pub fn explain_start(facts: &PodFacts, part: &Container, message: &str, cause: Cause) -> Cause {
     let lower = message.to_lowercase();
     let has = |patterns: &[&str]| patterns.iter().any(|pattern| lower.contains(pattern));
     let inspect = facts.command(&format!("get pod {} -o yaml", facts.name()));
+    if let Some(advice) = memory_limit_advice(part).filter(|_| has(&["memory"])) {
+        return cause.mend(advice);
+    }
     if has(&["exec format error", "enoexec"]) {
         return cause
             .because(

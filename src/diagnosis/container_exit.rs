@@ -2,11 +2,13 @@
 //! <https://tldp.org/LDP/abs/html/exitcodes.html>, signal(7)
 
 use super::cause::Cause;
-use super::config::explain_start;
+use super::config::{explain_start, memory_limit_advice};
 use super::containers::Container;
 use super::pod_facts::PodFacts;
 use coracle_object::json_fields::{integer, text};
 use serde_json::Value;
+
+const PAGE_SIZE: &str = "on a Raspberry Pi 5, some images need pages of 4 KiB: `coracle doctor` on the node says how to get them";
 
 /// The next step for the container after its exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,7 +137,8 @@ fn explain_signal(signal: i64, cause: Cause) -> Cause {
     match signal {
         11 => cause
             .because("its program crashed with a segmentation fault (SIGSEGV, exit code 139)")
-            .mend("this is a bug of the program or a library, or the image is for another processor: try another version"),
+            .mend("this is a bug of the program or a library, or the image is for another processor: try another version")
+            .mend(PAGE_SIZE),
         7 => cause
             .because("its program crashed with a bus error (SIGBUS): often /dev/shm or a mapped file is full")
             .mend("give it more shared memory: an emptyDir with medium: Memory at /dev/shm"),
@@ -147,7 +150,8 @@ fn explain_signal(signal: i64, cause: Cause) -> Cause {
             .mend("allow the call in the profile, or use seccompProfile.type: RuntimeDefault"),
         6 => cause
             .because("its program aborted itself (SIGABRT): a failed assertion, or an allocation that failed")
-            .mend("read its log"),
+            .mend("read its log")
+            .mend(PAGE_SIZE),
         2 => cause.because("it was interrupted (SIGINT)").mend("find out what stopped it"),
         _ => cause
             .because(format!("it was killed by signal {signal}"))
@@ -165,7 +169,9 @@ fn out_of_memory(facts: &PodFacts, part: &Container, cause: Cause) -> Cause {
         ))
     };
     cause
-        .mend("raise resources.limits.memory in the manifest, or make the program use less")
+        .mend(memory_limit_advice(part).unwrap_or_else(|| {
+            "raise resources.limits.memory in the manifest, or make the program use less".to_owned()
+        }))
         .command(facts.command(&format!("top pod {} --containers", facts.name())))
 }
 

@@ -136,6 +136,10 @@ fn split_mirrors(message: &str) -> (&str, Vec<(&str, &str)>) {
     let Some((own, others)) = message.split_once("; also tried ") else {
         return (message, Vec::new());
     };
+    // What the cluster's nodes said may follow.
+    let others = others
+        .split_once("); ")
+        .map_or(others, |(mirrors, _)| mirrors);
     let others = others.strip_suffix(')').unwrap_or(others).split("), ");
     (
         own,
@@ -212,6 +216,14 @@ fn explain(facts: &PodFacts, part: &Container, reason: &str, details: &str, othe
         return cause
             .because(format!("the mirror {} does not accept the user and password that the node has for it", mirror.0))
             .mend(format!("correct them in the node's registries.yaml, below configs: {:?}; the next pull reads it again", mirror.0))
+            .said(details);
+    }
+    let lacking = mirrors.iter().find(|mirror| mirror.1 == "does not have it");
+    if let Some((mirror, _)) = lacking.filter(|_| own.contains("cannot be reached")) {
+        return cause
+            .because(format!("the mirror {mirror} has no {repository} with the tag or digest {tag}, and registry {host} is out of reach"))
+            .mend("correct the image's name or tag, or copy the image to the mirror")
+            .command(other)
             .said(details);
     }
     cause = match failure(own) {

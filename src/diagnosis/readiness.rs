@@ -70,7 +70,7 @@ fn readiness(facts: &PodFacts, part: &Container) -> Cause {
     .because(format!("the node {}", describe_probe(probe)))
     .mend("find out why the probe fails: read the program's log and run the probe by hand")
     .command(part.logs(facts, false))
-    .command(part.exec(facts, &equivalent_command(probe)))
+    .command(equivalent_command(facts, part, probe))
 }
 
 /// Adds the message of the newest probe failure.
@@ -109,10 +109,12 @@ fn describe_probe(probe: &Value) -> String {
     } else if present(probe, "/httpGet") {
         let get = &probe["httpGet"];
         let scheme = text(get, "/scheme").to_lowercase();
+        let scheme = if scheme.is_empty() { "http" } else { &scheme };
+        let host = Some(text(get, "/host"))
+            .filter(|host| !host.is_empty())
+            .unwrap_or("<the pod's address>");
         format!(
-            "sends GET {}://{}:{}{}",
-            if scheme.is_empty() { "http" } else { &scheme },
-            text(get, "/host"),
+            "sends GET {scheme}://{host}:{}{}",
             scalar(&get["port"]),
             text(get, "/path")
         )
@@ -134,24 +136,22 @@ fn describe_probe(probe: &Value) -> String {
     )
 }
 
-/// A command for the container that does roughly what the probe does.
-fn equivalent_command(probe: &Value) -> String {
+/// A command that does roughly what the probe does. The image may have no other program than its own.
+fn equivalent_command(facts: &PodFacts, part: &Container, probe: &Value) -> String {
     if present(probe, "/exec") {
         let arguments: Vec<&str> = list(probe, "/exec/command")
             .iter()
             .filter_map(Value::as_str)
             .collect();
-        arguments.join(" ")
-    } else if present(probe, "/httpGet") {
-        let get = &probe["httpGet"];
-        format!(
-            "wget -qO- http://127.0.0.1:{}{}",
-            scalar(&get["port"]),
-            text(get, "/path")
-        )
-    } else {
-        "netstat -ltn".to_owned()
+        return part.exec(facts, &arguments.join(" "));
     }
+    let ports = ["/httpGet/port", "/tcpSocket/port", "/grpc/port"];
+    let port = ports
+        .iter()
+        .find_map(|path| probe.pointer(path))
+        .map(scalar)
+        .unwrap_or_default();
+    facts.command(&format!("port-forward pod/{} :{port}", facts.name()))
 }
 
 /// `PostStartHookError`.

@@ -1,4 +1,4 @@
-//! The Job that runs Helm for a chart, and the objects that it needs. Pure.
+//! The Job that runs Helm for a chart, and the objects that it needs.
 
 use crate::chart::{CONFIG_HASH, ConfigSpec, GROUP, HelmChart, LABEL, ValuesSecret};
 use coracle_object::json_fields::FieldsMut;
@@ -58,9 +58,38 @@ pub fn desired(chart: &HelmChart, config: Option<&ConfigSpec>, secrets: &[String
     let mut digits = HEXLOWER.encode(&hash.finalize());
     digits.truncate(2 * HASH_BYTES);
     job.set(["metadata", "annotations", CONFIG_HASH], digits);
+    // After the hash: the next leader may have other settings, and need not install the chart again.
+    if let Some(Value::Array(environment)) = job.pointer_mut("/spec/template/spec/containers/0/env")
+    {
+        environment.extend(proxy_settings(|name| std::env::var(name).ok()));
+    }
     let mut objects = inputs.objects;
     objects.extend(rights(&chart));
     Desired { objects, job }
+}
+
+/// This server's proxy settings as variables of the Job. Helm must reach the API and Services directly.
+fn proxy_settings(variable: impl Fn(&str) -> Option<String>) -> Vec<Value> {
+    let read = |name: &str| {
+        variable(name)
+            .or_else(|| variable(&name.to_lowercase()))
+            .filter(|value| !value.is_empty())
+    };
+    // Kubernetes expands `$(…)` in values.
+    let entry = |name: &str, value: &str, end: &str| json!({"name": name, "value": format!("{}{end}", value.replace('$', "$$"))});
+    let proxies = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"].into_iter();
+    let mut settings: Vec<Value> = proxies
+        .filter_map(|name| Some(entry(name, &read(name)?, "")))
+        .collect();
+    if !settings.is_empty() {
+        let own = read("NO_PROXY").map(|list| list + ",").unwrap_or_default();
+        settings.push(entry(
+            "NO_PROXY",
+            &own,
+            "$(KUBERNETES_SERVICE_HOST),.svc,.cluster.local",
+        ));
+    }
+    settings
 }
 
 fn metadata(chart: &HelmChart, name: &str) -> Value {
@@ -454,5 +483,23 @@ mod tests {
         assert_ne!(hash(&first, None, &["7".to_owned()]), before);
         let second = chart(json!({"chart": "a", "valuesContent": "a: 2"}));
         assert_ne!(hash(&second, None, &[]), before);
+    }
+
+    #[test]
+    fn a_proxy_is_passed_on_but_not_for_the_api() {
+        assert_eq!(
+            proxy_settings(|name| (name == "NO_PROXY").then(|| "lan".to_owned())),
+            [Value::Null; 0]
+        );
+        let settings = proxy_settings(|name| match name {
+            "https_proxy" => Some("http://u:$(x)@proxy:3128".to_owned()),
+            "NO_PROXY" => Some("lan".to_owned()),
+            _ => None,
+        });
+        let expected = json!([
+            {"name": "HTTPS_PROXY", "value": "http://u:$$(x)@proxy:3128"},
+            {"name": "NO_PROXY", "value": "lan,$(KUBERNETES_SERVICE_HOST),.svc,.cluster.local"},
+        ]);
+        assert_eq!(json!(settings), expected);
     }
 }

@@ -29,6 +29,10 @@ const EM_386: (u16, u32) = (3, 0);
 pub(super) fn is_supported() -> bool {
     static RUNS: OnceLock<bool> = OnceLock::new();
     *RUNS.get_or_init(|| match std::env::consts::ARCH {
+        // The Pi 5's kernel has 16 KiB pages. The test program runs there, but the usual libraries do not load.
+        "aarch64" if nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE) != Ok(Some(4096)) => {
+            false
+        }
         "aarch64" => exits_with_success(&build_elf(EM_ARM, ARM)),
         "x86_64" => exits_with_success(&build_elf(EM_386, X86)),
         _ => false,

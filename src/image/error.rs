@@ -28,6 +28,18 @@ pub enum ImageError {
         error: Box<ImageError>,
         others: String,
     },
+    #[error(
+        "the certificate of registry {registry} is not accepted: {why}; give its authority as `ca_file` in registries.yaml, and check the node's clock"
+    )]
+    Certificate { registry: String, why: String },
+    /// A mirror's answer says more than the `error` of a registry that is out of reach, as it is on an offline site.
+    #[error(
+        "{reference} not found: the mirror does not have it; check the repository name and the tag. Besides, {error}"
+    )]
+    NotOnMirror {
+        reference: String,
+        error: Box<ImageError>,
+    },
     /// `error` is that of the registry.
     #[error("{error}; {why}")]
     NotInCluster { error: Box<ImageError>, why: String },
@@ -157,6 +169,8 @@ impl ImageError {
     pub(super) fn is_transient(&self) -> bool {
         match self {
             ImageError::Unreachable { .. }
+            | ImageError::Certificate { .. }
+            | ImageError::NotOnMirror { .. }
             | ImageError::Registry { .. }
             | ImageError::NoNode { .. } => true,
             ImageError::EveryEndpoint { error, .. } | ImageError::NotInCluster { error, .. } => {
@@ -186,6 +200,14 @@ impl ImageError {
         )
     }
 
+    /// The registry's name gave no connection at all.
+    pub(super) fn is_unreachable(&self) -> bool {
+        match self {
+            ImageError::EveryEndpoint { error, .. } => error.is_unreachable(),
+            error => matches!(error, ImageError::Unreachable { .. }),
+        }
+    }
+
     /// Adds the failures at other endpoints, each with its host.
     pub(super) fn with_others(self, others: &[(String, ImageError)]) -> ImageError {
         if others.is_empty() {
@@ -205,7 +227,7 @@ impl ImageError {
     fn reason(&self) -> String {
         match self {
             // The last cause says most: `client error (Connect): dns error: no such host`.
-            ImageError::Unreachable { why, .. } => {
+            ImageError::Unreachable { why, .. } | ImageError::Certificate { why, .. } => {
                 why.rsplit(": ").next().unwrap_or(why).to_owned()
             }
             ImageError::Unauthorized { .. } => {

@@ -43,6 +43,7 @@ mod reference;
 mod registry;
 mod rootfs;
 mod shared_libraries;
+mod slots;
 mod sources;
 mod sparse;
 pub mod tar_entries;
@@ -77,7 +78,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 /// This node's images. Shared; all methods take `&self`.
 #[derive(Debug)]
@@ -87,7 +88,7 @@ pub struct Images {
     /// Locks on layers being fetched, so that two pulls do not fetch the same one.
     layer_locks: pull::LayerLocks,
     /// Limits the layers that all pulls fetch at once, because each needs buffers.
-    layer_slots: Semaphore,
+    layer_slots: Arc<slots::TransferSlots>,
     layers_parallel: usize,
     /// How long a registry may send nothing.
     stall_timeout: Duration,
@@ -148,7 +149,7 @@ impl Images {
                 uses: inventory::UsageTimes::default(),
             }),
             layer_locks: pull::LayerLocks::default(),
-            layer_slots: Semaphore::new(profile.layers_parallel.max(1)),
+            layer_slots: slots::TransferSlots::new(profile.layers_parallel),
             layers_parallel: profile.layers_parallel.max(1),
             stall_timeout: Duration::from_millis(profile.stall_ms),
             files,
@@ -207,6 +208,11 @@ impl Images {
     ) -> Result<Image, ImageError> {
         let pulled = self.pull_with(reference, keyring, PullOptions::for_user(), progress);
         pulled.await.map(|pulled| pulled.image)
+    }
+
+    /// Resolves while a layer's transfer waits for its link, which may take hours.
+    pub async fn outage(&self) {
+        self.layer_slots.outage().await;
     }
 
     /// Like [`Images::pull`]. If no registry can be reached, the image that this node has by the name is returned.

@@ -88,7 +88,11 @@ impl Puller {
         let slots = self.slots.clone();
         async move {
             let start = Instant::now();
-            let _slot = slots.acquire_owned().await;
+            // A pull that waits for its link must not hold up pods whose images are on the node.
+            let _slot = tokio::select! {
+                slot = slots.acquire_owned() => slot.ok(),
+                () = images.outage() => None,
+            };
             let began = Instant::now();
             let result = images.pull_for_pod(&reference, &keyring).await;
             PullResult {

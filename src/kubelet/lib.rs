@@ -27,6 +27,7 @@ mod eviction;
 mod exec_output;
 mod gc;
 mod hooks;
+mod host_changes;
 mod http;
 mod images;
 mod lease;
@@ -43,6 +44,7 @@ pub mod probes;
 mod provisioner;
 mod runtime_class;
 mod services;
+mod shutdown;
 pub mod spec;
 pub mod static_pods;
 mod stats;
@@ -122,7 +124,7 @@ pub struct ResolverConfig {
 pub use devices::{DeviceFlag, Devices};
 pub use eviction::{Flags as EvictionFlags, Settings};
 pub use node_conditions::fault_conditions;
-pub use node_ips::{DetectSecondary, NodeIps};
+pub use node_ips::NodeIps;
 pub use power_status::{FIRMWARE_FILE, PowerStatus, Sensors};
 pub use volumes::{HELPER_VERB, helper_main, unmount};
 
@@ -178,6 +180,7 @@ struct Context {
 #[derive(Clone)]
 pub struct Kubelet {
     router: axum::Router,
+    ctx: Arc<Context>,
 }
 
 impl Kubelet {
@@ -325,6 +328,7 @@ impl Kubelet {
                 images: parts.images,
                 pressure,
                 device_plugins: device_plugins.clone(),
+                pods: pods.clone(),
             },
             recorder,
             csi.clone(),
@@ -340,6 +344,15 @@ impl Kubelet {
         };
         let serving_plugins = device_plugins.run(stop.clone());
         let linking_logs = log_links::restore(ctx.dirs.clone(), pods.clone(), stop.clone());
+        let kubelet = Kubelet {
+            router,
+            ctx: ctx.clone(),
+        };
+        let following_host = {
+            let ctx = ctx.clone();
+            stop.clone()
+                .run_until_cancelled_owned(async move { host_changes::follow(&ctx).await })
+        };
         let managing = Box::pin(manager::run(
             ctx,
             pods,
@@ -361,10 +374,18 @@ impl Kubelet {
                 registering,
                 living,
                 serving_plugins,
-                linking_logs
+                linking_logs,
+                following_host
             );
         };
-        (Kubelet { router }, running)
+        (kubelet, running)
+    }
+
+    /// Reports the node as not ready and stops all pods within about `grace`. No pod starts afterwards.
+    pub async fn shut_down(&self, grace: std::time::Duration) {
+        self.ctx.pods.begin_shutdown();
+        self.ctx.node_changed.notify_one();
+        shutdown::stop_pods(&self.ctx.pods, grace).await;
     }
 
     /// Serves the kubelet's HTTP interface: `/containerLogs/…`, `/exec/…`, `/images…`, `/healthz`.

@@ -61,6 +61,7 @@ const THROTTLED: ConditionTexts = (
 /// A node has this condition once its disk or its store has failed.
 const STORAGE_FAULT: &str = "StorageFault";
 const STORAGE_WORKS: (&str, &str) = ("StorageWorks", "the data directory can be written");
+const SHUTTING_DOWN: (&str, &str) = ("KubeletNotReady", "node is shutting down");
 const READY: (&str, &str) = ("KubeletReady", "kubelet is posting ready status");
 
 /// Only the conditions that a fault sets.
@@ -69,6 +70,7 @@ pub fn fault_conditions(fault: &Fault) -> Vec<NodeCondition> {
         Pressure::default(),
         PowerStatus::default(),
         Some(fault),
+        false,
         None,
         super::now_ms(),
     );
@@ -81,6 +83,7 @@ pub fn conditions(
     pressure: Pressure,
     power: PowerStatus,
     fault: Option<&Fault>,
+    is_shutting_down: bool,
     old: Option<&Vec<NodeCondition>>,
     now_ms: i64,
 ) -> Vec<NodeCondition> {
@@ -103,7 +106,10 @@ pub fn conditions(
             has_failed.then_some(fault.is_some()),
             (STORAGE_FAULT, failed, STORAGE_WORKS),
         ),
-        (Some(fault.is_none()), ("Ready", READY, failed)),
+        (
+            Some(fault.is_none() && !is_shutting_down),
+            ("Ready", READY, fault.map_or(SHUTTING_DOWN, |_| failed)),
+        ),
     ] {
         let Some(holds) = holds else {
             continue;
@@ -145,7 +151,7 @@ mod tests {
                 .map(|condition| format!("{}={}", condition.type_, condition.status))
                 .collect()
         };
-        let silent = conditions(calm, PowerStatus::default(), None, None, 0);
+        let silent = conditions(calm, PowerStatus::default(), None, false, None, 0);
         let four = [
             "MemoryPressure=False",
             "DiskPressure=False",
@@ -157,12 +163,15 @@ mod tests {
             under_voltage: Some(true),
             throttled: Some(false),
         };
-        let current = conditions(calm, weak, None, Some(&silent), 5_000);
+        let current = conditions(calm, weak, None, false, Some(&silent), 5_000);
         assert_eq!(
             names(&current)[4..],
             ["UnderVoltage=True", "Throttled=False"]
         );
         assert_eq!(current[3], silent[3]);
-        assert_eq!(conditions(calm, weak, None, Some(&current), 9_000), current);
+        assert_eq!(
+            conditions(calm, weak, None, false, Some(&current), 9_000),
+            current
+        );
     }
 }

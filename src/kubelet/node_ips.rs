@@ -1,72 +1,68 @@
-//! The addresses other nodes reach this one at. Unless configured, they follow the host's addresses.
+//! The addresses at which other nodes reach this one. The node sets them, and they may change at any time.
 
-use parking_lot::RwLock;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
+use tokio::sync::watch;
 
-/// Returns the host's address of the other IP family, if it has one.
-pub type DetectSecondary = fn(IpAddr) -> Option<IpAddr>;
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Current {
+    primary: IpAddr,
+    /// Of the other IP family, in dual-stack clusters.
+    secondary: Option<IpAddr>,
+    annotations: BTreeMap<String, String>,
+}
 
 /// This node's addresses. Clones share them.
 #[derive(Debug, Clone)]
-pub struct NodeIps {
-    current: Arc<RwLock<(IpAddr, Option<IpAddr>)>>,
-    detect: Option<fn() -> IpAddr>,
-    detect_secondary: Option<DetectSecondary>,
-}
+pub struct NodeIps(watch::Sender<Current>);
 
 impl NodeIps {
-    /// `ask` detects the host's current address; without it `first` stays.
-    pub fn new(first: IpAddr, detect: Option<fn() -> IpAddr>) -> NodeIps {
-        NodeIps {
-            current: Arc::new(RwLock::new((first, None))),
-            detect,
-            detect_secondary: None,
-        }
+    pub fn new(primary: IpAddr) -> NodeIps {
+        NodeIps(watch::Sender::new(Current {
+            primary,
+            secondary: None,
+            annotations: BTreeMap::new(),
+        }))
     }
 
-    /// Adds an address of the other IP family, for dual-stack clusters.
-    #[must_use]
-    pub fn dual_stack(self, detect: DetectSecondary) -> NodeIps {
-        let own = NodeIps {
-            detect_secondary: Some(detect),
-            ..self
-        };
-        own.refresh();
-        own
-    }
-
-    /// Detects address changes. A host without an address, such as one with an unplugged cable, keeps its last one.
-    pub fn refresh(&self) {
-        let (first, second) = self.now();
-        let found = self
-            .detect
-            .map(|detect| detect())
-            .filter(|ip| !ip.is_loopback());
-        let found = found.unwrap_or(first);
-        let secondary = self.detect_secondary.and_then(|ask| ask(found));
-        let previous = second.filter(|second| second.is_ipv4() != found.is_ipv4());
-        let now = (found, secondary.or(previous));
-        if now != (first, second) {
-            *self.current.write() = now;
+    /// `annotations` are those of the Node that depend on the addresses. A secondary address stays until there is
+    /// another, as with an unplugged cable.
+    pub fn set(
+        &self,
+        primary: IpAddr,
+        secondary: Option<IpAddr>,
+        annotations: BTreeMap<String, String>,
+    ) {
+        let before = self.joined();
+        self.0.send_if_modified(|current| {
+            let previous = current
+                .secondary
+                .filter(|second| second.is_ipv4() != primary.is_ipv4());
+            let now = Current {
+                primary,
+                secondary: secondary.or(previous),
+                annotations,
+            };
+            std::mem::replace(current, now) != *current
+        });
+        if self.joined() != before {
             tracing::info!("this node's addresses changed to {}", self.joined());
         }
     }
 
-    fn now(&self) -> (IpAddr, Option<IpAddr>) {
-        *self.current.read()
+    pub fn changes(&self) -> watch::Receiver<Current> {
+        self.0.subscribe()
     }
 
-    /// The primary address.
     pub fn primary(&self) -> IpAddr {
-        self.now().0
+        self.0.borrow().primary
     }
 
     /// The primary address, and the one of the other IP family if there is one.
     pub fn all(&self) -> impl Iterator<Item = IpAddr> + use<> {
-        let (first, second) = self.now();
-        std::iter::once(first).chain(second)
+        let current = self.0.borrow();
+        std::iter::once(current.primary).chain(current.secondary)
     }
 
     /// All addresses, separated by commas.
@@ -74,11 +70,15 @@ impl NodeIps {
         let all: Vec<String> = self.all().map(|address| address.to_string()).collect();
         all.join(",")
     }
+
+    pub fn annotations(&self) -> BTreeMap<String, String> {
+        self.0.borrow().annotations.clone()
+    }
 }
 
 impl Default for NodeIps {
     fn default() -> NodeIps {
-        NodeIps::new(Ipv4Addr::LOCALHOST.into(), None)
+        NodeIps::new(Ipv4Addr::LOCALHOST.into())
     }
 }
 
@@ -91,31 +91,28 @@ impl fmt::Display for NodeIps {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::Ipv6Addr;
-
-    const FIRST: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
-    const SECOND: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
 
     #[test]
-    fn it_follows_the_host_and_survives_an_unplugged_cable() {
-        let address_with = |detect| {
-            let own = NodeIps::new(FIRST, detect);
-            let elsewhere = own.clone();
-            own.refresh();
-            elsewhere.primary()
-        };
-        assert_eq!(address_with(Some(|| SECOND)), SECOND);
-        assert_eq!(address_with(Some(|| Ipv4Addr::LOCALHOST.into())), FIRST);
-        assert_eq!(address_with(None), FIRST);
-    }
-
-    #[test]
-    fn there_is_one_of_each_family_where_pods_have_both() {
-        const OTHER: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 1));
-        let own = NodeIps::new(FIRST, None);
-        assert_eq!(own.joined(), "10.0.0.1");
-        assert_eq!(own.dual_stack(|_| Some(OTHER)).joined(), "10.0.0.1,fd00::1");
-        let alone = NodeIps::new(FIRST, None).dual_stack(|_| None);
-        assert_eq!(alone.joined(), "10.0.0.1");
+    fn there_is_at_most_one_of_each_family() {
+        let ips = NodeIps::default();
+        let (elsewhere, mut changes) = (ips.clone(), ips.changes());
+        for (primary, secondary, expected, is_changed) in [
+            ("10.0.0.1", "fd00::1", "10.0.0.1,fd00::1", true),
+            ("10.0.0.1", "", "10.0.0.1,fd00::1", false),
+            ("fd00::2", "", "fd00::2", true),
+        ] {
+            ips.set(
+                primary.parse().unwrap(),
+                secondary.parse().ok(),
+                BTreeMap::new(),
+            );
+            assert_eq!(
+                (
+                    elsewhere.joined().as_str(),
+                    changes.borrow_and_update().has_changed()
+                ),
+                (expected, is_changed)
+            );
+        }
     }
 }

@@ -7,6 +7,7 @@ use super::device_plugins::{DevicePlugins, PluginDevices};
 use super::events::{Kind, RecordEvents, Recorder};
 use super::eviction::Pressure;
 use super::machine::NodeProperties;
+use super::manager::Pods;
 use super::node_conditions::conditions;
 use super::power_status::{PowerStatus, Sensors};
 use coracle_client::{Client, ClientError, PatchType};
@@ -40,6 +41,7 @@ pub struct MachineState {
     pub pressure: Pressure,
     pub power_status: PowerStatus,
     pub storage_fault: Option<Fault>,
+    pub is_shutting_down: bool,
     /// Resources whose devices are present.
     pub plugged_in: Vec<String>,
     /// Attached volumes of storage drivers.
@@ -53,6 +55,7 @@ pub struct Sources {
     pub images: Arc<Images>,
     pub pressure: tokio::sync::watch::Receiver<Pressure>,
     pub device_plugins: Arc<DevicePlugins>,
+    pub pods: Arc<Pods>,
 }
 
 /// Computes the node's status. Unchanged conditions keep their transition time from `old`. Pure.
@@ -129,6 +132,7 @@ pub fn node_status(
             state.pressure,
             state.power_status,
             state.storage_fault.as_ref(),
+            state.is_shutting_down,
             old.conditions.as_ref(),
             now_ms,
         )),
@@ -182,14 +186,15 @@ pub async fn run(
     // Periodic checks rarely find a change, so they do not bother the leader (as upstream's first attempt).
     let (cached, mut is_periodic) = (client.clone().with_cached_reads(), false);
     let mut faults = storage::fault_changes();
+    let mut addresses = fixed.ip.changes();
     let mut sensors = Sensors::find(Path::new("/"));
     loop {
         let sync = async {
-            fixed.ip.refresh();
             let state = MachineState {
                 pressure: *sources.pressure.borrow(),
                 power_status: sensors.read(super::now_ms()),
                 storage_fault: storage::fault(),
+                is_shutting_down: sources.pods.is_shutting_down(),
                 plugged_in: fixed.devices.plugged_in(),
                 volumes_in_use: csi.volumes_in_use(),
                 plugins: sources.device_plugins.amounts(),
@@ -228,6 +233,7 @@ pub async fn run(
             () = stop.cancelled() => return,
             () = csi.node_changed.notified() => false,
             _ = faults.changed() => false,
+            _ = addresses.changed() => false,
             () = tokio::time::sleep(wait) => !has_failed,
         };
     }
@@ -266,12 +272,13 @@ async fn register(
     }
     // Last, so that the command line cannot override facts such as the architecture.
     own_labels.extend(fixed.labels());
+    let mut own = fixed.role.annotations.clone();
+    own.extend(fixed.ip.annotations());
     match client.get::<Node>(None, &fixed.name).await {
         Ok(node) => {
             let labels = node.metadata.labels.clone().unwrap_or_default();
             let labelled = own_labels.iter().all(|(k, v)| labels.get(k) == Some(v));
             let annotations = node.metadata.annotations.clone().unwrap_or_default();
-            let own = &fixed.role.annotations;
             let annotated = own.iter().all(|(k, v)| annotations.get(k) == Some(v));
             let ranged = node.spec.as_ref().and_then(|s| s.pod_cidrs.as_ref()) == Some(all);
             if labelled && annotated && ranged {
@@ -292,8 +299,7 @@ async fn register(
                 metadata: ObjectMeta {
                     name: Some(fixed.name.clone()),
                     labels: Some(labels),
-                    annotations: Some(fixed.role.annotations.clone())
-                        .filter(|annotations| !annotations.is_empty()),
+                    annotations: Some(own).filter(|annotations| !annotations.is_empty()),
                     ..ObjectMeta::default()
                 },
                 spec: Some(NodeSpec {

@@ -6,7 +6,8 @@ use super::endpoint::{MeshTransport, client_config};
 use super::handshake::{self, Origin};
 use super::peer::PeerId;
 use super::relay;
-use super::state::MeshState;
+use super::state::{MeshState, REJECT_BANNED};
+use coracle_containment::host_problems::{self, HostProblem};
 use futures::future::{Either, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::net::SocketAddr;
@@ -158,6 +159,7 @@ async fn dial_round(
     if let Ok(Ok(())) = early {
         return Ok(());
     }
+    super::lan::search(shared, id, addresses);
     let mut relayed = pin!(relay::dial(shared, id, replaces));
     let (one, other) = match early {
         Ok(direct) => (direct, relayed.await),
@@ -203,7 +205,7 @@ async fn dial_direct(
     })
 }
 
-async fn dial_address(
+pub async fn dial_address(
     shared: &Arc<MeshState>,
     id: PeerId,
     address: SocketAddr,
@@ -230,9 +232,15 @@ pub async fn connect_and_greet(
     let attempt = async {
         let connection = connecting.await.map_err(|error| error.to_string())?;
         match handshake::hello_as_dialler(shared, connection.clone(), origin).await {
-            Ok(_) => Ok(()),
+            Ok(link) => {
+                if link.peer.server {
+                    host_problems::clear(host_problems::REMOVED);
+                }
+                Ok(())
+            }
             Err(error) => {
                 super::clones::note_refusal(shared, &connection);
+                note_removal(shared, &connection);
                 // The peer's close reason is more useful than "connection closed".
                 let text = connection
                     .close_reason()
@@ -245,4 +253,20 @@ pub async fn connect_and_greet(
     timeout(shared.limits.handshake_timeout, attempt)
         .await
         .unwrap_or_else(|_| Err("it did not answer in time".to_owned()))
+}
+
+/// Reports it if a server has closed the connection because the cluster has removed this node.
+fn note_removal(shared: &MeshState, connection: &quinn::Connection) {
+    if let Some(quinn::ConnectionError::ApplicationClosed(close)) = connection.close_reason()
+        && close.reason == REJECT_BANNED.words
+        && handshake::certificate_of(connection)
+            .is_ok_and(|theirs| shared.identify(&theirs.peer).server)
+    {
+        let problem = HostProblem {
+            predicate: "was removed from its cluster".to_owned(),
+            remedy: "to use this board again, run `sudo coracle reset` on it, which deletes its volumes too, and join with a new token".to_owned(),
+            is_urgent: true,
+        };
+        host_problems::set(host_problems::REMOVED, problem);
+    }
 }

@@ -126,12 +126,13 @@ impl ConnectionIdGenerator for RandomConnectionId {
     }
 }
 
+/// Returns the endpoint, and a socket for broadcasts if it listens on all addresses.
 pub fn bind(
     listen: SocketAddr,
     credentials: &Credentials,
     limits: &Limits,
     thread: &QuicThread,
-) -> Result<Endpoint, MeshError> {
+) -> Result<(Endpoint, Option<UdpSocket>), MeshError> {
     let failed = |cause| MeshError::Listen {
         address: listen,
         cause,
@@ -140,13 +141,17 @@ pub fn bind(
         .or_else(|error| bind_without_ipv6(listen, error))
         .map_err(failed)?;
     enlarge_buffers(&socket);
-    Endpoint::new(
+    let broadcasts = listen
+        .ip()
+        .is_unspecified()
+        .then(|| super::lan::open(&socket).ok());
+    let endpoint = Endpoint::new(
         endpoint_config(credentials),
         Some(server_config(credentials, limits, MeshTransport::Udp)),
         socket,
         thread.runtime(),
-    )
-    .map_err(failed)
+    );
+    Ok((endpoint.map_err(failed)?, broadcasts.flatten()))
 }
 
 /// Enlarges the socket's buffers, beyond the system's limit where this process may. A smaller buffer is not an error.

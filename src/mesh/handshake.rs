@@ -210,7 +210,7 @@ fn own_opening(
             attempt,
             replaces,
             time: shared.time.now(),
-            addresses: shared.advertise.clone(),
+            addresses: shared.advertise.lock().clone(),
             seen_at: Some(canonical(connection.remote_address())),
         },
     }

@@ -32,6 +32,7 @@ mod handler;
 mod handshake;
 pub mod identity;
 pub mod join;
+mod lan;
 mod log_limiter;
 mod node;
 mod open_any;

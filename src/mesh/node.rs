@@ -68,7 +68,7 @@ impl Mesh {
         let credentials = Credentials::new(&identity, &time)?;
         let failed = |cause| MeshError::Thread { cause };
         let thread = QuicThread::start().map_err(failed)?;
-        let endpoint = bind(listen, &credentials, &limits, &thread)?;
+        let (endpoint, broadcasts) = bind(listen, &credentials, &limits, &thread)?;
         let relay = relay_endpoint(listen, &credentials, &limits, &thread)?;
         let mut table = Table::default();
         for BookEntry { id, addresses } in book {
@@ -86,7 +86,7 @@ impl Mesh {
             limits,
             time,
             versions,
-            advertise,
+            advertise: Mutex::new(advertise),
             endpoint,
             relay,
             thread,
@@ -111,6 +111,11 @@ impl Mesh {
                 .tasks
                 .spawn(accept::run(shared.clone(), endpoint.clone()));
         }
+        if let Some(socket) = broadcasts {
+            shared
+                .tasks
+                .spawn(super::lan::answer(shared.clone(), socket));
+        }
         Ok(Mesh { shared })
     }
 
@@ -125,6 +130,51 @@ impl Mesh {
         shared.tasks.wait().await;
         // Do not wait for peers that do not answer.
         let _ = timeout(STOP_TIMEOUT, shared.endpoint.wait_idle()).await;
+    }
+
+    /// Runs `work` until the mesh stops.
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.shared
+            .tasks
+            .spawn(self.shared.stop.clone().run_until_cancelled_owned(work));
+    }
+
+    /// The addresses that this node announces.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.shared.advertise.lock().clone()
+    }
+
+    /// Announces other addresses from now on, and dials absent peers at once.
+    pub fn set_addresses(&self, addresses: Vec<SocketAddr>) {
+        *self.shared.advertise.lock() = addresses;
+        for member in self.shared.table().members.values() {
+            member.wake_dialler.notify_one();
+        }
+    }
+
+    /// Replaces all connections, after the host has lost an address. QUIC follows only the side that has dialled, and
+    /// the others would need a timeout.
+    pub fn reconnect_all(&self) {
+        let table = self.shared.table();
+        let members: Vec<PeerId> = table.members.keys().copied().collect();
+        let with_datagrams: Vec<PeerId> = table.datagram_connections.keys().copied().collect();
+        for connections in table.datagram_connections.values() {
+            datagrams::close_matching(
+                connections,
+                CloseCode::Superseded,
+                "the address has changed",
+                |_| true,
+            );
+        }
+        drop(table);
+        for id in members {
+            self.shared.suspect_connection(id);
+        }
+        for id in with_datagrams {
+            let mesh = self.clone();
+            // After a failure the next packet opens one.
+            self.spawn(async move { drop(mesh.open_datagrams(id).await) });
+        }
     }
 
     /// This node's ID.

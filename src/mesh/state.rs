@@ -40,7 +40,7 @@ pub struct MeshState {
     pub limits: Limits,
     pub time: TimeFloor,
     pub versions: Versions,
-    pub advertise: Vec<SocketAddr>,
+    pub advertise: Mutex<Vec<SocketAddr>>,
     pub endpoint: Endpoint,
     pub relay: RelayEndpoint,
     pub thread: QuicThread,
@@ -135,7 +135,7 @@ pub struct Rejected {
     pub words: &'static str,
 }
 
-const REJECT_BANNED: Rejected = Rejected {
+pub const REJECT_BANNED: Rejected = Rejected {
     close: CloseCode::Forbidden,
     words: "you are no longer a member of this cluster",
 };

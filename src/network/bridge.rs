@@ -6,6 +6,9 @@ use super::{NetworkConfig, NetworkError};
 use rtnetlink::LinkBridge;
 use std::net::Ipv4Addr;
 
+/// The first bytes of the MAC addresses of the bridge and of pods' links.
+pub const MAC_PREFIX: [u8; 2] = [0x0a, 0x58];
+
 /// Creates the bridge if it is missing, sets its address and brings it up. Returns its index.
 pub async fn ensure(netlink: &Netlink, config: &NetworkConfig) -> Result<u32, NetworkError> {
     let name = &config.bridge;
@@ -46,7 +49,7 @@ pub async fn ensure(netlink: &Netlink, config: &NetworkConfig) -> Result<u32, Ne
 /// A locally administered MAC address derived from the IPv4 address, so that neighbours' ARP caches stay correct when
 /// another pod gets the address. CNI plugins use the same prefix.
 pub fn mac_address(address: Ipv4Addr) -> Vec<u8> {
-    let mut hardware = vec![0x0a, 0x58];
+    let mut hardware = MAC_PREFIX.to_vec();
     hardware.extend(address.octets());
     hardware
 }

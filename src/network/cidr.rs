@@ -62,6 +62,15 @@ impl PodCidr {
     }
 }
 
+impl From<Ipv4Net> for PodCidr {
+    fn from(range: Ipv4Net) -> PodCidr {
+        PodCidr {
+            network: range.network(),
+            prefix: range.prefix_len(),
+        }
+    }
+}
+
 impl FromStr for PodCidr {
     type Err = CidrError;
 

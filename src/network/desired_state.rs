@@ -9,6 +9,7 @@ use super::{
 };
 use coracle_object::ip_family::IpFamily;
 use futures::future::BoxFuture;
+use ipnet::Ipv4Net;
 use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -23,12 +24,14 @@ pub struct DesiredState {
     pub api: Option<(SocketAddrV4, SocketAddrV4)>,
     /// Addresses of the node on its bridge besides the gateway's.
     pub addresses: BTreeSet<Ipv4Addr>,
+    /// The Services' network.
+    pub services: Option<Ipv4Net>,
     /// Links by pod UID, with the network namespaces of the pods.
     pub links: BTreeMap<String, (Veth, Arc<File>)>,
 }
 
 impl DesiredState {
-    fn chains(&self, config: &NetworkConfig) -> Vec<Chain> {
+    pub fn chains(&self, config: &NetworkConfig) -> Vec<Chain> {
         let mut chains = Vec::from(masquerade::chains(config));
         chains.extend(host_port::chains(config));
         chains.push(anti_spoofing::chain(config));
@@ -51,6 +54,10 @@ impl Network {
         let addresses = self.asked().addresses.clone();
         for address in addresses {
             self.netlink.add_address(index, address.into(), 32).await?;
+        }
+        let services = self.asked().services;
+        if let Some(services) = services {
+            self.netlink.fallback_route(services, index).await?;
         }
         let dir = &self.config.leases_dir;
         if self.config.cluster_cidr6.is_some() {

@@ -22,15 +22,19 @@ mod desired_state;
 pub mod dns;
 mod family;
 mod fields;
+pub mod firewall;
+pub mod host_network;
 mod host_port;
 pub mod host_state;
 mod lease;
 mod masquerade;
 mod netlink;
 pub mod nft;
+pub mod nft_support;
 pub mod overlay;
 pub mod ping;
 pub mod policy;
+mod routing_rules;
 pub mod services;
 mod sysctl;
 mod tc_programs;
@@ -198,6 +202,16 @@ pub enum NetworkError {
         "`nft` rejected the rules: {0}; run `coracle doctor` to check the kernel's nf_tables support"
     )]
     Nft(String),
+    #[error("`nft` crashed (signal {0})")]
+    NftCrashed(i32),
+    #[error("the kernel lacks {}, which the rules for pods need: use a kernel that has them", .0.join(", "))]
+    KernelLacks(Vec<&'static str>),
+    #[error("nft {0} is too old: install 1.0 or later, as in Debian 12 and Ubuntu 22.04")]
+    NftTooOld(String),
+    #[error("`{program}` failed: {message}")]
+    Iptables { program: String, message: String },
+    #[error("cannot try the firewall: {0}")]
+    Trial(#[source] std::io::Error),
     #[error("the kernel rejected an eBPF program: {0}")]
     Program(#[source] std::io::Error),
 }
@@ -223,7 +237,7 @@ impl Network {
         let leases = Leases::open(&config.leases_dir, config.pod_cidr)?;
         let netlink = Netlink::open()?;
         let mtu = netlink.uplink_mtu().await?.unwrap_or(MTU_DEFAULT);
-        nft::remove_legacy(&config.table).await?;
+        nft::survive_crash(nft::remove_legacy(&config.table).await)?;
         let network = Network {
             config,
             netlink,
@@ -236,7 +250,7 @@ impl Network {
         // Recorded before it is created, so that a crash in between leaves nothing unrecorded.
         network.record_resources()?;
         network.ensure_bridge().await?;
-        network.apply_rules().await?;
+        nft::survive_crash(network.apply_rules().await)?;
         Ok(Arc::new(network))
     }
 
@@ -246,6 +260,12 @@ impl Network {
         self.record_resources()?;
         let link = self.bridge.load(Ordering::Relaxed);
         self.netlink.add_address(link, address.into(), 32).await
+    }
+
+    /// Lets the host reach Services without a default route: it looks for a route before a rule replaces the address.
+    pub async fn route_services(&self, services: PodCidr) -> Result<(), NetworkError> {
+        self.asked().services = Some(services.range());
+        self.ensure_bridge().await
     }
 
     /// The node's address on the pod network.
@@ -282,7 +302,7 @@ impl Network {
         server: SocketAddrV4,
     ) -> Result<(), NetworkError> {
         self.asked().api = Some((service, server));
-        self.apply_rules().await
+        nft::survive_crash(self.apply_rules().await)
     }
 
     /// Creates `eth0` in the network namespace of process `pid` with an address of this node's range and a default
@@ -370,7 +390,7 @@ impl Network {
     /// Checks what [`Network::open`] needs on the host, without changing anything.
     pub async fn check_host() -> Result<(), NetworkError> {
         Netlink::open()?;
-        nft::run(&["list", "tables"], String::new()).await.map(drop)
+        nft_support::check().await
     }
 
     /// Removes the bridge, links, tables and leases, and restores the kernel settings that were changed. If a step
@@ -383,6 +403,8 @@ impl Network {
             netlink.delete(&config.bridge).await,
             netlink.delete(&overlay::device_name(&config.bridge)).await,
             Network::remove_table(config).await,
+            routing_rules::remove(&netlink, config).await,
+            firewall::forward_policy::remove(config).await,
         ];
         let has_leases = !matches!(config.leases_dir.try_exists(), Ok(false));
         if has_leases {

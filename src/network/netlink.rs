@@ -3,7 +3,7 @@
 use super::host_state::HostSnapshot;
 use super::{Address, NetworkError};
 use futures::{StreamExt, TryStreamExt};
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use rtnetlink::packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
@@ -267,7 +267,8 @@ impl Netlink {
         Ok(())
     }
 
-    async fn routes(&self) -> Result<Vec<RouteMessage>, NetworkError> {
+    /// The routes of all tables.
+    pub async fn routes(&self) -> Result<Vec<RouteMessage>, NetworkError> {
         let mut all = Vec::new();
         for request in [
             RouteMessageBuilder::<Ipv4Addr>::new().build(),
@@ -280,6 +281,22 @@ impl Netlink {
         Ok(all)
     }
 
+    pub async fn links(&self) -> Result<Vec<LinkMessage>, NetworkError> {
+        let all = self.handle.link().get().execute().try_collect().await;
+        all.map_err(|error| netlink_error("list", "links", error))
+    }
+
+    /// Routes a network to link `index` where no other route does: the table `default` comes after the main one.
+    pub async fn fallback_route(&self, network: Ipv4Net, index: u32) -> Result<(), NetworkError> {
+        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+            .destination_prefix(network.network(), network.prefix_len())
+            .output_interface(index)
+            .scope(RouteScope::Link)
+            .table_id(libc::RT_TABLE_DEFAULT.into());
+        self.set_host_route(network.network().into(), route.build())
+            .await
+    }
+
     /// All addresses of all links.
     pub async fn addresses(&self) -> Result<Vec<AddressMessage>, NetworkError> {
         let all = self.handle.address().get().execute().try_collect().await;
@@ -288,12 +305,7 @@ impl Netlink {
 
     /// Reads the current links, addresses and routes into `host`.
     pub async fn read(&self, host: &mut HostSnapshot) -> Result<(), NetworkError> {
-        let links = self.handle.link().get().execute();
-        let links: Vec<_> = links
-            .try_collect()
-            .await
-            .map_err(|error| netlink_error("list", "links", error))?;
-        for link in links {
+        for link in self.links().await? {
             let up = link.header.flags.contains(LinkFlags::Up);
             let index = link.header.index;
             let name = name_of(link).unwrap_or_default();
@@ -408,7 +420,7 @@ fn route_of(route: &RouteMessage) -> Option<(IpNet, u32)> {
 }
 
 /// The link that a route points to.
-fn output(route: &RouteMessage) -> Option<u32> {
+pub fn output(route: &RouteMessage) -> Option<u32> {
     route.attributes.iter().find_map(|a| match a {
         RouteAttribute::Oif(index) => Some(*index),
         _ => None,

@@ -9,12 +9,15 @@
 
 use super::NetworkError;
 use super::host_state::HostResource;
+use coracle_containment::host_problems::{self, HostProblem};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::io::{ErrorKind, Write as _};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use tokio::sync::Notify;
 
 /// Paths of `nft` that may be missing from a user's PATH.
 const PATHS: [&str; 3] = ["/usr/sbin/nft", "/sbin/nft", "/usr/local/sbin/nft"];
@@ -27,6 +30,12 @@ static OWN_PROCESSES: Mutex<VecDeque<u32>> = Mutex::new(VecDeque::new());
 
 /// Allows one transaction at a time: the kernel rejects a transaction that started before another one ended.
 static TRANSACTION: Mutex<()> = Mutex::new(());
+
+/// The topic of a crashing `nft` among the host's problems.
+pub(crate) const CRASH_TOPIC: &str = "nft";
+
+/// Notified of each crash.
+pub(crate) static CRASHED: Notify = Notify::const_new();
 
 /// A chain and all its rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -111,6 +120,14 @@ pub async fn apply_newest(
         .map(drop)
 }
 
+/// For a node's start: the rules of its last run stay in the kernel, and the restore loop tries again.
+pub(crate) fn survive_crash(applied: Result<(), NetworkError>) -> Result<(), NetworkError> {
+    match applied {
+        Err(NetworkError::NftCrashed(_)) => Ok(()),
+        other => other,
+    }
+}
+
 /// Lists a table without the elements of its sets and maps. Empty if the table does not exist.
 pub async fn list(table: &str) -> Result<String, NetworkError> {
     let arguments = ["-t", "list", "table", "inet", table].map(str::to_owned);
@@ -156,7 +173,7 @@ pub async fn run(
 }
 
 /// Runs `work` on a blocking thread, because it waits for a program.
-async fn run_blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, NetworkError> + Send + 'static,
 ) -> Result<T, NetworkError> {
     tokio::task::spawn_blocking(work)
@@ -164,7 +181,10 @@ async fn run_blocking<T: Send + 'static>(
         .map_err(|error| NetworkError::Thread(std::io::Error::other(error)))?
 }
 
-fn run_nft(arguments: &[String], input: impl FnOnce() -> String) -> Result<String, NetworkError> {
+pub(crate) fn run_nft(
+    arguments: &[String],
+    input: impl FnOnce() -> String,
+) -> Result<String, NetworkError> {
     let _guard = TRANSACTION.lock();
     let input = input();
     let program = PATHS.iter().find(|path| Path::new(path).exists());
@@ -194,6 +214,16 @@ fn run_nft(arguments: &[String], input: impl FnOnce() -> String) -> Result<Strin
         .map_err(|error| NetworkError::Nft(error.to_string()))?;
     if output.status.success() && written.is_ok() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    if let Some(signal) = output.status.signal() {
+        let problem = HostProblem {
+            predicate: format!("cannot update the rules for Services and policies: `nft` crashes (signal {signal})"),
+            remedy: "upgrade nftables: older versions crash over sets that a newer `nft` has made, for example in a pod with hostNetwork".to_owned(),
+            is_urgent: true,
+        };
+        host_problems::set(CRASH_TOPIC, problem);
+        CRASHED.notify_one();
+        return Err(NetworkError::NftCrashed(signal));
     }
     let message = String::from_utf8_lossy(&output.stderr);
     Err(NetworkError::Nft(message.trim().to_owned()))

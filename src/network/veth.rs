@@ -77,7 +77,11 @@ impl Veth {
         }
     }
 
-    async fn create(&self, netlink: &Netlink, namespace: &File) -> Result<(), rtnetlink::Error> {
+    pub async fn create(
+        &self,
+        netlink: &Netlink,
+        namespace: &File,
+    ) -> Result<(), rtnetlink::Error> {
         let peer = LinkUnspec::new_with_name(POD_LINK)
             .mtu(self.mtu)
             .address(mac_address(self.address.v4))

@@ -9,14 +9,17 @@ use super::pods::{KubeletOptions, PodRuntime};
 use super::replica::transport::ReplicaTransport;
 use super::replica::{self, Replica};
 use super::storage_health::ObjectStore;
-use super::{Node, NodeConfig, bind, certificates, overlay, removal, server_discovery};
+use super::{ClusterRanges, Node, NodeConfig, bind, certificates, removal, server_discovery};
 use anyhow::Context;
+use coracle_api::bootstrap::SERVICE_NETWORK;
 use coracle_client::Client;
 use coracle_client::https::HttpsTransport;
 use coracle_client::kubeconfig::Endpoint;
 use coracle_mesh::identity::NodeIdentity;
 use coracle_mesh::rpc::Router;
 use coracle_mesh::{MeshIdentity, Service};
+use coracle_network::CLUSTER_CIDR;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -25,6 +28,10 @@ pub(super) fn check_options(config: &NodeConfig) -> Result<(), anyhow::Error> {
     anyhow::ensure!(
         config.load_balancer_addresses.is_none(),
         "--load-balancer-addresses applies to the whole cluster; set it on a server"
+    );
+    anyhow::ensure!(
+        config.tls_names.is_empty(),
+        "--tls-san works only on servers, which answer for their agents; set it on every server"
     );
     Ok(())
 }
@@ -49,15 +56,26 @@ impl Node {
             cluster: membership
                 .cluster_config
                 .cluster_cidr
-                .unwrap_or(config.cluster_cidr),
+                .or(config.cluster_cidr)
+                .unwrap_or(CLUSTER_CIDR.into()),
         };
+        let services = membership
+            .cluster_config
+            .service_cidr
+            .unwrap_or(SERVICE_NETWORK.into());
         // Not fatal: an agent that joined with an older version keeps running its pods.
-        if let Err(why) = check_agent_network(ranges.cluster, ranges.node) {
+        if let Err(why) = check_agent_network(
+            ClusterRanges {
+                pods: ranges.cluster,
+                services,
+            },
+            ranges.node,
+        ) {
             tracing::error!(
                 "other nodes do not route to this node's pods: {why}; remove the node, reset it, and let it join without --pod-cidr"
             );
         }
-        let runtime = PodRuntime::open(&config, ranges).await?;
+        let runtime = PodRuntime::open(&config, ranges, services).await?;
         self.run(
             "API forwarding",
             forward_connections(
@@ -120,7 +138,7 @@ impl Node {
         let role = KubeletOptions {
             client,
             is_server: false,
-            annotations: overlay::annotations(&membership.mesh, &config.mesh_addresses()),
+            annotations: BTreeMap::new(),
             local_kubelet: own,
             ingress: None,
         };

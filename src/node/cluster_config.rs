@@ -20,6 +20,9 @@ pub struct ClusterConfig {
     /// The cluster's pod network, set when it was created.
     #[serde(default)]
     pub cluster_cidr: Option<ClusterCidr>,
+    /// The Services' network; `None`: the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_cidr: Option<PodCidr>,
     /// The overlay's mode, set when the cluster was created.
     #[serde(default)]
     pub overlay: Mode,

@@ -3,9 +3,12 @@
 use super::cluster_config::ClusterConfig;
 use super::member_record::MemberRecord;
 use super::pod_networks::check_agent_network;
+use super::ranges::ClusterRanges;
 use super::removal::{self, RemovedNodesList};
+use super::server_name::{self, ServerName};
 use super::{certificates, cluster_seed, data_dir, host_record, lost_identity, time_reset};
 use anyhow::Context;
+use coracle_api::bootstrap::SERVICE_NETWORK;
 use coracle_mesh::identity::{
     Authority, NodeIdentity, NodeSubject, certificates, fingerprint, install_keys, write_private,
 };
@@ -13,6 +16,7 @@ use coracle_mesh::join::{JoinConfig, JoinRequest, Role, Token, join};
 use coracle_mesh::rpc::Router;
 use coracle_mesh::{BookEntry, Config, Limits, Mesh, MeshIdentity, PeerId, Service, TimeFloor};
 use coracle_network::PodCidr;
+use coracle_network::host_network::HostNetwork;
 use coracle_network::overlay::Mode;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -28,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug, Clone)]
 pub struct JoinPlan {
     /// Servers, in the order to try them.
-    pub servers: Vec<SocketAddr>,
+    pub servers: Vec<ServerName>,
     /// Not needed by members, which only use the addresses to find their servers.
     pub token: Option<Token>,
     pub role: Role,
@@ -46,6 +50,8 @@ pub struct MembershipConfig {
     pub mesh_listen: SocketAddr,
     /// Addresses announced to peers.
     pub mesh_addresses: Vec<SocketAddr>,
+    /// `None`: the node runs no pods, so the host's networks do not matter.
+    pub host: Option<HostNetwork>,
     pub limits: Limits,
     /// The cluster to join, or the current addresses of this cluster's servers; `None`: create a cluster or continue in
     /// the present one.
@@ -58,7 +64,9 @@ pub struct MembershipConfig {
 pub const POD_CIDR: &str = "pod-cidr";
 /// The setting with the cluster's pod network.
 pub const CLUSTER_CIDR: &str = "cluster-cidr";
-/// The setting with the overlay's mode. And what carries pods' packets.
+/// The setting with the Services' network.
+pub const SERVICE_CIDR: &str = "service-cidr";
+/// The setting with the overlay's mode.
 pub const OVERLAY: &str = "overlay";
 
 /// Largest message on the mesh: raft's.
@@ -114,12 +122,10 @@ impl ClusterMembership {
             .or_else(|| Some(MemberRecord::guess(has_run?, identity.id())));
         let has_run = has_run.is_some();
         let time = TimeFloor::new(read_time(data_dir));
-        let mut moved_to = &[][..];
         let cluster_config = match (stored, &config.join) {
             (Some(stored), None) => stored,
             (Some(stored), Some(plan)) => {
-                moved_to = &plan.servers;
-                warn_of_another_cluster(plan, &identity)?;
+                check_same_cluster(plan, &identity, has_run || !stored.contacts.is_empty())?;
                 stored
             }
             (None, Some(plan)) => join_cluster(config, plan, &identity, &time).await?,
@@ -166,12 +172,22 @@ impl ClusterMembership {
             .iter()
             .filter(|contact| contact.server || !agent)
         {
-            // Any server may have these addresses now: the peer must prove its identity anyway.
-            let addresses = contact.addresses.iter().chain(moved_to);
-            mesh.add_peer(contact.id, addresses.copied().collect());
+            mesh.add_peer(contact.id, contact.addresses.clone());
         }
         for (id, addresses) in members.iter().flat_map(|members| &members.addresses) {
             mesh.add_peer(PeerId(*id), addresses.clone());
+        }
+        if let Some(plan) = &config.join {
+            let servers = cluster_config
+                .contacts
+                .iter()
+                .filter(|contact| contact.server);
+            let servers = servers.map(|contact| contact.id).collect();
+            mesh.spawn(server_name::follow(
+                plan.servers.clone(),
+                servers,
+                mesh.clone(),
+            ));
         }
         let mut authority = None;
         if cluster_config.role == Role::Server {
@@ -198,14 +214,22 @@ impl ClusterMembership {
     }
 }
 
-/// A member stays in its cluster. Warn if the token is for another one.
-fn warn_of_another_cluster(plan: &JoinPlan, identity: &NodeIdentity) -> Result<(), anyhow::Error> {
+/// A member stays in its cluster. Warns if the token is for another one, and refuses if the own cluster was never used.
+fn check_same_cluster(
+    plan: &JoinPlan,
+    identity: &NodeIdentity,
+    was_used: bool,
+) -> Result<(), anyhow::Error> {
     let (Some(token), Some((_, trusted))) = (&plan.token, identity.credential()?) else {
         return Ok(());
     };
     let trusted = certificates(&trusted).unwrap_or_default();
     let is_own = |certificate| fingerprint(certificate) == Some(token.fingerprint);
     if !trusted.iter().any(is_own) {
+        anyhow::ensure!(
+            was_used,
+            "an earlier start that failed has created a cluster of its own here, and the token is for another one; run `coracle reset`, then join again"
+        );
         tracing::warn!(
             "this node stays in its cluster; the token is for another cluster, or older than this cluster's current authority. To move \
              the node, make it a new one with `coracle reset` first"
@@ -236,6 +260,7 @@ fn create_cluster(
         node_name: config.node_name.clone(),
         pod_cidr: config.pod_cidr,
         cluster_cidr: None,
+        service_cidr: None,
         overlay: config.overlay.unwrap_or_default(),
         contacts: Vec::new(),
     };
@@ -261,16 +286,33 @@ async fn join_cluster(
     };
     let welcome = join(JoinConfig {
         token,
-        servers: plan.servers.clone(),
+        servers: server_name::resolve_all(&plan.servers).await?,
         ask,
         time: time.clone(),
     })
     .await?;
     let cluster_cidr = read_network(&welcome.settings, CLUSTER_CIDR)?;
-    if let (Role::Agent, Some(own), Some(cluster)) = (plan.role, config.pod_cidr, cluster_cidr) {
-        check_agent_network(cluster, own).map_err(|why| {
-            anyhow::anyhow!("cannot join with this --pod-cidr: {why}; leave the option out, and the cluster assigns a network")
-        })?;
+    let service_cidr = read_network(&welcome.settings, SERVICE_CIDR)?;
+    if let (Some(pods), Some(host)) = (cluster_cidr, &config.host) {
+        let ranges = ClusterRanges {
+            pods,
+            services: service_cidr.unwrap_or(SERVICE_NETWORK.into()),
+        };
+        if let (Role::Agent, Some(own)) = (plan.role, config.pod_cidr) {
+            check_agent_network(ranges, own).map_err(|why| {
+                anyhow::anyhow!("cannot join with this --pod-cidr: {why}; leave the option out, and the cluster assigns a network")
+            })?;
+        }
+        if let Some(collision) = ranges
+            .collision(host)
+            .filter(|collision| collision.cuts_off)
+        {
+            anyhow::bail!(
+                "cannot join: {}, so this board would become unreachable; give that network other addresses, or create the cluster with another {}",
+                collision.description,
+                collision.option
+            );
+        }
     }
     identity.install(&welcome.certificate_pem, &welcome.trusted_pem)?;
     if plan.role == Role::Server {
@@ -282,6 +324,7 @@ async fn join_cluster(
         node_name: config.node_name.clone(),
         pod_cidr: config.pod_cidr.or(assigned),
         cluster_cidr,
+        service_cidr,
         overlay: match welcome.settings.get(OVERLAY) {
             Some(text) => text.parse().map_err(anyhow::Error::msg)?,
             // Set by a server from before the mode could be chosen.

@@ -1,7 +1,7 @@
 //! The node's DNS server, for its pods and itself.
 
 use super::Node;
-use coracle_api::bootstrap::{DNS_ADDRESS, DNS_PORT, SERVICE_NETWORK};
+use coracle_api::bootstrap::{DNS_PORT, dns_address};
 use coracle_network::catalog::Catalog;
 use coracle_network::dns::{self, DnsConfig};
 use coracle_network::{Network, PodCidr};
@@ -13,16 +13,13 @@ impl Node {
         &mut self,
         network: &Network,
         catalog: Catalog,
+        services: PodCidr,
         resolv_conf: PathBuf,
         cache_bytes: usize,
     ) -> Result<(), anyhow::Error> {
-        let (first, prefix) = SERVICE_NETWORK;
         let config = DnsConfig {
-            service: SocketAddrV4::new(DNS_ADDRESS, DNS_PORT),
-            services: PodCidr {
-                network: first,
-                prefix,
-            },
+            service: SocketAddrV4::new(dns_address(services.range()), DNS_PORT),
+            services,
             resolv_conf,
             cache_bytes,
         };

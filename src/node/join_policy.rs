@@ -1,14 +1,14 @@
 //! A server's decision on join requests: checks the token and the node's name.
 
-use super::cluster_membership::{CLUSTER_CIDR, OVERLAY, POD_CIDR};
+use super::cluster_membership::{CLUSTER_CIDR, OVERLAY, POD_CIDR, SERVICE_CIDR};
 use super::kubeconfig::API_NAMES;
 use super::pod_networks;
+use super::ranges::ClusterRanges;
 use super::removal::RemovedNodesList;
 use coracle_client::{Client, ClientError};
 use coracle_mesh::identity::{AUTHORITY_FILES, Authority, NodeSubject, collect_keys};
 use coracle_mesh::join::{JoinAuthority, JoinClaim, JoinResponse, MemberAddresses, Role};
 use coracle_mesh::{Mesh, PeerId, Reason, Refusal};
-use coracle_network::ClusterCidr;
 use coracle_network::overlay::Mode;
 use coracle_object::join_token::{JoinToken, NAMESPACE};
 use coracle_object::names::check_subdomain;
@@ -43,8 +43,7 @@ pub struct JoinPolicy {
     pub removals: RemovedNodesList,
     /// The servers to tell the new node about, including this one.
     pub servers: Arc<dyn Fn() -> Vec<MemberAddresses> + Send + Sync>,
-    /// The range for new nodes' pod networks.
-    pub cluster_cidr: ClusterCidr,
+    pub ranges: ClusterRanges,
     pub overlay: Mode,
 }
 
@@ -82,10 +81,11 @@ impl JoinPolicy {
         let mut settings = BTreeMap::new();
         if role != Role::Witness {
             let name = &claim.ask.name;
-            let ranges = pod_networks::assign(&self.client, self.cluster_cidr, name, None).await;
+            let ranges = pod_networks::assign(&self.client, self.ranges.pods, name, None).await;
             let ranges = ranges.map_err(|error| failed(&error))?;
             settings.insert(POD_CIDR.to_owned(), ranges.node.to_string());
             settings.insert(CLUSTER_CIDR.to_owned(), ranges.cluster.to_string());
+            settings.insert(SERVICE_CIDR.to_owned(), self.ranges.services.to_string());
             settings.insert(OVERLAY.to_owned(), self.overlay.to_string());
         }
         let keys = match role {

@@ -1,21 +1,27 @@
 //! The admin kubeconfig of a server, and the server's names and addresses.
 
 use super::NodeConfig;
+use super::addresses::Addresses;
 use anyhow::Context;
 use base64::Engine as _;
+use coracle_api::bootstrap::api_address;
 use coracle_mesh::PeerId;
 use coracle_mesh::identity::{Authority, CertificateSubject, Credential, ServerNames};
+use coracle_network::PodCidr;
+use coracle_object::names::check_subdomain;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 const ADMIN: &str = "admin";
+/// The certificate is sent in every handshake.
+const HOST_ADDRESSES_MAX: usize = 16;
 
 /// Writes the kubeconfig if it is missing or outdated. During a rotation it trusts both authorities.
 pub fn write(
     path: &Path,
     authority: &Authority,
     config: &NodeConfig,
-    port: u16,
+    own: SocketAddr,
     member: PeerId,
 ) -> Result<(), anyhow::Error> {
     let holder = CertificateSubject {
@@ -24,15 +30,11 @@ pub fn write(
     };
     let admin = authority.client(ADMIN, &holder, member)?;
     // Use the node's public address, or the listening address if there is only one.
-    let address = if config.listen.ip().is_unspecified() {
-        // The address may have changed since the start. Without a network connection the last one stays.
-        let now = config.current_address.map(|ask| ask());
-        now.filter(|now| !now.is_loopback())
-            .unwrap_or(config.advertise)
-    } else {
-        config.listen.ip()
-    };
-    let server = format!("https://{}", SocketAddr::new(address, port));
+    let address = Some(config.listen.ip()).filter(|only| !only.is_unspecified());
+    let server = format!(
+        "https://{}",
+        SocketAddr::new(address.unwrap_or(own.ip()), own.port())
+    );
     let text = text(&server, &authority.trusted_pem(), &admin);
     if std::fs::read(path).is_ok_and(|present| present == text.as_bytes()) {
         return Ok(());
@@ -54,22 +56,53 @@ fn text(server: &str, authority_pem: &str, admin: &Credential) -> String {
 }
 
 /// All names and addresses of the API, inside and outside the cluster.
-pub fn server_names(config: &NodeConfig) -> ServerNames {
-    let mut dns = API_NAMES.map(str::to_owned).to_vec();
-    if !dns.contains(&config.node_name) {
-        dns.push(config.node_name.clone());
-    }
+pub fn server_names(config: &NodeConfig, own: &Addresses, services: PodCidr) -> ServerNames {
+    let mut names = ServerNames {
+        dns: Vec::new(),
+        addresses: Vec::new(),
+    };
+    let mut hosts = vec![config.node_name.clone()];
     let mut addresses: Vec<IpAddr> = vec![
         Ipv4Addr::LOCALHOST.into(),
         Ipv6Addr::LOCALHOST.into(),
-        Ipv4Addr::new(10, 43, 0, 1).into(),
+        api_address(services.range()).into(),
+        own.primary,
+        config.listen.ip(),
     ];
-    for address in [config.advertise, config.listen.ip()] {
-        if !address.is_unspecified() && !addresses.contains(&address) {
-            addresses.push(address);
+    if config.listen.ip().is_unspecified() {
+        let host = nix::unistd::gethostname()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .to_lowercase();
+        hosts.extend(check_subdomain(&host).is_ok().then_some(host));
+        addresses.extend(own.host.addresses.iter().take(HOST_ADDRESSES_MAX));
+    }
+    let local: Vec<String> = hosts.iter().filter_map(|name| local_name(name)).collect();
+    let requested = config.tls_names.iter().cloned();
+    for name in API_NAMES
+        .map(str::to_owned)
+        .into_iter()
+        .chain(hosts)
+        .chain(local)
+        .chain(requested)
+    {
+        match name.parse() {
+            Ok(address) => addresses.push(address),
+            Err(_) if !names.dns.contains(&name) => names.dns.push(name),
+            Err(_) => {}
         }
     }
-    ServerNames { dns, addresses }
+    for address in addresses {
+        if !address.is_unspecified() && !names.addresses.contains(&address) {
+            names.addresses.push(address);
+        }
+    }
+    names
+}
+
+/// A host's name in multicast DNS.
+pub fn local_name(name: &str) -> Option<String> {
+    (!name.contains('.')).then(|| format!("{name}.local"))
 }
 
 /// The name of the API that every server has.

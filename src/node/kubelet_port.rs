@@ -56,7 +56,7 @@ impl Node {
 async fn bind_when_free(address: SocketAddr, stop: &CancellationToken) -> Option<TcpListener> {
     let mut has_failed = false;
     loop {
-        match TcpListener::bind(address).await {
+        match coracle_connections::listen(address).and_then(TcpListener::from_std) {
             Ok(listener) => {
                 if has_failed {
                     tracing::info!("the kubelet now listens on {address}");

@@ -12,6 +12,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+/// Delay before the default objects are written again after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
 impl Node {
     /// Starts the tasks of the leader.
     pub(super) fn start_leader_tasks(
@@ -28,17 +31,22 @@ impl Node {
             follow_leadership(control, sender, stop.clone()),
         );
         let objects = api.clone();
-        let trusted = authority.clone();
+        let (trusted, addresses) = (authority.clone(), self.addresses.clone());
         self.run_leading("default objects", &leads, move |term| {
-            let (api, mut changes) = (objects.clone(), trusted.changes());
+            let (api, mut changes, mut addresses) = (objects.clone(), trusted.changes(), addresses.clone());
             async move {
                 while !term.is_cancelled() {
-                    if let Err(error) = create_default_objects(&api).await {
+                    let address = addresses.borrow().primary;
+                    api.set_address(address);
+                    let created = create_default_objects(&api).await;
+                    if let Err(error) = &created {
                         tracing::warn!("{error}");
                     }
-                    // One of them has the authority's certificates.
+                    // One of them has the authority's certificates, and two have the address.
                     tokio::select! {
                         _ = changes.changed() => {}
+                        true = async { addresses.wait_for(|now| now.primary != address).await.is_ok() } => {}
+                        () = tokio::time::sleep(RETRY_DELAY), if created.is_err() => {}
                         () = term.cancelled() => {}
                     }
                 }

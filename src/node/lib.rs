@@ -4,6 +4,7 @@
 //! shims and keep running when the node stops.
 
 mod absent_nodes;
+mod addresses;
 mod admin_api;
 mod agent;
 mod api_gateway;
@@ -40,12 +41,14 @@ mod private_socket;
 pub mod process;
 mod raft_member;
 mod raft_transport;
+mod ranges;
 mod ready;
 mod removal;
 pub mod replica;
 pub mod scrub;
 mod server;
 mod server_discovery;
+mod server_name;
 mod services;
 mod storage_health;
 mod time_reset;
@@ -53,10 +56,11 @@ mod tunnel;
 mod witness;
 mod zone;
 
+use addresses::Addresses;
 use cluster_membership::{ClusterMembership, MembershipConfig};
 use coracle_client::Client;
 use coracle_containment::Work;
-use coracle_kubelet::{DetectSecondary, Devices, Settings};
+use coracle_kubelet::{Devices, Kubelet, Settings};
 use coracle_mesh::Limits;
 use coracle_mesh::join::Role;
 use coracle_network::overlay::Mode;
@@ -72,6 +76,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -80,7 +85,9 @@ pub use cluster_membership::JoinPlan;
 pub use ingress::IngressListeners;
 pub use join_policy::KEY_ANNOTATION;
 pub use lost_identity::replace_if_lost as replace_lost_identity;
+pub use ranges::{ClusterRanges, RequestedRanges};
 pub use removal::{Revocations, SnapshotAccess};
+pub use server_name::ServerName;
 pub use witness::{Witness, WitnessConfig};
 
 /// Whether `data_dir` belongs to a witness.
@@ -102,21 +109,20 @@ pub struct NodeConfig {
     /// Default: `/run/coracle`, on tmpfs.
     pub run_dir: PathBuf,
     pub node_name: String,
-    /// The API's address. Default: `0.0.0.0:6443`.
+    /// The API's address. Default: `[::]:6443`.
     pub listen: SocketAddr,
-    /// The kubelet's address for monitoring tools. Default: `0.0.0.0:10250`; `None`: it has none.
+    /// The kubelet's address for monitoring tools. Default: `[::]:10250`; `None`: it has none.
     pub kubelet_listen: Option<SocketAddr>,
-    /// Address written to the node's status and the admin kubeconfig.
-    pub advertise: IpAddr,
-    /// Returns the current address, where it may change while the node runs.
-    pub current_address: Option<fn() -> IpAddr>,
-    /// Returns the host's address of the other IP family, for dual-stack clusters.
-    pub other_family_address: DetectSecondary,
+    /// Address written to the node's status and the admin kubeconfig; `None`: the host's.
+    pub advertise: Option<IpAddr>,
+    /// Further names and addresses in the API's certificate.
+    pub tls_names: Vec<String>,
     pub bridge: String,
     /// This node's pod network; `None`: the cluster assigns one out of `cluster_cidr`.
     pub pod_cidr: Option<PodCidr>,
-    /// The range of all nodes' pod networks, set by the cluster's first node.
-    pub cluster_cidr: ClusterCidr,
+    /// The range of all nodes' pod networks, and that of Services, for a new cluster; `None`: one that is free.
+    pub cluster_cidr: Option<ClusterCidr>,
+    pub service_cidr: Option<PodCidr>,
     /// The overlay's mode, set by the cluster's first node; `None`: as the cluster has it.
     pub overlay: Option<Mode>,
     /// The UDP address of the mesh.
@@ -159,19 +165,23 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// Addresses announced to peers.
-    fn mesh_addresses(&self) -> Vec<SocketAddr> {
-        mesh_addresses(self.advertise, self.mesh_listen)
+    fn requested_ranges(&self) -> RequestedRanges {
+        RequestedRanges {
+            pods: self.cluster_cidr,
+            node: self.pod_cidr,
+            services: self.service_cidr,
+        }
     }
 
-    fn membership_config(&self) -> MembershipConfig {
+    fn membership_config(&self, addresses: &Addresses) -> MembershipConfig {
         MembershipConfig {
             data_dir: self.data_dir.clone(),
             node_name: self.node_name.clone(),
             pod_cidr: self.pod_cidr,
             overlay: self.overlay,
             mesh_listen: self.mesh_listen,
-            mesh_addresses: self.mesh_addresses(),
+            mesh_addresses: addresses.of_mesh(self.mesh_listen),
+            host: Some(addresses.host.clone()),
             limits: Limits::default(),
             join: self.join.clone(),
             seed: self.seed.clone(),
@@ -205,6 +215,8 @@ pub struct Node {
     /// Servers only.
     raft: Option<Raft>,
     mesh: coracle_mesh::Mesh,
+    addresses: watch::Receiver<Addresses>,
+    kubelet: Option<Kubelet>,
     /// The kubelet's API client and the node's name.
     kubelet_client: Option<(Client, String)>,
     /// Cancelled first: no new requests, no new pods.
@@ -222,6 +234,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A server on the LAN answers in milliseconds.
 const CLONE_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How long a board's first boot waits for DHCP, so that the new cluster's ranges can avoid its network.
+const FIRST_ADDRESS_TIMEOUT: Duration = Duration::from_mins(1);
+
 impl Node {
     /// Starts all parts; returns once the API answers.
     ///
@@ -238,17 +253,26 @@ impl Node {
         {
             agent::check_options(&config)?;
         }
+        // Pods read some of the files that the node makes.
+        nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
+        let mut addresses = Addresses::follow(config.advertise).await?;
+        if !ClusterConfig::exists(&config.data_dir) {
+            check_first_start(&config, &mut addresses).await?;
+        }
         private_directory::make_private(&config.data_dir)?;
         private_directory::make_private(&config.run_dir)?;
         if let Err(error) = coracle_containment::open(&config.run_dir) {
             tracing::warn!(%error, "cannot record this node's work, so a crash loop cannot break itself");
         }
-        let membership = ClusterMembership::restore_or_join(&config.membership_config()).await?;
+        let membership = config.membership_config(&addresses.borrow());
+        let membership = ClusterMembership::restore_or_join(&membership).await?;
         config.overlay = Some(membership.cluster_config.overlay);
         let mut node = Node {
             kubeconfig: config.data_dir.join("admin.kubeconfig"),
             raft: None,
             mesh: membership.mesh.clone(),
+            addresses,
+            kubelet: None,
             kubelet_client: None,
             stop: CancellationToken::new(),
             tasks: Vec::new(),
@@ -282,6 +306,12 @@ impl Node {
             "clock",
             clock::follow_system_clock(time, self.stop.child_token()),
         );
+        let following = addresses::update_mesh(
+            self.addresses.clone(),
+            self.mesh.clone(),
+            config.mesh_listen,
+        );
+        self.run_until_stop("addresses", following);
         self.rule_out_clone().await?;
         match membership.cluster_config.role {
             Role::Server => self.start_server(config, membership).await,
@@ -367,6 +397,16 @@ impl Node {
         self.tasks.push((name, tokio::spawn(part)));
     }
 
+    /// Before the host shuts down: hands leadership over, then stops all pods within `grace`.
+    pub async fn stop_pods(&self, grace: Duration) {
+        if let Some(raft) = &self.raft {
+            raft.transfer_leadership().await;
+        }
+        if let Some(kubelet) = &self.kubelet {
+            kubelet.shut_down(grace).await;
+        }
+    }
+
     /// Stops all parts in reverse order and closes the store. Containers keep running.
     pub async fn stop(mut self) {
         self.stop.cancel();
@@ -393,20 +433,38 @@ fn clone_refusal(words: &str) -> String {
     )
 }
 
-/// The addresses announced to peers.
-fn mesh_addresses(advertise: IpAddr, listen: SocketAddr) -> Vec<SocketAddr> {
-    match listen.port() {
-        // The kernel chooses the port, so peers use the source address of the packets.
-        0 => Vec::new(),
-        port => vec![SocketAddr::new(advertise, port)],
+/// Finds what would end a first start, before the node has created or joined a cluster.
+async fn check_first_start(
+    config: &NodeConfig,
+    addresses: &mut watch::Receiver<Addresses>,
+) -> Result<(), anyhow::Error> {
+    let ingress = config
+        .ingress
+        .into_iter()
+        .flat_map(|ports| [ports.http, ports.https]);
+    for address in [config.listen].into_iter().chain(ingress) {
+        bind(address)?;
     }
+    if let Err(error) = std::net::UdpSocket::bind(config.mesh_listen)
+        && error.kind() == std::io::ErrorKind::AddrInUse
+    {
+        anyhow::bail!(
+            "UDP {} is already in use: stop what listens there, or choose another address with --mesh-listen",
+            config.mesh_listen
+        );
+    }
+    if config.join.is_some() {
+        return Ok(());
+    }
+    if process::notify::is_requested() && config.advertise.is_none() {
+        addresses::await_first(addresses, FIRST_ADDRESS_TIMEOUT).await;
+    }
+    let host = &addresses.borrow().host;
+    ClusterRanges::choose(config.requested_ranges(), host).check_new(host)
 }
 
 fn bind(listen: SocketAddr) -> Result<tokio::net::TcpListener, anyhow::Error> {
-    let bound = std::net::TcpListener::bind(listen).and_then(|listener| {
-        listener.set_nonblocking(true)?;
-        tokio::net::TcpListener::from_std(listener)
-    });
+    let bound = coracle_connections::listen(listen).and_then(tokio::net::TcpListener::from_std);
     bound.map_err(|error| match error.kind() {
         std::io::ErrorKind::AddrInUse => anyhow::anyhow!(
             "{listen} is already in use: stop what listens there (ss -ltnp 'sport = :{}' names it), or choose another address with --listen",

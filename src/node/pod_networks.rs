@@ -3,7 +3,7 @@
 //! A node keeps its network while it is a member. Networks of deleted nodes are reused only when no other is free, so
 //! that stale addresses do not reach new pods.
 
-use coracle_api::bootstrap::SERVICE_NETWORK;
+use super::ranges::ClusterRanges;
 use coracle_client::{Client, ListParams};
 use coracle_network::{ClusterCidr, PodCidr};
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
@@ -52,10 +52,8 @@ pub enum RangeError {
 
 /// Says why an agent may not have this pod network. Every node routes it to the agent, so it must be a small part of
 /// the cluster's network.
-pub fn check_agent_network(cluster: ClusterCidr, own: PodCidr) -> Result<(), String> {
-    let cluster = cluster.v4;
-    let (network, prefix) = SERVICE_NETWORK;
-    let services = PodCidr { network, prefix };
+pub fn check_agent_network(ranges: ClusterRanges, own: PodCidr) -> Result<(), String> {
+    let (cluster, services) = (ranges.pods.v4, ranges.services);
     let prefix_min = (cluster.prefix + 1).clamp(AGENT_PREFIX_MIN, NODE_PREFIX);
     if !cluster.range().contains(&own.range()) {
         Err(format!(
@@ -74,14 +72,18 @@ pub fn check_agent_network(cluster: ClusterCidr, own: PodCidr) -> Result<(), Str
 
 /// Like [`check_agent_network`] for all networks of a Node: one of IPv4, and at most the IPv6 network that belongs to
 /// it.
-pub fn check_agent_networks(cluster: ClusterCidr, networks: &BTreeSet<&str>) -> Result<(), String> {
+pub fn check_agent_networks(
+    ranges: ClusterRanges,
+    networks: &BTreeSet<&str>,
+) -> Result<(), String> {
+    let cluster = ranges.pods;
     let Some(own) = networks
         .iter()
         .find_map(|text| text.parse::<PodCidr>().ok())
     else {
         return Err(format!("an agent needs a pod network inside {cluster}"));
     };
-    check_agent_network(cluster, own)?;
+    check_agent_network(ranges, own)?;
     let second = cluster.v6.map(|v6| v6.range_for(own).to_string());
     let is_allowed = |text: &str| text == own.to_string() || Some(text) == second.as_deref();
     match networks.iter().find(|text| !is_allowed(text)) {
@@ -345,8 +347,11 @@ mod tests {
             ("10.42.0.0/16,fd42::/48", "10.42.7.0/24 fd42::/48", false),
             ("10.42.0.0/16,fd42::/48", "fd42::a2a:700/120", false),
         ] {
-            let checked =
-                check_agent_networks(cluster.parse().unwrap(), &networks.split(' ').collect());
+            let ranges = ClusterRanges {
+                pods: cluster.parse().unwrap(),
+                services: cidr("10.43.0.0/16"),
+            };
+            let checked = check_agent_networks(ranges, &networks.split(' ').collect());
             assert_eq!(checked.is_ok(), is_allowed, "{networks} in {cluster}");
         }
     }

@@ -1,18 +1,20 @@
 //! Starts the pod runtime, on servers and agents.
 
+use super::addresses::Addresses;
 use super::image_archives::ImageArchives;
 use super::kubelet_proxy::LocalKubelet;
 use super::pod_networks::PodNetworks;
-use super::{Node, NodeConfig, bind, neighbours};
+use super::{ClusterRanges, Node, NodeConfig, bind, neighbours, overlay};
 use anyhow::Context;
+use coracle_api::bootstrap::{API_PORT, api_address, dns_address};
 use coracle_client::Client;
 use coracle_image::{ConfigFiles, Images};
 use coracle_kubelet::static_pods::StaticPods;
 use coracle_kubelet::{Kubelet, KubeletConfig, KubeletDeps, NodeIps, ResolverConfig};
-use coracle_network::Network;
+use coracle_network::{Network, PodCidr};
 use coracle_runtime::{Runtime, RuntimeEvent};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -23,6 +25,7 @@ pub struct PodRuntime {
     executable: PathBuf,
     kubelet_dir: PathBuf,
     ranges: PodNetworks,
+    services: PodCidr,
     runtime: Arc<Runtime>,
     events: mpsc::Receiver<RuntimeEvent>,
     network: Arc<Network>,
@@ -43,6 +46,7 @@ impl PodRuntime {
     pub async fn open(
         config: &NodeConfig,
         ranges: PodNetworks,
+        services: PodCidr,
     ) -> Result<PodRuntime, anyhow::Error> {
         let executable =
             std::env::current_exe().context("cannot find this program's executable")?;
@@ -52,10 +56,12 @@ impl PodRuntime {
         let (runtime, events) =
             Runtime::open(record.runtime(&config.data_dir, executable.clone())).await?;
         let network = Network::open(record.network.clone()).await?;
+        network.route_services(services).await?;
         Ok(PodRuntime {
             executable,
             kubelet_dir: record.kubelet_dir(&config.data_dir),
             ranges,
+            services,
             runtime,
             events,
             network,
@@ -77,10 +83,7 @@ impl PodRuntime {
         };
         let address = SocketAddrV4::new(address, port);
         let listener = unreachable.then(|| bind(address.into())).transpose()?;
-        let service = SocketAddrV4::new(
-            coracle_api::bootstrap::API_ADDRESS,
-            coracle_api::bootstrap::API_PORT,
-        );
+        let service = SocketAddrV4::new(api_address(self.services.range()), API_PORT);
         self.network.forward_api_service(service, address).await?;
         Ok(listener)
     }
@@ -98,12 +101,18 @@ impl Node {
             executable,
             kubelet_dir,
             ranges,
+            services,
             runtime,
             events,
             network,
         } = pod_runtime;
+        let cluster = ClusterRanges {
+            pods: ranges.cluster,
+            services,
+        };
+        self.run_until_stop("colliding networks", cluster.watch(self.addresses.clone()));
         let overlay = self
-            .start_overlay(&config, &network, &role.client, ranges.cluster)
+            .start_overlay(&config, &network, &role.client, cluster)
             .await?;
         let (directory, profile) = (
             config.data_dir.join("images"),
@@ -132,11 +141,17 @@ impl Node {
         self.kubelet_client = Some((role.client.clone(), config.node_name.clone()));
         // Shared by the proxy, DNS and ingress of this node.
         let catalog = self.start_catalog(&role.client);
-        self.start_services(&catalog, &network, &role.client, &config.node_name)?;
+        self.start_services(
+            &catalog,
+            &network,
+            &role.client,
+            &config.node_name,
+            services,
+        )?;
         self.start_ingress(&config, role.ingress, &catalog)?;
         let policies = self.start_policies(&config, &network, overlay, &role.client)?;
         let (file, cache_bytes) = (config.resolv_conf.clone(), config.profile.dns.cache_bytes);
-        self.start_dns(&network, catalog.clone(), file, cache_bytes)
+        self.start_dns(&network, catalog.clone(), services, file, cache_bytes)
             .await?;
         let parts = KubeletDeps {
             policies,
@@ -147,10 +162,7 @@ impl Node {
             network,
             catalog,
         };
-        let mut node_ip = NodeIps::new(config.advertise, config.current_address);
-        if ranges.cluster.v6.is_some() {
-            node_ip = node_ip.dual_stack(config.other_family_address);
-        }
+        let node_ip = self.follow_addresses(config.mesh_listen, ranges.cluster.v6.is_some());
         let kubelet_config = KubeletConfig {
             node_name: config.node_name,
             node_ip,
@@ -176,13 +188,38 @@ impl Node {
             settings: config.settings,
             resolver: ResolverConfig {
                 file: config.resolv_conf,
-                cluster_dns: coracle_api::bootstrap::DNS_ADDRESS.into(),
+                cluster_dns: dns_address(services.range()).into(),
             },
             images_dir: config.data_dir.join("images"),
         };
         let (kubelet, running) = Kubelet::new(kubelet_config, parts, self.stop.child_token());
+        self.kubelet = Some(kubelet.clone());
         let _ = role.local_kubelet.set(kubelet);
         self.run("kubelet", running);
         Ok(())
+    }
+
+    /// The addresses for the kubelet, which follow this node's.
+    fn follow_addresses(&mut self, mesh_listen: SocketAddr, is_dual_stack: bool) -> NodeIps {
+        let (mut addresses, id) = (self.addresses.clone(), self.mesh.id());
+        let ips = NodeIps::new(addresses.borrow().primary);
+        let update = {
+            let ips = ips.clone();
+            move |now: &Addresses| {
+                let annotations = overlay::annotations(id, &now.of_mesh(mesh_listen));
+                ips.set(
+                    now.primary,
+                    now.secondary().filter(|_| is_dual_stack),
+                    annotations,
+                );
+            }
+        };
+        update(&addresses.borrow_and_update());
+        self.run_until_stop("the Node's addresses", async move {
+            while addresses.changed().await.is_ok() {
+                update(&addresses.borrow_and_update());
+            }
+        });
+        ips
     }
 }

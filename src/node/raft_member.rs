@@ -30,7 +30,7 @@ impl Node {
             number: membership.mesh.id().0,
             member: Member {
                 name: config.node_name.clone(),
-                addresses: config.mesh_addresses(),
+                addresses: membership.mesh.addresses(),
                 ..Member::default()
             },
         };
@@ -108,7 +108,8 @@ pub(super) fn member_addresses(control: &MembershipControl, mesh: &Mesh) -> Vec<
         .map(|member| {
             let id = PeerId(member.number);
             // Observed addresses come before the ones announced at the join.
-            let mut addresses = found.get(&id).cloned().unwrap_or_default();
+            let own = (id == mesh.id()).then(|| mesh.addresses());
+            let mut addresses = own.or_else(|| found.get(&id).cloned()).unwrap_or_default();
             for address in member.member.addresses {
                 if !addresses.contains(&address) {
                     addresses.push(address);

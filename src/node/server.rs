@@ -17,18 +17,22 @@ use super::raft_member::{follow_members, member_addresses};
 use super::removal::{self, AnnouncementStatus, NodeRemover};
 use super::storage_health::{ObjectStore, report_through};
 use super::{
-    Node, NodeConfig, admin_api, bind, kubeconfig, overlay, pod_networks, server_discovery,
+    ClusterRanges, Node, NodeConfig, RequestedRanges, admin_api, bind, kubeconfig, pod_networks,
+    server_discovery,
 };
 use anyhow::Context;
+use coracle_api::bootstrap::stored_service_network;
 use coracle_api::server::Interface;
 use coracle_api::{Api, User};
 use coracle_client::Client;
-use coracle_mesh::identity::{Authority, NodeSubject};
+use coracle_mesh::identity::{Authority, NodeSubject, ServerNames};
 use coracle_mesh::join::MemberAddresses;
 use coracle_mesh::rpc::Router;
 use coracle_mesh::token_keys::TokenKeys;
 use coracle_mesh::{Mesh, Service};
+use coracle_network::PodCidr;
 use coracle_raft::Raft;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpListener;
@@ -49,12 +53,22 @@ impl Node {
         let listener = bind(config.listen)?;
         let port = listener.local_addr()?.port();
         let pki = pki_dir(&config.data_dir);
-        let own_names = kubeconfig::server_names(&config);
+        let stored = stored_service_network(&store).map_err(anyhow::Error::msg)?;
+        let requested = RequestedRanges {
+            services: stored.map(PodCidr::from).or(config.service_cidr),
+            ..config.requested_ranges()
+        };
+        let chosen = ClusterRanges::choose(requested, &self.addresses.borrow().host);
+        let (services, address) = (
+            chosen.services,
+            SocketAddr::new(self.addresses.borrow().primary, port),
+        );
+        let own_names = self.follow_server_names(&config, services);
         let serving =
             ApiCertificate::new(authority.clone(), own_names, membership.mesh.time().clone())?;
         let tls = serving.tls();
         let own_id = membership.mesh.id();
-        kubeconfig::write(&self.kubeconfig, &authority, &config, port, own_id)?;
+        kubeconfig::write(&self.kubeconfig, &authority, &config, address, own_id)?;
 
         let own = LocalKubelet::default();
         let reader = Arc::new(OnceLock::new());
@@ -79,9 +93,10 @@ impl Node {
                     signing.sign_approved(request, grant, time.best_known())
                 }),
                 front_proxy: Arc::new(move || front_proxy.front_proxy(own_id)),
-                address: SocketAddr::new(config.advertise, port),
+                address,
             },
         );
+        api.set_service_network(services.range());
         api.set_budgets(config.profile.budgets);
         api.set_removed_nodes(membership.mesh.banned());
         api.set_witnesses(membership.mesh.witnesses());
@@ -130,14 +145,18 @@ impl Node {
             certificates::follow_token_keys(masters.clone(), token_keys.clone(), stop),
         );
         self.start_certificates(&config, &membership, &authority, serving, &masters, port);
-        let ranges = pod_networks(&config, &membership.cluster_config, &masters).await?;
+        let ranges = pod_networks(&config, &membership.cluster_config, chosen, &masters).await?;
+        let cluster = ClusterRanges {
+            pods: ranges.cluster,
+            services,
+        };
         api.set_agent_networks(Box::new(move |networks| {
-            pod_networks::check_agent_networks(ranges.cluster, networks)
+            pod_networks::check_agent_networks(cluster, networks)
         }));
         if ranges.cluster.v6.is_some() {
             api.enable_dual_stack();
         }
-        let runtime = PodRuntime::open(&config, ranges).await?;
+        let runtime = PodRuntime::open(&config, ranges, services).await?;
         if let Some(listener) = runtime.route_api_service(&config, port).await? {
             self.serve_api("API server for pods", &api, listener, &tls);
         }
@@ -160,10 +179,9 @@ impl Node {
             ],
             ..User::default()
         };
-        let mut annotations = overlay::annotations(mesh, &config.mesh_addresses());
         // Also when disabled: it may have been enabled before.
         let takes_ingress = config.ingress.is_some().to_string();
-        annotations.insert(coracle_ingress::ANNOTATION.to_owned(), takes_ingress);
+        let annotations = BTreeMap::from([(coracle_ingress::ANNOTATION.to_owned(), takes_ingress)]);
         // The kubelet reads this server's own state, so pods start without a quorum.
         let own_state = Client::new(api.in_process_transport(node)).with_cached_reads();
         let own_state = own_state.with_agent("kubelet");
@@ -190,7 +208,7 @@ impl Node {
             mesh: mesh.clone(),
             removals: membership.removals.clone(),
             servers,
-            cluster_cidr: ranges.cluster,
+            ranges: cluster,
             overlay: membership.cluster_config.overlay,
         }));
         self.run(
@@ -257,18 +275,20 @@ impl Node {
 async fn pod_networks(
     config: &NodeConfig,
     cluster_config: &ClusterConfig,
+    chosen: ClusterRanges,
     client: &Client,
 ) -> Result<PodNetworks, anyhow::Error> {
     let node_cidr = config.pod_cidr.or(cluster_config.pod_cidr);
     if let (Some(node), Some(cluster)) = (node_cidr, cluster_config.cluster_cidr) {
         return Ok(PodNetworks { node, cluster });
     }
-    let (name, cluster) = (&config.node_name, config.cluster_cidr);
+    let (name, cluster) = (&config.node_name, chosen.pods);
     let ranges = pod_networks::assign_with_retries(client, cluster, name, node_cidr).await?;
     // Store it, so that the next start works without a leader.
     let cluster_config = ClusterConfig {
         pod_cidr: Some(ranges.node),
         cluster_cidr: Some(ranges.cluster),
+        service_cidr: Some(chosen.services),
         ..cluster_config.clone()
     };
     cluster_config.write(&config.data_dir)?;
@@ -276,6 +296,28 @@ async fn pod_networks(
 }
 
 impl Node {
+    /// This server's own names in the API's certificate, which follow its addresses.
+    fn follow_server_names(
+        &mut self,
+        config: &NodeConfig,
+        services: PodCidr,
+    ) -> watch::Receiver<ServerNames> {
+        let (config, mut addresses) = (config.clone(), self.addresses.clone());
+        let (sender, names) = watch::channel(kubeconfig::server_names(
+            &config,
+            &addresses.borrow_and_update(),
+            services,
+        ));
+        self.run_until_stop("the API's names", async move {
+            while addresses.changed().await.is_ok() {
+                let now =
+                    kubeconfig::server_names(&config, &addresses.borrow_and_update(), services);
+                sender.send_if_modified(|names| std::mem::replace(names, now.clone()) != now);
+            }
+        });
+        names
+    }
+
     fn serve_api(
         &mut self,
         name: &'static str,
@@ -364,8 +406,10 @@ impl Node {
         let pki = pki_dir(&config.data_dir);
         let (path, by, config) = (self.kubeconfig.clone(), authority.clone(), config.clone());
         let member = membership.mesh.id();
+        let addresses = self.addresses.clone();
         let rewrite = move || {
-            if let Err(error) = kubeconfig::write(&path, &by, &config, port, member) {
+            let own = SocketAddr::new(addresses.borrow().primary, port);
+            if let Err(error) = kubeconfig::write(&path, &by, &config, own, member) {
                 tracing::warn!("cannot update {}: {error}", path.display());
             }
         };

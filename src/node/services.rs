@@ -1,12 +1,12 @@
 //! Starts the cluster's Service catalog, shared by all parts of the node, and the Service proxy.
 
 use super::{Node, zone};
-use coracle_api::bootstrap::{SERVICE_NETWORK, SERVICE_NETWORK_V6};
+use coracle_api::bootstrap::SERVICE_NETWORK_V6;
 use coracle_client::{Client, PatchType};
 use coracle_controllers::load_balancer::{POOL, POOL_KEY};
 use coracle_network::catalog::Catalog;
 use coracle_network::services::{Proxy, ProxyConfig};
-use coracle_network::{Network, NetworkError};
+use coracle_network::{Network, NetworkError, PodCidr};
 use coracle_object::address_pool::AddressPool;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -35,6 +35,7 @@ impl Node {
         network: &Network,
         client: &Client,
         node: &str,
+        services: PodCidr,
     ) -> Result<(), NetworkError> {
         let node_network = network.node_network();
         let (cluster, own) = (node_network.cluster_cidr, node_network.pod_cidr);
@@ -44,8 +45,7 @@ impl Node {
             pods.push(own.range().into());
         }
         let mut gateways = vec![node_network.gateway.into()];
-        let (address, prefix) = SERVICE_NETWORK;
-        let mut services = vec![IpNet::new_assert(address.into(), prefix)];
+        let mut services = vec![IpNet::from(services.range())];
         if let Some(cluster) = node_network.cluster_cidr6 {
             let (address, prefix) = SERVICE_NETWORK_V6;
             gateways.push(cluster.address_for(node_network.gateway).into());

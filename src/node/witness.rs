@@ -9,9 +9,7 @@ use super::cluster_membership::{
 };
 use super::raft_member::{await_rejoin, follow_members};
 use super::raft_transport::{MeshRaftTransport, RaftHandler};
-use super::{
-    STOP_TIMEOUT, certificates, mesh_addresses, private_directory, removal, server_discovery,
-};
+use super::{STOP_TIMEOUT, addresses, certificates, private_directory, removal, server_discovery};
 use coracle_mesh::join::Role;
 use coracle_mesh::rpc::Router;
 use coracle_mesh::{Limits, Mesh, Service};
@@ -71,8 +69,8 @@ pub struct WitnessConfig {
     /// Its member name; it has no Node object.
     pub node_name: String,
     pub mesh_listen: SocketAddr,
-    /// The address announced to servers.
-    pub advertise: IpAddr,
+    /// The address announced to servers; `None`: the host's.
+    pub advertise: Option<IpAddr>,
     /// The cluster to join; `None`: continue in the present one.
     pub join: Option<JoinPlan>,
 }
@@ -107,7 +105,8 @@ impl Witness {
                 config.data_dir.display()
             );
         }
-        let mesh_addresses = mesh_addresses(config.advertise, config.mesh_listen);
+        let own = addresses::Addresses::follow(config.advertise).await?;
+        let mesh_addresses = own.borrow().of_mesh(config.mesh_listen);
         let member = Member {
             name: config.node_name.clone(),
             addresses: mesh_addresses.clone(),
@@ -122,10 +121,13 @@ impl Witness {
             overlay: None,
             mesh_listen: config.mesh_listen,
             mesh_addresses,
+            host: None,
             limits: limits(),
             join: config.join,
         })
         .await?;
+        let following = addresses::update_mesh(own, membership.mesh.clone(), config.mesh_listen);
+        membership.mesh.spawn(following);
         let started = Witness::join_membership(&config.data_dir, &membership, member).await;
         if started.is_err() {
             membership.mesh.stop().await;

@@ -176,6 +176,18 @@ fn to_yaml_error(text: &str, error: &serde_saphyr::Error) -> YamlError {
         serde_saphyr::Error::AliasReplayLimitExceeded { .. } => {
             format!("the document's aliases repeat more than {ALIAS_EVENTS_MAX} values")
         }
+        serde_saphyr::Error::Unexpected { expected, .. }
+            if expected.contains("start") || expected.contains("scalar") =>
+        {
+            match *expected {
+                "mapping start" => "expected entries of the form `name: value` here".to_owned(),
+                "sequence start" => {
+                    "expected a list here, each entry on a line that begins with `- `".to_owned()
+                }
+                _ => "expected a single value here".to_owned(),
+            }
+        }
+        serde_saphyr::Error::NullIntoString { .. } => "this needs a value".to_owned(),
         other => UserMessageFormatter
             .format_message(other)
             .replace(char::is_control, " "),

@@ -3,6 +3,7 @@
 //! Files may begin with a byte order mark, have Windows line ends, and contain empty documents.
 
 use super::decode::YamlError;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 /// May occur inside a text if files were concatenated.
@@ -33,7 +34,7 @@ pub fn read(
 ) -> Result<Vec<Document>, DocumentError> {
     let mut documents = Vec::new();
     for (start, part) in split(text) {
-        if part.lines().all(|line| is_blank(line, &['#', '%'])) {
+        if is_empty(part) {
             continue;
         }
         let unmarked = part.replace("\n\u{feff}", "\n");
@@ -54,6 +55,38 @@ pub fn read(
         });
     }
     Ok(documents)
+}
+
+/// Decodes a file that has one document, whatever empty ones surround it. `None`: it has none.
+pub fn single<T>(
+    text: &str,
+    decode: impl Fn(&str) -> Result<T, YamlError>,
+) -> Result<Option<T>, YamlError> {
+    let mut parts = split(text).into_iter().filter(|(_, part)| !is_empty(part));
+    let Some((start, part)) = parts.next() else {
+        return Ok(None);
+    };
+    if let Some((line, _)) = parts.next() {
+        let problem = "a second document begins here, and this file may have only one".to_owned();
+        return Err(YamlError { line, problem });
+    }
+    let decoded = decode(part.trim_start_matches(BYTE_ORDER_MARK));
+    decoded.map(Some).map_err(|error| YamlError {
+        line: start + error.line.saturating_sub(1),
+        ..error
+    })
+}
+
+/// For `deserialize_with`: a key without a value counts as absent.
+pub fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    from: D,
+) -> Result<T, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+fn is_empty(part: &str) -> bool {
+    part.lines()
+        .all(|line| is_blank(line, &['#', '%']) || line.trim_end() == "...")
 }
 
 fn is_blank(line: &str, comments: &[char]) -> bool {

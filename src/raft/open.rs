@@ -336,6 +336,11 @@ impl Raft {
         self.core.raft.metrics().borrow().last_log_index
     }
 
+    /// Lets another voter lead, if this one does.
+    pub async fn transfer_leadership(&self) {
+        hand_over(&self.core).await;
+    }
+
     /// Flushes everything and stops. Watches end; clones of the store still answer reads, and keep the directory locked
     /// until they are dropped.
     pub async fn close(self) {
@@ -359,10 +364,7 @@ impl Raft {
             lock,
         } = self;
         // First of all, so that the others need not wait for a timeout.
-        if !core.other_voters().is_empty() && !leadership_transfer::transfer_leadership(&core).await
-        {
-            tracing::info!("no member took over leadership; the others will elect a leader");
-        }
+        hand_over(&core).await;
         stop.cancel();
         core.peers.disk_stall.stop_waiting();
         if let Err(e) = proposer.await {
@@ -490,4 +492,10 @@ pub(super) fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn Lock>, OpenErr
             cause: e.to_string(),
         },
     })
+}
+
+async fn hand_over(core: &Core) {
+    if !core.other_voters().is_empty() && !leadership_transfer::transfer_leadership(core).await {
+        tracing::info!("no member took over leadership; the others will elect a leader");
+    }
 }

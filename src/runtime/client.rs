@@ -31,6 +31,18 @@ const EVENTS_MAX: usize = 256;
 const KILL_ROUNDS_MAX: u32 = 2_000;
 const KILL_PAUSE: Duration = Duration::from_millis(5);
 
+const RESOLV_CONF: &str = "resolv.conf";
+/// What the node has last written to that file.
+const RESOLV_CONF_WRITTEN: &str = "resolv.written";
+
+/// An empty text stands for the host's file.
+fn resolv_conf_or_hosts(text: &str) -> String {
+    match text {
+        "" => fs::read_to_string("/etc/resolv.conf").unwrap_or_default(),
+        text => text.to_owned(),
+    }
+}
+
 /// The node's containers. Shared; all methods take `&self`.
 #[derive(Debug)]
 pub struct Runtime {
@@ -181,11 +193,7 @@ impl Runtime {
 
     fn write_pod_files(&self, path: &Path, spec: &SandboxSpec) -> io::Result<()> {
         create_directory(path, 0o700)?;
-        let resolv = if spec.resolv_conf.is_empty() {
-            fs::read_to_string("/etc/resolv.conf").unwrap_or_default()
-        } else {
-            spec.resolv_conf.clone()
-        };
+        let resolv = resolv_conf_or_hosts(&spec.resolv_conf);
         let hosts = if spec.host_network {
             fs::read_to_string("/etc/hosts").unwrap_or_default()
         } else {
@@ -194,7 +202,8 @@ impl Runtime {
                 spec.hostname
             )
         };
-        fs::write(path.join("resolv.conf"), resolv)?;
+        fs::write(path.join(RESOLV_CONF), &resolv)?;
+        fs::write(path.join(RESOLV_CONF_WRITTEN), resolv)?;
         fs::write(path.join("hosts"), hosts)?;
         fs::write(path.join("hostname"), format!("{}\n", spec.hostname))?;
         let config = ShimConfig {
@@ -251,6 +260,32 @@ impl Runtime {
         // Overwrite the file instead of replacing it, because containers have it mounted.
         let path = self.config.run_dir.join(pod_uid).join("hosts");
         fs::write(&path, hosts).map_err(|e| error_while(format!("writing {}", path.display()), e))
+    }
+
+    /// Replaces the pod's /etc/resolv.conf, unless the pod has changed it, as VPN clients do.
+    pub fn update_resolv_conf(&self, pod_uid: &str, text: &str) -> io::Result<()> {
+        let (directory, text) = (
+            self.config.run_dir.join(pod_uid),
+            resolv_conf_or_hosts(text),
+        );
+        let (file, written) = (
+            directory.join(RESOLV_CONF),
+            directory.join(RESOLV_CONF_WRITTEN),
+        );
+        let before = match fs::read_to_string(&written) {
+            // An older version has made this sandbox.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            before => before?,
+        };
+        if before == text
+            || fs::metadata(&file)?.len() != before.len() as u64
+            || fs::read(&file)? != before.as_bytes()
+        {
+            return Ok(());
+        }
+        // In place, because containers have it mounted.
+        fs::write(file, &text)?;
+        fs::write(written, text)
     }
 
     /// Mounts the root file system, then creates and starts the container.

@@ -17,6 +17,7 @@ mod console;
 mod containment;
 mod failures;
 mod hostile;
+mod hosts;
 mod identities;
 mod images;
 mod joining;
@@ -51,6 +52,7 @@ fn main() -> std::process::ExitCode {
         agents,
         cards,
         identities,
+        hosts,
         certificates,
         joining,
         failures,

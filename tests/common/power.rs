@@ -11,6 +11,11 @@ pub fn power_off(node: &TestNode) {
         !processes(node).is_empty(),
         "shims name their run directory on their command line"
     );
+    forget_memory(node);
+}
+
+/// The same for a node whose pods have stopped.
+pub fn forget_memory(node: &TestNode) {
     assert!(eventually(|| {
         let alive = processes(node);
         for &pid in &alive {

@@ -4,6 +4,8 @@ use crate::archives::{Form, Layer, Oci, arch};
 use crate::fake_registry::{Authentication, FakeRegistry};
 use crate::store::Store;
 use coracle_image::ImageError;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -113,7 +115,8 @@ async fn custom_ca_client_certificate_and_skipped_verification() {
         ));
         let pulled = store.pull(&fake.name("team/a:1")).await;
         match (&pulled, works) {
-            (Ok(_), true) | (Err(ImageError::Unreachable { .. }), false) => {}
+            (Ok(_), true)
+            | (Err(ImageError::Unreachable { .. } | ImageError::Certificate { .. }), false) => {}
             _ => panic!("{settings}: {pulled:?}"),
         }
     }
@@ -171,4 +174,110 @@ async fn a_certificate_that_the_user_names_is_trusted_as_it_is() {
             _ => panic!("{name}, in time: {is_in_time}, {refusal:?}: {pulled:?}"),
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_servers_certificate_may_be_marked_as_an_authority() {
+    let (oci, dir) = (oci(), tempfile::tempdir().unwrap());
+    // As people make them. The second authority has the same name as the first.
+    let script = "for own in P-256:ca P-256:other P-521:large; do openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:${own%:*} \
+                  -nodes -subj /CN=ca -keyout ${own#*:}.key -out ${own#*:}.pem; done; \
+                  sign() { openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=server -addext subjectAltName=IP:127.0.0.1 -CA $1.pem \
+                  -CAkey $1.key -keyout by-$1.key -out by-$1.pem $2; }; sign ca; sign large '-sha512 -addext basicConstraints=CA:FALSE'";
+    let made = std::process::Command::new("sh")
+        .args(["-ec", script])
+        .current_dir(dir.path())
+        .output()
+        .unwrap();
+    assert!(made.status.success(), "{made:?}");
+    for (issuer, trusted, refusal) in [
+        ("ca", "ca", ""),
+        ("ca", "other", "is not accepted"),
+        ("large", "large", "P-521"),
+    ] {
+        let file = |end: &str| dir.path().join(format!("by-{issuer}.{end}"));
+        let (certificate, key) = (
+            CertificateDer::from_pem_file(file("pem")).unwrap(),
+            PrivateKeyDer::from_pem_file(file("key")).unwrap(),
+        );
+        let tls = rustls::ServerConfig::builder()
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate], key);
+        let fake =
+            FakeRegistry::start_with(&oci, Authentication::Open, &[], Some(tls.unwrap())).await;
+        let store = Store::new();
+        let ca_file = dir.path().join(format!("{trusted}.pem"));
+        store.configure(&format!(
+            "configs: {{'https://127.0.0.1:{}': {{tls: {{ca_file: {}}}}}}}",
+            fake.port,
+            ca_file.display()
+        ));
+        let error = store
+            .pull(&fake.name("team/a:1"))
+            .await
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default();
+        assert!(
+            error.contains(refusal) && error.is_empty() == refusal.is_empty(),
+            "{issuer} {trusted}: {error}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_mirror_does_not_hide_the_registry_and_a_mirrors_answer_leads() {
+    let own = FakeRegistry::start(&oci(), Authentication::Open).await;
+    let (store, name) = (Store::new(), own.name("team/a:1"));
+    store.pull(&name).await.unwrap();
+    let silent = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let mirrors = silent
+        .each_ref()
+        .map(|mirror| mirror.local_addr().unwrap().to_string());
+    store.configure(&format!("mirrors: {{'*': {{endpoint: {mirrors:?}}}}}"));
+    let pulled = store
+        .images
+        .pull_for_pod(&name, &coracle_image::Keyring::default())
+        .await
+        .unwrap();
+    assert_eq!(pulled.origin.without_registry, None);
+
+    store.configure(&format!(
+        "mirrors: {{'*': {{endpoint: ['127.0.0.1:{}']}}}}",
+        own.port
+    ));
+    let error = store
+        .pull("127.0.0.1:1/team/a:absent")
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.starts_with(&format!(
+            "{} not found: the mirror",
+            own.name("team/a:absent")
+        )),
+        "{error}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_registry_that_redirects_to_another_keeps_its_credentials() {
+    let target = FakeRegistry::start(&oci(), Authentication::Token).await;
+    let (listener, port) = (
+        tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        target.port,
+    );
+    let moved = listener.local_addr().unwrap();
+    let redirect = move |uri: axum::http::Uri| async move {
+        axum::response::Redirect::temporary(&format!("http://127.0.0.1:{port}{uri}"))
+    };
+    let server =
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(redirect)).into_future());
+    let store = Store::new();
+    store.configure(&format!(
+        "configs: {{'{moved}': {{auth: {{username: user, password: password}}}}}}"
+    ));
+    store.pull(&format!("{moved}/team/a:1")).await.unwrap();
+    assert_eq!(target.count("Basic"), 0);
+    server.abort();
 }

@@ -372,7 +372,7 @@ fn a_damaged_image_is_reported_and_pulled_again() {
         .must_say("soon lost");
     assert!(registry.blobs_served() > served);
     assert!(
-        eventually(|| messages("second").contains("are missing on this node's disk")),
+        eventually(|| messages("second").contains("are missing or changed on this node's disk")),
         "{}",
         messages("second")
     );

@@ -1,13 +1,17 @@
 //! Reboots: pods run again in new sandboxes, with their data on the disk and without their data in memory.
 
 use crate::busybox::IMAGE;
-use crate::common::TestNode;
 use crate::common::power::power_off;
+use crate::common::{TestNode, eventually, seen};
 use crate::lifecycle::script_pod;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 tests![
     pods_come_back_after_a_reboot,
-    brings_back_probes_sidecars_volumes_and_tokens
+    brings_back_probes_sidecars_volumes_and_tokens,
+    a_shutdown_stops_pods_by_priority_with_their_hooks,
+    pods_inherit_nothing_and_outlive_sigterm_to_their_shim,
 ];
 
 fn pods_come_back_after_a_reboot() {
@@ -150,5 +154,98 @@ fn brings_back_probes_sidecars_volumes_and_tokens() {
     let of_pod = mounted.lines().filter(|l| l.contains(&before.0)).count();
     assert_eq!(of_pod, 1, "one memory emptyDir is mounted: {mounted}");
     node.kubectl(&["delete", "pod", "furnished"]).must();
+    node.reset().must();
+}
+
+/// A pod that appends its hook and its stop to the file `order` in `directory`.
+fn noting_pod(name: &str, fields: &str, directory: &std::path::Path) -> String {
+    format!(
+        r#"apiVersion: v1
+kind: Pod
+metadata: {{name: {name}}}
+spec:
+  {fields}
+  volumes: [{{name: host, hostPath: {{path: {}}}}}]
+  containers:
+  - name: main
+    image: {IMAGE}
+    command: [sh, -c, 'trap "echo {name} stops >> /host/order; exit 0" TERM; touch /host/{name}; sleep 3600 & wait']
+    lifecycle: {{preStop: {{exec: {{command: [sh, -c, 'sleep 1; echo {name} hook >> /host/order']}}}}}}
+    volumeMounts: [{{name: host, mountPath: /host}}]
+"#,
+        directory.display()
+    )
+}
+
+fn a_shutdown_stops_pods_by_priority_with_their_hooks() {
+    let (mut node, files) = (TestNode::start(), tempfile::tempdir().unwrap());
+    crate::import_busybox(&node);
+    for (name, fields) in [
+        ("database", "priorityClassName: system-node-critical"),
+        ("job", "restartPolicy: OnFailure"),
+    ] {
+        node.apply(&noting_pod(name, fields, files.path()));
+        assert!(eventually(|| files.path().join(name).exists()));
+    }
+    kill(Pid::from_raw(node.pid() as i32), Signal::SIGPWR).unwrap();
+    node.wait_for_crash();
+    let order = std::fs::read_to_string(files.path().join("order")).unwrap();
+    assert_eq!(
+        order,
+        "job hook\njob stops\ndatabase hook\ndatabase stops\n",
+        "{}",
+        node.log()
+    );
+    crate::common::power::forget_memory(&node);
+    node.up();
+    let database = "{.status.containerStatuses[0].ready} {.status.containerStatuses[0].lastState.terminated.exitCode}";
+    node.wait_for("default", "pod/database", database, "true 0");
+    node.wait_for(
+        "default",
+        "pod/job",
+        "{.status.phase} {.status.reason}",
+        "Failed Terminated",
+    );
+    node.reset().must();
+}
+
+fn pods_inherit_nothing_and_outlive_sigterm_to_their_shim() {
+    let mut node = TestNode::prepare();
+    std::fs::create_dir_all(node.data_dir()).unwrap();
+    node.environment
+        .push(("DATA", node.data_dir().display().to_string()));
+    node.own_mounts = Some(
+        r#"umask 077 && ulimit -Sn 900 && ulimit -Ss 4096 && renice -n 3 $$ > /dev/null && taskset -p 1 $$ > /dev/null &&
+        mount --bind "$DATA" "$DATA" && mount -o remount,bind,noexec "$DATA""#,
+    );
+    node.up();
+    crate::import_busybox(&node);
+    let script = "cp /bin/busybox /scratch/echo; /scratch/echo $(umask) $(ulimit -s) $(cut -d' ' -f19 /proc/self/stat) $(nproc) \
+                  $(( $(ulimit -n) > 900 )) $(wc -l < /etc/hostname); exec sleep 3600";
+    let container = serde_json::json!({"name": "main", "image": IMAGE, "command": ["sh", "-c", script],
+        "securityContext": {"runAsUser": 1000}, "volumeMounts": [{"name": "scratch", "mountPath": "/scratch"}]});
+    let spec = serde_json::json!({"containers": [container], "volumes": [{"name": "scratch", "emptyDir": {}}]});
+    node.apply(&serde_json::json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "clean"}, "spec": spec}).to_string());
+    let processors = nix::unistd::sysconf(nix::unistd::SysconfVar::_NPROCESSORS_ONLN)
+        .unwrap()
+        .unwrap();
+    let expected = format!("0022 8192 0 {processors} 1 1\n");
+    assert!(eventually(
+        || seen(node.coracle(&["logs", "clean"]).stdout) == expected
+    ));
+
+    let uid = node.value("default", "pod/clean", "{.metadata.uid}");
+    let shim =
+        std::fs::read_to_string(node.run_dir().join("pods").join(uid).join("shim.pid")).unwrap();
+    kill(Pid::from_raw(shim.parse().unwrap()), Signal::SIGTERM).unwrap();
+    node.coracle(&["exec", "clean", "--", "true"]).must();
+    assert_eq!(
+        node.value(
+            "default",
+            "pod/clean",
+            "{.status.containerStatuses[0].restartCount}"
+        ),
+        "0"
+    );
     node.reset().must();
 }

@@ -288,10 +288,12 @@ fn a_pod_of_higher_priority_displaces_one_of_lower() {
     node.wait_for(SPACE, "pod/high", "{.status.nominatedNodeName}", &node.name);
     let target = "{.status.conditions[?(@.type==\"DisruptionTarget\")].reason}";
     node.wait_for(SPACE, "pod/low", target, "PreemptionByScheduler");
-    assert!(
-        !node
-            .value(SPACE, "pod/low", "{.metadata.deletionTimestamp}")
-            .is_empty()
+    // The deletion is a second request.
+    node.wait_for(
+        SPACE,
+        "pod/low",
+        "{.metadata.deletionGracePeriodSeconds}",
+        "4",
     );
     node.wait_for(SPACE, "pod/high", "{.status.phase}", "Running");
     assert_eq!(

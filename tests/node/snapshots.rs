@@ -131,7 +131,7 @@ fn a_cluster_comes_back_and_its_clients_trust_it() {
             .args(more))
     };
     recover(&[]).must_fail_with("--yes");
-    recover(&["--yes"]).must_fail_with("another process holds this store");
+    recover(&["--yes"]).must_fail_with("another process uses this directory");
     node.kill_hard();
     recover(&["--yes"]).must_say("is now the only voter");
     node.up();
@@ -236,9 +236,19 @@ fn secrets_are_encrypted_on_disk() {
         &std::fs::metadata(&file).expect("keys").permissions(),
     );
     assert_eq!(mode & 0o777, 0o600);
-    std::fs::rename(&file, store.join("away")).expect("rename");
+    let aside = tempfile::tempdir_in(node.data_dir()).expect("a directory");
+    let names = std::fs::read_dir(&store)
+        .expect("the store")
+        .flatten()
+        .map(|entry| entry.file_name());
+    let with_copy: Vec<_> = names
+        .filter(|name| name.to_string_lossy().contains("secrets.keys"))
+        .collect();
+    for name in &with_copy {
+        std::fs::rename(store.join(name), aside.path().join(name)).expect("rename");
+    }
     run(&mut node.up_command()).must_fail_with("secrets.keys");
-    std::fs::rename(store.join("away"), &file).expect("rename");
+    std::fs::rename(aside.path().join("secrets.keys"), &file).expect("rename");
     node.up();
 }
 

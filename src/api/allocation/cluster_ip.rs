@@ -1,7 +1,9 @@
 //! Allocates cluster IPs of Services. Each address has an IPAddress object, which is written in the transaction that
 //! writes the Service, so that no two Services get the same address.
 
-use super::ip_families::{claimed_ipv4, matching_ipv6, select_families, write_addresses};
+use super::ip_families::{
+    ServiceNetworks, claimed_ipv4, matching_ipv6, select_families, write_addresses,
+};
 use super::service_cidrs;
 use crate::encoding::encode::encode;
 use crate::kinds::{FieldError, Kind};
@@ -17,11 +19,8 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-/// 10.43.0.0/16, k3s's default service network.
-const NETWORK: [u8; 2] = [10, 43];
-
-/// Addresses below 10.43.0.16 are given only on request, because the API and DNS use some of them.
-const RESERVED_BELOW: u16 = 16;
+/// The first addresses are given only on request, because the API and DNS use some of them.
+const RESERVED_BELOW: u32 = 16;
 
 /// Random attempts before the network counts as full. With half of it allocated, 64 misses in a row do not happen.
 const ATTEMPTS_MAX: usize = 64;
@@ -43,20 +42,20 @@ pub(crate) fn is_service(kind: &Kind) -> bool {
 }
 
 /// Assigns the cluster IPs of `object`. Returns the operations that claim new addresses and release those that only
-/// `before` had. Either object may be null. `is_dual`: the cluster is dual-stack.
+/// `before` had. Either object may be null.
 pub(crate) fn update_claims(
     store: &Store,
     before: &Value,
     object: &mut Value,
     kind: &Kind,
-    is_dual: bool,
+    networks: ServiceNetworks,
 ) -> ApiResult<Vec<Op>> {
     if !is_service(kind) {
         return Ok(Vec::new());
     }
     let mut ops = Vec::new();
     if !object.is_null() && text(object, "/spec/type") != "ExternalName" {
-        ops.extend(assign(store, before, object, kind, is_dual)?);
+        ops.extend(assign(store, before, object, kind, networks)?);
     }
     let (held, has) = (addresses(before), addresses(object));
     for address in has.difference(&held) {
@@ -99,21 +98,25 @@ fn assign(
     before: &Value,
     object: &mut Value,
     kind: &Kind,
-    is_dual: bool,
+    networks: ServiceNetworks,
 ) -> ApiResult<Option<Op>> {
     let requested = text(object, "/spec/clusterIP").to_owned();
     let is_kept = !requested.is_empty() && text(before, "/spec/clusterIP") == requested;
     if is_kept && requested == "None" {
         return Ok(None);
     }
-    let families = select_families(&object["spec"], is_dual, !is_kept)
+    let families = select_families(&object["spec"], networks.is_dual, !is_kept)
         .map_err(|(field, why)| invalid_field(object, kind, &field, why.to_owned()))?;
     if requested == "None" {
         object.set(["spec", "ipFamilies"], json!(families));
         return Ok(None);
     }
     if requested.is_empty() {
-        write_addresses(object.field_mut("spec"), &families, allocate(store)?);
+        write_addresses(
+            object.field_mut("spec"),
+            &families,
+            allocate(store, networks)?,
+        );
         return Ok(None);
     }
     let address: IpAddr = requested.parse().map_err(|_| {
@@ -122,7 +125,7 @@ fn assign(
         );
         invalid_field(object, kind, "spec.clusterIPs", why)
     })?;
-    if let Some(claimed) = claimed_ipv4(address) {
+    if let Some(claimed) = claimed_ipv4(address, networks) {
         write_addresses(object.field_mut("spec"), &families, claimed);
         return Ok(None);
     }
@@ -158,12 +161,11 @@ fn invalid_field(object: &Value, kind: &Kind, field: &str, message: String) -> A
     ApiError::invalid(kind, text(object, "/metadata/name"), &[error])
 }
 
-fn allocate(store: &Store) -> ApiResult<Ipv4Addr> {
+fn allocate(store: &Store, networks: ServiceNetworks) -> ApiResult<Ipv4Addr> {
+    let range = networks.paired_range();
+    let numbers = range.network().to_bits() + RESERVED_BELOW..range.broadcast().to_bits();
     for _ in 0..ATTEMPTS_MAX {
-        let [high, low] = rand::rng()
-            .random_range(RESERVED_BELOW..u16::MAX)
-            .to_be_bytes();
-        let address = Ipv4Addr::new(NETWORK[0], NETWORK[1], high, low);
+        let address = Ipv4Addr::from_bits(rand::rng().random_range(numbers.clone()));
         // The Service may become dual-stack later.
         let is_free =
             |address| -> ApiResult<bool> { Ok(store.get(&address_key(address))?.is_none()) };
@@ -171,9 +173,9 @@ fn allocate(store: &Store) -> ApiResult<Ipv4Addr> {
             return Ok(address);
         }
     }
-    Err(ApiError::internal(
-        "no free address in the service network 10.43.0.0/16: delete Services that are not needed",
-    ))
+    Err(ApiError::internal(format!(
+        "no free address in the service network {range}: delete Services that are not needed"
+    )))
 }
 
 /// The object of a Service's cluster IP.

@@ -2,14 +2,30 @@
 //! two bytes of the IPv4 one.
 //! <https://kubernetes.io/docs/concepts/services-networking/dual-stack/>
 
-use crate::bootstrap::{SERVICE_NETWORK, SERVICE_NETWORK_V6};
+use crate::bootstrap::SERVICE_NETWORK_V6;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_fields::{list, text};
+use ipnet::Ipv4Net;
 use serde_json::{Value, json};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 const V4: &str = "IPv4";
 const V6: &str = "IPv6";
+
+/// The cluster's own networks of cluster IPs.
+#[derive(Debug, Clone, Copy)]
+pub struct ServiceNetworks {
+    pub v4: Ipv4Net,
+    /// Services may have IPv6 addresses too.
+    pub is_dual: bool,
+}
+
+impl ServiceNetworks {
+    /// The addresses that have a counterpart in IPv6, and are allocated: the first 65,536 at most.
+    pub fn paired_range(self) -> Ipv4Net {
+        Ipv4Net::new_assert(self.v4.network(), self.v4.prefix_len().max(16))
+    }
+}
 
 /// An invalid field of the `spec`, and upstream's message.
 pub type InvalidField = (String, &'static str);
@@ -59,17 +75,18 @@ pub fn select_families(
 }
 
 /// The IPv4 address that belongs to a cluster IP of either family. `None`: it is not in the cluster's own networks.
-pub fn claimed_ipv4(address: IpAddr) -> Option<Ipv4Addr> {
-    let (network, _) = SERVICE_NETWORK;
-    let [a, b, ..] = network.octets();
-    match address {
-        IpAddr::V4(address) => (address.octets()[..2] == [a, b]).then_some(address),
+pub fn claimed_ipv4(address: IpAddr, networks: ServiceNetworks) -> Option<Ipv4Addr> {
+    let range = networks.paired_range();
+    let [a, b, ..] = range.network().octets();
+    let claimed = match address {
+        IpAddr::V4(address) => Some(address),
         IpAddr::V6(address) => {
             let [.., c, d] = address.octets();
             let claimed = Ipv4Addr::new(a, b, c, d);
             (matching_ipv6(claimed) == address).then_some(claimed)
         }
-    }
+    };
+    claimed.filter(|address| range.contains(address))
 }
 
 /// The IPv6 cluster IP that belongs to an IPv4 one.
@@ -118,14 +135,22 @@ mod tests {
     #[test]
     fn one_claim_stands_for_both_addresses() {
         let mut spec = json!({});
+        let networks = ServiceNetworks {
+            v4: "10.43.0.0/20".parse().unwrap(),
+            is_dual: true,
+        };
+        assert_eq!(claimed_ipv4("10.43.16.1".parse().unwrap(), networks), None);
         let claim = Ipv4Addr::new(10, 43, 7, 9);
         write_addresses(&mut spec, &[V6, V4], claim);
         assert_eq!(spec["clusterIP"], "fd00:43::709");
         for address in spec["clusterIPs"].as_array().unwrap() {
             let address = address.as_str().unwrap().parse().unwrap();
-            assert_eq!(claimed_ipv4(address), Some(claim));
+            assert_eq!(claimed_ipv4(address, networks), Some(claim));
         }
-        assert_eq!(claimed_ipv4("fd00:43::1:709".parse().unwrap()), None);
-        assert_eq!(claimed_ipv4("10.42.0.1".parse().unwrap()), None);
+        assert_eq!(
+            claimed_ipv4("fd00:43::1:709".parse().unwrap(), networks),
+            None
+        );
+        assert_eq!(claimed_ipv4("10.42.0.1".parse().unwrap(), networks), None);
     }
 }

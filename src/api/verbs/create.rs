@@ -179,7 +179,7 @@ impl Api {
                 &Value::Null,
                 &mut attempt,
                 kind,
-                self.is_dual_stack(),
+                self.service_networks(),
             )?);
             let ports =
                 node_port::update_claims(&self.inner.store, &Value::Null, &mut attempt, kind)?;

@@ -273,7 +273,7 @@ impl Api {
             object,
             &mut Value::Null,
             kind,
-            self.is_dual_stack(),
+            self.service_networks(),
         )?);
         ops.extend(node_port::update_claims(
             store,

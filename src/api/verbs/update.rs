@@ -322,7 +322,7 @@ impl Api {
             before,
             &mut object,
             kind,
-            self.is_dual_stack(),
+            self.service_networks(),
         )?;
         ops.extend(node_port::update_claims(
             &self.inner.store,

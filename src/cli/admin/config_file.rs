@@ -11,6 +11,7 @@
 use crate::manifest::read_file;
 use anyhow::Context;
 use clap::{Arg, ArgAction, Command};
+use coracle_object::decode;
 use std::ffi::OsString;
 use std::path::Path;
 use toml::{Table, Value};
@@ -79,7 +80,12 @@ fn config_path(line: &[OsString]) -> Option<OsString> {
 
 /// The file's options as command-line arguments, without those that `line` already has.
 fn options(text: &str, verb: &Command, line: &[OsString]) -> Result<Vec<String>, anyhow::Error> {
-    let table: Table = toml::from_str(text)?;
+    let table: Table = toml::from_str(text).map_err(|error| match decode::yaml(text) {
+        Ok(yaml) if yaml.value.is_object() => anyhow::anyhow!(
+            "this is YAML, as k3s has it, and the file must be TOML: write `name = \"value\"`, with the names of `coracle up --help`"
+        ),
+        _ => anyhow::Error::from(error),
+    })?;
     let mut arguments = Vec::new();
     for (name, value) in &table {
         let mut options = verb.get_arguments();

@@ -12,7 +12,7 @@ pub struct IngressArgs {
     #[arg(
         long,
         value_name = "ADDRESS",
-        default_value = "0.0.0.0:80",
+        default_value = "[::]:80",
         requires = "ingress"
     )]
     ingress_http: SocketAddr,
@@ -20,7 +20,7 @@ pub struct IngressArgs {
     #[arg(
         long,
         value_name = "ADDRESS",
-        default_value = "0.0.0.0:443",
+        default_value = "[::]:443",
         requires = "ingress"
     )]
     ingress_https: SocketAddr,

@@ -1,16 +1,15 @@
 //! Flags that servers, agents and witnesses have in common.
 
-use super::{host, node_args};
-use anyhow::Context;
+use super::node_args;
 use coracle_mesh::join::Role;
 use coracle_node::process::watchdog::BoardWatchdog;
 use coracle_node::{ClusterConfig, JoinPlan};
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
 pub struct JoinFlags {
-    /// Server of the cluster to join, `host` or `host:port`. May be repeated; the servers are tried in order. A node
+    /// Server of the cluster to join, `host`, `host:port` or `https://host:6443`; an agent will do too. May be repeated; the servers are tried in order. A node
     /// that has already joined needs this only if the addresses of all servers have changed.
     #[arg(long, value_name = "SERVER")]
     pub join: Vec<String>,
@@ -52,7 +51,12 @@ impl TokenFlag {
     /// An empty variable (`CORACLE_TOKEN=`) counts as no token.
     fn get(&self) -> Option<&str> {
         let text = self.token.as_deref()?;
-        let text = text.trim_start_matches('\u{feff}').trim();
+        // systemd passes on a comment at the end of the line.
+        let text = text
+            .split('#')
+            .next()?
+            .trim_start_matches('\u{feff}')
+            .trim();
         (!text.is_empty()).then_some(text)
     }
 }
@@ -62,9 +66,10 @@ pub struct MemberFlags {
     /// Name of the node in the cluster [default: its current name, or the host name].
     #[arg(long, value_name = "NAME")]
     node_name: Option<String>,
-    /// Address at which other nodes reach this one [default: that of the interface with the default route].
+    /// Address at which other nodes reach this one [default: that of the interface with the default route, or
+    /// else of any interface; it follows changes].
     #[arg(long, value_name = "ADDRESS")]
-    advertise: Option<IpAddr>,
+    pub advertise: Option<IpAddr>,
     /// UDP address and port for the connections between nodes.
     #[arg(long, value_name = "ADDRESS", default_value = "[::]:7443")]
     pub mesh_listen: SocketAddr,
@@ -82,10 +87,6 @@ impl MemberFlags {
         node_args::node_name(self.node_name.clone().or(before))
     }
 
-    pub fn advertise(&self) -> IpAddr {
-        self.advertise.unwrap_or_else(host::address)
-    }
-
     /// Starts the board's watchdog: from now on it resets the board unless it gets keepalives.
     ///
     /// # Errors
@@ -98,14 +99,9 @@ impl MemberFlags {
             .transpose()?
             .flatten())
     }
-
-    /// Follows changes of the host's address, unless --advertise fixes it.
-    pub fn follow_address(&self) -> Option<fn() -> IpAddr> {
-        self.advertise.is_none().then_some(host::address)
-    }
 }
 
-/// Resolves the servers and parses the token. `config`: the node's configuration if it has already joined.
+/// Parses the servers and the token. `config`: the node's configuration if it has already joined.
 fn plan(
     servers: &[String],
     token: Option<&str>,
@@ -117,17 +113,17 @@ fn plan(
         "this node has not joined a cluster yet and needs a token (--token or CORACLE_TOKEN): \
          create one with `coracle token create` on a server"
     );
-    let mut addresses = Vec::new();
+    let mut names = Vec::new();
     for server in servers {
-        match resolve(server) {
-            Ok(found) => addresses.extend(found),
-            // A node that has joined knows other addresses. The name may also be served by the cluster's own DNS.
-            Err(error) if config.is_some() => tracing::warn!("{error:#}"),
-            Err(error) => return Err(error),
+        match server.parse() {
+            Ok(name) => names.push(name),
+            // A node that has joined knows other addresses.
+            Err(error) if config.is_some() => tracing::warn!("{error}"),
+            Err(error) => return Err(anyhow::Error::from(error)),
         }
     }
     Ok(JoinPlan {
-        servers: addresses,
+        servers: names,
         token: match token.map(str::parse).transpose() {
             // A node that has joined no longer needs the token.
             Err(_) if config.is_some() => None,
@@ -135,29 +131,6 @@ fn plan(
         },
         role,
     })
-}
-
-/// Resolves `host`, `host:port` or `[address]:port`; the default is the mesh's port.
-fn resolve(server: &str) -> Result<Vec<SocketAddr>, anyhow::Error> {
-    let named = match server.parse::<IpAddr>() {
-        Ok(address) => return Ok(vec![SocketAddr::new(address, coracle_mesh::PORT)]),
-        Err(_)
-            if server
-                .rsplit_once(':')
-                .is_some_and(|(_, port)| port.parse::<u16>().is_ok()) =>
-        {
-            server.to_owned()
-        }
-        Err(_) => format!("{server}:{}", coracle_mesh::PORT),
-    };
-    let found: Vec<_> = named
-        .to_socket_addrs()
-        .with_context(|| {
-            format!("cannot resolve the server name {server}; use its IP address instead")
-        })?
-        .collect();
-    anyhow::ensure!(!found.is_empty(), "the server name {server} has no address");
-    Ok(found)
 }
 
 #[cfg(test)]
@@ -239,6 +212,9 @@ mod tests {
         let config = member();
         assert_eq!(named(None).node_name(Some(&config)).unwrap(), "barn");
         assert_eq!(named(Some("a")).node_name(Some(&config)).unwrap(), "a");
-        assert_eq!(named(None).node_name(None).unwrap(), host::name().unwrap());
+        assert_eq!(
+            named(None).node_name(None).unwrap(),
+            crate::admin::host::name().unwrap()
+        );
     }
 }

@@ -22,6 +22,7 @@ pub mod ps;
 pub mod recover;
 pub mod reset;
 pub mod secrets_key;
+pub mod service_file;
 pub mod snapshot;
 pub mod status;
 pub mod token;

@@ -13,6 +13,8 @@ use std::time::Duration;
 const PREFIX_MAX: u8 = 30;
 /// Shortest prefix: one node needs no more than the whole cluster's range.
 const PREFIX_MIN: u8 = 8;
+/// The first 16 addresses of the Services' network are reserved.
+const SERVICE_PREFIX_MAX: u8 = 26;
 /// Longest name of a network link (IFNAMSIZ without the final NUL).
 const LINK_NAME_BYTES_MAX: usize = 15;
 
@@ -94,6 +96,41 @@ pub fn parse_pod_cidr(text: &str) -> Result<PodCidr, String> {
 pub fn parse_cluster_cidr(text: &str) -> Result<ClusterCidr, String> {
     text.parse()
         .map_err(|error: ClusterCidrError| error.to_string())
+}
+
+/// An IPv4 network with room for the API, DNS and some Services.
+pub fn parse_service_cidr(text: &str) -> Result<PodCidr, String> {
+    if text.contains(':') {
+        return Err("give only the IPv4 network: in dual-stack clusters the IPv6 one is always fd00:43::/112".to_owned());
+    }
+    let network = parse_pod_cidr(text)?;
+    if network.prefix > SERVICE_PREFIX_MAX {
+        return Err(format!(
+            "{text:?}: the prefix must be {PREFIX_MIN} to {SERVICE_PREFIX_MAX}"
+        ));
+    }
+    Ok(network)
+}
+
+/// A name or an address for a certificate.
+pub fn parse_tls_name(text: &str) -> Result<String, String> {
+    let name = text.trim().trim_end_matches('.').to_lowercase();
+    if name.parse::<std::net::IpAddr>().is_err() {
+        names::check_subdomain(name.strip_prefix("*.").unwrap_or(&name)).map_err(|_| {
+            "use a host name or an IP address, without https:// and without a port".to_owned()
+        })?;
+    }
+    Ok(name)
+}
+
+/// `0s` to an hour.
+pub fn parse_shutdown_grace_period(text: &str) -> Result<Duration, String> {
+    let period = Duration::from_millis(
+        coracle_object::duration::parse_non_negative_ms(text)?.unsigned_abs(),
+    );
+    (period <= Duration::from_hours(1))
+        .then_some(period)
+        .ok_or_else(|| format!("{text:?}: must be 1h at most"))
 }
 
 /// A valid name for a network link.

@@ -136,6 +136,7 @@ const COLUMNS: [Column; 8] = [
     ("NODE", |node| Some(node.name.clone())),
     ("ROLE", |node| {
         Some(match (node.leader, node.voter, node.server) {
+            _ if node.witness => "witness".to_owned(),
             (true, ..) => "leader".to_owned(),
             (_, true, _) => "voting server".to_owned(),
             (.., true) => "server".to_owned(),

@@ -12,10 +12,10 @@ use crate::Outcome;
 use coracle_kubelet::DeviceFlag;
 use coracle_mesh::join::Role;
 use coracle_network::overlay::Mode;
-use coracle_network::{CLUSTER_CIDR, ClusterCidr, PodCidr};
+use coracle_network::{ClusterCidr, PodCidr};
 use coracle_node::host_record::{self, HostRecord};
-use coracle_node::process::{allocator, heap, memory_trim, watchdog};
-use coracle_node::{ClusterConfig, JoinPlan, Node, NodeConfig, cluster_seed};
+use coracle_node::process::{allocator, heap, memory_trim, notify, watchdog};
+use coracle_node::{ClusterConfig, IngressListeners, JoinPlan, Node, NodeConfig, cluster_seed};
 use coracle_object::address_pool::AddressPool;
 use coracle_profile::Profile;
 use std::collections::BTreeSet;
@@ -41,7 +41,7 @@ pub struct UpArgs {
 
 #[derive(Debug, clap::Args)]
 pub struct JoinArgs {
-    /// Servers of the cluster, `host` or `host:port`, tried in order.
+    /// Servers of the cluster, `host`, `host:port` or `https://host:6443`, tried in order.
     #[arg(value_name = "SERVER", required = true)]
     servers: Vec<String>,
     #[command(flatten)]
@@ -71,10 +71,14 @@ pub struct NodeFlags {
     #[arg(long, value_name = "DIR")]
     run_dir: Option<PathBuf>,
     /// Address and port of the Kubernetes API.
-    #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:6443")]
+    #[arg(long, value_name = "ADDRESS", default_value = "[::]:6443")]
     listen: SocketAddr,
+    /// Further name or address in the API's certificate. May be repeated; use the same on every server. The nodes' names,
+    /// NAME.local and the server's own addresses are always there.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = node_args::parse_tls_name)]
+    tls_san: Vec<String>,
     /// Address and port on which monitoring tools read this node's metrics, as from any kubelet; `off` closes it.
-    #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:10250")]
+    #[arg(long, value_name = "ADDRESS", default_value = "[::]:10250")]
     kubelet_listen: OptionalAddress,
     /// Name of the network bridge for pods [default: as at the last start, or cor0].
     #[arg(long, value_name = "NAME", value_parser = parse_bridge)]
@@ -84,9 +88,13 @@ pub struct NodeFlags {
     pod_cidr: Option<PodCidr>,
     /// Network from which each node gets a part for its pods. Add an IPv6 network after a comma for dual-stack pods
     /// (`10.42.0.0/16,fd42::/48`). Only used when a cluster is created; it cannot be changed later [default:
-    /// 10.42.0.0/16].
+    /// 10.42.0.0/16, or another if the host uses that].
     #[arg(long, value_name = "CIDR[,CIDR]", value_parser = parse_cluster_cidr)]
     cluster_cidr: Option<ClusterCidr>,
+    /// IPv4 network of the Services' cluster IPs. Only used when a cluster is created; it cannot be changed later
+    /// [default: 10.43.0.0/16, or another if the host uses that].
+    #[arg(long, value_name = "CIDR", value_parser = node_args::parse_service_cidr)]
+    service_cidr: Option<PodCidr>,
     /// Addresses for Services of type LoadBalancer, such as 192.168.1.240-192.168.1.250,10.0.7.0/28. They apply to the
     /// whole cluster and are stored in the ConfigMap kube-system/coracle-load-balancer. Without any, Services get the
     /// nodes' own addresses. `none` leaves them to another load balancer, such as MetalLB.
@@ -148,6 +156,9 @@ pub struct NodeFlags {
     /// the same value on every server [default: 3m].
     #[arg(long, value_name = "DURATION", value_parser = node_args::parse_replacement)]
     replace_voters_after: Option<Duration>,
+    /// Time for all pods to stop when the host reboots or powers off.
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = node_args::parse_shutdown_grace_period)]
+    shutdown_grace_period: Duration,
     #[command(flatten)]
     ingress: IngressArgs,
     /// Also write the events of `coracle audit` to this file, one per line. At 4 MiB it is rotated to FILE.1.
@@ -158,6 +169,9 @@ pub struct NodeFlags {
 /// Folders of a node are in it, unless others are requested.
 const CONFIG_DIR: &str = "/etc/coracle";
 
+/// Time that the node itself may need to stop, after its pods.
+const STOP_TIME: Duration = Duration::from_mins(1);
+
 impl UpArgs {
     pub fn listen(&self) -> SocketAddr {
         self.node.listen
@@ -165,6 +179,14 @@ impl UpArgs {
 
     pub fn kubelet_listen(&self) -> Option<SocketAddr> {
         self.node.kubelet_listen.0
+    }
+
+    pub fn mesh_listen(&self) -> SocketAddr {
+        self.node.member.mesh_listen
+    }
+
+    pub fn ingress(&self) -> Option<IngressListeners> {
+        self.node.ingress.listen_addresses()
     }
 
     pub fn cluster_cidr(&self) -> Option<ClusterCidr> {
@@ -235,7 +257,7 @@ fn seed_file(
     Ok(requested.or_else(|| usual.into_iter().find(|file| file.exists())))
 }
 
-/// Starts the node. `join` may wait for DNS, so it is called after all checks that can fail immediately.
+/// Starts the node.
 fn start(
     args: NodeFlags,
     role: Option<Role>,
@@ -251,7 +273,7 @@ fn start(
     let cluster = ClusterConfig::read(&data_dir)?;
     let node_name = args.member.node_name(cluster.as_ref())?;
     if let Some(known) = &cluster {
-        warn_of_ignored_flags(known, role, args.cluster_cidr);
+        warn_of_ignored_flags(known, role, args.cluster_cidr, args.service_cidr);
     }
     let is_agent = cluster.as_ref().map_or(role, |known| Some(known.role)) == Some(Role::Agent);
     anyhow::ensure!(
@@ -287,12 +309,12 @@ fn start(
         node_name,
         listen: args.listen,
         kubelet_listen: args.kubelet_listen.0,
-        advertise: args.member.advertise(),
-        current_address: args.member.follow_address(),
-        other_family_address: host::address_of_other_family,
+        advertise: args.member.advertise,
+        tls_names: args.tls_san,
         bridge: names.bridge,
         pod_cidr: args.pod_cidr,
-        cluster_cidr: args.cluster_cidr.unwrap_or(CLUSTER_CIDR.into()),
+        cluster_cidr: args.cluster_cidr,
+        service_cidr: args.service_cidr,
         overlay: args.overlay,
         mesh_listen: args.member.mesh_listen,
         join,
@@ -321,17 +343,22 @@ fn start(
     heap::configure();
     let runtime = runtime(&config.profile)?;
     let data_dir = config.data_dir.clone();
-    let work = watchdog::run_with_watchdogs(args.member.watchdog()?, &data_dir, serve(config));
+    let work = watchdog::run_with_watchdogs(
+        args.member.watchdog()?,
+        &data_dir,
+        serve(config, args.shutdown_grace_period),
+    );
     let ended = runtime.block_on(work)?;
     runtime.shutdown_background();
     ended.finish(&data_dir)
 }
 
-/// Warns about flags that a node ignores after it has joined: its role and the cluster's network.
+/// Warns about flags that a node ignores after it has joined: its role and the cluster's networks.
 fn warn_of_ignored_flags(
     config: &ClusterConfig,
     role: Option<Role>,
     cluster_cidr: Option<ClusterCidr>,
+    service_cidr: Option<PodCidr>,
 ) {
     if let Some(role) = role.filter(|role| *role != config.role) {
         tracing::warn!(
@@ -343,6 +370,12 @@ fn warn_of_ignored_flags(
         && requested != has
     {
         tracing::warn!("--cluster-cidr {requested} is ignored: the cluster was created with {has}");
+    }
+    let has = config
+        .service_cidr
+        .unwrap_or(coracle_api::bootstrap::SERVICE_NETWORK.into());
+    if let Some(requested) = service_cidr.filter(|requested| *requested != has) {
+        tracing::warn!("--service-cidr {requested} is ignored: the cluster was created with {has}");
     }
 }
 
@@ -391,6 +424,8 @@ impl HostNames {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StopReason {
     Requested,
+    /// SIGPWR: the host is about to lose its power, so the pods stop too.
+    PowerFailure,
     /// `coracle upgrade` wants to try another binary.
     Upgrade,
     /// The store has failed, and a new process repairs it.
@@ -400,14 +435,14 @@ pub enum StopReason {
 impl StopReason {
     pub fn finish(self, data_dir: &Path) -> Outcome {
         match self {
-            StopReason::Requested => Ok(ExitCode::SUCCESS),
+            StopReason::Requested | StopReason::PowerFailure => Ok(ExitCode::SUCCESS),
             StopReason::Upgrade => Err(upgrade::become_guard(data_dir)),
             StopReason::Repair => Ok(upgrade::start_again()),
         }
     }
 }
 
-async fn serve(config: NodeConfig) -> Result<StopReason, anyhow::Error> {
+async fn serve(config: NodeConfig, shutdown_grace: Duration) -> Result<StopReason, anyhow::Error> {
     // Before the start, so that a signal during the start also stops the node cleanly.
     let mut stop = StopSignals::new()?;
     let waiting = upgrade::ReadyNotifier::new(&config.data_dir);
@@ -434,9 +469,24 @@ async fn serve(config: NodeConfig) -> Result<StopReason, anyhow::Error> {
         failed = node.failed() => failed.map(|()| StopReason::Repair),
         () = async { tokio::join!(notification, memory_trim::trim_periodically()); } => Ok(StopReason::Requested),
     };
-    tracing::info!("stopping; containers keep running");
+    let is_shutdown = match ended {
+        Ok(StopReason::Requested) => host::is_shutting_down().await,
+        Ok(StopReason::PowerFailure) => true,
+        _ => false,
+    };
+    let stopping = async {
+        if is_shutdown {
+            let time = shutdown_grace + STOP_TIME;
+            // Without it, the unit's own timeout counts.
+            let _ = notify::notify(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
+            node.stop_pods(shutdown_grace).await;
+        } else {
+            tracing::info!("stopping; containers keep running");
+        }
+        node.stop().await;
+    };
     tokio::select! {
-        () = node.stop() => ended,
+        () = stopping => ended,
         // A second signal stops the process immediately.
         () = stop.wait() => {
             tracing::warn!("stopped immediately, without a clean shutdown");
@@ -445,10 +495,11 @@ async fn serve(config: NodeConfig) -> Result<StopReason, anyhow::Error> {
     }
 }
 
-/// SIGINT and SIGTERM, and SIGUSR2 from `coracle upgrade`.
+/// SIGINT, SIGTERM and SIGPWR, and SIGUSR2 from `coracle upgrade`.
 pub struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
+    power: Signal,
     upgrade: Signal,
 }
 
@@ -457,6 +508,7 @@ impl StopSignals {
         Ok(StopSignals {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
+            power: signal(SignalKind::from_raw(nix::libc::SIGPWR))?,
             upgrade: signal(SignalKind::user_defined2())?,
         })
     }
@@ -467,6 +519,7 @@ impl StopSignals {
             tokio::select! {
                 _ = self.interrupt.recv() => return StopReason::Requested,
                 _ = self.terminate.recv() => return StopReason::Requested,
+                _ = self.power.recv() => return StopReason::PowerFailure,
                 _ = self.upgrade.recv() => {
                     if upgrade::is_requested(data_dir) {
                         return StopReason::Upgrade;

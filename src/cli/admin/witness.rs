@@ -28,7 +28,7 @@ pub fn run(args: WitnessArgs, data_dir: PathBuf) -> Outcome {
         data_dir,
         node_name: args.member.node_name(cluster.as_ref())?,
         mesh_listen: args.member.mesh_listen,
-        advertise: args.member.advertise(),
+        advertise: args.member.advertise,
         join: args.join.plan(Role::Witness, cluster.as_ref())?,
     };
     heap::configure();

@@ -51,7 +51,7 @@ pub struct HttpsTransport {
 struct Inner {
     /// `host:port`, for the `Host` header and messages.
     authority: String,
-    with_server_headers: String,
+    host_and_port: (String, u16),
     /// Path prefix of all requests, without a trailing slash.
     prefix: String,
     tls: Option<(Mutex<tokio_rustls::TlsConnector>, ServerName<'static>)>,
@@ -154,7 +154,7 @@ impl HttpsTransport {
         Ok(HttpsTransport {
             inner: Arc::new(Inner {
                 authority: format!("{host}:{port}"),
-                with_server_headers: format!("{host}:{port}"),
+                host_and_port: (host.to_string(), port),
                 prefix: uri.path().trim_end_matches('/').to_owned(),
                 tls,
                 authorization,
@@ -332,7 +332,10 @@ impl Inner {
     }
 
     async fn open_tcp(&self) -> Result<TcpStream, ClientError> {
-        let tcp = TcpStream::connect(&self.with_server_headers)
+        let (host, port) = &self.host_and_port;
+        let found = crate::resolve::lookup(host, *port).await;
+        let addresses = found.map_err(|cause| self.connect_error(cause.to_string()))?;
+        let tcp = TcpStream::connect(addresses.as_slice())
             .await
             .map_err(|cause| match cause.kind() {
                 std::io::ErrorKind::ConnectionRefused => ClientError::Refused {

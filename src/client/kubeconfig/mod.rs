@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/configuration/organize-cluster-access-kubeconfig/>
 
 use base64::Engine;
-use coracle_object::{decode, text};
+use coracle_object::{decode, documents, text};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 
@@ -66,8 +66,11 @@ pub struct Endpoint {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 struct File {
+    #[serde(deserialize_with = "documents::or_default")]
     clusters: Vec<NamedCluster>,
+    #[serde(deserialize_with = "documents::or_default")]
     users: Vec<NamedUser>,
+    #[serde(deserialize_with = "documents::or_default")]
     contexts: Vec<NamedContext>,
     current_context: Option<String>,
 }
@@ -244,7 +247,9 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, KubeconfigError> {
 }
 
 fn parse(text: &str) -> Result<File, String> {
-    decode::typed_yaml(text).map_err(|error| error.to_string())
+    let file = documents::single(text, decode::typed_yaml);
+    file.map(Option::unwrap_or_default)
+        .map_err(|error| error.to_string())
 }
 
 /// Resolves relative paths, which are relative to the kubeconfig's directory.

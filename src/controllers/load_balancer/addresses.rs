@@ -1,12 +1,12 @@
 //! Selects the addresses of a Service: one from the pool, or the nodes' own. Pure functions.
 
-use super::{POOL, POOL_KEY, allocated_addresses, announcer, is_ours};
+use super::{POOL, POOL_KEY, allocated_addresses, announcer, is_ours, sharing};
 use crate::cluster_state::{ClusterState, key};
 use coracle_object::address_pool::{AddressPool, AddressPoolError};
 use coracle_object::annotations::RUNS_INGRESS;
 use k8s_openapi::api::core::v1::{Node, Service};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 /// Ports that Services cannot use on the nodes' own addresses: SSH, the API, the mesh and the kubelet. Without these
@@ -58,31 +58,31 @@ pub fn allocate(state: &ClusterState, service: &Service) -> Allocation {
 fn from_pool(state: &ClusterState, service: &Service, pool: &AddressPool) -> Allocation {
     let spec = service.spec.as_ref();
     let families = spec.and_then(|s| s.ip_families.clone()).unwrap_or_default();
-    let requested = spec
-        .and_then(|s| s.load_balancer_ip.as_deref())
-        .filter(|ip| !ip.is_empty());
     let taken = taken_addresses(state, service);
     let mut addresses = Vec::new();
-    if let Some(requested) = requested {
-        match requested.parse() {
-            Ok(address) if !pool.contains(address) => {
-                return allocation_failed(format!("{address} is not in the pool {pool}"));
-            }
-            Ok(address) if taken.contains(&address) => {
-                return allocation_failed(format!("{address} belongs to another Service"));
-            }
-            Ok(address) => addresses.push(address),
-            Err(_) => {
+    if let Some(requested) = sharing::requested(service) {
+        for requested in requested.split(',').map(str::trim) {
+            let Ok(address) = requested.parse() else {
                 return allocation_failed(format!(
                     "loadBalancerIP {requested:?} is not an IP address"
                 ));
+            };
+            if !pool.contains(address) {
+                return allocation_failed(format!("{address} is not in the pool {pool}"));
             }
+            if let Some(holder) = taken.get(&address) {
+                return allocation_failed(format!(
+                    "{address} belongs to another Service, {holder}"
+                ));
+            }
+            addresses.push(address);
         }
     } else {
         for is_ipv4 in families.iter().map(|family| family != "IPv6") {
-            let has = allocated_addresses(Some(service)).into_iter();
+            let holders = [service].into_iter().chain(sharers(state, service));
+            let has = holders.flat_map(|holder| allocated_addresses(Some(holder)));
             let mut has = has.filter(|ip| ip.is_ipv4() == is_ipv4 && pool.contains(*ip));
-            let stays = has.find(|ip| !taken.contains(ip));
+            let stays = has.find(|ip| !taken.contains_key(ip));
             addresses.extend(stays.or_else(|| free_address(pool, is_ipv4, &taken, service)));
         }
     }
@@ -98,20 +98,50 @@ fn from_pool(state: &ClusterState, service: &Service, pool: &AddressPool) -> All
     }
 }
 
-/// Addresses of other Services. If two have the same address, the older one keeps it.
-fn taken_addresses(state: &ClusterState, service: &Service) -> BTreeSet<IpAddr> {
+/// Addresses of other Services that this one cannot share, each with its holder and the reason. If two have the same
+/// address, the older one keeps it.
+fn taken_addresses(state: &ClusterState, service: &Service) -> BTreeMap<IpAddr, String> {
     let own = allocated_addresses(Some(service));
-    let others = state.services.iter().filter(|other| is_ours(other));
-    let others = others.filter(|other| key(&other.metadata) != key(&service.metadata));
-    others
-        .flat_map(|other| {
-            let is_older = age(other) < age(service);
-            let addresses = allocated_addresses(Some(other)).into_iter();
-            addresses
-                .filter(|ip| is_older || !own.contains(ip))
-                .collect::<Vec<_>>()
-        })
-        .collect()
+    let mut taken = BTreeMap::new();
+    for other in others(state, service) {
+        let Some(obstacle) = sharing::obstacle(service, other) else {
+            continue;
+        };
+        let ((namespace, name), is_older) = (key(&other.metadata), age(other) < age(service));
+        for address in allocated_addresses(Some(other))
+            .into_iter()
+            .filter(|ip| is_older || !own.contains(ip))
+        {
+            taken.insert(address, format!("{namespace}/{name}: {obstacle}"));
+        }
+    }
+    taken
+}
+
+fn others<'a>(state: &'a ClusterState, service: &'a Service) -> impl Iterator<Item = &'a Service> {
+    let all = state.services.iter().map(|other| &**other);
+    all.filter(|other| is_ours(other) && key(&other.metadata) != key(&service.metadata))
+}
+
+fn sharers<'a>(state: &'a ClusterState, service: &'a Service) -> impl Iterator<Item = &'a Service> {
+    others(state, service).filter(|other| sharing::obstacle(service, other).is_none())
+}
+
+/// The oldest Service with one of these addresses, whose announcer is that of all.
+pub fn first_holder<'a>(
+    state: &'a ClusterState,
+    service: &'a Service,
+    addresses: &[IpAddr],
+) -> &'a Service {
+    let holders = sharers(state, service).filter(|other| {
+        allocated_addresses(Some(other))
+            .iter()
+            .any(|ip| addresses.contains(ip))
+    });
+    holders
+        .chain([service])
+        .min_by_key(|holder| age(holder))
+        .unwrap_or(service)
 }
 
 fn age(service: &Service) -> (Option<jiff::Timestamp>, Option<&String>) {
@@ -120,16 +150,18 @@ fn age(service: &Service) -> (Option<jiff::Timestamp>, Option<&String>) {
 }
 
 /// Finds a free address. The search starts at a hash of the Service's name, so that a recreated Service gets the same
-/// address and two concurrent allocations rarely choose the same one.
+/// address and two concurrent allocations rarely choose the same one, unless they want to share it.
 fn free_address(
     pool: &AddressPool,
     is_ipv4: bool,
-    taken: &BTreeSet<IpAddr>,
+    taken: &BTreeMap<IpAddr, String>,
     service: &Service,
 ) -> Option<IpAddr> {
     let count = pool.count(is_ipv4);
     let (namespace, name) = key(&service.metadata);
-    let hash = Sha256::digest(format!("{namespace}/{name}"));
+    let hash = Sha256::digest(
+        sharing::key(service).map_or_else(|| format!("{namespace}/{name}"), str::to_owned),
+    );
     let hash = hash
         .iter()
         .take(8)
@@ -137,7 +169,7 @@ fn free_address(
     // One more than are taken: if any address is free, it is among these.
     let tries = count.min(taken.len() as u128 + 1);
     let mut addresses = (0..tries).filter_map(|n| pool.nth(is_ipv4, (hash + n) % count));
-    addresses.find(|address| !taken.contains(address))
+    addresses.find(|address| !taken.contains_key(address))
 }
 
 /// The addresses of all nodes that forward traffic to the Service.
@@ -199,7 +231,7 @@ fn ingress_conflict(state: &ClusterState, service: &Service) -> Option<(&'static
     ))
 }
 
-fn ports(service: &Service) -> impl Iterator<Item = (&str, i32)> {
+pub fn ports(service: &Service) -> impl Iterator<Item = (&str, i32)> {
     let ports = service
         .spec
         .iter()

@@ -4,12 +4,13 @@
 //! addresses, as in k3s. The result is written to `status.loadBalancer` and to the annotation [`ANNOUNCED_BY`], from
 //! which nodes know what to announce.
 //!
-//! Invariants: an address belongs to one Service; if two got it at once, the older one keeps it. The announcing node
+//! Invariants: an address belongs to one Service, or to several that agree to share it; if two got it at once, the older one keeps it. The announcing node
 //! stays the same while it is able, so that connections survive. Services with a `loadBalancerClass` are left to other
 //! controllers, and all Services if the pool is `none`.
 
 mod addresses;
 mod announcer;
+mod sharing;
 #[cfg(test)]
 mod tests;
 
@@ -42,10 +43,14 @@ impl Controller for LoadBalancers {
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
         match change {
-            // Other Services may be waiting for an address that is now free.
+            // Other Services may be waiting for an address that is now free, or follow this one's announcer.
             Change::Service(diff)
                 if allocated_addresses(diff.old.as_deref())
-                    != allocated_addresses(diff.new.as_deref()) =>
+                    != allocated_addresses(diff.new.as_deref())
+                    || [&diff.old, &diff.new]
+                        .into_iter()
+                        .flatten()
+                        .any(|service| sharing::key(service).is_some()) =>
             {
                 let own = diff.key().into_iter();
                 own.chain(all_services(state)).collect()
@@ -89,7 +94,13 @@ impl Controller for LoadBalancers {
                 let target = Target::of::<Service>(&service.metadata);
                 actions.push(Action::event(&target, recorder::Kind::Warning, reason, why));
             }
-            let node = needs_announcer.then(|| announcer::choose(state, service, &addresses));
+            let node = needs_announcer.then(|| {
+                announcer::choose(
+                    state,
+                    addresses::first_holder(state, service, &addresses),
+                    &addresses,
+                )
+            });
             (addresses, node.flatten())
         } else if is_load_balancer(service) {
             return Plan::default();

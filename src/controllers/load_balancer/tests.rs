@@ -226,3 +226,49 @@ fn without_a_pool_services_use_node_addresses() {
     let (_, _, message) = allocated(&with_nodes(vec![ssh]));
     assert!(message.contains("is reserved"), "{message}");
 }
+
+#[test]
+fn annotations_choose_and_share_addresses() {
+    let annotated = |annotations: Value, protocol: &str| json!({"metadata": {"annotations": annotations}, "spec": {"ports": [{"port": 53, "protocol": protocol}]}});
+    let mut tcp = annotated(
+        json!({"metallb.universe.tf/allow-shared-ip": "dns", ANNOUNCED_BY: "b"}),
+        "TCP",
+    );
+    json_patch::merge(&mut tcp, &with("10.9.0.7"));
+    let wish = |key: &str, address: &str| json!({"metallb.io/allow-shared-ip": key, "metallb.io/loadBalancerIPs": address});
+    for (annotations, protocol, expected, event) in [
+        (wish("dns", "10.9.0.7"), "UDP", "10.9.0.7", ""),
+        (wish("dns", ""), "UDP", "10.9.0.7", ""),
+        (wish("", "10.9.0.3"), "TCP", "10.9.0.3", ""),
+        (
+            wish("dns", "10.9.0.7"),
+            "TCP",
+            "",
+            "a/tcp: both use port 53/TCP",
+        ),
+        (
+            wish("web", "10.9.0.7"),
+            "UDP",
+            "",
+            "give both the same annotation",
+        ),
+        (wish("", "10.9.1.3"), "UDP", "", "not in the pool"),
+    ] {
+        let nodes = ["a", "b", "c", "d"].map(|name| node(name, "10.0.0.1", "True"));
+        let services = [
+            pool("10.9.0.0/24"),
+            service("tcp", 1, &tcp),
+            service("s", 5, &annotated(annotations, protocol)),
+        ];
+        let (addresses, announcer, message) = allocated(&[&nodes[..], &services].concat());
+        assert_eq!(addresses.unwrap_or_default().join(","), expected);
+        assert!(
+            message.contains(event) && message.is_empty() == event.is_empty(),
+            "{message}"
+        );
+        assert!(
+            expected != "10.9.0.7" || announcer == Some(json!("b")),
+            "{announcer:?}"
+        );
+    }
+}

@@ -2,7 +2,7 @@
 
 use super::capacity::capacity_problem;
 use super::faults::fault_problems;
-use super::nodes::{NodeFacts, node_problems, node_states};
+use super::nodes::{NodeFacts, host_problems, node_problems, node_states};
 use super::problems::{certificate_problems, first_expiry, server_problems, upgrade_problem};
 use super::storage::storage_problems;
 use super::unhealthy_pods::{Unhealthy, failed_jobs, pod_problem};
@@ -12,10 +12,10 @@ use crate::cause::Cause;
 use crate::gather::{fetch, gather, items};
 use crate::object_facts::ObjectFacts;
 use coracle_client::{Client, ClientError};
-use coracle_containment::{Report, storage};
+use coracle_containment::{Report, host_problems::REMOVED, storage};
 use coracle_object::json_fields::text;
 use futures::StreamExt;
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,7 +39,12 @@ pub async fn collect(client: &Client) -> Result<ClusterStatus, ClientError> {
     reader
         .each("/api/v1/nodes", |node| nodes.push(node))
         .await?;
-    let (loads, (faults, storage)) = loads(client, &nodes).await;
+    let Reports {
+        loads,
+        faults,
+        storage,
+        hosts,
+    } = reports(client, &nodes).await;
     let facts = NodeFacts {
         nodes: &nodes,
         members: members.as_ref(),
@@ -57,6 +62,15 @@ pub async fn collect(client: &Client) -> Result<ClusterStatus, ClientError> {
         }
     }
     problems.extend(members.iter().flat_map(server_problems));
+    // What a removed server knows about the others is out of date.
+    if hosts.values().any(|report| report.contains_key(REMOVED)) {
+        problems.clear();
+    }
+    problems.extend(
+        hosts
+            .iter()
+            .flat_map(|(node, report)| host_problems(node, report)),
+    );
     problems.extend(fault_problems(client, &faults).await);
     let (pods, unhealthy) = reader.pods(now.as_second()).await;
     problems.extend(explain(client, unhealthy).await);
@@ -178,32 +192,38 @@ async fn explain(client: &Client, unhealthy: Unhealthy) -> Vec<Problem> {
 
 type ByNode<T> = BTreeMap<String, T>;
 
+#[derive(Default)]
+struct Reports {
+    loads: ByNode<NodeLoad>,
+    faults: ByNode<Report>,
+    storage: ByNode<storage::Report>,
+    hosts: ByNode<coracle_containment::host_problems::Report>,
+}
+
 /// The measurements and faults of the nodes' kubelets. Nodes that do not answer in time, and old versions, are left out.
-async fn loads(
-    client: &Client,
-    nodes: &[Value],
-) -> (ByNode<NodeLoad>, (ByNode<Report>, ByNode<storage::Report>)) {
+async fn reports(client: &Client, nodes: &[Value]) -> Reports {
+    fn part<T: DeserializeOwned>(name: &str, value: Option<&Value>) -> Option<(String, T)> {
+        Some((name.to_owned(), T::deserialize(value?).ok()?))
+    }
     let names = nodes.iter().map(|node| text(node, "/metadata/name"));
     let names: Vec<String> = names.map(str::to_owned).collect();
-    futures::stream::iter(names)
-        .map(|name| async move {
-            let path = format!("/api/v1/nodes/{name}/proxy/stats/board");
-            let answer = tokio::time::timeout(NODE_TIMEOUT, fetch(client, &path, &[])).await;
-            let answer = answer.ok()?.ok()?;
-            let faults = answer
-                .get("containment")
-                .map_or(Ok(Report::default()), Report::deserialize)
-                .ok()?;
-            let storage = answer.get("storage").map(storage::Report::deserialize);
-            let storage = storage.and_then(Result::ok).unwrap_or_default();
-            let load = serde_json::from_value(answer).ok()?;
-            Some((
-                (name.clone(), load),
-                ((name.clone(), faults), (name, storage)),
-            ))
-        })
-        .buffer_unordered(CONCURRENT_NODES)
-        .filter_map(|found| async move { found })
-        .unzip()
-        .await
+    let asking = futures::stream::iter(names).map(|name| async move {
+        let path = format!("/api/v1/nodes/{name}/proxy/stats/board");
+        let answer = tokio::time::timeout(NODE_TIMEOUT, fetch(client, &path, &[])).await;
+        (name, answer.ok().and_then(Result::ok))
+    });
+    let (mut answers, mut reports) = (
+        asking.buffer_unordered(CONCURRENT_NODES),
+        Reports::default(),
+    );
+    while let Some((name, answer)) = answers.next().await {
+        let Some(answer) = answer else { continue };
+        reports.loads.extend(part(&name, Some(&answer)));
+        reports
+            .faults
+            .extend(part(&name, answer.get("containment")));
+        reports.storage.extend(part(&name, answer.get("storage")));
+        reports.hosts.extend(part(&name, answer.get("host")));
+    }
+    reports
 }

@@ -116,6 +116,9 @@ pub struct NodeState {
     /// Counts for the quorum.
     pub voter: bool,
     pub leader: bool,
+    /// Only votes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub architecture: String,
     #[serde(skip_serializing_if = "String::is_empty")]

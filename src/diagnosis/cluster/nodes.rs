@@ -4,11 +4,13 @@ use super::storage::out_of_service;
 use super::{NodeLoad, NodeState, ObjectName, Problem, Severity};
 use crate::cause::Cause;
 use crate::pod_facts::condition;
+use coracle_containment::host_problems;
 use coracle_object::json_fields::{boolean, list, text};
 use coracle_object::time;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
+const SERVER_LABEL: &str = "/metadata/labels/node-role.kubernetes.io~1control-plane";
 /// Part of a disk in percent above which there is little left; kubelets begin to remove images at 85.
 const DISK_FULL_PERCENT: u64 = 90;
 /// Processors of most boards slow down at 80 °C to 85 °C.
@@ -47,6 +49,7 @@ pub fn node_states(facts: &NodeFacts<'_>) -> Vec<NodeState> {
             server: matches!(role, "leader" | "voter" | "learner" | "standby"),
             voter: matches!(role, "leader" | "voter"),
             leader: role == "leader",
+            witness: member.is_some_and(|member| boolean(member, "/witness")),
             ..NodeState::default()
         }
     };
@@ -54,6 +57,9 @@ pub fn node_states(facts: &NodeFacts<'_>) -> Vec<NodeState> {
     let is_absent = |name| member(name).is_some_and(|member| !boolean(member, "/connected"));
     let nodes = facts.nodes.iter().map(|node| NodeState {
         ready: is_ready(node) && !is_absent(name(node)),
+        // A server that `recover` or a restore has left behind is no member, and still no agent.
+        server: node.pointer(SERVER_LABEL).is_some()
+            || state(name(node), member(name(node))).server,
         architecture: text(node, "/status/nodeInfo/architecture").to_owned(),
         version: text(node, "/status/nodeInfo/kubeletVersion").to_owned(),
         load: facts.loads.get(name(node)).cloned().unwrap_or_default(),
@@ -100,6 +106,20 @@ pub fn node_problems(facts: &NodeFacts<'_>) -> Vec<Problem> {
     problems
 }
 
+/// What a node says about its host.
+pub fn host_problems(node: &str, report: &host_problems::Report) -> Vec<Problem> {
+    let problems = report.values().map(|problem| {
+        let cause = Cause::new(format!("node {node} {}", problem.predicate)).mend(&problem.remedy);
+        let severity = if problem.is_urgent {
+            Severity::Act
+        } else {
+            Severity::Watch
+        };
+        Problem::new(severity, ObjectName::new("Node", "", node), cause)
+    });
+    problems.collect()
+}
+
 fn conditions(node: &Value, now: i64) -> Vec<(Severity, Cause)> {
     let name = name(node);
     let mut found = Vec::new();
@@ -130,7 +150,7 @@ fn conditions(node: &Value, now: i64) -> Vec<(Severity, Cause)> {
                 let cause = Cause::new(format!("node {name} has not answered for {since}"));
                 (
                     Severity::Act,
-                    cause.mend("check its power, its network and its card"),
+                    cause.mend("check its power, its network and its card, and that firewalls let UDP 7443 pass"),
                 )
             }
             (_, status) if status != "True" => continue,

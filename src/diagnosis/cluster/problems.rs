@@ -43,7 +43,7 @@ pub fn server_problems(members: &Value) -> Vec<Problem> {
     let cause = Cause::new(format!("voting servers do not answer: {names}")).because(so);
     vec![Problem::without_object(
         Severity::Act,
-        cause.mend("check their power and network"),
+        cause.mend("check their power and network, and that firewalls let UDP 7443 pass"),
     )]
 }
 

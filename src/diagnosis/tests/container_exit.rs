@@ -118,9 +118,9 @@ pub fn situations() -> Vec<Situation> {
             ),
             &[
                 "readiness probe fails",
-                "sends GET http://:8080/ok every 5 s",
+                "sends GET http://<the pod's address>:8080/ok every 5 s",
                 "statuscode: 503",
-                "wget -qO- http://127.0.0.1:8080/ok",
+                "port-forward pod/",
             ],
         ),
         (

@@ -167,8 +167,7 @@ impl Pull<'_> {
         sender: &mpsc::Sender<Progress>,
         attempts: &mut Attempts,
     ) -> Option<Result<(), ImageError>> {
-        // The semaphore is never closed.
-        let _slot = self.images.layer_slots.acquire().await.ok();
+        let _slot = self.images.layer_slots.acquire().await;
         let giver = transfer.giver();
         let expected = ExpectedLayer {
             diff_id: diff_id.clone(),
@@ -205,15 +204,14 @@ impl Pull<'_> {
         claim: &Claim,
         sender: &mpsc::Sender<Progress>,
     ) -> Result<(), ImageError> {
-        // The semaphore is never closed.
-        let _slot = self.images.layer_slots.acquire().await.ok();
+        let slot = self.images.layer_slots.acquire().await;
         let blob = Digest::parse(&layer.digest, "layer in the manifest")?;
         let expected = ExpectedLayer {
             diff_id: diff_id.clone(),
             transferred: Some(blob.clone()),
             transferred_bytes: layer.size,
         };
-        let stream = blob::stream(Arc::clone(remote), &blob, layer.size);
+        let stream = blob::stream(Arc::clone(remote), &blob, layer.size, Some(slot));
         unpack(self.images, expected, stream, claim, sender).await
     }
 }

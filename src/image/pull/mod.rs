@@ -156,7 +156,7 @@ pub(super) async fn pull(
                 why,
             }
         })?;
-    sources.check_credential_helpers(&endpoints)?;
+    let helper = sources.check_credential_helpers(&endpoints).err();
     drop(sources);
     let credentials = endpoints.iter().flat_map(|endpoint| &endpoint.credentials);
     let registry = endpoints
@@ -213,7 +213,12 @@ pub(super) async fn pull(
             let content = pull.read_manifest(&remote, *manifest).await?;
             pull.fetch(content, options.resolved, None).await
         }
-        Err(error) => pull.take_from_cluster(error, &options).await,
+        Err(error) => {
+            let helper = helper.filter(|_| error.is_refusal());
+            pull.take_from_cluster(error, &options)
+                .await
+                .map_err(|error| helper.unwrap_or(error))
+        }
     }
 }
 

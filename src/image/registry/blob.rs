@@ -10,12 +10,14 @@ use super::retry;
 use super::session::{RegistryRequest, error_with_causes, stall_message};
 use crate::ImageError;
 use crate::digest::Digest;
+use crate::slots::Slot;
 use bytes::Bytes;
 use futures::Stream;
 use http::header::CONTENT_RANGE;
 use reqwest::Response;
 use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The state of one transfer.
 struct BlobTransfer {
@@ -33,6 +35,9 @@ struct BlobTransfer {
     /// Index of the current endpoint.
     endpoint: usize,
     is_over: bool,
+    /// `None`: a small blob, which is not worth waiting for.
+    slot: Option<Slot>,
+    last_data: Instant,
 }
 
 /// Streams the blob `digest` of `size` bytes. The stream ends after an error, which contains an `ImageError`.
@@ -40,6 +45,7 @@ pub fn stream(
     remote: Arc<RemoteImage>,
     digest: &Digest,
     size: u64,
+    slot: Option<Slot>,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send + use<> {
     let transfer = BlobTransfer {
         endpoint: remote.active(),
@@ -52,6 +58,8 @@ pub fn stream(
         failures: 0,
         progress: 0,
         is_over: false,
+        slot,
+        last_data: Instant::now(),
     };
     futures::stream::unfold(transfer, |mut transfer| async move {
         if transfer.is_over {
@@ -92,7 +100,7 @@ impl BlobTransfer {
                 Err(_) => stall_message(stall),
             };
             self.response = None;
-            self.wait_for_retry(why).await?;
+            self.wait_for_retry(why, false).await?;
         }
     }
 
@@ -116,7 +124,8 @@ impl BlobTransfer {
         }
         self.progress += bytes.len() as u64;
         if self.progress >= retry::PROGRESS_BYTES {
-            self.failures = 0;
+            (self.failures, self.last_data) = (0, Instant::now());
+            self.slot.iter_mut().for_each(Slot::resume);
         }
         Ok(Some(bytes))
     }
@@ -169,7 +178,10 @@ impl BlobTransfer {
         let others: Vec<_> = refusals.collect();
         match first.map(|(_, error)| error.with_others(&others)) {
             // This registry had the manifest a moment ago, so retry more often than for one that never responded.
-            Some(error) if error.is_transient() => self.wait_for_retry(error.to_string()).await,
+            Some(error) if error.is_transient() => {
+                self.wait_for_retry(error.to_string(), error.is_unreachable())
+                    .await
+            }
             Some(error) => Err(error),
             None => Err(ImageError::Aborted(
                 "no registry endpoint is configured".to_owned(),
@@ -177,10 +189,16 @@ impl BlobTransfer {
         }
     }
 
-    /// Counts a failure and waits for the next attempt. Fails after too many.
-    async fn wait_for_retry(&mut self, why: String) -> Result<(), ImageError> {
+    /// Counts a failure and waits for the next attempt. Fails after too many, unless the link is away and a part has
+    /// arrived.
+    async fn wait_for_retry(&mut self, why: String, is_outage: bool) -> Result<(), ImageError> {
         self.failures += 1;
-        if self.failures >= retry::TRANSFER_FAILURES_MAX {
+        let is_worth_waiting = is_outage
+            && self.done >= retry::PROGRESS_BYTES
+            && self.last_data.elapsed() < retry::OUTAGE_MAX;
+        if self.failures >= retry::TRANSFER_FAILURES_MAX
+            && !(is_worth_waiting && self.slot.as_mut().is_some_and(Slot::park))
+        {
             return Err(ImageError::Unreachable {
                 registry: self.remote.registry(),
                 why: format!(
@@ -190,13 +208,15 @@ impl BlobTransfer {
             });
         }
         let wait = retry::backoff(self.failures, self.remote.stall(), rand::random());
-        tracing::info!(
-            digest = self.digest,
-            done_bytes = self.done,
-            why,
-            ?wait,
-            "the transfer broke off and will continue after a wait"
-        );
+        if self.failures <= retry::TRANSFER_FAILURES_MAX {
+            tracing::info!(
+                digest = self.digest,
+                done_bytes = self.done,
+                why,
+                ?wait,
+                "the transfer broke off and will continue after a wait"
+            );
+        }
         tokio::time::sleep(wait).await;
         Ok(())
     }

@@ -9,10 +9,16 @@ use crate::manifest::{self, Descriptor};
 use crate::reference::Reference;
 use crate::sources::{Credentials, Endpoint};
 use crate::{ImageError, media};
-use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+
+/// After this time the registry is asked beside silent mirrors. It must answer before the pull takes the image that the
+/// cluster has by the name.
+const MIRRORS_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The endpoints of one image during one pull.
 pub struct RemoteImage {
@@ -62,12 +68,18 @@ impl RemoteImage {
     /// The digest that the name points to now, from the response's header; `None` if the manifest must be read for it.
     pub async fn resolve(&self) -> Result<Option<Digest>, ImageError> {
         let wanted = self.name.digest_or_tag();
-        for (at, session) in self.sessions.iter().enumerate() {
-            match session
-                .send_with_retries(RegistryRequest::Resolve { wanted: &wanted })
-                .await
-            {
-                Ok(response) => {
+        let stagger =
+            MIRRORS_PATIENCE / u32::try_from(self.sessions.len().max(2) - 1).unwrap_or(u32::MAX);
+        let (mut waiting, mut asked) = (self.sessions.iter().enumerate(), FuturesUnordered::new());
+        loop {
+            if let Some((at, session)) = waiting.next() {
+                let request =
+                    session.send_with_retries(RegistryRequest::Resolve { wanted: &wanted });
+                asked.push(request.map(move |answer| (at, answer)));
+            }
+            match tokio::time::timeout(stagger, asked.next()).await {
+                Ok(None) => return Ok(None),
+                Ok(Some((at, Ok(response)))) => {
                     self.active.store(at, Ordering::Relaxed);
                     let header = response.headers().get("docker-content-digest");
                     return Ok(
@@ -75,16 +87,21 @@ impl RemoteImage {
                     );
                 }
                 // The request for the manifest will return this error.
-                Err(error) => tracing::debug!(%error, "cannot resolve the image name"),
+                Ok(Some((_, Err(error)))) => {
+                    tracing::debug!(%error, "cannot resolve the image name");
+                }
+                Err(_) => {}
             }
         }
-        Ok(None)
     }
 
-    /// The manifest of the image for this machine, from the first endpoint that has it.
+    /// The manifest of the image for this machine, from the first endpoint that has it. One that has resolved the name is
+    /// asked first.
     pub async fn fetch_manifest(&self) -> Result<ResolvedManifest, ImageError> {
-        let mut failures = Vec::new();
-        for (at, session) in self.sessions.iter().enumerate() {
+        let mut failures = BTreeMap::new();
+        let mut sessions: Vec<_> = self.sessions.iter().enumerate().collect();
+        sessions.sort_by_key(|(at, _)| *at != self.active());
+        for (at, session) in sessions {
             match self.fetch_manifest_from(session).await {
                 Ok(manifest) => {
                     self.active.store(at, Ordering::Relaxed);
@@ -94,14 +111,25 @@ impl RemoteImage {
                     if at + 1 < self.sessions.len() {
                         tracing::warn!(%error, image = self.name.store_key(), "cannot pull the image from a mirror; trying the next endpoint");
                     }
-                    failures.push((session.endpoint.host.clone(), error));
+                    failures.insert(at, (session.endpoint.host.clone(), error));
                 }
             }
         }
         // The last endpoint is the image's own registry.
-        Err(match failures.pop() {
-            Some((_, error)) => error.with_others(&failures),
-            None => ImageError::Aborted("no registry endpoint is configured".to_owned()),
+        let mut failures: Vec<_> = failures.into_values().collect();
+        let missing = failures.iter().find_map(|(_, error)| match error {
+            ImageError::NotFound { reference } => Some(reference.clone()),
+            _ => None,
+        });
+        Err(match (failures.pop(), missing) {
+            (Some((_, error)), Some(reference)) if error.is_unreachable() => {
+                ImageError::NotOnMirror {
+                    reference,
+                    error: Box::new(error.with_others(&failures)),
+                }
+            }
+            (Some((_, error)), _) => error.with_others(&failures),
+            (None, _) => ImageError::Aborted("no registry endpoint is configured".to_owned()),
         })
     }
 
@@ -174,7 +202,7 @@ impl RemoteImage {
         id: &Digest,
     ) -> Result<String, ImageError> {
         let what = format!("configuration of {}", self.name.store_key());
-        let mut stream = std::pin::pin!(blob::stream(Arc::clone(self), id, descriptor.size));
+        let mut stream = std::pin::pin!(blob::stream(Arc::clone(self), id, descriptor.size, None));
         let mut bytes = Vec::new();
         while let Some(chunk) = stream.next().await {
             bytes.extend_from_slice(&chunk.map_err(|error| ImageError::from_stream(error, &what))?);

@@ -6,8 +6,10 @@ use std::time::Duration;
 /// Maximum attempts of a small request, so that a short network error does not cause the pod's back-off.
 pub const REQUEST_TRIES_MAX: u32 = 3;
 
-/// Maximum failures in a row without progress before a transfer fails: about two minutes.
+/// Maximum failures in a row without progress before a transfer fails.
 pub const TRANSFER_FAILURES_MAX: u32 = 8;
+/// How long a transfer waits instead while its registry cannot be reached.
+pub const OUTAGE_MAX: Duration = Duration::from_hours(24);
 
 /// Bytes that count as progress, so that a connection that always breaks after the headers is not retried forever.
 pub const PROGRESS_BYTES: u64 = 32 * 1024;

@@ -158,9 +158,17 @@ impl Session {
         let header = cached.and_then(|(challenge, token)| {
             login::authorization_header(&challenge, credentials, &token)
         });
-        let response = match self.send_once(request, header).await? {
+        let own = self.url(request)?;
+        let response = match self.send_once(request, own.clone(), header).await? {
             Ok(response) if response.status() == 401 => response,
             other => return Ok(other),
+        };
+        // After a redirect another registry asks. It gets a token of its own, and never this one's credentials.
+        let is_own = response.url().origin() == own.origin();
+        let (url, credentials) = if is_own {
+            (own, credentials)
+        } else {
+            (response.url().clone(), None)
         };
         self.tokens.remove(&key);
         let challenges = response.headers().get_all(WWW_AUTHENTICATE);
@@ -203,8 +211,9 @@ impl Session {
         // Read the body to its end, so that the connection can be reused.
         let _ = read_body(response, ERROR_BYTES_MAX, self.stall).await;
         let header = login::authorization_header(challenge, credentials, &token);
-        let answer = self.send_once(request, header).await?;
+        let answer = self.send_once(request, url, header).await?;
         if let Ok(response) = &answer
+            && is_own
             && response.status() != 401
         {
             self.tokens
@@ -213,27 +222,15 @@ impl Session {
         Ok(answer)
     }
 
-    /// Sends one request. The outer error is permanent; the inner one is a network error that may be retried.
-    async fn send_once(
-        &self,
-        registry_request: RegistryRequest<'_>,
-        authorization: Option<HeaderValue>,
-    ) -> Result<Result<Response, String>, ImageError> {
+    fn url(&self, request: RegistryRequest<'_>) -> Result<Url, ImageError> {
         let Endpoint {
             base, repository, ..
         } = &self.endpoint;
-        let (method, address) = match registry_request {
-            RegistryRequest::Resolve { wanted } => (
-                Method::HEAD,
-                format!("{base}/{repository}/manifests/{wanted}"),
-            ),
-            RegistryRequest::Manifest { wanted } => (
-                Method::GET,
-                format!("{base}/{repository}/manifests/{wanted}"),
-            ),
-            RegistryRequest::Blob { digest, .. } => {
-                (Method::GET, format!("{base}/{repository}/blobs/{digest}"))
+        let address = match request {
+            RegistryRequest::Resolve { wanted } | RegistryRequest::Manifest { wanted } => {
+                format!("{base}/{repository}/manifests/{wanted}")
             }
+            RegistryRequest::Blob { digest, .. } => format!("{base}/{repository}/blobs/{digest}"),
         };
         let mut url = Url::parse(&address).map_err(|error| ImageError::Registry {
             registry: self.endpoint.host.clone(),
@@ -243,6 +240,20 @@ impl Session {
             // Tell the mirror which registry is meant, as containerd does, because some serve several.
             url.query_pairs_mut().append_pair("ns", &self.registry);
         }
+        Ok(url)
+    }
+
+    /// Sends one request. The outer error is permanent; the inner one is a network error that may be retried.
+    async fn send_once(
+        &self,
+        registry_request: RegistryRequest<'_>,
+        url: Url,
+        authorization: Option<HeaderValue>,
+    ) -> Result<Result<Response, String>, ImageError> {
+        let method = match registry_request {
+            RegistryRequest::Resolve { .. } => Method::HEAD,
+            _ => Method::GET,
+        };
         let mut headers = HeaderMap::new();
         match registry_request {
             RegistryRequest::Blob { from: 0, .. } => {}
@@ -263,9 +274,13 @@ impl Session {
             Ok(Ok(response)) => Ok(Ok(response)),
             // Connection refused or unknown host: a retry within seconds would not help.
             Ok(Err(error)) if error.is_connect() || error.is_timeout() || error.is_redirect() => {
-                Err(ImageError::Unreachable {
-                    registry: self.endpoint.host.clone(),
-                    why: error_with_causes(&error.without_url()),
+                let registry = self.endpoint.host.clone();
+                Err(match certificate_error(&error) {
+                    Some(why) => ImageError::Certificate { registry, why },
+                    None => ImageError::Unreachable {
+                        registry,
+                        why: error_with_causes(&error.without_url()),
+                    },
                 })
             }
             // Do not log the URL, which may be a signed one of the registry's storage.
@@ -320,6 +335,18 @@ impl Session {
             registry: self.endpoint.host.clone(),
             why: format!("{status}{words}"),
         }
+    }
+}
+
+/// Why TLS refused the server's certificate, if it did.
+fn certificate_error(error: &(dyn std::error::Error + 'static)) -> Option<String> {
+    if let Some(refusal @ rustls::Error::InvalidCertificate(_)) = error.downcast_ref() {
+        return Some(refusal.to_string());
+    }
+    // The source of an I/O error is that of the error in it.
+    match error.downcast_ref::<std::io::Error>() {
+        Some(outer) => certificate_error(outer.get_ref()?),
+        None => certificate_error(error.source()?),
     }
 }
 

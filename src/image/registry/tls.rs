@@ -4,7 +4,7 @@ use super::session::error_with_causes;
 use crate::ImageError;
 use crate::sources::{Endpoint, Tls};
 use coracle_client::trusted_certificates::TrustedCertificates;
-use reqwest::{Client, ClientBuilder, Identity};
+use reqwest::{Client, ClientBuilder, Identity, dns};
 use rustls::ClientConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -28,62 +28,78 @@ pub fn client(endpoint: &Endpoint, stall: Duration) -> Result<Client, ImageError
     if CryptoProvider::get_default().is_none() {
         return Err(ImageError::NoCryptoProvider);
     }
-    let built = match builder(endpoint, stall)?.build() {
-        Ok(client) => Ok(client),
-        // A small system may have no certificates. It can still use HTTP, and other nodes once the registry has failed.
-        Err(error) => {
-            tracing::warn!(
-                "no registry's certificate can be verified ({}); install the package ca-certificates",
-                error_with_causes(&error)
-            );
-            builder(endpoint, stall)?.tls_certs_only([]).build()
-        }
-    };
+    let built = builder(endpoint, stall)?.build();
     built.map_err(|error| ImageError::Unreachable {
         registry: endpoint.host.clone(),
         why: error_with_causes(&error),
     })
 }
 
+/// Also knows names below `.local`.
+struct Resolver;
+
+impl dns::Resolve for Resolver {
+    fn resolve(&self, name: dns::Name) -> dns::Resolving {
+        Box::pin(async move {
+            let found = coracle_client::resolve::lookup(name.as_str(), 0).await?;
+            Ok(Box::new(found.into_iter()) as dns::Addrs)
+        })
+    }
+}
+
 fn builder(endpoint: &Endpoint, stall: Duration) -> Result<ClientBuilder, ImageError> {
-    let mut builder = Client::builder()
+    let builder = Client::builder()
         .http1_only()
+        .dns_resolver(Arc::new(Resolver))
         .user_agent(concat!("coracle/", env!("CARGO_PKG_VERSION")))
         .connect_timeout(stall)
         .pool_idle_timeout(IDLE_TIMEOUT)
         .redirect(reqwest::redirect::Policy::limited(REDIRECTS_MAX));
-    if let Some(tls) = &endpoint.tls {
-        let identity = read_client_certificate(tls)?;
-        builder = match &tls.ca_file {
-            Some(path) if !tls.insecure_skip_verify => {
-                builder.tls_backend_preconfigured(config_with_ca_file(path, identity)?)
-            }
-            _ => {
-                let builder = builder.tls_danger_accept_invalid_certs(tls.insecure_skip_verify);
-                match identity {
-                    Some(own) => builder.identity(own.to_identity()?),
-                    None => builder,
-                }
-            }
-        };
+    let tls = endpoint.tls.clone().unwrap_or_default();
+    let identity = read_client_certificate(&tls)?;
+    if tls.insecure_skip_verify {
+        let builder = builder.tls_danger_accept_invalid_certs(true);
+        return Ok(match identity {
+            Some(own) => builder.identity(own.to_identity()?),
+            None => builder,
+        });
     }
-    Ok(builder)
+    Ok(match config(tls.ca_file.as_deref(), identity)? {
+        Some(config) => builder.tls_backend_preconfigured(config),
+        None => builder.tls_certs_only([]),
+    })
 }
 
-/// A TLS configuration that trusts the certificates in `path` in addition to the system's.
-fn config_with_ca_file(
-    path: &Path,
+/// A TLS configuration that trusts the certificates in `ca_file` in addition to the system's. `None`: there are none.
+fn config(
+    ca_file: Option<&Path>,
     identity: Option<ClientCertificate>,
-) -> Result<ClientConfig, ImageError> {
-    let named = parse_certificates(path, &read(path)?)?;
+) -> Result<Option<ClientConfig>, ImageError> {
+    let named = ca_file
+        .map(|path| parse_certificates(path, &read(path)?))
+        .transpose()?
+        .unwrap_or_default();
     let provider = CryptoProvider::get_default()
         .ok_or(ImageError::NoCryptoProvider)?
         .clone();
-    let failed = |error: rustls::Error| config_error(path, &error.to_string());
+    let failed = |error: rustls::Error| {
+        config_error(
+            ca_file.unwrap_or(Path::new("registries.yaml")),
+            &error.to_string(),
+        )
+    };
     let signed = Verifier::new_with_extra_roots(named.iter().cloned(), provider.clone());
+    // A small system may have no certificates. It can still use HTTP, and other nodes once the registry has failed.
+    if let (Err(error), None) = (&signed, ca_file) {
+        tracing::warn!(
+            "no registry's certificate can be verified ({error}); install the package ca-certificates"
+        );
+        return Ok(None);
+    }
     let verifier = TrustedCertificates {
         signed: Arc::new(signed.map_err(failed)?),
         certificates: named,
+        trusts_system: true,
     };
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -102,7 +118,7 @@ fn config_with_ca_file(
         }
     };
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(config)
+    Ok(Some(config))
 }
 
 fn parse_certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, ImageError> {

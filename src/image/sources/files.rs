@@ -2,6 +2,7 @@
 
 use super::{Endpoint, Keyring, Registries};
 use crate::ImageError;
+use coracle_object::text::{self, TextError};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -36,8 +37,8 @@ impl RegistryConfig {
         }
     }
 
-    /// Fails if only a docker credential helper has the credentials for an endpoint. A pull without them would end in
-    /// an "unauthorized" that does not show the cause.
+    /// Fails if only a docker credential helper has the credentials for an endpoint. That is the cause if the endpoint
+    /// then denies access.
     pub fn check_credential_helpers(&self, endpoints: &[Endpoint]) -> Result<(), ImageError> {
         for endpoint in endpoints.iter().filter(|e| e.credentials.is_empty()) {
             if let Some(helper) = self.keyring.helper(&endpoint.host, &endpoint.repository) {
@@ -55,7 +56,15 @@ impl RegistryConfig {
 impl ConfigFiles {
     /// The usual paths: the data directory, `/etc/coracle`, and for docker's file those of upstream's kubelet.
     pub fn for_node(data_dir: &Path) -> ConfigFiles {
-        let home = std::env::var_os("HOME").map(PathBuf::from);
+        // systemd sets no HOME for a system service.
+        let of_user = || {
+            Some(
+                nix::unistd::User::from_uid(nix::unistd::geteuid())
+                    .ok()??
+                    .dir,
+            )
+        };
+        let home = std::env::var_os("HOME").map(PathBuf::from).or_else(of_user);
         ConfigFiles {
             registries: vec![
                 data_dir.join("registries.yaml"),
@@ -94,9 +103,9 @@ impl ConfigFiles {
 
 fn read_first_existing(paths: &[PathBuf]) -> Result<Option<(&PathBuf, String)>, ImageError> {
     for path in paths {
-        let mut text = String::new();
-        let read = File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
+        let mut bytes = Vec::new();
+        let read =
+            File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
         match read {
             Ok(bytes) if bytes as u64 > FILE_BYTES_MAX => {
                 return Err(ImageError::InvalidConfig {
@@ -104,7 +113,13 @@ fn read_first_existing(paths: &[PathBuf]) -> Result<Option<(&PathBuf, String)>, 
                     why: format!("it is larger than {FILE_BYTES_MAX} bytes"),
                 });
             }
-            Ok(_) => return Ok(Some((path, text))),
+            Ok(_) => {
+                let invalid = |why: TextError| ImageError::InvalidConfig {
+                    path: path.clone(),
+                    why: why.to_string(),
+                };
+                return Ok(Some((path, text::decode(bytes).map_err(invalid)?)));
+            }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             // A path below `$HOME` may not be a directory.
             Err(error) if error.kind() == std::io::ErrorKind::NotADirectory => {}

@@ -15,7 +15,8 @@
 //! ```
 
 use super::keyring::{Credentials, decode_auth};
-use serde::Deserialize;
+use coracle_object::documents::{self, or_default};
+use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -24,10 +25,13 @@ use std::path::PathBuf;
 #[serde(deny_unknown_fields, default)]
 pub struct Registries {
     /// By the registry in the image's name; `*` for all others.
+    #[serde(deserialize_with = "entries")]
     pub mirrors: BTreeMap<String, Mirror>,
     /// By host (and port) of an endpoint; `*` for all others.
+    #[serde(deserialize_with = "by_host")]
     pub configs: BTreeMap<String, Config>,
     /// Names or patterns of images that garbage collection must keep.
+    #[serde(deserialize_with = "texts")]
     pub pinned: Vec<String>,
 }
 
@@ -36,8 +40,10 @@ pub struct Registries {
 pub struct Mirror {
     /// Addresses in the order to try them; the registry itself is tried last.
     #[serde(alias = "endpoints")]
+    #[serde(deserialize_with = "texts")]
     pub endpoint: Vec<String>,
     /// Regular expressions that rewrite the repository, only for the mirrors.
+    #[serde(deserialize_with = "or_default")]
     pub rewrite: BTreeMap<String, String>,
 }
 
@@ -52,10 +58,14 @@ pub struct Config {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Login {
+    #[serde(deserialize_with = "or_default")]
     username: String,
+    #[serde(deserialize_with = "or_default")]
     password: String,
+    #[serde(deserialize_with = "or_default")]
     auth: String,
     #[serde(alias = "identitytoken")]
+    #[serde(deserialize_with = "or_default")]
     identity_token: String,
 }
 
@@ -69,28 +79,65 @@ impl std::fmt::Debug for Login {
 #[derive(Debug, Default, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Tls {
+    #[serde(deserialize_with = "path")]
     pub ca_file: Option<PathBuf>,
+    #[serde(deserialize_with = "path")]
     pub cert_file: Option<PathBuf>,
+    #[serde(deserialize_with = "path")]
     pub key_file: Option<PathBuf>,
+    #[serde(deserialize_with = "or_default")]
     pub insecure_skip_verify: bool,
+}
+
+/// A key without a value has the default settings.
+fn entries<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    from: D,
+) -> Result<BTreeMap<String, T>, D::Error> {
+    let all: BTreeMap<String, Option<T>> = or_default(from)?;
+    Ok(all
+        .into_iter()
+        .map(|(key, value)| (key, value.unwrap_or_default()))
+        .collect())
+}
+
+/// Keys may be URLs, as in docker's own file.
+fn by_host<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, Config>, D::Error> {
+    let all: BTreeMap<String, Option<Config>> = or_default(from)?;
+    let host = |key: &str| {
+        let rest = key.split_once("://").map_or(key, |(_, rest)| rest);
+        rest.split('/').next().unwrap_or(rest).to_owned()
+    };
+    Ok(all
+        .into_iter()
+        .filter_map(|(key, config)| Some((host(&key), config?)))
+        .collect())
+}
+
+fn texts<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let all: Vec<Option<String>> = or_default(from)?;
+    Ok(all
+        .into_iter()
+        .flatten()
+        .filter(|text| !text.is_empty())
+        .collect())
+}
+
+fn path<'de, D: Deserializer<'de>>(from: D) -> Result<Option<PathBuf>, D::Error> {
+    let text: String = or_default(from)?;
+    Ok((!text.is_empty()).then(|| text.into()))
 }
 
 impl Registries {
     /// Parses the file's text. The error has the cause and the line.
     pub fn parse(text: &str) -> Result<Registries, String> {
-        // An empty file is an empty mapping.
-        if text
-            .lines()
-            .all(|line| line.trim().is_empty() || line.trim_start().starts_with('#'))
-        {
-            return Ok(Registries::default());
-        }
-        let registries: Registries = serde_saphyr::from_str(text).map_err(|error| {
-            // Do not quote the line, which may have a password.
-            let line = error.location().map_or(1, |location| location.line());
-            let why = error.without_snippet().to_string();
-            format!("line {line}: {}", why.lines().next().unwrap_or_default())
-        })?;
+        let read = documents::single(
+            text,
+            coracle_object::decode::typed_yaml::<Option<Registries>>,
+        );
+        let registries = read
+            .map_err(|error| error.to_string())?
+            .flatten()
+            .unwrap_or_default();
         for mirror in registries.mirrors.values() {
             for pattern in mirror.rewrite.keys() {
                 regex::Regex::new(pattern)
@@ -198,12 +245,50 @@ configs:
             ("mirrors: {a: {endpoints: [x], rewrit: {}}}", "rewrit"),
             ("mirrors: {a: {rewrite: {'(': x}}}", "rewrite"),
             ("mirrors: [", ""),
+            (
+                "---\nmirrors:\n  a:\n    endpoint: x",
+                "line 4: expected a list here",
+            ),
+            (
+                "mirrors: [a]",
+                "line 1: expected entries of the form `name: value`",
+            ),
+            (
+                "configs:\n  a:\n  a:",
+                "duplicate mapping key `a` is not allowed",
+            ),
+            ("mirrors:\n---\nconfigs:", "line 2: a second document"),
         ] {
             let error = Registries::parse(text).unwrap_err();
             assert!(error.contains(why), "{error}");
         }
-        for empty in ["", "\n# nothing\n"] {
+    }
+
+    #[test]
+    fn empty_means_absent() {
+        for empty in [
+            "",
+            "\n# nothing\n",
+            "---\n",
+            "~",
+            "mirrors:\nconfigs:\npinned:\n---\n",
+        ] {
             assert!(Registries::parse(empty).unwrap().mirrors.is_empty());
         }
+        let text = "mirrors:\n  '*':\n  a:\n    endpoint:\n    rewrite:\n  b:\n    endpoint:\n    -\n    - x\nconfigs:\n  c:\n  \
+                    https://d/v1/:\n    auth: {username: u, password: 0123, auth: }\n    tls: {ca_file: '', key_file: , insecure_skip_verify: }\n";
+        let read = Registries::parse(text).unwrap();
+        let endpoints: Vec<usize> = read
+            .mirrors
+            .values()
+            .map(|mirror| mirror.endpoint.len())
+            .collect();
+        assert_eq!(endpoints, [0, 0, 1]);
+        assert_eq!(read.tls(&["d"]), Some(&Tls::default()));
+        let login = Credentials::Login {
+            username: "u".into(),
+            password: "0123".into(),
+        };
+        assert_eq!(read.credentials(&["d"]), Some(login));
     }
 }

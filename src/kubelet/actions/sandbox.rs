@@ -1,4 +1,4 @@
-//! Creates the pod's sandbox, with its address and `/etc/hosts`.
+//! Creates the pod's sandbox, with its address, `/etc/hosts` and `/etc/resolv.conf`.
 
 use super::retry_ms;
 use crate::crash;
@@ -80,6 +80,21 @@ impl Worker {
             tracing::warn!(pod = %self.name(), %error, "incomplete sandbox not removed");
         }
         ready
+    }
+
+    /// Gives a running sandbox the node's current address and resolvers.
+    pub(crate) fn follow_host(&mut self) {
+        let Sandbox::Alive { ip } = &mut self.state.sandbox else {
+            return;
+        };
+        if hostname::host_network(&self.pod) {
+            *ip = self.ctx.facts.ip.to_string();
+        }
+        let host = resolvers::text(&self.ctx.resolver.file);
+        let text = resolv_conf(&self.pod, &host, self.ctx.resolver.cluster_dns).text();
+        if let Err(error) = self.ctx.runtime.update_resolv_conf(&self.uid, &text) {
+            tracing::warn!(pod = %self.name(), %error, "the pod keeps its old resolvers");
+        }
     }
 
     async fn attach(&self, sandbox: &SandboxStatus) -> Result<String, String> {

@@ -4,7 +4,7 @@
 //! Device nodes keep the host's owner and mode. Network devices and Intel's resource director are refused.
 
 use super::edits::ContainerEdits;
-use coracle_object::decode;
+use coracle_object::{decode, documents};
 use coracle_runtime::{Hook, MappedDevice, Mount};
 use serde::Deserialize;
 use serde_json::Value;
@@ -180,13 +180,13 @@ fn read(directories: &[&Path]) -> (Vec<Spec>, Vec<String>) {
 
 /// YAML includes JSON.
 fn read_file(path: &Path) -> Result<Spec, String> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text))
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
         .map_err(|error| error.to_string())?;
-    let value = decode::yaml(&text)
-        .map_err(|error| error.to_string())?
-        .value;
+    let text = coracle_object::text::decode(bytes).map_err(|error| error.to_string())?;
+    let document = documents::single(&text, decode::yaml).map_err(|error| error.to_string())?;
+    let value = document.ok_or("the file is empty")?.value;
     serde_json::from_value(value).map_err(|error| error.to_string())
 }
 

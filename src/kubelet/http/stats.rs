@@ -44,6 +44,7 @@ pub async fn board(State(server): State<Server>) -> Response<Body> {
         "temperatureCelsius": temperature(root),
         "containment": coracle_containment::report(),
         "storage": coracle_containment::storage::report(),
+        "host": coracle_containment::host_problems::report(),
         "cardWearPercent": wear.map(|tenths| u64::from(tenths) * 10),
     });
     answer(value.to_string(), "application/json")

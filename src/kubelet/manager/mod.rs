@@ -11,7 +11,7 @@ use super::eviction::{self, Eviction};
 use super::pod::ephemeral;
 use super::pod::record::ContainerRecord;
 use super::pod::resize::granted;
-use super::pod::state::{PodFailure, PodState, containers};
+use super::pod::state::{PodFailure, PodState, Sandbox, containers};
 use super::spec::pod_resources::{Amounts, pod_requests};
 use super::static_pods::mirror::{Mirror, is_mirror};
 use super::static_pods::{StaticPodReader, StaticPods};
@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -48,6 +49,10 @@ pub struct DesiredState {
     pub eviction: Option<Eviction>,
     /// Counts requests to free disk space by removing exited containers right away.
     pub reclaim_requests: u32,
+    /// Counts changes of the node's addresses and resolvers.
+    pub host_changes: u32,
+    /// The host shuts down, and the pod must have stopped by this time.
+    pub shutdown_deadline_ms: Option<i64>,
 }
 
 impl DesiredState {
@@ -73,6 +78,8 @@ pub struct PodView {
     pub is_recovered: bool,
     /// The pod no longer uses resources of the node.
     pub is_finished: bool,
+    /// The pod has stopped because the host shuts down.
+    pub is_shut_down: bool,
     /// Granted resource requests.
     pub requests: Amounts,
     /// The directories of its claims, by their names.
@@ -130,6 +137,8 @@ impl PodView {
             containers: list,
             requests: pod_requests(&granted(pod, state)),
             claims: BTreeMap::new(),
+            is_shut_down: state.shutdown_deadline_ms.is_some()
+                && !matches!(state.sandbox, Sandbox::Alive { .. }),
             // A worker sets one of the two first.
             is_recovered: state.started_ms.is_some() || state.failure.is_some(),
             is_finished: !state.any_running()
@@ -153,6 +162,7 @@ struct WorkerHandle {
 pub struct Pods {
     handles: Mutex<HashMap<String, WorkerHandle>>,
     listed: watch::Sender<bool>,
+    is_shutting_down: AtomicBool,
 }
 
 impl Pods {
@@ -234,6 +244,33 @@ impl Pods {
                 desired.reclaim_requests = desired.reclaim_requests.wrapping_add(1);
             });
         }
+    }
+
+    /// Tells all workers that the node's addresses or resolvers have changed.
+    pub fn host_changed(&self) {
+        for handle in self.lock().values() {
+            handle
+                .desired
+                .send_modify(|desired| desired.host_changes = desired.host_changes.wrapping_add(1));
+        }
+    }
+
+    pub fn begin_shutdown(&self) {
+        self.is_shutting_down.store(true, Ordering::SeqCst);
+    }
+
+    pub fn is_shutting_down(&self) -> bool {
+        self.is_shutting_down.load(Ordering::SeqCst)
+    }
+
+    /// Stops a pod for the host's shutdown; its view shows when it has stopped. `None` if it is not here.
+    pub fn shut_down(&self, uid: &str, deadline_ms: i64) -> Option<watch::Receiver<PodView>> {
+        let handles = self.lock();
+        let handle = handles.get(uid)?;
+        handle
+            .desired
+            .send_modify(|desired| desired.shutdown_deadline_ms = Some(deadline_ms));
+        Some(handle.view.clone())
     }
 
     /// The uids of all pods on this node.
@@ -388,12 +425,14 @@ impl Manager {
             mirror: None,
             eviction: None,
             reclaim_requests: 0,
+            host_changes: 0,
+            shutdown_deadline_ms: None,
         }))
         .await;
     }
 
     /// Starts a worker for a pod, or holds the pod if it is set aside.
-    async fn start(&mut self, state: DesiredState) {
+    async fn start(&mut self, mut state: DesiredState) {
         let pod = state.pod.clone();
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let (ctx, stop, work) = (self.ctx.clone(), self.stop.clone(), set_aside::work(&state));
@@ -408,6 +447,9 @@ impl Manager {
                 )
             });
             admitted = work.contain(admission).await.ok();
+        }
+        if self.pods.is_shutting_down() {
+            state.shutdown_deadline_ms.get_or_insert(super::now_ms());
         }
         let (desired_tx, wanted) = watch::channel(state);
         let (task, view) = if let Some((refused, view)) = admitted {

@@ -50,6 +50,8 @@ impl Manager {
                 mirror: Some(mirror),
                 eviction: None,
                 reclaim_requests: 0,
+                host_changes: 0,
+                shutdown_deadline_ms: None,
             })
             .await;
         }

@@ -88,6 +88,10 @@ impl Decision {
 /// The next actions for `pod` in `state` at `now_ms`.
 pub fn decide(pod: &Pod, state: &PodState, now_ms: i64) -> Decision {
     let mut decision = Decision::default();
+    if let Some(deadline_ms) = state.shutdown_deadline_ms {
+        stop::shut_down(pod, state, deadline_ms, now_ms, &mut decision);
+        return decision;
+    }
     if let Some(termination) = state.termination {
         stop::terminate(pod, state, termination.deadline_ms, now_ms, &mut decision);
         return decision;

@@ -58,6 +58,8 @@ pub struct PodState {
     pub failure: Option<PodFailure>,
     /// When containers still running in a finished pod (sidecars; all of them after the active deadline) get SIGKILL.
     pub finish_deadline_ms: Option<i64>,
+    /// The host shuts down: containers get SIGKILL at this time, and none starts.
+    pub shutdown_deadline_ms: Option<i64>,
     /// Do not confirm the deletion again before this time: it is in progress or has just failed.
     pub delete_retry_ms: Option<i64>,
     /// Directories, volumes and addresses were removed.

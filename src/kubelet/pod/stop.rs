@@ -54,6 +54,24 @@ pub fn finish(pod: &Pod, state: &PodState, now_ms: i64, decision: &mut Decision)
     }
 }
 
+/// Stops a pod for the host's shutdown. Its volumes stay for the next boot.
+pub fn shut_down(
+    pod: &Pod,
+    state: &PodState,
+    deadline_ms: i64,
+    now_ms: i64,
+    decision: &mut Decision,
+) {
+    if state.any_running() {
+        let deadline_ms = state
+            .termination
+            .map_or(deadline_ms, |own| own.deadline_ms.min(deadline_ms));
+        stop_all(pod, state, deadline_ms, now_ms, decision);
+    } else if matches!(state.sandbox, Sandbox::Alive { .. }) {
+        decision.act(Action::RemoveSandbox);
+    }
+}
+
 fn has_volumes(pod: &Pod) -> bool {
     let volumes = pod.spec.as_ref().and_then(|s| s.volumes.as_ref());
     volumes.is_some_and(|volumes| !volumes.is_empty())

@@ -271,7 +271,7 @@ mod tests {
         };
         let node = NodeInfo {
             name: "node".to_string(),
-            ip: NodeIps::new([10, 0, 0, 1].into(), None),
+            ip: NodeIps::new([10, 0, 0, 1].into()),
             cpu_milli: 4000,
             memory_bytes: 1 << 30,
             ephemeral_storage_bytes: 1 << 33,

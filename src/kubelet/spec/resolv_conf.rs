@@ -32,9 +32,9 @@ pub fn resolv_conf(pod: &Pod, host: &str, cluster: IpAddr) -> ResolvConf {
     let policy = spec.and_then(|s| s.dns_policy.as_deref());
     let mut resolver = match policy {
         Some("None") => ResolvConf::default(),
-        Some("Default") => ResolvConf::parse(host),
         Some("ClusterFirstWithHostNet") => ResolvConf::of_cluster(pod, host, cluster),
         _ if host_network(pod) => ResolvConf::parse(host),
+        Some("Default") => ResolvConf::parse(host).without_loopback(cluster),
         _ => ResolvConf::of_cluster(pod, host, cluster),
     };
     if let Some(config) = spec.and_then(|s| s.dns_config.as_ref()) {
@@ -66,6 +66,19 @@ impl ResolvConf {
             }
         }
         resolver
+    }
+
+    /// A pod's loopback is not the host's. The cluster's DNS forwards to the resolver there.
+    fn without_loopback(mut self, cluster: IpAddr) -> ResolvConf {
+        for server in &mut self.nameservers {
+            if server
+                .parse::<IpAddr>()
+                .is_ok_and(|address| address.is_loopback())
+            {
+                *server = cluster.to_string();
+            }
+        }
+        self
     }
 
     fn of_cluster(pod: &Pod, host: &str, cluster: IpAddr) -> ResolvConf {

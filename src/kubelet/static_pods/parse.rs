@@ -4,8 +4,8 @@
 
 use super::DefaultAndValidate;
 use super::mirror::{HASH, SEEN, SOURCE};
-use coracle_object::decode;
 use coracle_object::json_fields::{self, list};
+use coracle_object::{decode, documents};
 use data_encoding::HEXLOWER;
 use k8s_openapi::api::core::v1::{Pod, Toleration};
 use serde_json::Value;
@@ -22,11 +22,14 @@ pub fn parse(
     node: &str,
     complete: DefaultAndValidate,
 ) -> Result<Pod, String> {
-    let text = std::str::from_utf8(text).map_err(|_| "the file is not UTF-8 text".to_string())?;
+    let text = coracle_object::text::decode(text.to_vec()).map_err(|e| e.to_string())?;
     let value: Value = if text.trim_start().starts_with('{') {
-        serde_json::from_str(text).map_err(|e| e.to_string())?
+        serde_json::from_str(&text).map_err(|e| e.to_string())?
     } else {
-        decode::yaml(text).map_err(|e| e.to_string())?.value
+        documents::single(&text, decode::yaml)
+            .map_err(|e| e.to_string())?
+            .unwrap_or_default()
+            .value
     };
     if json_fields::text(&value, "/apiVersion") != "v1"
         || json_fields::text(&value, "/kind") != "Pod"

@@ -79,6 +79,8 @@ pub struct Worker {
     pub(super) must_reclaim: bool,
     /// The pod's labels changed since its network policies were selected.
     pub(super) is_relabelled: bool,
+    /// Changes of the host that the sandbox has followed; `None`: not even its state at the start of this process.
+    host_changes: Option<u32>,
     /// Failed attempts to unmount the volumes of storage drivers, for the back-off.
     pub(super) unmount_failures: u32,
 }
@@ -120,6 +122,7 @@ impl Worker {
             reclaims: 0,
             must_reclaim: false,
             is_relabelled: false,
+            host_changes: None,
             unmount_failures: 0,
         }
     }
@@ -196,6 +199,10 @@ impl Worker {
                 self.ctx.policies.update_labels(&self.pod).await;
             }
             self.observe().await;
+            let host_changes = Some(self.desired.borrow().host_changes);
+            if std::mem::replace(&mut self.host_changes, host_changes) != host_changes {
+                self.follow_host();
+            }
             if self.state.any_running() {
                 coracle_containment::planted::fault("kubelet", self.pod_name());
             }
@@ -263,6 +270,7 @@ impl Worker {
         }
         self.state.deleted |= desired.deleted;
         let (eviction, reclaims) = (desired.eviction.clone(), desired.reclaim_requests);
+        let shutdown_deadline_ms = desired.shutdown_deadline_ms;
         drop(desired);
         if let Some(pod) = newer {
             let is_edited = pod.metadata.generation > self.pod.metadata.generation
@@ -274,6 +282,7 @@ impl Worker {
             self.update_pod(pod);
         }
         self.start_eviction(eviction);
+        self.start_shutdown(shutdown_deadline_ms);
         self.must_reclaim |= std::mem::replace(&mut self.reclaims, reclaims) != reclaims;
     }
 
@@ -293,6 +302,7 @@ impl Worker {
             self.abort_orphaned_hooks();
         }
         let ends = self.state.termination.is_some()
+            || self.state.shutdown_deadline_ms.is_some()
             || self.state.failure.is_some()
             || self.pod.metadata.deletion_timestamp.is_some()
             || super::pod::decide::is_complete(&self.pod, &self.state);
@@ -453,7 +463,7 @@ impl Worker {
             };
             let about = Some((init, container.name.as_str()));
             let image = container.image.as_deref().unwrap_or_default();
-            if self.state.termination.is_some() {
+            if self.state.termination.is_some() || self.state.shutdown_deadline_ms.is_some() {
                 continue;
             }
             if let Some(until) = super::pod::decide::crash_back_off_end(record, now_ms) {

@@ -7,17 +7,22 @@ use super::token::Token;
 use crate::config::Limits;
 use crate::connection::{FrameError, read_head, read_message};
 use crate::endpoint::{MeshTransport, transport};
+use crate::handshake::certificate_of;
 use crate::identity::{IdentityError, certificates, fingerprint};
 use crate::time_floor::TimeFloor;
 use crate::tls::join_client;
 use crate::wire::{CloseCode, Kind, Refusal, VERSIONS, with_prefix};
 use quinn::{ClientConfig, Connection, Endpoint};
+use std::collections::VecDeque;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::time::timeout;
 
 /// Certificates, keys and a list of 50 members with addresses.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
+
+/// A cluster has at most five voters.
+const REFERRED_MAX: usize = 5;
 
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
@@ -33,6 +38,14 @@ pub enum JoinError {
         "{server}: the token is for another cluster or from before its certificate authority was replaced, or the connection is being intercepted; create a new token with `coracle token create` on a server ({cause})"
     )]
     OtherCluster { server: SocketAddr, cause: String },
+    #[error(
+        "{server} is {name}, which is no server of the cluster and cannot name one that answers; join at a server's address"
+    )]
+    NotServer {
+        server: SocketAddr,
+        name: String,
+        servers: Vec<SocketAddr>,
+    },
     #[error("{server} refused: {refusal}")]
     Refused {
         server: SocketAddr,
@@ -55,7 +68,8 @@ pub struct JoinConfig {
     pub time: TimeFloor,
 }
 
-/// Asks the servers in turn until one accepts or refuses. If none answers, returns the last failure.
+/// Asks the servers in turn until one accepts or refuses. An agent is asked for its servers. If none answers,
+/// returns the first failure that says more than "no answer".
 pub async fn join(joining: JoinConfig) -> Result<JoinResponse, JoinError> {
     let JoinConfig {
         token,
@@ -70,10 +84,23 @@ pub async fn join(joining: JoinConfig) -> Result<JoinResponse, JoinError> {
         .or_else(|_| Endpoint::client((Ipv4Addr::UNSPECIFIED, 0).into()))
         .map_err(JoinError::Socket)?;
     let mut outcome = Err(JoinError::NoServer);
-    for server in servers {
-        outcome = join_at(&endpoint, config.clone(), server, &token, &ask).await;
+    let mut waiting: VecDeque<(SocketAddr, bool)> =
+        servers.into_iter().map(|server| (server, true)).collect();
+    while let Some((server, may_refer)) = waiting.pop_front() {
+        let next = join_at(&endpoint, config.clone(), server, &token, &ask).await;
+        if let (Err(JoinError::NotServer { servers, .. }), true) = (&next, may_refer) {
+            waiting.extend(servers.iter().map(|server| (*server, false)));
+        }
         // A server's answer is final; after a network failure another server may be reachable.
-        if matches!(outcome, Ok(_) | Err(JoinError::Refused { .. })) {
+        let is_final = matches!(next, Ok(_) | Err(JoinError::Refused { .. }));
+        let says_more = match &outcome {
+            Err(JoinError::Connect { .. }) => !matches!(next, Err(JoinError::Connect { .. })),
+            earlier => matches!(earlier, Err(JoinError::NoServer)),
+        };
+        if is_final || says_more {
+            outcome = next;
+        }
+        if is_final {
             break;
         }
     }
@@ -109,7 +136,12 @@ async fn join_at(
             other => connect(other.to_string()),
         })?;
     let broken = |cause: String| JoinError::Broken { server, cause };
-    let answered = timeout(ANSWER_TIMEOUT, exchange(&connection, token, ask))
+    let peer = certificate_of(&connection)
+        .map_err(|error| broken(error.to_string()))?
+        .peer;
+    // Every node has a certificate of this authority, but only servers may receive proofs and issue certificates.
+    let secret = peer.server.then(|| token.secret());
+    let answered = timeout(ANSWER_TIMEOUT, exchange(&connection, secret, ask))
         .await
         .map_err(|_| broken("no answer".to_owned()))?;
     let (kind, answer) = answered.map_err(|cause| {
@@ -121,18 +153,42 @@ async fn join_at(
     })?;
     connection.close(CloseCode::Done.code(), b"");
     match kind {
+        _ if !peer.server => Err(JoinError::NotServer {
+            server,
+            name: peer.name,
+            servers: referred_servers(&Refusal::decode(&answer).message),
+        }),
         Kind::Refused => Err(JoinError::Refused {
             server,
             refusal: Refusal::decode(&answer),
         }),
         Kind::Answer => {
-            check_answer(&answer, token).map_err(|cause| JoinError::Answer { server, cause })
+            let mut welcome = check_answer(&answer, token)
+                .map_err(|cause| JoinError::Answer { server, cause })?;
+            // The server may not know this address of its own: it may be behind NAT.
+            for member in welcome
+                .members
+                .iter_mut()
+                .filter(|member| member.id == peer.id)
+            {
+                member.addresses.retain(|address| *address != server);
+                member.addresses.insert(0, server);
+            }
+            Ok(welcome)
         }
         _ => Err(JoinError::Answer {
             server,
             cause: "unexpected kind of answer".to_owned(),
         }),
     }
+}
+
+/// The addresses in an agent's refusal: `…: boat at 192.0.2.1:7443, barn at …`. Agents of every version word it so.
+fn referred_servers(message: &str) -> Vec<SocketAddr> {
+    let addresses = message
+        .split([' ', ','])
+        .filter_map(|word| word.parse().ok());
+    addresses.take(REFERRED_MAX).collect()
 }
 
 fn check_answer(answer: &[u8], token: &Token) -> Result<JoinResponse, String> {
@@ -150,7 +206,7 @@ fn check_answer(answer: &[u8], token: &Token) -> Result<JoinResponse, String> {
 
 async fn exchange(
     connection: &Connection,
-    token: &Token,
+    secret: Option<&str>,
     ask: &JoinRequest,
 ) -> Result<(Kind, bytes::Bytes), String> {
     let to_text = |error: postcard::Error| error.to_string();
@@ -159,7 +215,9 @@ async fn exchange(
         connection: keying_material(connection).ok_or("no keying material")?,
         request: &ask,
     };
-    let proof = prove(token.secret(), &binding);
+    let proof = secret
+        .map(|secret| prove(secret, &binding))
+        .unwrap_or_default();
     let body = postcard::to_allocvec(&ProvenRequest { ask, proof }).map_err(to_text)?;
     let message = with_prefix(VERSIONS, &body)
         .filter(|_| body.len() <= REQUEST_BYTES_MAX)

@@ -130,7 +130,7 @@ async fn decide(shared: &Arc<MeshState>, claim: JoinClaim) -> Result<JoinRespons
     authority.admit(claim).await
 }
 
-/// The connected servers, as text.
+/// The connected servers, as text. Joining nodes read the addresses in it.
 fn servers(shared: &MeshState) -> String {
     let names: Vec<_> = shared
         .table()

@@ -98,7 +98,7 @@ async fn request_path(
 ) -> Result<SocketAddr, String> {
     let request = RelayRequest {
         peer: id,
-        addresses: shared.advertise.clone(),
+        addresses: shared.advertise.lock().clone(),
     };
     let message = request.write();
     let opening = open(

@@ -182,7 +182,7 @@ async fn tokens_that_are_no_good_open_nothing() {
 async fn only_servers_take_members_in() {
     let stage = stage();
     let node = stage.cluster.node("newcomer");
-    // An agent's certificate has the same authority, but a joining node must not send it anything.
+    // An agent's certificate has the same authority, but a joining node must not send it a proof.
     let agent = Mesh::start(stage.cluster.config("agent", false)).unwrap();
     agent.set_join_authority(stage.authority.clone());
     let config = joining(
@@ -193,8 +193,23 @@ async fn only_servers_take_members_in() {
     );
     let outcome = within_timeout(join(config)).await;
     assert!(
-        matches!(outcome, Err(JoinError::OtherCluster { .. })),
+        matches!(outcome, Err(JoinError::NotServer { .. })),
         "{outcome:?}"
+    );
+
+    // An agent refers to its servers, and the address that worked comes first.
+    let guide = Mesh::start(stage.cluster.config("guide", false)).unwrap();
+    super::cluster::connect(&guide, &stage.server).await;
+    let config = joining(
+        stage.token(Some(1)),
+        &node,
+        vec![guide.local_address()],
+        Role::Agent,
+    );
+    let welcome = within_timeout(join(config)).await.unwrap();
+    assert_eq!(
+        welcome.members[0].addresses[0],
+        stage.server.local_address()
     );
 
     // A server without a join authority refers to the servers it knows.

@@ -33,8 +33,6 @@ enum IdentityMismatch {
         "its authority does not match the token's fingerprint: another cluster, or an intercepted connection"
     )]
     OtherAuthority,
-    #[error("{0} is not a server of the cluster")]
-    NotServer(String),
 }
 
 /// rustls prints errors with `Debug`, so this prints the readable text.
@@ -229,6 +227,7 @@ impl ClientCertVerifier for Verifier {
 }
 
 /// For joining nodes, which know only the fingerprint in their token. The server sends its authority along.
+/// It accepts every member: the caller must check that the peer is a server.
 #[derive(Debug)]
 pub struct PinnedVerifier {
     pub fingerprint: [u8; 32],
@@ -250,7 +249,7 @@ impl ServerCertVerifier for PinnedVerifier {
             .find(|certificate| fingerprint(certificate) == Some(self.fingerprint))
             .ok_or(IdentityMismatch::OtherAuthority)?;
         let anchor = anchor_from_trusted_cert(authority).map_err(cause)?;
-        let facts = verify_chain(
+        verify_chain(
             end_entity,
             intermediates,
             &[anchor],
@@ -258,10 +257,6 @@ impl ServerCertVerifier for PinnedVerifier {
             KeyUsage::server_auth(),
             self.algorithms,
         )?;
-        // Every node has a certificate of this authority, but only servers may receive proofs and issue certificates.
-        if !facts.peer.server {
-            return Err(IdentityMismatch::NotServer(facts.peer.name).into());
-        }
         Ok(ServerCertVerified::assertion())
     }
 

@@ -12,7 +12,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use tokio::net::{TcpListener, UdpSocket};
 
 /// Preferred port, so that tracked connections still work after a restart. Any other one works too.
-const PREFERRED_PORT: u16 = 10053;
+pub const PREFERRED_PORT: u16 = 10053;
 /// Questions per second from one pod; more are dropped before they cost anything. Far more than a busy pod asks, and a
 /// tenth of what the slowest board answers.
 const QUESTIONS_PER_SECOND: u32 = 2000;

@@ -30,7 +30,7 @@ mod wire;
 pub use answer::Zone;
 pub use cache::CachedAnswer;
 pub use forward::Forwarder;
-pub use listen::Sockets;
+pub use listen::{PREFERRED_PORT, Sockets};
 pub use request::Request;
 pub use resolvers::Resolvers;
 pub use serve::serve;
@@ -69,7 +69,7 @@ pub async fn open(
     network.add_address(*config.service.ip()).await?;
     let sockets = Sockets::open(node.gateway).await?;
     let rules = Arc::new(sockets.forward_rules(&node, config.service)?);
-    rules.apply().await?;
+    super::nft::survive_crash(rules.apply().await)?;
     network.register_owner(rules)?;
     let own = vec![(*config.service.ip()).into(), node.gateway.into()];
     let resolvers = Resolvers::new(config.resolv_conf, own);

@@ -5,8 +5,10 @@ use super::super::NetworkError;
 use rtnetlink::sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use rtnetlink::sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket};
 
-/// linux/rtnetlink.h: links, traffic control, addresses, routes and settings of both families.
-const ROUTE_GROUPS: [u32; 8] = [1, 4, 5, 7, 9, 11, 24, 25];
+/// linux/rtnetlink.h: links, traffic control, addresses, routes, routing rules and settings of both families.
+const ROUTE_GROUPS: [u32; 10] = [1, 4, 5, 7, 8, 9, 11, 19, 24, 25];
+/// Of these, only links, addresses and routes.
+const ADDRESS_GROUPS: [u32; 5] = [1, 5, 7, 9, 11];
 /// linux/netfilter/nfnetlink.h: `NFNLGRP_NFTABLES`.
 const RULE_GROUPS: [u32; 1] = [7];
 /// linux/netfilter/nfnetlink.h: `NFNL_SUBSYS_NFTABLES`, the upper byte of a message's type.
@@ -26,6 +28,10 @@ pub struct Events(TokioSocket);
 impl Events {
     pub fn routes() -> Result<Events, NetworkError> {
         Events::open(NETLINK_ROUTE, &ROUTE_GROUPS).map_err(NetworkError::Socket)
+    }
+
+    pub fn addresses() -> Result<Events, NetworkError> {
+        Events::open(NETLINK_ROUTE, &ADDRESS_GROUPS).map_err(NetworkError::Socket)
     }
 
     pub fn rules() -> Result<Events, NetworkError> {
@@ -57,6 +63,8 @@ impl Events {
 pub struct ForeignTransactions {
     /// Whether the current transaction changes the table.
     changes_table: bool,
+    /// Set when the filter table of iptables changes.
+    pub has_changed_iptables: bool,
 }
 
 impl ForeignTransactions {
@@ -77,10 +85,9 @@ impl ForeignTransactions {
                 foreign |=
                     self.changes_table && process.is_none_or(|process| !own.contains(&process));
                 self.changes_table = false;
-            } else {
-                self.changes_table |= attributes.any(|(kind, value)| {
-                    kind == TABLE && value.strip_suffix(b"\0") == Some(table.as_bytes())
-                });
+            } else if let Some((_, name)) = attributes.find(|(kind, _)| *kind == TABLE) {
+                self.changes_table |= name.strip_suffix(b"\0") == Some(table.as_bytes());
+                self.has_changed_iptables |= name == b"filter\0";
             }
         }
         foreign

@@ -10,12 +10,16 @@
 mod events;
 mod resource;
 
+pub(super) use events::Events;
 pub(super) use resource::HostSnapshot;
 pub use resource::{Condition, HostResource};
 
+use super::firewall::forward_policy;
 use super::netlink::Netlink;
-use super::{Network, NetworkConfig, NetworkError, nft, tc_programs};
-use events::{Events, ForeignTransactions};
+use super::{Network, NetworkConfig, NetworkError, nft, routing_rules, tc_programs};
+use coracle_containment::host_problems;
+use events::ForeignTransactions;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -35,6 +39,8 @@ const LISTING_SHARE: u32 = 10;
 const LISTING_PAUSE_MAX: Duration = Duration::from_secs(20);
 /// Pause after a socket error, in case it repeats.
 const ERROR_PAUSE: Duration = Duration::from_secs(10);
+/// Interval of checks while `nft` crashes, and for the legacy iptables, which has no events.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// File of the recorded resources. It is beside the leases on tmpfs, because a reboot removes the resources too.
 const RECORD_FILE: &str = "traces.json";
 /// linux/proc_ns.h: `PROC_PID_INIT_INO`, the inode of the initial PID namespace, which the kernel's process IDs refer
@@ -233,13 +239,40 @@ impl Network {
                 }
             }
             let began = Instant::now();
-            if let Err(error) = self.restore_changed(change).await {
-                tracing::warn!("cannot check the host's network: {error}");
+            let restored = self.restore_changed(change).await;
+            let has_crashed = nft::CRASHED.notified().now_or_never().is_some();
+            match restored {
+                Ok(()) if change == RulesChange::Rewritten && !has_crashed => {
+                    host_problems::clear(nft::CRASH_TOPIC);
+                }
+                Err(error) if !has_crashed => {
+                    tracing::warn!("cannot check the host's network: {error}");
+                }
+                _ => {}
+            }
+            if let Err(error) = routing_rules::update(&self.netlink, &self.config).await {
+                tracing::warn!("a VPN's routing table may take the pods' packets: {error}");
+            }
+            let is_legacy = forward_policy::is_legacy_in_use();
+            if std::mem::take(&mut foreign.has_changed_iptables)
+                || is_legacy
+                || change == RulesChange::Unknown
+            {
+                forward_policy::update(&self.config).await;
             }
             if change == RulesChange::Unknown {
                 next_listing = began + LISTING_PAUSE_MAX.min(began.elapsed() * LISTING_SHARE);
             }
-            change = next_event(&routes, &rules, &mut foreign, &self.config.table, others).await;
+            if has_crashed {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                change = RulesChange::Rewritten;
+                continue;
+            }
+            change = tokio::select! {
+                change = next_event(&routes, &rules, &mut foreign, &self.config.table, others) => change,
+                () = nft::CRASHED.notified() => RulesChange::Rewritten,
+                () = tokio::time::sleep(POLL_INTERVAL), if is_legacy => RulesChange::Unchanged,
+            };
         }
     }
 
@@ -305,6 +338,7 @@ async fn next_event(
             news = routes.next() => news.map(|_| RulesChange::Unchanged),
             news = rules.next() => match news {
                 Ok(Some(datagram)) if foreign.read(&datagram, table, &nft::own_processes()) => Ok(others),
+                Ok(Some(_)) if foreign.has_changed_iptables => Ok(RulesChange::Unchanged),
                 Ok(Some(_)) => continue,
                 Ok(None) => Ok(RulesChange::Unknown),
                 Err(error) => Err(error),

@@ -36,7 +36,7 @@ pub fn chains() -> [Chain; 2] {
 /// Creates the device if it is missing, and the rules.
 pub async fn ensure(config: &OverlayConfig) -> Result<(), NetworkError> {
     let name = config.device.as_str();
-    nft::apply(nft::replace(&config.table, "", &chains())).await?;
+    nft::survive_crash(nft::apply(nft::replace(&config.table, "", &chains())).await)?;
     let netlink = Netlink::open()?;
     let own = config.own.first();
     let hardware = own.map(|range| MacAddress::of(range.gateway()));

@@ -37,6 +37,7 @@ pub use mode::Mode;
 pub use report::{PathReport, PeerReport, Report};
 pub use table::{Range, RemoteNode};
 pub use vni::PodNetworks;
+pub use vxlan::PORT as VXLAN_PORT;
 pub use vxlan::{Header, Vni};
 
 use super::netlink::Netlink;

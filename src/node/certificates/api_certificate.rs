@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Limit of other nodes' names in a certificate: 50 boards with a name and four addresses each. The certificate is sent
+/// Limit of other nodes' names in a certificate: 50 boards with two names and three addresses each. The certificate is sent
 /// in every handshake.
 const OTHERS_MAX: usize = 250;
 
@@ -67,7 +67,11 @@ impl NodeNames {
 
 /// <https://kubernetes.io/docs/reference/node/node-status/#addresses>
 fn names_of(node: Node) -> Option<NamesOfNode> {
-    let mut dns = BTreeSet::from([node.metadata.name?]);
+    let name = node.metadata.name?;
+    let mut dns: BTreeSet<String> = crate::kubeconfig::local_name(&name)
+        .into_iter()
+        .chain([name])
+        .collect();
     let mut addresses = BTreeSet::new();
     let reported = node.status.and_then(|status| status.addresses);
     for one in reported.into_iter().flatten() {
@@ -88,7 +92,7 @@ fn names_of(node: Node) -> Option<NamesOfNode> {
 /// The API's current TLS configuration and its inputs.
 pub struct ApiCertificate {
     authority: Arc<Authority>,
-    own: ServerNames,
+    own: watch::Receiver<ServerNames>,
     time: TimeFloor,
     now: watch::Sender<Arc<ServerConfig>>,
 }
@@ -97,9 +101,10 @@ impl ApiCertificate {
     /// Starts with the server's own names until the other nodes are known.
     pub fn new(
         authority: Arc<Authority>,
-        own: ServerNames,
+        own_names: watch::Receiver<ServerNames>,
         time: TimeFloor,
     ) -> Result<ApiCertificate, IdentityError> {
+        let own = own_names.borrow().clone();
         let names = authority.server_names().unwrap_or_else(|| own.clone());
         // The names from before the restart are mostly still valid.
         let names = if contains(&names, &own) {
@@ -110,7 +115,7 @@ impl ApiCertificate {
         let first = config(&authority, &names, &time)?;
         Ok(ApiCertificate {
             authority,
-            own,
+            own: own_names,
             time,
             now: watch::Sender::new(first),
         })
@@ -123,7 +128,7 @@ impl ApiCertificate {
 
     /// Renews the certificate when nodes' names or the authority change; notifies `changed` afterwards.
     pub async fn keep_current(
-        self,
+        mut self,
         client: Client,
         changed: impl Fn() + Send,
         stop: CancellationToken,
@@ -144,9 +149,11 @@ impl ApiCertificate {
                 another = changes.changed() => if another.is_err() {
                     return;
                 },
+                Ok(()) = self.own.changed() => {}
                 () = stop.cancelled() => return,
             }
-            match config(&self.authority, &names.combine(&self.own), &self.time) {
+            let all = names.combine(&self.own.borrow());
+            match config(&self.authority, &all, &self.time) {
                 Ok(next) => {
                     self.now.send_replace(next);
                 }
@@ -195,7 +202,7 @@ mod tests {
     #[test]
     fn every_node_is_named_for_as_long_as_there_is_room() {
         let own = ServerNames {
-            dns: vec!["localhost".into(), "a".into()],
+            dns: vec!["localhost".into(), "a".into(), "a.local".into()],
             addresses: vec!["192.0.2.1".parse().unwrap()],
         };
         let mut names = NodeNames::default();
@@ -205,7 +212,10 @@ mod tests {
         assert!(names.apply(Event::Restarted(vec![a.clone(), b.clone()])));
         assert!(!names.apply(Event::Applied(a.clone())));
         let all = names.combine(&own);
-        assert_eq!(all.dns, ["localhost", "a", "b", "b.example"]);
+        assert_eq!(
+            all.dns,
+            ["localhost", "a", "a.local", "b", "b.example", "b.local"]
+        );
         let addresses: Vec<String> = all.addresses.iter().map(ToString::to_string).collect();
         assert_eq!(addresses, ["192.0.2.1", "192.0.2.2", "fd00::2"]);
         assert!(contains(&all, &own) && !contains(&own, &all));
@@ -215,6 +225,6 @@ mod tests {
             (0..200).map(|number| node(&format!("n{number}"), &[&format!("10.0.0.{number}")]));
         names.apply(Event::Restarted(many.collect()));
         let all = names.combine(&own);
-        assert_eq!(all.dns.len() + all.addresses.len(), 3 + OTHERS_MAX);
+        assert_eq!(all.dns.len() + all.addresses.len(), 4 + OTHERS_MAX / 3 * 3);
     }
 }

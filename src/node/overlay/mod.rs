@@ -7,11 +7,11 @@ pub use nodes::place;
 pub use status_socket::read_report;
 
 use super::join_policy::KEY_ANNOTATION;
-use super::{Node, NodeConfig};
+use super::{ClusterRanges, Node, NodeConfig};
 use coracle_client::Client;
-use coracle_mesh::Mesh;
+use coracle_mesh::PeerId;
+use coracle_network::Network;
 use coracle_network::overlay::{Overlay, OverlayConfig, Range, device_name, pod_mtu};
-use coracle_network::{ClusterCidr, Network};
 use nodes::MESH_ANNOTATION;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,9 +21,9 @@ use std::sync::Arc;
 pub(crate) const FILE: &str = "places.json";
 
 /// The mesh annotations of this node's Node object.
-pub fn annotations(mesh: &Mesh, addresses: &[SocketAddr]) -> BTreeMap<String, String> {
+pub fn annotations(id: PeerId, addresses: &[SocketAddr]) -> BTreeMap<String, String> {
     let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-    let mut annotations = BTreeMap::from([(KEY_ANNOTATION.to_owned(), mesh.id().to_string())]);
+    let mut annotations = BTreeMap::from([(KEY_ANNOTATION.to_owned(), id.to_string())]);
     if !addresses.is_empty() {
         annotations.insert(MESH_ANNOTATION.to_owned(), addresses.join(","));
     }
@@ -39,7 +39,7 @@ impl Node {
         config: &NodeConfig,
         network: &Network,
         client: &Client,
-        cluster: ClusterCidr,
+        cluster: ClusterRanges,
     ) -> Result<Option<Overlay>, anyhow::Error> {
         let node_network = network.node_network();
         let mode = config.overlay.unwrap_or_default();

@@ -2,12 +2,12 @@
 
 use crate::join_policy::KEY_ANNOTATION;
 use crate::pod_networks::check_agent_networks;
+use crate::ranges::ClusterRanges;
 use coracle_client::Client;
 use coracle_client::cache::ObjectCache;
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_mesh::PeerId;
 use coracle_mesh::identity::write_private;
-use coracle_network::ClusterCidr;
 use coracle_network::overlay::{Overlay, Range, RemoteNode};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1;
@@ -29,7 +29,7 @@ pub type Places = BTreeMap<String, RemoteNode>;
 pub async fn follow(
     overlay: Overlay,
     client: Client,
-    (own, cluster): (PeerId, ClusterCidr),
+    (own, cluster): (PeerId, ClusterRanges),
     (file, mut saved): (PathBuf, Places),
     stop: CancellationToken,
 ) {
@@ -62,7 +62,7 @@ pub async fn follow(
 }
 
 /// Leaves out agents with networks that they may not have. Older versions have stored such Nodes.
-pub fn routable(places: &Places, cluster: ClusterCidr) -> Vec<RemoteNode> {
+pub fn routable(places: &Places, cluster: ClusterRanges) -> Vec<RemoteNode> {
     let is_allowed = |node: &&RemoteNode| {
         let texts: Vec<String> = node.ranges.iter().map(Range::to_string).collect();
         let networks = texts.iter().map(String::as_str).collect();
@@ -97,7 +97,7 @@ pub fn place(node: v1::Node) -> Option<RemoteNode> {
     let announced = annotations.get(MESH_ANNOTATION);
     let noted = announced.into_iter().flat_map(|all| all.split(','));
     let mut addresses: Vec<SocketAddr> = noted.filter_map(|address| address.parse().ok()).collect();
-    // The annotation is written at the node's start; its status has the current address.
+    // Older versions write the annotation only at their start; the status has the current address.
     if let Some(port) = addresses.first().map(SocketAddr::port) {
         let now = node
             .status
@@ -201,7 +201,11 @@ mod tests {
             node("greedy", "192.168.1.128/25", "other"),
             node("server", "10.50.0.0/24", SERVER_LABEL),
         ]);
-        let routed = routable(&places, "10.42.0.0/16".parse().unwrap());
+        let ranges = ClusterRanges {
+            pods: "10.42.0.0/16".parse().unwrap(),
+            services: "10.43.0.0/16".parse().unwrap(),
+        };
+        let routed = routable(&places, ranges);
         let names: Vec<&str> = routed.iter().map(|node| node.name.as_str()).collect();
         assert_eq!(names, ["agent", "server"]);
     }

@@ -179,7 +179,7 @@ pub fn start_container(
     }
     root::make_working_directory(merged, spec::working_directory(&container), first_user)?;
     change_stream_owner(&streams, first_user + user.uid)?;
-    super::volumes::stage(context, &mut container.mounts)?;
+    super::volumes::stage(context, &mut container.mounts, &container.root_fs.upper)?;
     // Keep these mounts until the container has copies of them. Create them after `stage`, which may have entered
     // another mount namespace.
     let _shifted = match context.first_user {

@@ -8,6 +8,7 @@
 
 mod attach;
 mod bind_mounts;
+mod clean_start;
 mod clients;
 mod container;
 mod controllers;
@@ -75,6 +76,7 @@ pub fn shim_main(arguments: &[String]) -> ExitCode {
             return ExitCode::FAILURE;
         }
     }
+    clean_start::reset_process();
     sys::limit_free_heap();
     match create_server(directory) {
         Ok(server) => {

@@ -2,6 +2,9 @@
 
 use crate::types::ContainerSpec;
 use nix::mount::MsFlags;
+use nix::sys::statfs::{
+    FUSE_SUPER_MAGIC, MSDOS_SUPER_MAGIC, NFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, statfs,
+};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -35,8 +38,15 @@ pub fn mount(container: &ContainerSpec, devices_guarded: bool) -> Result<(), Str
         Some(options.as_str()),
     )
     .map_err(|e| {
+        let disk = statfs(&root.upper).map(|disk| disk.filesystem_type());
+        let advice = match disk {
+            Ok(OVERLAYFS_SUPER_MAGIC | NFS_SUPER_MAGIC | MSDOS_SUPER_MAGIC | FUSE_SUPER_MAGIC) => {
+                "; the node's data directory is on overlayfs, NFS, FAT or FUSE, which cannot hold containers' writable layers: put it on ext4, xfs, btrfs or f2fs"
+            }
+            _ => "",
+        };
         format!(
-            "mounting the root filesystem on {}: {e}",
+            "mounting the root filesystem on {}: {e}{advice}",
             root.merged.display()
         )
     })

@@ -47,10 +47,12 @@ pub fn limit_free_heap() {
 #[cfg(not(target_env = "gnu"))]
 pub fn limit_free_heap() {}
 
-/// Blocks SIGCHLD and returns a descriptor to receive it.
+/// Blocks SIGCHLD and the signals of a host that shuts down, and returns a descriptor to receive them.
 pub fn child_signals() -> io::Result<SignalFd> {
     let mut set = SigSet::empty();
     set.add(Signal::SIGCHLD);
+    set.add(Signal::SIGTERM);
+    set.add(Signal::SIGHUP);
     sigprocmask(SigmaskHow::SIG_BLOCK, Some(&set), None)?;
     Ok(SignalFd::with_flags(
         &set,
@@ -79,9 +81,9 @@ pub fn reap_child() -> Option<(i32, i32, Option<i32>)> {
 pub fn reset_signals() {
     let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None);
     // Exec keeps ignored signals: Rust's runtime ignores SIGPIPE, and nohup SIGHUP.
-    for signal in Signal::iterator() {
+    for signal in 1..=libc::SIGRTMAX() {
         // SAFETY: SIG_DFL installs no handler. For SIGKILL and SIGSTOP the call fails without effect.
-        unsafe { libc::signal(signal as libc::c_int, libc::SIG_DFL) };
+        unsafe { libc::signal(signal, libc::SIG_DFL) };
     }
 }
 

@@ -1,4 +1,4 @@
-//! Volume mounts that need preparation: subPaths, image layers and propagation.
+//! Volume mounts that need preparation: subPaths, image layers, propagation, and a data directory without the right to execute.
 //!
 //! They are prepared in a mount namespace of the launching child, which the container's namespace is then copied from.
 //! When the child exits, however it ends, nothing needs to be unmounted.
@@ -7,7 +7,7 @@
 //! its own, with the right propagation.
 
 use super::launch::LaunchContext;
-use crate::mount_api::{attach_tree, clone_mount_tree, own_fd};
+use crate::mount_api::{MountAttributes, attach_tree, clone_mount_tree, own_fd, set_attributes};
 use crate::subpath;
 use crate::types::{Mount, Propagation};
 use coracle_host::mounts;
@@ -15,18 +15,33 @@ use nix::fcntl::{OFlag, open};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::stat::Mode;
+use nix::sys::statvfs::{FsFlags, statvfs};
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 const OWN_MOUNTS: &str = "/proc/self/ns/mnt";
 
-/// Prepares the mounts that libcontainer cannot bind-mount directly, and replaces their sources.
-pub fn stage(context: &LaunchContext<'_>, mounts: &mut [Mount]) -> Result<(), String> {
+/// Prepares the mounts that libcontainer cannot bind-mount directly, and replaces their sources. `upper`: the container's
+/// writable layer.
+pub fn stage(
+    context: &LaunchContext<'_>,
+    mounts: &mut [Mount],
+    upper: &Path,
+) -> Result<(), String> {
+    // That is below DATA/pods/UID. Programs in the node's own volumes must run, as those in the layer do.
+    let pod = upper
+        .ancestors()
+        .find(|path| path.file_name() == context.pod_directory.file_name());
+    let data_dir = pod.and_then(|pod| pod.ancestors().nth(2));
+    let data_dir = data_dir
+        .filter(|path| statvfs(*path).is_ok_and(|disk| disk.flags().contains(FsFlags::ST_NOEXEC)));
+    let needs_exec = |m: &Mount| data_dir.is_some_and(|path| m.source.starts_with(path));
     let plain = mounts.iter().all(|m| m.propagation == Propagation::None);
     let staged = |m: &Mount| {
         !m.sub_path.as_os_str().is_empty()
             || !m.layers.is_empty()
+            || needs_exec(m)
             || (!plain && m.propagation != Propagation::HostToContainer)
     };
     for mount in mounts.iter() {
@@ -55,7 +70,7 @@ pub fn stage(context: &LaunchContext<'_>, mounts: &mut [Mount]) -> Result<(), St
     for (number, mount) in mounts.iter_mut().enumerate() {
         if staged(mount) {
             let at = root.join(number.to_string());
-            stage_one(context, mount, &at)
+            stage_one(context, mount, &at, needs_exec(mount))
                 .map_err(|e| format!("mount at {}: {e}", mount.target.display()))?;
             mount.source = at;
             mount.sub_path = PathBuf::new();
@@ -65,7 +80,12 @@ pub fn stage(context: &LaunchContext<'_>, mounts: &mut [Mount]) -> Result<(), St
     Ok(())
 }
 
-fn stage_one(context: &LaunchContext<'_>, volume: &Mount, at: &Path) -> Result<(), String> {
+fn stage_one(
+    context: &LaunchContext<'_>,
+    volume: &Mount,
+    at: &Path,
+    needs_exec: bool,
+) -> Result<(), String> {
     let tree = if !volume.layers.is_empty() {
         let image = at.with_extension("image");
         mount_layers(&volume.layers, &image)?;
@@ -79,6 +99,14 @@ fn stage_one(context: &LaunchContext<'_>, volume: &Mount, at: &Path) -> Result<(
         clone_mount(&volume.source, &volume.sub_path)?
     };
     let (is_directory, tree) = tree;
+    if needs_exec {
+        let executable = MountAttributes {
+            clear: libc::MOUNT_ATTR_NOEXEC,
+            ..MountAttributes::default()
+        };
+        set_attributes(&tree, &executable, false)
+            .map_err(|e| format!("allowing programs to run: {e}"))?;
+    }
     let created = if is_directory {
         fs::create_dir(at)
     } else {

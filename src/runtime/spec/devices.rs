@@ -98,22 +98,23 @@ const fn character_rule(major: u32, minor: Option<u32>) -> Rule {
 }
 
 /// Default rules, as in other OCI runtimes: nodes may be created for all devices, but only these can be opened.
-pub const DEFAULT_RULES: [Rule; 10] = [
+pub const DEFAULT_RULES: [Rule; 11] = [
     Rule {
         kind: None,
         major: None,
         minor: None,
         access: MKNOD,
     },
-    character_rule(1, Some(3)), // null
-    character_rule(1, Some(5)), // zero
-    character_rule(1, Some(7)), // full
-    character_rule(1, Some(8)), // random
-    character_rule(1, Some(9)), // urandom
-    character_rule(5, Some(0)), // tty
-    character_rule(5, Some(1)), // console
-    character_rule(5, Some(2)), // ptmx
-    character_rule(136, None),  // pts
+    character_rule(1, Some(3)),    // null
+    character_rule(1, Some(5)),    // zero
+    character_rule(1, Some(7)),    // full
+    character_rule(1, Some(8)),    // random
+    character_rule(1, Some(9)),    // urandom
+    character_rule(5, Some(0)),    // tty
+    character_rule(5, Some(1)),    // console
+    character_rule(5, Some(2)),    // ptmx
+    character_rule(136, None),     // pts
+    character_rule(10, Some(200)), // net/tun
 ];
 
 /// Registers of the program.
@@ -204,7 +205,8 @@ mod tests {
             (Kind::Character, READ, 1, 9, 1),
             (Kind::Character, READ | WRITE, 136, 7, 1),
             (Kind::Character, READ, 1, 1, 0),    // mem
-            (Kind::Character, READ, 10, 200, 0), // tun
+            (Kind::Character, READ, 10, 200, 1), // tun
+            (Kind::Character, READ, 10, 229, 0), // fuse
             (Kind::Block, READ, 8, 0, 0),
             (Kind::Block, READ, 1, 3, 0),
             (Kind::Block, MKNOD, 8, 0, 1),

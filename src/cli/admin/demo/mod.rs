@@ -56,12 +56,12 @@ pub fn run(args: &DemoArgs) -> Outcome {
         node_name: "demo".to_owned(),
         listen: node.listen,
         kubelet_listen: None,
-        advertise: node.listen.ip(),
-        current_address: None,
-        other_family_address: host::address_of_other_family,
+        advertise: Some(node.listen.ip()),
+        tls_names: Vec::new(),
         bridge: node.record.network.bridge.clone(),
         pod_cidr: Some(node.record.network.pod_cidr),
-        cluster_cidr: node.record.network.pod_cidr.into(),
+        cluster_cidr: Some(node.record.network.pod_cidr.into()),
+        service_cidr: None,
         // There are no other nodes; any port will do.
         overlay: None,
         mesh_listen: (Ipv4Addr::LOCALHOST, 0).into(),
@@ -87,7 +87,7 @@ pub fn run(args: &DemoArgs) -> Outcome {
     let wait = !args.once && std::io::stdout().is_terminal();
     let runtime = runtime(&config.profile)?;
     let outcome = runtime.block_on(async {
-        let result = run_node(config, wait).await;
+        let result = Box::pin(run_node(config, wait)).await;
         print_line("Cleaning up …");
         let record = HostRecord::read(&node.data_dir)
             .ok()

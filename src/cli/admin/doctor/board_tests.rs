@@ -186,14 +186,6 @@ fn each_problem_is_reported() {
             },
         ),
         (
-            "firewall",
-            Level::Warn,
-            Facts {
-                dropping_chains: Some(vec!["ip filter FORWARD".to_owned()]),
-                ..good.clone()
-            },
-        ),
-        (
             "ip_forward",
             Level::Warn,
             Facts {
@@ -268,32 +260,22 @@ fn each_problem_is_reported() {
 }
 
 #[test]
-fn advice_names_the_port_and_networks_of_this_node() {
+fn advice_names_the_port_and_pages_of_this_node() {
     let dir = fresh_pi();
     let options = "CORACLE_OPTIONS=\"--listen 0.0.0.0:7000 --cluster-cidr 10.9.0.0/16,fd09::/48\"";
     put(dir.path(), "etc/coracle/options", options);
-    let gathered = || Facts {
-        dropping_chains: Some(vec!["ip filter FORWARD".to_owned()]),
-        ..gather::gather(dir.path(), dir.path())
-    };
+    let gathered = || gather::gather(dir.path(), dir.path());
     let checks = checks::check(&gathered());
     assert_eq!(find(&checks, "API port").finding, "7000 is free");
-    let remedy = find(&checks, "firewall").remedy;
-    assert!(
-        remedy.contains("iptables -I FORWARD -s 10.9.0.0/16 "),
-        "{remedy}"
+    put(
+        dir.path(),
+        "proc/self/smaps",
+        "Size: 64 kB\nKernelPageSize:       16 kB\n",
     );
     assert!(
-        remedy.contains("ip6tables -I FORWARD -d fd09::/48 "),
-        "{remedy}"
-    );
-    // The cluster that the node has joined has another network.
-    let cluster = r#"{"role": "Agent", "nodeName": "boat", "clusterCidr": "10.8.0.0/16"}"#;
-    put(dir.path(), "cluster.json", cluster);
-    let remedy = find(&checks::check(&gathered()), "firewall").remedy;
-    assert!(
-        remedy.contains(" 10.8.0.0/16 ") && !remedy.contains("10.9"),
-        "{remedy}"
+        find(&checks::check(&gathered()), "page size")
+            .remedy
+            .contains("kernel8.img")
     );
 
     put(dir.path(), "etc/coracle/options", "CORACLE_OPTIONS=--lisen");

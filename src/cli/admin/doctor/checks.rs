@@ -7,9 +7,8 @@ use super::hardware;
 use super::isolation;
 use super::kubelet_port;
 use super::recommendations;
-use super::service_options;
 use super::{Check, Level};
-use coracle_network::ClusterCidr;
+use crate::admin::service_file;
 
 const MIB: u64 = 1024 * 1024;
 /// 2025-01-01, before the first release: an earlier time means a board without a clock battery that has not
@@ -47,7 +46,6 @@ pub fn check(facts: &Facts) -> Vec<Check> {
     checks.extend([
         controllers(facts),
         nft(facts),
-        firewall(facts),
         forwarding(facts),
         clock(facts),
         disk(facts),
@@ -57,6 +55,7 @@ pub fn check(facts: &Facts) -> Vec<Check> {
         memory(facts),
     ]);
     checks.extend(options(facts));
+    checks.extend(page_size(facts.page_bytes));
     checks.extend(hardware::check(&facts.hardware));
     checks.extend(recommendations::check(&facts.recommendations));
     let filesystem = facts.disk.as_ref().and_then(|d| d.filesystem.as_deref());
@@ -199,50 +198,21 @@ fn nft(facts: &Facts) -> Check {
     }
 }
 
-fn firewall(facts: &Facts) -> Check {
-    let subject = "firewall";
-    match facts.dropping_chains.as_deref() {
-        None => Check::new(
-            Level::Warn,
-            subject,
-            "cannot read the rules",
-            "run as root with nft installed",
-        ),
-        Some([]) => Check::ok(subject, "allows forwarding"),
-        Some(chains) => Check::new(
-            Level::Warn,
-            subject,
-            format!(
-                "{} drops forwarded packets: pods may not reach each other or other networks",
-                chains.join(", ")
-            ),
-            format!(
-                "accept the pods' packets: {}",
-                accept_commands(facts.cluster_cidr)
-            ),
-        ),
-    }
-}
-
-/// The commands that accept packets from and to the pod network.
-fn accept_commands(cluster: ClusterCidr) -> String {
-    let commands = |program: &str, network: &str| {
-        format!(
-            "{program} -I FORWARD -s {network} -j ACCEPT; {program} -I FORWARD -d {network} -j ACCEPT"
-        )
-    };
-    let v4 = commands("iptables", &cluster.v4.to_string());
-    match cluster.v6 {
-        Some(v6) => format!("{v4}; {}", commands("ip6tables", &v6.to_string())),
-        None => v4,
-    }
-}
-
 /// Only reports options that the node refuses.
 fn options(facts: &Facts) -> Option<Check> {
     let error = facts.service.error.as_deref()?;
-    let remedy = format!("correct them in /{}", service_options::FILE);
+    let remedy = format!("correct them in /{}", service_file::FILE);
     Some(Check::new(Level::Fail, "options", error, remedy))
+}
+
+/// Only reports pages that some images cannot use.
+fn page_size(bytes: u64) -> Option<Check> {
+    let finding = format!(
+        "{} KiB: 32-bit images do not run, nor those with an allocator that was built for 4 KiB, such as jemalloc",
+        bytes / 1024
+    );
+    let remedy = "if you need them on a Raspberry Pi 5, add `kernel=kernel8.img` to /boot/firmware/config.txt and reboot";
+    (bytes > 4096).then(|| Check::new(Level::Warn, "page size", finding, remedy))
 }
 
 fn forwarding(facts: &Facts) -> Check {

@@ -5,7 +5,6 @@ use super::isolation::PodIsolation;
 use super::kubelet_port::KubeletPort;
 use super::recommendations::Recommendations;
 use super::service_options::ServiceOptions;
-use coracle_network::ClusterCidr;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -56,15 +55,12 @@ pub struct Facts {
     pub cgroup_controllers: BTreeSet<String>,
     pub kernel_command_line: Option<KernelCommandLine>,
     pub nft: Option<PathBuf>,
-    /// `table/chain` of firewalls that drop forwarded packets by default; `None`: could not be read.
-    pub dropping_chains: Option<Vec<String>>,
     pub ip_forward: Option<bool>,
     /// Seconds since 1970.
     pub now_seconds: u64,
     pub disk: Option<Disk>,
     pub service: ServiceOptions,
-    /// The cluster's pod network.
-    pub cluster_cidr: ClusterCidr,
+    pub page_bytes: u64,
     /// State of the port in `service.listen`.
     pub api_port: Port,
     pub kubelet_port: KubeletPort,

@@ -9,7 +9,6 @@ use super::kubelet_port;
 use super::recommendations;
 use super::service_options;
 use super::system;
-use coracle_node::ClusterConfig;
 use coracle_profile::detect;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -46,13 +45,10 @@ pub fn gather(root: &Path, data_dir: &Path) -> Facts {
         .map(|file| root.join(file))
         .find(|path| path.exists());
     let is_root = nix::unistd::geteuid().is_root();
-    // Ports and firewalls can only be checked on the running machine.
+    // Ports can only be checked on the running machine.
     let is_here = root == Path::new("/");
     let profile = detect(root).ok();
     let service = service_options::read(root);
-    // Once the node is a member, its options no longer count.
-    let cluster = ClusterConfig::read(data_dir).ok().flatten();
-    let cluster_cidr = cluster.and_then(|cluster| cluster.cluster_cidr);
     Facts {
         is_root,
         namespaces: fs::read_dir(root.join("proc/self/ns"))
@@ -72,10 +68,6 @@ pub fn gather(root: &Path, data_dir: &Path) -> Facts {
                 .ok()
                 .map(|text| KernelCommandLine { path, text })
         }),
-        dropping_chains: nft
-            .as_deref()
-            .filter(|_| is_here && is_root)
-            .and_then(system::dropping_chains),
         nft,
         ip_forward: match read("proc/sys/net/ipv4/ip_forward").trim() {
             "" => None,
@@ -94,7 +86,7 @@ pub fn gather(root: &Path, data_dir: &Path) -> Facts {
             Port::Free
         },
         kubelet_port: kubelet_port::gather(service.kubelet_listen.filter(|_| is_here), data_dir),
-        cluster_cidr: cluster_cidr.unwrap_or(service.cluster_cidr),
+        page_bytes: page_bytes(&read("proc/self/smaps")).unwrap_or_default(),
         service,
         memory_bytes: memory_bytes(&read("proc/meminfo")),
         profile_name: profile
@@ -153,6 +145,17 @@ pub(super) fn is_built_in(root: &Path, option: &str) -> Option<bool> {
         .ok()?;
     let expected = format!("{option}=y");
     Some(text.lines().any(|line| line == expected))
+}
+
+fn page_bytes(smaps: &str) -> Option<u64> {
+    let line = smaps
+        .lines()
+        .find_map(|line| line.strip_prefix("KernelPageSize:"))?;
+    line.split_whitespace()
+        .next()?
+        .parse::<u64>()
+        .ok()?
+        .checked_mul(1024)
 }
 
 fn memory_bytes(meminfo: &str) -> Option<u64> {

@@ -83,7 +83,16 @@ fn device_filter(root: &Path, mounts: &str) -> DeviceFilter {
     if controller {
         return DeviceFilter::Controller;
     }
-    match is_built_in(root, "CONFIG_CGROUP_BPF") {
+    // Raspberry Pi OS has its kernel's configuration only in a module that nothing loads.
+    let has_symbol = || {
+        let symbols =
+            std::io::BufReader::new(std::fs::File::open(root.join("proc/kallsyms")).ok()?);
+        let mut lines = std::io::BufRead::lines(symbols).map_while(Result::ok);
+        lines
+            .any(|line| line.ends_with(" __cgroup_bpf_check_dev_permission"))
+            .then_some(true)
+    };
+    match is_built_in(root, "CONFIG_CGROUP_BPF").or_else(has_symbol) {
         Some(true) => DeviceFilter::BpfPrograms,
         Some(false) => DeviceFilter::Missing,
         None => DeviceFilter::Unknown,

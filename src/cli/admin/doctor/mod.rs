@@ -2,7 +2,7 @@
 //!
 //! `gather` reads the facts from a file tree (tests use that of a simulated board), `checks` evaluates them without
 //! I/O. A fact that cannot be read is a warning, never a panic. `--fix` only does what can be undone, and reports it.
-//! `cluster` asks a server that runs here.
+//! `network` tries the running machine, and `cluster` asks a server that runs here.
 
 mod cgroup;
 mod checks;
@@ -14,6 +14,7 @@ mod gather;
 mod hardware;
 mod isolation;
 mod kubelet_port;
+mod network;
 mod propagation;
 mod recommendations;
 mod service_options;
@@ -87,7 +88,15 @@ pub fn run(fix: bool, data_dir: &Path) -> ExitCode {
     if fix {
         lines.extend(fix::apply(root, &gather::gather(root, data_dir)));
     }
-    let mut checks = checks::check(&gather::gather(root, data_dir));
+    let facts = gather::gather(root, data_dir);
+    let mut checks = checks::check(&facts);
+    if facts.is_root && facts.nft.is_some() {
+        checks.extend(network::check(
+            data_dir,
+            &facts.service,
+            fix.then_some(&mut lines),
+        ));
+    }
     checks.extend(cluster::check(data_dir));
     lines.extend(checks.iter().map(Check::line));
     let mut out = std::io::stdout().lock();

@@ -2,16 +2,16 @@
 //! may name.
 
 use crate::admin::config_file;
+use crate::admin::service_file::{FILE, OPTIONS, variable};
 use crate::{Cli, Verb};
 use clap::{CommandFactory, Parser};
-use coracle_network::{CLUSTER_CIDR, ClusterCidr};
+use coracle_network::ClusterCidr;
+use coracle_node::IngressListeners;
 use std::ffi::OsString;
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::path::Path;
 
-/// The service's environment, below the root directory.
-pub const FILE: &str = "etc/coracle/options";
 /// Kubernetes' API port, the default of `up`.
 const API_PORT: u16 = 6443;
 /// Every kubelet's port, also a default of `up`.
@@ -23,7 +23,9 @@ pub struct ServiceOptions {
     pub listen: SocketAddr,
     /// Address of the kubelet's port; `None`: it is off.
     pub kubelet_listen: Option<SocketAddr>,
-    pub cluster_cidr: ClusterCidr,
+    pub mesh_port: u16,
+    pub ingress: Option<IngressListeners>,
+    pub cluster_cidr: Option<ClusterCidr>,
     /// Why the node would not start with these options.
     pub error: Option<String>,
 }
@@ -31,9 +33,11 @@ pub struct ServiceOptions {
 impl Default for ServiceOptions {
     fn default() -> ServiceOptions {
         ServiceOptions {
-            listen: (Ipv4Addr::UNSPECIFIED, API_PORT).into(),
-            kubelet_listen: Some((Ipv4Addr::UNSPECIFIED, KUBELET_PORT).into()),
-            cluster_cidr: CLUSTER_CIDR.into(),
+            listen: (Ipv6Addr::UNSPECIFIED, API_PORT).into(),
+            kubelet_listen: Some((Ipv6Addr::UNSPECIFIED, KUBELET_PORT).into()),
+            mesh_port: coracle_mesh::PORT,
+            ingress: None,
+            cluster_cidr: None,
             error: None,
         }
     }
@@ -51,7 +55,7 @@ pub fn read(root: &Path) -> ServiceOptions {
 fn parse(text: &str) -> Result<ServiceOptions, String> {
     let command = variable(text, "CORACLE_COMMAND").unwrap_or("up");
     // The service manager splits the options at spaces.
-    let options = variable(text, "CORACLE_OPTIONS").unwrap_or_default();
+    let options = variable(text, OPTIONS).unwrap_or_default();
     let words = ["coracle", command].into_iter();
     let line: Vec<OsString> = words
         .chain(options.split_whitespace())
@@ -68,7 +72,9 @@ fn parse(text: &str) -> Result<ServiceOptions, String> {
         Verb::Up(args) => ServiceOptions {
             listen: args.listen(),
             kubelet_listen: args.kubelet_listen(),
-            cluster_cidr: args.cluster_cidr().unwrap_or(default.cluster_cidr),
+            mesh_port: args.mesh_listen().port(),
+            ingress: args.ingress(),
+            cluster_cidr: args.cluster_cidr(),
             error: None,
         },
         // A witness has none of them.
@@ -77,16 +83,6 @@ fn parse(text: &str) -> Result<ServiceOptions, String> {
             ..default
         },
     })
-}
-
-/// The value of `NAME="value"`; the last one counts.
-fn variable<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    let mut values = text
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix(name)?.strip_prefix('='));
-    values
-        .next_back()
-        .map(|value| value.trim_matches(['"', '\'']))
 }
 
 #[cfg(test)]
@@ -104,10 +100,10 @@ mod tests {
         .unwrap();
         let config = format!("CORACLE_OPTIONS='--config {}'", file.display());
         for (text, listen, cluster_cidr) in [
-            ("", "0.0.0.0:6443", "10.42.0.0/16"),
+            ("", "[::]:6443", "10.42.0.0/16"),
             (
                 "#CORACLE_OPTIONS=\"--listen 0.0.0.0:1\"\nCORACLE_OPTIONS=\"\"\n",
-                "0.0.0.0:6443",
+                "[::]:6443",
                 "10.42.0.0/16",
             ),
             (
@@ -118,13 +114,20 @@ mod tests {
             (&config, "0.0.0.0:7000", "10.9.0.0/16"),
             (
                 "CORACLE_COMMAND=witness\nCORACLE_OPTIONS=\"--join boat\"",
-                "0.0.0.0:6443",
+                "[::]:6443",
                 "10.42.0.0/16",
             ),
         ] {
             let options = parse(text).unwrap();
             assert_eq!(options.listen.to_string(), listen, "{text}");
-            assert_eq!(options.cluster_cidr.to_string(), cluster_cidr, "{text}");
+            assert_eq!(
+                options
+                    .cluster_cidr
+                    .unwrap_or(coracle_network::CLUSTER_CIDR.into())
+                    .to_string(),
+                cluster_cidr,
+                "{text}"
+            );
         }
     }
 

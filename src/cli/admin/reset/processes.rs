@@ -5,6 +5,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill as send};
 use nix::unistd::Pid;
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -53,7 +54,20 @@ fn processes_with_open_files(data_dir: &Path) -> Vec<i32> {
         .filter(|process| {
             open_files(*process).any(|path| path.starts_with(&data_dir) && !path.starts_with(&pods))
         })
+        .filter(|process| !means_another(*process, &data_dir))
         .collect()
+}
+
+/// Whether the same path leads the process to another directory, in its mount namespace.
+fn means_another(process: i32, directory: &Path) -> bool {
+    let identity = |path: &Path| {
+        std::fs::metadata(path)
+            .map(|found| (found.dev(), found.ino()))
+            .ok()
+    };
+    let below_root = directory.strip_prefix("/").unwrap_or(directory);
+    let theirs = identity(&Path::new(&format!("/proc/{process}/root")).join(below_root));
+    theirs.is_some() && theirs != identity(directory)
 }
 
 /// Processes that still run in the node's cgroups, and its shims.
@@ -73,6 +87,7 @@ pub fn remaining(cgroup_root: &str, run_dir: &Path) -> Result<BTreeSet<i32>, any
             && arguments
                 .iter()
                 .any(|argument| Path::new(argument).starts_with(run_dir))
+            && !means_another(*process, run_dir)
     });
     // Process 0 stands for a process outside this PID namespace.
     let own = std::process::id() as i32;

@@ -7,12 +7,16 @@ use coracle_backup::{BackupError, SnapshotHeader, SnapshotKey};
 use coracle_client::Client;
 use futures::TryStreamExt;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
 /// Attempts to save a snapshot: a cluster with many writes may outrun a slow reader.
 const ATTEMPTS_MAX: usize = 3;
+
+/// Where systems mount sticks.
+const MOUNT_DIRECTORIES: [&str; 3] = ["/media", "/mnt", "/run/media"];
 
 #[derive(Debug, clap::Args)]
 pub struct SaveArgs {
@@ -30,6 +34,7 @@ pub struct SaveArgs {
 pub async fn run(args: SaveArgs, client: ClientArgs) -> Outcome {
     let lock = super::snapshot_lock(args.passphrase_file.as_ref())?;
     let destination = if let Some(path) = args.path {
+        check_destination(&path)?;
         path
     } else {
         anyhow::ensure!(
@@ -70,6 +75,29 @@ pub async fn run(args: SaveArgs, client: ClientArgs) -> Outcome {
         );
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses a path that was probably meant to be on a stick that is not mounted.
+fn check_destination(path: &Path) -> Result<(), anyhow::Error> {
+    let absolute = std::path::absolute(path)?;
+    let is_mount_point = MOUNT_DIRECTORIES
+        .iter()
+        .any(|directory| absolute.starts_with(directory))
+        && path.extension().is_none();
+    let is_directory = path.as_os_str().as_encoded_bytes().ends_with(b"/");
+    let parent = absolute.parent().unwrap_or(&absolute);
+    let device = |path: &Path| std::fs::metadata(path).map(|found| found.dev()).ok();
+    let missing = if is_directory || is_mount_point && device(parent) == device(Path::new("/")) {
+        &absolute
+    } else {
+        parent
+    };
+    anyhow::ensure!(
+        missing.try_exists()?,
+        "the directory {} does not exist; if it is on a stick or a share, mount that, and otherwise create it",
+        missing.display()
+    );
+    Ok(())
 }
 
 fn create_directory(directory: &Path) -> io::Result<()> {

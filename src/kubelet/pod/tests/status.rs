@@ -11,9 +11,14 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PodStatus};
 use serde_json::json;
 
 fn status(simulation: &Simulation) -> PodStatus {
-    let ip = NodeIps::new([192, 168, 1, 5].into(), None);
+    let ip = NodeIps::new([192, 168, 1, 5].into());
+    ip.set(
+        ip.primary(),
+        "fd00::5".parse().ok(),
+        std::collections::BTreeMap::new(),
+    );
     let node = NodeInfo {
-        ip: ip.dual_stack(|_| "fd00::5".parse().ok()),
+        ip,
         cluster_cidr6: Some("fd42::/48".parse().unwrap()),
         ..NodeInfo::default()
     };

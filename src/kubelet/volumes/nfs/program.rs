@@ -3,7 +3,7 @@
 use super::mount_call::{Attempts, attempts, explain, is_other_version_worth_trying};
 use nix::errno::Errno;
 use nix::mount::mount;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -40,16 +40,15 @@ pub fn run(server: &str, path: &str, target: &Path, options: &str) -> Result<(),
     Err(explain(last.0, &last.1))
 }
 
-/// By the host's resolver: /etc/hosts and its DNS servers, not the cluster's.
+/// By the host's resolver: /etc/hosts, its DNS servers and multicast DNS, not the cluster's.
 fn resolve(server: &str) -> Result<IpAddr, String> {
-    let host = server.trim_start_matches('[').trim_end_matches(']');
-    let found = (host, PORT).to_socket_addrs();
-    let mut found = found.map_err(|error| {
+    let found = coracle_client::resolve::lookup_blocking(server, PORT);
+    let found = found.map_err(|error| {
         format!(
             "this node cannot resolve NFS server {server:?}: {error}; nodes do not know the names of Services, use the address instead"
         )
     })?;
-    let first = found.next().map(|address| address.ip());
+    let first = found.first().map(|address| address.ip());
     first.ok_or_else(|| format!("NFS server {server:?} has no address"))
 }
 

@@ -46,6 +46,8 @@ pub struct Server {
     attached: Vec<AttachedClient>,
     /// Clients whose execs are killed when they disconnect.
     tethered: Vec<u64>,
+    /// SIGTERM has come. The shim stays while its containers run, because they would die of SIGPIPE without it.
+    is_terminating: bool,
 }
 
 enum ReadySource {
@@ -92,6 +94,7 @@ impl Server {
             pod_init,
             attached: Vec::new(),
             tethered: Vec::new(),
+            is_terminating: false,
         }
     }
 
@@ -121,7 +124,9 @@ impl Server {
                 match what {
                     ReadySource::Listener => self.accept(),
                     ReadySource::Signals => {
-                        while let Ok(Some(_)) = self.signals.read_signal() {}
+                        while let Ok(Some(signal)) = self.signals.read_signal() {
+                            self.is_terminating |= signal.ssi_signo == libc::SIGTERM.unsigned_abs();
+                        }
                         self.reap();
                     }
                     ReadySource::Client(number) => {
@@ -139,6 +144,21 @@ impl Server {
             self.detach_stalled();
             self.remove_closed_clients();
             self.kill_tethered_execs();
+            let is_idle = self.clients.is_empty() && self.launches.is_empty();
+            if self.is_terminating
+                && is_idle
+                && self
+                    .containers
+                    .iter()
+                    .all(|container| container.pid.is_none())
+            {
+                // This also ends the first process of a shared PID namespace, which the host would wait for.
+                return if self.shutdown().is_ok() {
+                    ExitCode::SUCCESS
+                } else {
+                    ExitCode::FAILURE
+                };
+            }
         }
     }
 

@@ -1,0 +1,50 @@
+//! Problems of this node's host and of its place in the cluster, while they last. `coracle status` shows them.
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The topic of a node that its cluster has removed.
+pub const REMOVED: &str = "removed";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct HostProblem {
+    /// Continues "node NAME …".
+    pub predicate: String,
+    pub remedy: String,
+    /// Something does not work until a person acts.
+    pub is_urgent: bool,
+}
+
+/// By topic.
+pub type Report = BTreeMap<String, HostProblem>;
+
+static PROBLEMS: Mutex<Report> = Mutex::new(BTreeMap::new());
+
+/// Replaces the problem of a topic, and logs a new one.
+pub fn set(topic: &'static str, problem: HostProblem) {
+    let mut problems = PROBLEMS.lock();
+    if problems.get(topic) == Some(&problem) {
+        return;
+    }
+    let HostProblem {
+        predicate,
+        remedy,
+        is_urgent,
+    } = &problem;
+    if *is_urgent {
+        tracing::error!("this node {predicate}; {remedy}");
+    } else {
+        tracing::warn!("this node {predicate}; {remedy}");
+    }
+    problems.insert(topic.to_owned(), problem);
+}
+
+pub fn clear(topic: &'static str) {
+    PROBLEMS.lock().remove(topic);
+}
+
+pub fn report() -> Report {
+    PROBLEMS.lock().clone()
+}

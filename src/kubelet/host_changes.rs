@@ -1,0 +1,47 @@
+//! Wakes the pods' workers when the node's addresses or the host's resolvers change.
+
+use super::Context;
+use coracle_host::DirectoryWatch;
+use coracle_network::dns::resolvers;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Interval of checks besides inotify's events: the file's directory may not exist yet, and a mounted file has none.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Programs replace the file in several steps.
+const SETTLE_TIME: Duration = Duration::from_millis(200);
+
+pub async fn follow(ctx: &Context) {
+    let (file, mut addresses) = (&ctx.resolver.file, ctx.facts.ip.changes());
+    let (mut text, watch) = (resolvers::text(file), DirectoryWatch::new().ok());
+    loop {
+        let files = [
+            file.clone(),
+            file.canonicalize().unwrap_or_default(),
+            PathBuf::from(resolvers::BEHIND_STUB),
+        ];
+        let written = async {
+            let Some(watch) = &watch else {
+                return std::future::pending().await;
+            };
+            // A device stands for "no resolvers", and its directory is busy.
+            for directory in files
+                .iter()
+                .filter_map(|file| file.parent())
+                .filter(|path| *path != Path::new("/dev"))
+            {
+                let _ = watch.add(directory, DirectoryWatch::CONTENT);
+            }
+            watch.changed().await;
+            tokio::time::sleep(SETTLE_TIME).await;
+        };
+        let is_moved = tokio::select! {
+            Ok(()) = addresses.changed() => true,
+            () = written => false,
+            () = tokio::time::sleep(CHECK_INTERVAL) => false,
+        };
+        if std::mem::replace(&mut text, resolvers::text(file)) != text || is_moved {
+            ctx.pods.host_changed();
+        }
+    }
+}
