@@ -154,9 +154,15 @@ impl Raft {
             ..
         } = state;
         let store = applier.store();
-        align(&mut log, &mut machine, me, outcome)
-            .await
-            .map_err(|e| failed(&e))?;
+        align(
+            &mut log,
+            &mut machine,
+            me,
+            outcome,
+            voters.as_deref().unwrap_or_default(),
+        )
+        .await
+        .map_err(|e| failed(&e))?;
         if me.member.witness {
             let result = log.use_small_files(profile.log_bytes).await;
             result.map_err(|e| failed(&e))?;
@@ -402,6 +408,7 @@ async fn align(
     machine: &mut StateMachine,
     me: &LocalMember,
     outcome: Outcome,
+    recorded_voters: &[NodeId],
 ) -> Result<(), EngineError> {
     let missing = log.check_against_state(machine.last_applied())?;
     if missing > 0 {
@@ -412,8 +419,11 @@ async fn align(
     let restored = log.restore_vote(machine.last_applied()).await;
     restored.map_err(|e| EngineError(e.to_string()))?;
     log.purge_only_applied(machine.applied());
-    // A member that catches up passes through old memberships.
-    if outcome != Outcome::Rejoins {
+    // A member that catches up, or whose log has lost its end, passes through old memberships.
+    let is_alone = recorded_voters
+        .iter()
+        .all(|voter| [me.number, takeover::LEGACY_MEMBER].contains(voter));
+    if outcome != Outcome::Rejoins && is_alone {
         takeover::adopt(log, machine, me).await?;
     }
     if outcome != Outcome::Intact

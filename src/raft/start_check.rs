@@ -12,14 +12,14 @@ use super::wire::{Answer, Position, Refusal, Request};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, sleep_until, timeout_at};
 
 /// How long a silent voter keeps this member from taking part.
 const MUTE_MAX: Duration = Duration::from_secs(1);
 /// How long answers count. The voter with the longest log may have died before it was elected.
 const FLOOR_MAX: Duration = Duration::from_secs(10);
 const CALL_DEADLINE: Duration = Duration::from_secs(2);
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY: Duration = Duration::from_millis(150);
 
 /// The member is mute until this lifts the limit.
 pub async fn run(core: &Core) {
@@ -52,15 +52,18 @@ pub async fn run(core: &Core) {
 
 /// `None`: the voter does not tell, because its version is older or it does not know this member.
 async fn ask(core: &Core, voter: NodeId) -> Option<Position> {
+    // Questions overlap. After a power cut the first one is often lost, and its deadline is longer than this member is mute.
+    let (mut calls, mut retries) = (FuturesUnordered::new(), tokio::time::interval(RETRY));
+    retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        match core
-            .peers
-            .call(voter, &Request::Position, CALL_DEADLINE)
-            .await
-        {
-            Ok(Answer::Position(position)) => return Some(position),
-            Ok(Answer::Refused(Refusal::Closed)) | Err(_) => sleep(RETRY).await,
-            Ok(_) => return None,
+        tokio::select! {
+            biased;
+            Some(answer) = calls.next() => match answer {
+                Ok(Answer::Position(position)) => return Some(position),
+                Ok(Answer::Refused(Refusal::Closed)) | Err(_) => {}
+                Ok(_) => return None,
+            },
+            _ = retries.tick() => calls.push(core.peers.call(voter, &Request::Position, CALL_DEADLINE)),
         }
     }
 }

@@ -24,6 +24,8 @@ pub struct Cards {
     /// A disk was too full for the only voter's snapshot, which is its second copy.
     pub was_full: bool,
     are_good: bool,
+    /// Beside a witness, a server that lags is no second copy: the witness keeps only the end of the log.
+    lacks_second_copy: bool,
 }
 
 /// Whether every member votes and has caught up.
@@ -55,6 +57,8 @@ impl Cards {
                 .iter()
                 .for_each(|member| member.set_bad_card(false));
         }
+        let has_witness = world.members.iter().any(|member| member.me.member.witness);
+        self.lacks_second_copy = has_witness && !are_all_voting(world).await;
         if self.are_good && (self.images.is_empty() || random.random_bool(0.3)) {
             self.images = world
                 .members
@@ -67,7 +71,7 @@ impl Cards {
     /// Damages the cards of a minority, or the state of the only voter.
     pub fn damage(&mut self, world: &Arc<World>, random: &mut SmallRng) {
         let members = world.members.len();
-        if !self.are_good || (members == 1 && self.was_full) {
+        if !self.are_good || self.lacks_second_copy || (members == 1 && self.was_full) {
             return;
         }
         self.are_good = false;

@@ -65,6 +65,12 @@ fn main() -> ExitCode {
         Trial::test("lying_disks_are_found", trials::lying_disks_are_found),
         Trial::test("early_acks_are_found", trials::early_acks_are_found),
         Trial::test("stale_reads_are_found", trials::stale_reads_are_found),
+        // A log is cut back to the cluster's first membership.
+        Trial::test("a_cut_log_founds_no_cluster", || trials::seeds(2185..2186)),
+        // A card goes back in time in a power cut, and the first question to the member that knows better is lost.
+        Trial::test("a_lost_question_at_the_start", || {
+            trials::seeds(899..900).and(trials::seeds(995..996))
+        }),
     ];
     for first in (from..from + seeds).step_by(BATCH as usize) {
         let last = (first + BATCH).min(from + seeds);
