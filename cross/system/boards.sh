@@ -65,7 +65,7 @@ power_on() {
   exec {descriptor}<> "$board.in" && to_board[$1]=$descriptor
   exec {descriptor}<> "$board.out" && from_board[$1]=$descriptor
   tar -C "${package%/*}" -cf "$board.tar" "${package##*/}"
-  TMPDIR=$work qemu-system-x86_64 -M q35 -accel kvm -accel tcg -cpu Nehalem -smp 1 -m 1G -nodefaults -display none -serial "file:$board.console" \
+  TMPDIR=$work qemu-system-x86_64 -M q35 -accel "${SYSTEM_ACCEL:-tcg}" -cpu Nehalem -smp 1 -m 1G -nodefaults -display none -serial "file:$board.console" \
     -kernel "$root/vmlinuz" -initrd "$root/initrd.img" -append "root=/dev/vda rw console=ttyS0 quiet mitigations=off systemd.hostname=pi$1" \
     -drive "file=$root/disk.img,format=raw,if=virtio,snapshot=on" -drive "file=$board.tar,format=raw,if=virtio,readonly=on" \
     -netdev "tap,id=lan,ifname=tap$1,script=no,downscript=no" -device "virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:00:00:0$1" \

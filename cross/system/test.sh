@@ -5,6 +5,7 @@
 #
 # Two boards form a cluster in either order, get new addresses, and live with Docker, ufw and firewalld; PostgreSQL survives a reboot.
 # --quick: one board, its first boot and a reboot. Needs root, mmdebstrap, qemu-system-x86 and dnsmasq-base.
+# SYSTEM_ACCEL=kvm is much faster, but hangs in some virtual machines that have /dev/kvm.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 PATH=$PATH:/usr/sbin:/sbin
