@@ -31,7 +31,7 @@ cargo_test() {
 
 # suite SUITE [ARGUMENT…]: runs a suite, and notes the failed tests that `repeat` may try again.
 suite() {
-  local name=$1 log=$logs/$1.log code=0 tests
+  local name=$1 log=$logs/${LOG:-$1}.log code=0 tests
   cargo_test "$@" > "$log" 2>&1 || code=$?
   cat "$log"
   if [ "$code" = 0 ]; then
@@ -138,7 +138,11 @@ deny_lints
 step "lints and build" cargo test --locked --lib --tests --benches --no-run
 
 # A failure from here on is reported at the end, after all other steps.
-beside cluster step "tests: cluster" suite cluster
+# This one test mostly waits, for ten minutes.
+FAULTS=health::each_fault_is_named_and_called_once
+beside cluster step "tests: cluster" suite cluster --skip $FAULTS
+faults() { LOG=faults suite cluster $FAULTS; }
+beside faults step "tests: cluster, faults" faults
 step "tests: lib" suite lib || true
 step "tests: simulation, 100 seeds" suite simulation --seeds 100 || true
 for name in store network runtime image api node; do
@@ -146,6 +150,7 @@ for name in store network runtime image api node; do
 done
 step "fuzz targets, 2 s each" fuzz/run.sh --quick 2 || true
 join cluster
+join faults
 join boards
 [ ! -e "$logs/repeat" ] || step "second try" repeat || true
 

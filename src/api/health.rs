@@ -15,6 +15,9 @@ const CHECKS: &[&str] = &["ping", "etcd"];
 /// A server whose disk takes no writes is alive, but clients should use another one.
 const READY_CHECKS: &[&str] = &["ping", "etcd", "storage"];
 
+/// Only runs when it is asked for by name: a load balancer must not drop a server because some pod fails.
+const CLUSTER_CHECK: &str = "cluster";
+
 impl Api {
     /// Runs all checks, or the one in the path (`/readyz/etcd`).
     pub(super) async fn health(&self, uri: &Uri) -> ApiResult<Response<Body>> {
@@ -25,7 +28,7 @@ impl Api {
             CHECKS
         };
         if let Some((_, check)) = path.split_once('/') {
-            if !checks.contains(&check) {
+            if !checks.contains(&check) && (checks, check) != (READY_CHECKS, CLUSTER_CHECK) {
                 return Err(ApiError::no_resource());
             }
             return Ok(match self.check(check).await {
@@ -84,6 +87,10 @@ impl Api {
             "storage" => {
                 storage::fault().map_or(Ok(()), |fault| Err(format!("{:?}", fault.reason)))
             }
+            CLUSTER_CHECK => match self.inner.admin_api.get() {
+                Some(admin_api) if admin_api.is_cluster_well().await => Ok(()),
+                _ => Err("somebody must act: see `coracle status`".to_owned()),
+            },
             _ => Ok(()),
         }
     }

@@ -360,6 +360,12 @@ impl Api {
             let classification = info.is_some().then_some(&mut classification);
             self.try_handle(user, target, request, classification).await
         };
+        let answer = match answer {
+            Err(error) if error.is_transient() && self.inner.writer.has_lost_quorum() => {
+                Err(ApiError::no_quorum())
+            }
+            other => other,
+        };
         if let Some(asked) = info {
             self.inner.audit.record(user, &asked, answer.as_ref());
         }
@@ -495,6 +501,9 @@ impl Api {
                 self.inner.request_metrics.write_to(&mut page);
                 self.inner.flow_control.write_metrics(&mut page);
                 self.write_capacity_metrics(&mut page);
+                if let Some(admin_api) = self.inner.admin_api.get() {
+                    admin_api.write_metrics(&mut page);
+                }
                 if let Some(write) = self.inner.more_metrics.get() {
                     write(&mut page);
                 }

@@ -339,6 +339,17 @@ impl ApiError {
         }
     }
 
+    /// Whether it asks the client to try again because the server is unavailable.
+    pub fn is_transient(&self) -> bool {
+        self.code == 503 && self.details.get("retryAfterSeconds").is_some()
+    }
+
+    /// Without `Retry-After`: kubectl would try ten times in silence.
+    pub fn no_quorum() -> ApiError {
+        let message = "the cluster has no leader, because too few of its voting servers answer; pods keep running, and `coracle status` names the servers";
+        ApiError::new(503, "ServiceUnavailable", message)
+    }
+
     /// The request may or may not have taken effect (upstream's `NewTimeoutError`).
     pub fn timeout(message: impl Into<String>) -> ApiError {
         ApiError::new(504, "Timeout", message)

@@ -42,4 +42,10 @@ pub trait LeaderTransport: Send + Sync + 'static {
 /// only `cluster-admin` may.
 pub trait AdminApi: Send + Sync + 'static {
     fn call(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>>;
+
+    /// Whether nobody has to act, as `coracle status` says.
+    fn is_cluster_well(&self) -> BoxFuture<'_, bool>;
+
+    /// Adds the cluster's problems to `/metrics`.
+    fn write_metrics(&self, page: &mut coracle_exposition::TextEncoder);
 }

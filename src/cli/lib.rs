@@ -34,9 +34,9 @@ pub use coracle_api::Source;
 pub use coracle_node::process::allocator::CachingAllocator;
 
 use admin::{
-    audit, certs, config_file, console, demo, doctor, encryption, hello, image, kubeconfig, net,
-    node, profile, ps, recover, reset, secrets_key, snapshot, status, token, ui, up, upgrade, why,
-    witness,
+    alerts, audit, certs, config_file, console, demo, doctor, encryption, hello, image, kubeconfig,
+    net, node, profile, ps, recover, reset, secrets_key, snapshot, status, token, ui, up, upgrade,
+    why, witness,
 };
 use clap::{Parser, Subcommand};
 use coracle_node::cluster_upgrade::STEP_VERB;
@@ -168,6 +168,8 @@ enum Verb {
     Net(net::NetArgs),
     /// Manage the tokens that nodes join the cluster with.
     Token(token::TokenArgs),
+    /// Call a webhook when somebody must act, and send a heartbeat.
+    Alerts(alerts::AlertsArgs),
     /// Save and restore snapshots of the cluster.
     Snapshot(snapshot::SnapshotArgs),
     /// Restart the cluster from this server alone after the other voters are permanently lost. Stop the node first.
@@ -348,6 +350,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
         Verb::Recover(args) => client_verb(recover::run(args, &client.data_dir)),
         Verb::Certs(args) => client_verb(certs::run(args, client)),
         Verb::Audit(args) => client_verb(audit::run(args, client)),
+        Verb::Alerts(args) => client_verb(alerts::run(args, client)),
         Verb::Encryption(args) => client_verb(encryption::run(args, client)),
         Verb::Upgrade(args) => client_verb(upgrade::run_verb(args, client.data_dir)),
         Verb::Reset(args) => client_verb(reset::run(args, client.data_dir)),

@@ -4,8 +4,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The topic of a node that its cluster has removed.
-pub const REMOVED: &str = "removed";
+/// The code of a node that its cluster has removed.
+pub const REMOVED: &str = "NodeRemoved";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -17,15 +17,15 @@ pub struct HostProblem {
     pub is_urgent: bool,
 }
 
-/// By topic.
+/// By code, as `coracle status` shows it.
 pub type Report = BTreeMap<String, HostProblem>;
 
 static PROBLEMS: Mutex<Report> = Mutex::new(BTreeMap::new());
 
-/// Replaces the problem of a topic, and logs a new one.
-pub fn set(topic: &'static str, problem: HostProblem) {
+/// Replaces the problem with this code, and logs a new one.
+pub fn set(code: &'static str, problem: HostProblem) {
     let mut problems = PROBLEMS.lock();
-    if problems.get(topic) == Some(&problem) {
+    if problems.get(code) == Some(&problem) {
         return;
     }
     let HostProblem {
@@ -38,11 +38,11 @@ pub fn set(topic: &'static str, problem: HostProblem) {
     } else {
         tracing::warn!("this node {predicate}; {remedy}");
     }
-    problems.insert(topic.to_owned(), problem);
+    problems.insert(code.to_owned(), problem);
 }
 
-pub fn clear(topic: &'static str) {
-    PROBLEMS.lock().remove(topic);
+pub fn clear(code: &'static str) {
+    PROBLEMS.lock().remove(code);
 }
 
 pub fn report() -> Report {

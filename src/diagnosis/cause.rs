@@ -46,7 +46,7 @@ impl Cause {
 
     /// An empty message adds nothing.
     pub fn said(mut self, message: &str) -> Cause {
-        let line = message.replace(['\n', '\r', '\t'], " ");
+        let line = message.replace(char::is_control, " ");
         let line: String = line.chars().take(MESSAGE_CHARS_MAX).collect();
         line.trim().clone_into(&mut self.message);
         self

@@ -8,6 +8,7 @@
 pub mod applied_manifest;
 pub mod cause;
 pub mod cluster;
+pub mod conditions;
 mod config;
 mod container_exit;
 mod containers;

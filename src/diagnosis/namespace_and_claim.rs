@@ -143,6 +143,13 @@ pub fn claim(case: &ObjectFacts) -> Vec<Cause> {
     }
 }
 
+/// Whether the claim is for several nodes, and its class for one.
+pub(crate) fn cannot_be_shared(claim: &Value, class: &Value) -> bool {
+    let mut modes = list(claim, "/spec/accessModes").iter();
+    text(class, "/provisioner") == LOCAL_PATH_PROVISIONER
+        && modes.any(|mode| mode == "ReadWriteMany" || mode == "ReadOnlyMany")
+}
+
 fn unbound(case: &ObjectFacts) -> Cause {
     let details = case
         .events
@@ -170,10 +177,7 @@ fn unbound(case: &ObjectFacts) -> Cause {
             .mend("create the class, or delete the claim and name one that exists")
             .command("coracle get storageclass"),
         Some(object)
-            if text(object, "/provisioner") == LOCAL_PATH_PROVISIONER
-                && list(&case.object, "/spec/accessModes")
-                    .iter()
-                    .any(|mode| mode == "ReadWriteMany" || mode == "ReadOnlyMany") =>
+            if cannot_be_shared(&case.object, object) =>
         {
             cause
                 .because(format!(

@@ -54,6 +54,7 @@ mod user_ranges;
 mod volumes;
 mod walk;
 mod worker;
+mod write_trial;
 
 use ::http::{Request, Response};
 use axum::body::Body;
@@ -350,8 +351,9 @@ impl Kubelet {
         };
         let following_host = {
             let ctx = ctx.clone();
-            stop.clone()
-                .run_until_cancelled_owned(async move { host_changes::follow(&ctx).await })
+            stop.clone().run_until_cancelled_owned(async move {
+                tokio::join!(host_changes::follow(&ctx), stats::history::record());
+            })
         };
         let managing = Box::pin(manager::run(
             ctx,

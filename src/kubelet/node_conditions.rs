@@ -3,6 +3,7 @@
 use super::eviction::Pressure;
 use super::pod::status::time;
 use super::power_status::PowerStatus;
+use coracle_containment::host_problems;
 use coracle_containment::storage::Fault;
 use k8s_openapi::api::core::v1::NodeCondition;
 
@@ -61,6 +62,9 @@ const THROTTLED: ConditionTexts = (
 /// A node has this condition once its disk or its store has failed.
 const STORAGE_FAULT: &str = "StorageFault";
 const STORAGE_WORKS: (&str, &str) = ("StorageWorks", "the data directory can be written");
+/// A node has this condition once `coracle status` has had an urgent problem of its host.
+const HOST_PROBLEM: &str = "HostProblem";
+const HOST_WORKS: (&str, &str) = ("HostWorks", "the host has no known problem");
 const SHUTTING_DOWN: (&str, &str) = ("KubeletNotReady", "node is shutting down");
 const READY: (&str, &str) = ("KubeletReady", "kubelet is posting ready status");
 
@@ -115,28 +119,53 @@ pub fn conditions(
             continue;
         };
         let (reason, message) = if holds { yes } else { no };
-        let status = if holds { "True" } else { "False" };
-        let old = list.iter_mut().find(|condition| condition.type_ == kind);
-        let unchanged = old
-            .as_deref()
-            .filter(|condition| condition.status == status);
-        let since = |time_of: fn(&NodeCondition) -> Option<_>| {
-            unchanged.and_then(time_of).or_else(|| Some(time(now_ms)))
-        };
-        let condition = NodeCondition {
-            type_: kind.to_string(),
-            status: status.to_string(),
-            reason: Some(reason.to_string()),
-            message: Some(message.to_string()),
-            last_transition_time: since(|condition| condition.last_transition_time.clone()),
-            last_heartbeat_time: since(|condition| condition.last_heartbeat_time.clone()),
-        };
-        match old {
-            Some(old) => *old = condition,
-            None => list.push(condition),
-        }
+        set(&mut list, kind, holds, (reason, message), now_ms);
     }
     list
+}
+
+/// Updates the condition about the host. Its reason is the code of the first urgent problem.
+pub fn with_host_problem(
+    mut list: Vec<NodeCondition>,
+    problems: &host_problems::Report,
+    now_ms: i64,
+) -> Vec<NodeCondition> {
+    if let Some((code, problem)) = problems.iter().find(|(_, problem)| problem.is_urgent) {
+        let message = format!("the node {}; {}", problem.predicate, problem.remedy);
+        set(&mut list, HOST_PROBLEM, true, (code, &message), now_ms);
+    } else if list.iter().any(|condition| condition.type_ == HOST_PROBLEM) {
+        set(&mut list, HOST_PROBLEM, false, HOST_WORKS, now_ms);
+    }
+    list
+}
+
+fn set(
+    list: &mut Vec<NodeCondition>,
+    kind: &str,
+    holds: bool,
+    (reason, message): (&str, &str),
+    now_ms: i64,
+) {
+    let status = if holds { "True" } else { "False" };
+    let old = list.iter_mut().find(|condition| condition.type_ == kind);
+    let unchanged = old
+        .as_deref()
+        .filter(|condition| condition.status == status);
+    let since = |time_of: fn(&NodeCondition) -> Option<_>| {
+        unchanged.and_then(time_of).or_else(|| Some(time(now_ms)))
+    };
+    let condition = NodeCondition {
+        type_: kind.to_string(),
+        status: status.to_string(),
+        reason: Some(reason.to_string()),
+        message: Some(message.to_string()),
+        last_transition_time: since(|condition| condition.last_transition_time.clone()),
+        last_heartbeat_time: since(|condition| condition.last_heartbeat_time.clone()),
+    };
+    match old {
+        Some(old) => *old = condition,
+        None => list.push(condition),
+    }
 }
 
 #[cfg(test)]

@@ -8,9 +8,10 @@ use super::events::{Kind, RecordEvents, Recorder};
 use super::eviction::Pressure;
 use super::machine::NodeProperties;
 use super::manager::Pods;
-use super::node_conditions::conditions;
+use super::node_conditions::{conditions, with_host_problem};
 use super::power_status::{PowerStatus, Sensors};
 use coracle_client::{Client, ClientError, PatchType};
+use coracle_containment::host_problems;
 use coracle_containment::storage::{self, Fault};
 use coracle_image::Images;
 use k8s_openapi::api::core::v1::{
@@ -41,6 +42,7 @@ pub struct MachineState {
     pub pressure: Pressure,
     pub power_status: PowerStatus,
     pub storage_fault: Option<Fault>,
+    pub host_problems: host_problems::Report,
     pub is_shutting_down: bool,
     /// Resources whose devices are present.
     pub plugged_in: Vec<String>,
@@ -128,12 +130,16 @@ pub fn node_status(
         }),
         node_info: Some(fixed.info.clone()),
         images: Some(image_list(images)),
-        conditions: Some(conditions(
-            state.pressure,
-            state.power_status,
-            state.storage_fault.as_ref(),
-            state.is_shutting_down,
-            old.conditions.as_ref(),
+        conditions: Some(with_host_problem(
+            conditions(
+                state.pressure,
+                state.power_status,
+                state.storage_fault.as_ref(),
+                state.is_shutting_down,
+                old.conditions.as_ref(),
+                now_ms,
+            ),
+            &state.host_problems,
             now_ms,
         )),
         features: Some(NodeFeatures {
@@ -194,6 +200,7 @@ pub async fn run(
                 pressure: *sources.pressure.borrow(),
                 power_status: sensors.read(super::now_ms()),
                 storage_fault: storage::fault(),
+                host_problems: host_problems::report(),
                 is_shutting_down: sources.pods.is_shutting_down(),
                 plugged_in: fixed.devices.plugged_in(),
                 volumes_in_use: csi.volumes_in_use(),

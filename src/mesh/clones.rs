@@ -19,7 +19,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBE_ROUND_TRIPS: u32 = 3;
 const ANSWER_BYTES_MAX: usize = 4096;
 /// A clone's service starts it again and again, which renews the report.
-const SHOWN: Duration = Duration::from_mins(10);
+const SHOWN: Duration = Duration::from_secs(40);
 
 /// Closes the new connection if another process with the peer's key still answers. Returns whether it did.
 pub async fn refuse_clone(

@@ -22,6 +22,8 @@ use std::sync::atomic::Ordering;
 pub struct DesiredState {
     /// The API's Service address, and the server it is forwarded to.
     pub api: Option<(SocketAddrV4, SocketAddrV4)>,
+    /// The address of the DNS Service.
+    pub dns: Option<SocketAddrV4>,
     /// Addresses of the node on its bridge besides the gateway's.
     pub addresses: BTreeSet<Ipv4Addr>,
     /// The Services' network.

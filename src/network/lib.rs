@@ -34,6 +34,7 @@ pub mod nft_support;
 pub mod overlay;
 pub mod ping;
 pub mod policy;
+mod probe;
 mod routing_rules;
 pub mod services;
 mod sysctl;
@@ -210,7 +211,7 @@ pub enum NetworkError {
     NftTooOld(String),
     #[error("`{program}` failed: {message}")]
     Iptables { program: String, message: String },
-    #[error("cannot try the firewall: {0}")]
+    #[error("cannot send trial packets: {0}")]
     Trial(#[source] std::io::Error),
     #[error("the kernel rejected an eBPF program: {0}")]
     Program(#[source] std::io::Error),
@@ -228,6 +229,7 @@ pub struct Network {
     desired: Mutex<DesiredState>,
     /// Other modules that own resources on the host.
     owners: Mutex<Vec<Arc<dyn HostStateOwner>>>,
+    probes: probe::Probes,
 }
 
 impl Network {
@@ -246,6 +248,7 @@ impl Network {
             leases: Arc::new(Mutex::new(leases)),
             desired: Mutex::default(),
             owners: Mutex::default(),
+            probes: probe::Probes::default(),
         };
         // Recorded before it is created, so that a crash in between leaves nothing unrecorded.
         network.record_resources()?;
@@ -314,7 +317,16 @@ impl Network {
         pid: i32,
         ports: &[HostPort],
     ) -> Result<Address, NetworkError> {
-        let namespace = veth::namespace_of(pid)?;
+        self.attach_namespace(pod_uid, veth::namespace_of(pid)?, ports)
+            .await
+    }
+
+    async fn attach_namespace(
+        &self,
+        pod_uid: &str,
+        namespace: Arc<File>,
+        ports: &[HostPort],
+    ) -> Result<Address, NetworkError> {
         let (address, changed) = self.leases().lease(pod_uid, ports)?;
         let address = Address::new(address, self.config.cluster_cidr6);
         let veth = Veth {
@@ -381,7 +393,9 @@ impl Network {
     /// Releases every lease whose pod is not in `alive`.
     pub async fn retain(&self, alive: &[String]) -> Result<(), NetworkError> {
         let holders = self.leases().pod_uids();
-        for uid in holders.iter().filter(|uid| !alive.contains(uid)) {
+        let is_gone =
+            |uid: &&String| !alive.contains(uid) && !probe::HOLDERS.contains(&uid.as_str());
+        for uid in holders.iter().filter(is_gone) {
             self.detach(uid).await?;
         }
         Ok(())

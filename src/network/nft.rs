@@ -32,7 +32,7 @@ static OWN_PROCESSES: Mutex<VecDeque<u32>> = Mutex::new(VecDeque::new());
 static TRANSACTION: Mutex<()> = Mutex::new(());
 
 /// The topic of a crashing `nft` among the host's problems.
-pub(crate) const CRASH_TOPIC: &str = "nft";
+pub(crate) const CRASH_CODE: &str = "NftCrashes";
 
 /// Notified of each crash.
 pub(crate) static CRASHED: Notify = Notify::const_new();
@@ -221,7 +221,7 @@ pub(crate) fn run_nft(
             remedy: "upgrade nftables: older versions crash over sets that a newer `nft` has made, for example in a pod with hostNetwork".to_owned(),
             is_urgent: true,
         };
-        host_problems::set(CRASH_TOPIC, problem);
+        host_problems::set(CRASH_CODE, problem);
         CRASHED.notify_one();
         return Err(NetworkError::NftCrashed(signal));
     }

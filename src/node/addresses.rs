@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 /// Addresses that the mesh announces. Peers try one after the other.
 const ANNOUNCED_MAX: usize = 4;
-const TOPIC: &str = "address";
+const CODE: &str = "NodeAddress";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Addresses {
@@ -117,8 +117,8 @@ pub async fn update_mesh(
     loop {
         let now = addresses.borrow_and_update().clone();
         match now.problem() {
-            Some(problem) => host_problems::set(TOPIC, problem),
-            None => host_problems::clear(TOPIC),
+            Some(problem) => host_problems::set(CODE, problem),
+            None => host_problems::clear(CODE),
         }
         mesh.set_addresses(now.of_mesh(listen));
         // Without any address there is nothing to connect from, and the old one may return.

@@ -1,7 +1,9 @@
 //! A server's admin API below `/coracle/`: status, snapshots, encryption keys of Secrets, members and
 //! certificates.
 
+use super::alerts;
 use super::certificates::CertificatesApi;
+use super::health::{Health, PROBING};
 use super::members::Members;
 use super::removal::{AnnouncementStatus, NodeRemover};
 use axum::body::Body;
@@ -9,8 +11,8 @@ use bytes::Bytes;
 use coracle_api::AdminApi;
 use coracle_api::status::{ApiError, json_response};
 use coracle_backup::Source;
-use coracle_client::Client;
-use coracle_diagnosis::cluster;
+use coracle_diagnosis::cluster::Checks;
+use coracle_exposition::TextEncoder;
 use coracle_mesh::PeerId;
 use coracle_raft::{EncryptionAtRest, MembershipControl};
 use coracle_store::engine::EngineError;
@@ -37,6 +39,7 @@ pub struct ServerAdminApi {
     at_rest: EncryptionAtRest,
     members: Members,
     report: CertificatesApi,
+    health: Arc<Health>,
     operation_permits: Arc<Semaphore>,
 }
 
@@ -47,6 +50,7 @@ impl ServerAdminApi {
         control: MembershipControl,
         report: CertificatesApi,
         (removal, status): (NodeRemover, AnnouncementStatus),
+        health: Arc<Health>,
     ) -> ServerAdminApi {
         let members = Members {
             control,
@@ -60,24 +64,37 @@ impl ServerAdminApi {
             at_rest,
             members,
             report,
+            health,
             operation_permits: Arc::new(Semaphore::new(OPERATIONS_MAX)),
         }
     }
 }
 
 impl AdminApi for ServerAdminApi {
+    fn is_cluster_well(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { self.health.status(PROBING).await.well })
+    }
+
+    fn write_metrics(&self, page: &mut TextEncoder) {
+        self.health.write_metrics(page);
+    }
+
     fn call(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let (source, at_rest) = (self.source.clone(), self.at_rest.clone());
         let permits = Arc::clone(&self.operation_permits);
         let (members, report) = (self.members.clone(), self.report.clone());
-        let directory = self.snapshots.clone();
+        let (directory, health) = (self.snapshots.clone(), self.health.clone());
         Box::pin(async move {
             let busy = || {
                 ApiError::too_many_requests(
                     "a snapshot or key rotation is in progress; try again later",
                 )
             };
-            let method = request.method();
+            let (method, query) = (request.method(), request.uri().query().unwrap_or_default());
+            let flag = |name: &str| {
+                form_urlencoded::parse(query.as_bytes())
+                    .any(|(key, value)| key == name && value == "true")
+            };
             match request.uri().path() {
                 "/coracle/snapshot" if method == Method::GET => match permits.try_acquire_owned() {
                     Ok(permit) => snapshot(source, permit),
@@ -99,9 +116,22 @@ impl AdminApi for ServerAdminApi {
                 "/coracle/time" if method == Method::POST => {
                     super::time_reset::answer(&report.mesh, request.uri()).await
                 }
-                "/coracle/members" if method == Method::GET => members.list(),
+                "/coracle/members" if method == Method::GET => members.list(flag("probe")).await,
                 "/coracle/snapshots" if method == Method::GET => snapshots(&directory),
-                "/coracle/status" if method == Method::GET => status(&report.client).await,
+                // Who may read this sees names and messages of all namespaces.
+                "/coracle/status" if method == Method::GET => answer(Ok(health
+                    .status(Checks {
+                        write: flag("write"),
+                        history: flag("history"),
+                        ..PROBING
+                    })
+                    .await)),
+                "/coracle/alerts/test" if method == Method::POST => {
+                    match alerts::send_test(&report.client).await {
+                        Ok(()) => json_response(200, json!({"status": "Success"}).to_string()),
+                        Err(why) => ApiError::bad_request(why).into_response(),
+                    }
+                }
                 path if path.starts_with("/coracle/certificates") => {
                     let rest = path.strip_prefix("/coracle/certificates").unwrap_or(path);
                     let holders = members.control.status().members.into_iter();
@@ -134,14 +164,6 @@ fn snapshots(directory: &Path) -> Response<Body> {
     });
     let items: Vec<Value> = items.collect();
     json_response(200, json!({"items": items}).to_string())
-}
-
-/// The cluster's problems. Who may read this sees names and messages of all namespaces.
-async fn status(client: &Client) -> Response<Body> {
-    match cluster::collect(client).await {
-        Ok(status) => answer(Ok(status)),
-        Err(why) => ApiError::unavailable(why.to_string()).into_response(),
-    }
 }
 
 fn answer<T: serde::Serialize>(outcome: Result<T, EngineError>) -> Response<Body> {

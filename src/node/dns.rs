@@ -23,7 +23,9 @@ impl Node {
             resolv_conf,
             cache_bytes,
         };
+        let service = config.service;
         let answering = dns::open(network, catalog, config, self.stop.child_token()).await?;
+        network.set_dns_service(service);
         self.run("dns", answering);
         Ok(())
     }

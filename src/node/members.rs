@@ -3,11 +3,23 @@
 use super::removal::{AnnouncementStatus, NodeRemover, RemovalError};
 use axum::body::Body;
 use coracle_api::status::{ApiError, json_response};
-use coracle_mesh::{Mesh, Path, PeerId, PeerState};
+use coracle_mesh::rpc::{self, Message};
+use coracle_mesh::{CallError, Mesh, Path, PeerId, PeerState, Service};
 use coracle_raft::{MemberError, MemberStatus, MembershipControl, Status};
 use http::{Method, Response};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
+
+const PING_TIMEOUT: Duration = Duration::from_millis(1400);
+
+/// No node serves this: its refusal is the sign of life, and all versions and witnesses send it.
+#[derive(Serialize, Deserialize)]
+struct Ping;
+
+impl Message for Ping {
+    const NUMBER: u16 = 0;
+    type Answer = ();
+}
 
 /// A member in the output of `coracle node ls`.
 #[derive(Debug, Serialize)]
@@ -44,13 +56,33 @@ pub struct Members {
 
 impl Members {
     /// All nodes: first the members in the order of the membership, then other connected peers.
-    pub fn list(&self) -> Response<Body> {
+    ///
+    /// `probe`: a voter only counts as connected if it answers now. The mesh needs half a minute to notice a dead one.
+    pub async fn list(&self, probe: bool) -> Response<Body> {
         let status = self.control.status();
+        let voters = status
+            .members
+            .iter()
+            .filter(|member| probe && member.votes && member.number != status.number);
+        let pings = voters.map(|voter| voter.number).map(|number| async move {
+            let answer = rpc::call(
+                &self.mesh,
+                PeerId(number),
+                Service::Identity,
+                &Ping,
+                PING_TIMEOUT,
+            )
+            .await;
+            (!matches!(answer, Ok(()) | Err(CallError::Refused { .. }))).then_some(number)
+        });
+        let silent = futures::future::join_all(pings.collect::<Vec<_>>()).await;
         let peers = self.mesh.peers();
         let peer = |number: u64| peers.iter().find(|peer| peer.id == PeerId(number));
         let servers = status.members.iter().map(|member| {
             let peer = peer(member.number);
-            member_status(&status, member, peer, &peers)
+            let mut info = member_status(&status, member, peer, &peers);
+            info.connected &= !silent.contains(&Some(member.number));
+            info
         });
         let others = peers.iter().filter(|peer| {
             peer.is_connected()

@@ -138,6 +138,10 @@ impl Node {
         });
         let looking_after = network.clone().run_restore_loop(self.stop.child_token());
         self.run("host network", looking_after);
+        self.run_until_stop(
+            "probes of the pod network",
+            network.clone().run_probe_loop(),
+        );
         self.kubelet_client = Some((role.client.clone(), config.node_name.clone()));
         // Shared by the proxy, DNS and ingress of this node.
         let catalog = self.start_catalog(&role.client);

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 /// The first bytes of the /16 networks to try for pods, k3s's default first. Services try the one behind each. The later
 /// ones are for hosts that route all of 10.0.0.0/8.
 const CANDIDATES: [(u8, u8); 5] = [(10, 42), (10, 52), (10, 142), (172, 28), (100, 114)];
-const TOPIC: &str = "ranges";
+const CODE: &str = "NetworksCollide";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterRanges {
@@ -111,13 +111,13 @@ impl ClusterRanges {
         loop {
             let collision = self.collision(&addresses.borrow_and_update().host);
             match collision {
-                None => host_problems::clear(TOPIC),
+                None => host_problems::clear(CODE),
                 Some(Collision {
                     description,
                     option,
                     cuts_off,
                 }) => host_problems::set(
-                    TOPIC,
+                    CODE,
                     HostProblem {
                         predicate: format!("cannot reach all of its network: {description}"),
                         remedy: format!(

@@ -2,11 +2,13 @@
 //! leader.
 
 use super::absent_nodes::dial_absent_nodes;
+use super::alerts::Alerts;
 use super::api_gateway::{self, ServerDialer};
 use super::certificates::{self, ApiCertificate, CertificatesApi};
 use super::cluster_config::ClusterConfig;
 use super::cluster_membership::{ClusterMembership, pki_dir};
 use super::cluster_upgrade::{FolderSettings, follow_folders};
+use super::health::Health;
 use super::join_policy::JoinPolicy;
 use super::kubelet_proxy::{KubeletHandler, KubeletProxy, LocalKubelet};
 use super::leader_forwarding::{LeaderClient, LeaderHandler};
@@ -133,10 +135,11 @@ impl Node {
             token_keys: token_keys.clone(),
         };
         let announcements = self.start_removal(removal.clone(), &membership.mesh);
+        let health = Health::new(masters.clone());
         self.start_maintenance(
             &config,
             &raft,
-            &api,
+            (&api, health.clone()),
             (report, removal.clone(), announcements.clone()),
         );
         let stop = self.stop.child_token();
@@ -200,7 +203,9 @@ impl Node {
             let (control, mesh) = (control.clone(), mesh.clone());
             Arc::new(move || member_addresses(&control, &mesh))
         };
-        server_discovery::serve(mesh, servers.clone());
+        let alerts = Alerts::open(&raft, mesh.clone(), health, &config.data_dir);
+        server_discovery::serve(mesh, alerts.serve(Router::new()), servers.clone());
+        self.run_until_stop("alerts", alerts.run(masters.clone()));
         mesh.set_join_authority(Arc::new(JoinPolicy {
             client: masters.clone(),
             authority: authority.clone(),
@@ -337,7 +342,7 @@ impl Node {
         &mut self,
         config: &NodeConfig,
         raft: &Raft,
-        api: &Api,
+        (api, health): (&Api, Arc<Health>),
         (report, removal, announcements): (CertificatesApi, NodeRemover, AnnouncementStatus),
     ) {
         let source = coracle_backup::Source {
@@ -352,6 +357,7 @@ impl Node {
             raft.control(),
             report,
             (removal, announcements),
+            health,
         )));
         let (control, name) = (raft.control(), config.node_name.clone());
         let other_servers = move || {

@@ -36,9 +36,13 @@ impl Handler for RouterHandler {
     }
 }
 
-/// Answers requests for the list of servers.
-pub fn serve(mesh: &Mesh, servers: Arc<dyn Fn() -> Vec<MemberAddresses> + Send + Sync>) {
-    let members = Router::new().on(move |_, _: ListServers| {
+/// Answers requests for the list of servers, and the `others` of its service.
+pub fn serve(
+    mesh: &Mesh,
+    others: Router,
+    servers: Arc<dyn Fn() -> Vec<MemberAddresses> + Send + Sync>,
+) {
+    let members = others.on(move |_, _: ListServers| {
         let servers = servers.clone();
         async move { Ok(servers()) }
     });

@@ -19,6 +19,10 @@ use tokio::sync::watch;
 /// A leader without contact to a quorum for this long accepts no new writes: they could not be acknowledged and might
 /// have to be truncated later. Several heartbeat intervals.
 pub const QUORUM_TIMEOUT: Duration = Duration::from_millis(1500);
+/// After this time without a leader and without a quorum's messages, no election is about to end.
+const QUORUM_LOST_AFTER: Duration = Duration::from_secs(4);
+/// How long requests then still wait for a leader, so that clients without back-off do not spin.
+const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 /// Interval between checks for a leader, where no event wakes the waiting task.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -150,6 +154,23 @@ impl Core {
             }
             _ => Route::NoLeader,
         }
+    }
+
+    /// Whether too few voters have answered for several seconds.
+    pub fn has_lost_quorum(&self) -> bool {
+        self.peers.activity.leader_silence() > QUORUM_LOST_AFTER
+            && self.route() == Route::NoLeader
+            && !self.has_quorum_contact(QUORUM_LOST_AFTER)
+    }
+
+    /// Whether a request that has waited since `began` should wait on for a leader.
+    pub fn may_await_leader(&self, began: tokio::time::Instant, patience: Duration) -> bool {
+        began.elapsed()
+            < if self.has_lost_quorum() {
+                REFUSAL_DELAY
+            } else {
+                patience
+            }
     }
 
     /// The leader known to this member.

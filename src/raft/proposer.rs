@@ -125,6 +125,16 @@ impl Writer {
         self.reads.wait_fresh(&self.core).await
     }
 
+    /// Whether this server leads or hears a leader.
+    pub fn has_leader(&self) -> bool {
+        self.core.route() != Route::NoLeader
+    }
+
+    /// Whether too few voters have answered for several seconds.
+    pub fn has_lost_quorum(&self) -> bool {
+        self.core.has_lost_quorum()
+    }
+
     /// Whether this server lags behind the others because its disk accepts no writes.
     pub fn is_lagging(&self) -> bool {
         self.core.peers.disk_stall.is_lagging()
@@ -280,7 +290,7 @@ impl Proposer {
         from_peer: bool,
         stop: &CancellationToken,
     ) -> Result<CommittedGroup, WriteError> {
-        let until = Instant::now() + LEADER_TIMEOUT;
+        let began = Instant::now();
         loop {
             let tried = match core.route() {
                 Route::Local => match core.disk_space.check() {
@@ -295,7 +305,8 @@ impl Proposer {
                 _ => Err(WriteError::NoLeader),
             };
             match tried {
-                Err(WriteError::NoLeader) if !from_peer && Instant::now() < until => {}
+                Err(WriteError::NoLeader)
+                    if !from_peer && core.may_await_leader(began, LEADER_TIMEOUT) => {}
                 done => return done,
             }
             tokio::select! {

@@ -130,7 +130,7 @@ impl ReadIndexWorker {
 
 /// The read index, and whether this member confirmed it itself. `once`: do not wait for a leader.
 async fn round(core: &Core, once: bool) -> (Result<u64, ReadError>, bool) {
-    let until = Instant::now() + READ_TIMEOUT;
+    let began = Instant::now();
     loop {
         match core.route() {
             Route::Local => {
@@ -149,7 +149,7 @@ async fn round(core: &Core, once: bool) -> (Result<u64, ReadError>, bool) {
             }
             _ => {}
         }
-        if once || Instant::now() >= until {
+        if once || !core.may_await_leader(began, READ_TIMEOUT) {
             return (Err(ReadError::NoLeader), false);
         }
         core.leader_changed().await;

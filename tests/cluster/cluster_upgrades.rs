@@ -1,6 +1,7 @@
 //! `coracle upgrade --cluster`: all nodes in turns, from one server.
 
 use crate::common::{eventually, program, run};
+use crate::health::receiver::Receiver;
 use crate::lab::Lab;
 use crate::pod::Pod;
 use std::path::{Path, PathBuf};
@@ -84,6 +85,10 @@ fn nodes_are_upgraded_in_turns_and_a_bad_binary_stops_at_the_first() {
     );
     assert_eq!(names.map(bytes), [old; 2]);
 
+    let receiver = Receiver::start(lab.host());
+    lab.nodes[0]
+        .coracle(&["alerts", "set", &receiver.url, "--after=6s"])
+        .must();
     upgrade("new").must_say("All 2 nodes have the new binary");
     assert_eq!(names.map(bytes), [new; 2]);
     assert_eq!(containers(), before, "a container was restarted");
@@ -102,4 +107,9 @@ fn nodes_are_upgraded_in_turns_and_a_bad_binary_stops_at_the_first() {
                 .all(|images| !images.contains("/upgrade"))
     };
     assert!(eventually(is_clean), "the upgrade left pods or images");
+    assert_eq!(
+        receiver.bodies("POST"),
+        [""; 0],
+        "the upgrade has raised an alarm"
+    );
 }

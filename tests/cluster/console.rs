@@ -9,7 +9,10 @@ use crate::lab::Lab;
 use browser::Browser;
 use serde_json::json;
 
-tests![a_phone_mends_a_deployment_or_is_skipped_without_chromium];
+tests![
+    a_phone_mends_a_deployment_or_is_skipped_without_chromium,
+    a_desk_shows_seven_problems_and_tables
+];
 
 const DEPLOYMENT: &str = r#"
 apiVersion: apps/v1
@@ -198,4 +201,87 @@ fn markup_stays_text(browser: &Browser, lab: &Lab) {
     browser.press("More");
     browser.press("ClusterRole");
     see_as_text(MARKUP);
+}
+
+fn a_desk_shows_seven_problems_and_tables() {
+    if !Browser::is_installed() {
+        crate::common::suite::cannot_run("chromium is not installed");
+    }
+    let mut lab = Lab::cluster(1, 2);
+    let desk = lab.add_node();
+    let (browser, node) = (Browser::start(&lab.network_namespace(desk)), &lab.nodes[0]);
+    for line in [
+        "create namespace shop",
+        "create deployment web --image=coracle.local/hello --replicas=3",
+        "create deployment cart --image=coracle.local/hello -- /coracle hello --wrong",
+        "run camera --image=camera:2 --image-pull-policy=Never",
+        "run backup --image=coracle.local/hello --restart=Never -- --wrong",
+        "create service clusterip wbe --tcp=80",
+        "expose deployment web --port=80 --target-port=8080",
+        "create ingress shop --rule=/=store:80",
+        "create ingress admin --rule=/admin=web:81",
+        "create ingress blog --rule=/blog=web:80 --class=nginx",
+    ] {
+        let words: Vec<&str> = ["--namespace=shop"]
+            .into_iter()
+            .chain(line.split(' '))
+            .collect();
+        assert!(eventually(|| seen(node.kubectl(&words)).ok), "{line}");
+    }
+    browser.resize(1280, 720);
+    browser.open(node.coracle(&["console", "--admin"]).must().stdout.trim());
+    browser.see("7 things need your attention");
+    browser.see("Service wbe in shop");
+    let count = |selector: &str| {
+        browser.evaluate(&format!("document.querySelectorAll('{selector}').length"))
+    };
+    assert_eq!(
+        [
+            count(".problems > details"),
+            count("tbody tr"),
+            count("tbody .graph path")
+        ],
+        [7, 3, 6]
+    );
+    let fits = "document.documentElement.scrollHeight <= innerHeight && document.documentElement.scrollWidth <= innerWidth";
+    assert_eq!(browser.evaluate(fits), true);
+    browser.save_picture("overview");
+
+    browser.press("Workloads");
+    browser.press("Pods");
+    let names = || {
+        browser.evaluate("[...document.querySelectorAll('td .title')].map((name) => name.innerText.split('-')[0]).join()")
+    };
+    browser.press("Name");
+    assert!(eventually(
+        || seen(names()) == "backup,camera,cart,web,web,web"
+    ));
+    browser.press("Name");
+    assert!(eventually(
+        || seen(names()) == "web,web,web,cart,camera,backup"
+    ));
+    assert!(eventually(|| seen(count("td .graph")).as_u64() >= Some(3)));
+    browser.save_picture("pods");
+    browser.press("Only problems");
+    assert!(eventually(|| !seen(names())
+        .as_str()
+        .unwrap()
+        .contains("web")));
+
+    node.apply(
+        &json!({"apiVersion": "v1", "kind": "Event", "metadata": {"name": "odd", "namespace": "shop"}, "reason": "Odd", "count": 4,
+            "involvedObject": {"kind": "Service", "namespace": "shop", "name": "wbe"}, "message": "run `mend` \u{1b}[1;31mnow\u{1b}(B\u{7}!"})
+        .to_string(),
+    );
+    browser.press("Network");
+    assert!(eventually(|| seen(count("td .icon.bad")) == 4));
+    browser.save_picture("network");
+    browser.press("wbe");
+    browser.see("app=wbe matches no pod");
+    browser.see("run mend now!");
+    assert_eq!(count(".events code"), 1);
+    browser.press("Nodes");
+    browser.see("leads");
+    browser.save_picture("nodes");
+    browser.assert_without_exceptions();
 }

@@ -16,6 +16,7 @@ mod cluster_upgrades;
 mod console;
 mod containment;
 mod failures;
+mod health;
 mod hostile;
 mod hosts;
 mod identities;
@@ -53,6 +54,7 @@ fn main() -> std::process::ExitCode {
         cards,
         identities,
         hosts,
+        health,
         certificates,
         joining,
         failures,

@@ -326,7 +326,7 @@ fn why_explains_other_kinds_than_pods() {
     node.coracle(&["why", "namespace/objects-why"])
         .must_say("nothing is wrong");
     node.coracle(&["-n", "objects-why", "why", "service/x"])
-        .must_fail_with("`why` does not support");
+        .must_fail_with("not found");
 }
 
 /// `set`, `taint` and `scale` must retry on a conflict with a concurrent write.

@@ -1,5 +1,6 @@
 //! Coracle's own verbs: they run a node, or manage the host and the cluster.
 
+pub mod alerts;
 pub mod audit;
 pub mod certs;
 pub mod config_file;

@@ -6,7 +6,7 @@ use crate::print::table::render;
 use crate::print::table_args::TableArgs;
 use crate::print::{document, output};
 use coracle_diagnosis::cause::Fix;
-use coracle_diagnosis::cluster::{ClusterStatus, NodeState, Problem, Severity, collect};
+use coracle_diagnosis::cluster::{ClusterStatus, NodeState, Problem, Severity, UNKNOWN, ask};
 use coracle_object::time;
 use std::fmt::Write;
 use std::io::IsTerminal;
@@ -31,8 +31,10 @@ const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
 
 pub async fn run(args: StatusArgs, client: ClientArgs) -> Outcome {
     let client = client.connect()?.client;
+    // Only once, because each write wears the cards.
+    let mut write = true;
     loop {
-        let status = collect(&client).await;
+        let status = ask(&client, std::mem::take(&mut write)).await;
         if args.watch && std::io::stdout().is_terminal() {
             output::write_bytes(CLEAR);
         }
@@ -70,6 +72,14 @@ fn report(status: &ClusterStatus, headers: bool) -> String {
     );
     let mut out = match (act, watch) {
         (0, 0) => "Everything is well.\n\n".to_owned(),
+        (0, _)
+            if status
+                .problems
+                .iter()
+                .any(|problem| problem.code == UNKNOWN) =>
+        {
+            "Not everything could be checked:\n\n".to_owned()
+        }
         (0, _) => "Everything works. Worth watching:\n\n".to_owned(),
         (1, _) => "Somebody must act:\n\n".to_owned(),
         _ => format!("Somebody must act on {act} problems:\n\n"),
@@ -114,6 +124,9 @@ fn explanation(problem: &Problem) -> String {
         .filter(|object| object.kind != "Node")
     {
         let _ = write!(out, " [{object}]");
+    }
+    if !problem.code.is_empty() {
+        let _ = write!(out, " ({})", problem.code);
     }
     out.push('\n');
     for reason in &problem.reasons {

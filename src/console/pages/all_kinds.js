@@ -80,7 +80,7 @@ export function kindList(page) {
   };
   return () => [
     h('h1', { key: 'title' }, t.kinds[kindOf(resource)] ?? resource.kind ?? plural, collection?.loaded && h('small', {}, String(collection.items.size))),
-    resource.kind && filterBar(page, resource.kind, resource.namespaced),
+    resource.kind && filterBar(page, resource.kind, resource.namespaced, false),
     draw ? draw() : emptyText({ items: new Map() }, 0),
   ];
 }

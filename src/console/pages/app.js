@@ -189,7 +189,7 @@ addEventListener('hashchange', () => {
 });
 let scrolling;
 addEventListener('scroll', () => {
-  if (document.querySelector('main .rows li')) page?.update();
+  if (document.querySelector('main .rows li, main .table')) page?.update();
   clearTimeout(scrolling);
   scrolling = setTimeout(() => history.replaceState({ scroll: scrollY }, ''), 200);
 }, { passive: true });

@@ -3,6 +3,7 @@
 
 import { ApiError, get, getLocal } from './api.js';
 import { pathOf, resourceOf } from './kinds.js';
+import { isWide } from './parts.js';
 import { now } from './session.js';
 import { texts } from './texts.js';
 
@@ -17,6 +18,7 @@ const PATIENCE_MS = 60000;
 // Each costs a request, and nobody reads more.
 const PODS_MAX = 12;
 const REASON_CHARS_MAX = 160;
+const STATUS_MS = 20000;
 const PRESSURES = Object.keys(texts.pressures);
 
 /** Why a pod does not work: `{ cause, message, exitCode }`. `undefined`: it does. */
@@ -52,7 +54,7 @@ export function problemOf(pod, name = pod.metadata.name) {
   return {
     severity: found.cause === 'starting' || found.cause === 'evicted' ? 'watch' : 'act',
     object: { kind: 'Pod', ...pick(pod.metadata) },
-    title, plain: true, reasons, fix: [{ advice }], said: found.message, hasLog: HAS_LOG.includes(found.cause),
+    title, reasons, fix: [{ advice }], said: found.message, hasLog: HAS_LOG.includes(found.cause),
   };
 }
 
@@ -63,7 +65,7 @@ export function nodeProblems(nodes) {
   const all = [];
   for (const { metadata: { name }, spec = {}, status = {} } of nodes) {
     const is = (type) => status.conditions?.find((one) => one.type === type)?.status;
-    const add = (severity, [title, reason, advice]) => all.push({ severity, object: { kind: 'Node', name }, title, plain: true, reasons: [reason], fix: [{ advice }] });
+    const add = (severity, [title, reason, advice]) => all.push({ severity, object: { kind: 'Node', name }, title, reasons: [reason], fix: [{ advice }] });
     if (is('Ready') !== 'True') add('act', texts.causes.nodeGone(name));
     else {
       for (const type of PRESSURES) if (is(type) === 'True') add('act', texts.causes.nodePressure(name, texts.pressures[type]));
@@ -103,10 +105,10 @@ export async function podProblems(rows) {
   return found.filter(Boolean);
 }
 
-/** What `/coracle/status` says. `undefined`: the server does not say it, as older ones, or without a quorum. */
+/** What `/coracle/status` says. `undefined`: the server does not say it, because it is older or the user may not ask. */
 export async function clusterStatus() {
   try {
-    const status = await get('/coracle/status');
+    const status = await get(`/coracle/status?history=${isWide()}`);
     for (const problem of status.problems) {
       const reasons = problem.reasons ?? [];
       problem.reasons = reasons.filter((reason) => reason.length <= REASON_CHARS_MAX);
@@ -119,4 +121,23 @@ export async function clusterStatus() {
     if (error instanceof ApiError) return undefined;
     throw error;
   }
+}
+
+/** Keeps the cluster's status current while a page is shown. */
+export function followStatus(page) {
+  const followed = {
+    status: undefined,
+    loadOf: (name) => followed.status?.nodes.find((one) => one.name === name),
+    problemsOf: (kind, { namespace, name }) =>
+      followed.status?.problems.filter(({ object }) => object?.kind === kind && object.name === name && object.namespace === namespace) ?? [],
+    /** The state of a row. `undefined`: no problem is known. */
+    stateOf: (kind, metadata) => ({ act: 'bad', watch: 'wait' })[followed.problemsOf(kind, metadata)[0]?.severity],
+  };
+  const look = async () => {
+    followed.status = await clusterStatus().catch(() => undefined);
+    page.update();
+  };
+  look();
+  page.every(STATUS_MS, look);
+  return followed;
 }

@@ -28,5 +28,13 @@ export function quantity(text) {
   return number === undefined ? undefined : Number(number) * (SUFFIXES[suffix] ?? 1);
 }
 
+// Colours and cursor movements of programs that believe in a terminal.
+const CONTROL = /(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]|\x1b\][^\x07]*(?:\x07|\x1b\\)|\x1b[ -/]*[0-~]|[\x00-\x08\x0b-\x1f\x7f-\x9f]/g;
+
+/** Browsers would draw control characters as boxes. */
+export function printable(text) {
+  return String(text ?? '').replace(CONTROL, '');
+}
+
 /** Compares names as people sort them: `web-2` before `web-10`. */
 export const { compare } = new Intl.Collator('en', { numeric: true });

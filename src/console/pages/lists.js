@@ -1,17 +1,18 @@
 // The lists of pods, workloads, nodes, Services and volumes.
 
-import { clusterStatus, looksIll } from './causes.js';
+import { followStatus, looksIll } from './causes.js';
 import { h } from './dom.js';
-import { age, compare } from './format.js';
+import { age, compare, quantity } from './format.js';
 import { icon } from './icons.js';
 import { linkToKind, pathOf, resourceOf } from './kinds.js';
-import { figures, roles } from './node_load.js';
-import { memo, rows, section } from './parts.js';
+import { figures, nodeColumns, roles } from './node_load.js';
+import { button, isWide, memo, rows, section } from './parts.js';
+import { loadColumns } from './pod_load.js';
+import { column, columnsOf, sorted, table } from './table.js';
 import { webLinks } from './web_links.js';
 import { texts as t } from './texts.js';
 
 const STORED = 'coracle.namespace';
-const STATUS_MS = 30000;
 
 /** The namespace that lists are limited to; empty: all. Somebody may have rights in one only. */
 export function namespace() {
@@ -25,7 +26,7 @@ export function followKind(page, resource, options) {
 }
 
 /** The search field, and a choice of the namespace. */
-export function filterBar(page, what, namespaced = true) {
+export function filterBar(page, what, namespaced = true, hasStates = true) {
   const namespaces = namespaced && (page.namespaces ??= page.follow(pathOf(resourceOf('Namespace')), { rows: true }));
   const names = namespaces ? namespaces.all.map((one) => one.metadata.name).sort(compare) : [];
   const chosen = namespace();
@@ -36,7 +37,8 @@ export function filterBar(page, what, namespaced = true) {
       oninput: (event) => ((page.state.search = event.target.value), page.update()),
     }),
     namespaced && h('select', { 'aria-label': t.namespace, value: chosen, onchange: (event) => choose(event.target.value) },
-      h('option', { value: '', key: '' }, t.allNamespaces), names.map((name) => h('option', { value: name, key: name }, name))));
+      h('option', { value: '', key: '' }, t.allNamespaces), names.map((name) => h('option', { value: name, key: name }, name))),
+    hasStates && isWide() && button(t.onlyProblems, () => ((page.state.onlyProblems = !page.state.onlyProblems), page.update()), { 'aria-pressed': String(Boolean(page.state.onlyProblems)) }));
 }
 
 function choose(name) {
@@ -76,12 +78,19 @@ export function byName(a, b) {
   return compare(a.metadata.name, b.metadata.name) || compare(a.metadata.namespace ?? '', b.metadata.namespace ?? '');
 }
 
-/** A list of one kind, as a part of a page. */
-export function kindRows(page, collection, describe, order = byName) {
-  const select = selection();
+let lists = 0;
+
+/** A list of one kind, as a part of a page. On a wide screen it is a table, with further `columns`. */
+export function kindRows(page, collection, describe, { order = byName, columns = [] } = {}) {
+  const [select, id] = [selection(), `list-${(lists += 1)}`];
+  let sort;
+  const onSort = (chosen) => ((sort = chosen), page.update());
   return () => {
-    const found = select(collection.items, collection.generation, page.state.search ?? '', order);
-    return [found.length > 0 && rows(found, describe), emptyText(collection, found.length)];
+    let found = select(collection.items, collection.generation, page.state.search ?? '', order);
+    if (!isWide()) return [found.length > 0 && rows(found, describe, id), emptyText(collection, found.length)];
+    if (page.state.onlyProblems) found = found.filter((item) => ['bad', 'wait'].includes(describe(item).state));
+    const all = columnsOf(collection, describe, columns);
+    return [found.length > 0 && table(sorted(found, all, sort), all, { id, sort, onSort }), emptyText(collection, found.length)];
   };
 }
 
@@ -101,7 +110,7 @@ export function describePod(row) {
 export function pods(page) {
   const collection = followKind(page, resourceOf('Pod'), { rows: true });
   // Those that need somebody come first.
-  const list = kindRows(page, collection, describePod, (a, b) => looksIll(b) - looksIll(a) || byName(a, b));
+  const list = kindRows(page, collection, describePod, { order: (a, b) => looksIll(b) - looksIll(a) || byName(a, b), columns: loadColumns(page, namespace()) });
   return () => [heading(t.pods, collection), tabs('pods'), filterBar(page, t.pods), list()];
 }
 
@@ -146,43 +155,54 @@ function describeWorkload(kind, { metadata, cells }) {
 
 export function nodes(page) {
   const collection = page.follow(pathOf(resourceOf('Node')));
-  let loads = [];
-  const look = async () => {
-    loads = await clusterStatus().then((status) => status?.nodes ?? [], () => loads);
-    page.update();
-  };
-  look();
-  page.every(STATUS_MS, look);
-  return () => [
-    heading(t.nodes, collection),
-    h('div', { class: 'cards', key: 'nodes' }, collection.all.sort(byName).map((node) => {
-      const load = loads.find((one) => one.name === node.metadata.name);
-      const { state, detail } = describeNode(node);
-      return h('a', { class: 'card node', key: node.metadata.name, href: linkToKind('Node', node.metadata) },
-        h('h2', {}, icon(state, t.rowStates[state]), node.metadata.name), h('p', { class: 'quiet' }, [load && roles(load), detail].filter(Boolean).join(' · ')), figures(load));
-    })),
-    emptyText(collection, collection.items.size, false),
-  ];
+  const followed = followStatus(page);
+  const loadOf = (node) => followed.loadOf(node.metadata.name);
+  const describe = (node) => describeNode(node, followed.status);
+  const list = kindRows(page, collection, describe, {
+    columns: [
+      column(t.role, (node) => loadOf(node) && roles(loadOf(node))), ...nodeColumns(loadOf),
+      column(t.temperature, (node) => loadOf(node)?.temperatureCelsius, (node, degrees) => degrees !== undefined && `${Math.round(degrees)} °C`),
+      column(t.address, (node) => node.status.addresses?.[0]?.address), column(t.details, (node) => describe(node).detail),
+    ],
+  });
+  const cards = () => h('div', { class: 'cards', key: 'nodes' }, collection.all.sort(byName).map((node) => {
+    const [load, { state, detail, href, title }] = [loadOf(node), describe(node)];
+    return h('a', { class: 'card node', key: title, href },
+      h('h2', {}, icon(state, t.rowStates[state]), title), h('p', { class: 'quiet' }, [load && roles(load), detail].filter(Boolean).join(' · ')), figures(load));
+  }));
+  return () => [heading(t.nodes, collection), isWide() ? [filterBar(page, t.nodes, false), list()] : [cards(), emptyText(collection, collection.items.size, false)]];
 }
 
-function describeNode({ spec, status }) {
+/** `cluster`: the cluster's status, which knows more than the node's conditions. */
+export function describeNode({ metadata, spec, status }, cluster) {
   const ready = status.conditions?.find((one) => one.type === 'Ready')?.status === 'True';
+  const problem = cluster?.problems.find(({ object }) => object?.kind === 'Node' && object.name === metadata.name);
   const { architecture, kubeletVersion } = status.nodeInfo ?? {};
-  return { state: ready ? 'good' : 'bad', detail: [spec.unschedulable && t.closed, architecture, kubeletVersion].filter(Boolean).join(' · ') };
+  return {
+    href: linkToKind('Node', metadata), title: metadata.name, state: !ready || problem?.severity === 'act' ? 'bad' : problem ? 'wait' : 'good',
+    detail: [spec.unschedulable && t.closed, architecture, kubeletVersion].filter(Boolean).join(' · '),
+  };
 }
 
 export function network(page) {
   const services = followKind(page, resourceOf('Service'));
   const ingresses = followKind(page, resourceOf('Ingress'));
+  const followed = followStatus(page);
+  const link = column(t.address, (object) => webLinks(object.spec.ports ? 'Service' : 'Ingress', object)[0] ?? object.spec.clusterIP);
+  const columns = {
+    Ingress: [column(t.className, ({ spec }) => spec.ingressClassName), link],
+    Service: [column(t.type, ({ spec }) => spec.type), link, column(t.ports, ({ spec }) => spec.ports?.map((port) => port.port).join(', '))],
+  };
   const describe = (kind) => (object) => {
     const links = webLinks(kind, object);
     return {
       key: object.metadata.uid, href: linkToKind(kind, object.metadata), title: object.metadata.name,
+      state: followed.status && (followed.stateOf(kind, object.metadata) ?? 'good'),
       detail: [object.metadata.namespace, kind === 'Service' ? object.spec.type : undefined, links[0]].filter(Boolean).join(' · '),
       side: (object.spec.ports ?? []).map((port) => port.port).slice(0, 3).join(', '),
     };
   };
-  const lists = [['Ingress', ingresses], ['Service', services]].map(([kind, collection]) => ({ kind, collection, draw: kindRows(page, collection, describe(kind)) }));
+  const lists = [['Ingress', ingresses], ['Service', services]].map(([kind, collection]) => ({ kind, collection, draw: kindRows(page, collection, describe(kind), { columns: columns[kind] }) }));
   return () => {
     const shown = lists.filter(({ collection }) => collection.items.size > 0);
     return [heading(t.network), filterBar(page, t.network), shown.map(({ kind, draw }) => section(t.kinds[kind], draw())), !shown.length && emptyText(services, 0)];
@@ -193,12 +213,15 @@ export function storage(page) {
   const claims = followKind(page, resourceOf('PersistentVolumeClaim'));
   const volumes = page.follow(pathOf(resourceOf('PersistentVolume')));
   const size = (object) => object.status?.capacity?.storage ?? object.spec.resources?.requests?.storage ?? object.spec.capacity?.storage;
+  const columns = [
+    column(t.state, ({ status }) => status?.phase), column(t.className, ({ spec }) => spec.storageClassName), column(t.size, (object) => quantity(size(object)), size),
+  ];
   const describe = (kind) => (object) => ({
     key: object.metadata.uid, href: linkToKind(kind, object.metadata), title: object.metadata.name,
     state: { Bound: 'good', Available: 'good', Released: 'off', Pending: 'wait' }[object.status?.phase] ?? 'bad',
     detail: [object.metadata.namespace, object.status?.phase, object.spec.storageClassName].filter(Boolean).join(' · '), side: size(object),
   });
-  const lists = [['PersistentVolumeClaim', claims], ['PersistentVolume', volumes]].map(([kind, collection]) => ({ kind, collection, draw: kindRows(page, collection, describe(kind)) }));
+  const lists = [['PersistentVolumeClaim', claims], ['PersistentVolume', volumes]].map(([kind, collection]) => ({ kind, collection, draw: kindRows(page, collection, describe(kind), { columns }) }));
   return () => {
     const shown = lists.filter(({ collection }) => collection.items.size > 0);
     return [heading(t.storage), filterBar(page, t.storage), shown.map(({ kind, draw }) => section(t.kinds[kind], draw())), !shown.length && emptyText(claims, 0)];

@@ -2,6 +2,7 @@
 
 import { query, send } from './api.js';
 import { h } from './dom.js';
+import { printable } from './format.js';
 import { pathOf, resourceOf } from './kinds.js';
 import { title } from './object.js';
 import { button } from './parts.js';
@@ -16,8 +17,6 @@ const BURST_BYTES = 32 * 1024;
 // After so many bursts without a pause the log is read from its end again.
 const BURSTS_MAX = 15;
 const RETRY_MS = 2000;
-// Colours and cursor movements of programs that believe in a terminal.
-const CONTROL = /\x1b\[[\d;?]*[A-Za-z]|\x1b\][^\x07]*(?:\x07|\x1b\\)|[\x00-\x08\x0b-\x1f\x7f]/g;
 
 export function log(page, target) {
   const { namespace, name } = target;
@@ -97,7 +96,7 @@ function followLog(node, path, choice) {
   };
   const add = (line) => {
     const text = line.length > LINE_CHARS_MAX ? `${line.slice(0, LINE_CHARS_MAX)} …` : line;
-    waiting.push(text.replace(CONTROL, ''));
+    waiting.push(printable(text));
     if (waiting.length > 2 * LINES_MAX) {
       hidden += LINES_MAX;
       waiting.splice(0, LINES_MAX);

@@ -2,36 +2,30 @@
 
 import { cordon, drain } from './actions.js';
 import { may } from './api.js';
-import { clusterStatus, nodeProblems } from './causes.js';
+import { followStatus, nodeProblems } from './causes.js';
 import { h } from './dom.js';
 import { bytes, quantity } from './format.js';
 import { pathOf, resourceOf } from './kinds.js';
 import { describePod, kindRows } from './lists.js';
 import { figures, roles } from './node_load.js';
 import { button, facts, link, problemCard, section } from './parts.js';
+import { loadColumns } from './pod_load.js';
 import { texts as t } from './texts.js';
-
-const STATUS_MS = 15000;
 
 export function nodeDetails(page, { name }) {
   const pods = page.follow(pathOf(resourceOf('Pod')), { rows: true, fields: `spec.nodeName=${name}` });
-  const list = kindRows(page, pods, describePod);
+  const list = kindRows(page, pods, describePod, { columns: loadColumns(page) });
   const rights = {};
-  let load;
+  const followed = followStatus(page);
   let progress;
   may('patch', '', 'nodes').then((allowed) => ((rights.patch = allowed), page.update()));
-  const look = async () => {
-    load = await clusterStatus().then((status) => status?.nodes.find((one) => one.name === name), () => load);
-    page.update();
-  };
-  look();
-  page.every(STATUS_MS, look);
   const leaving = new AbortController();
   page.onClose(() => leaving.abort());
   const report = (text) => ((progress = text), page.update());
   return (node) => {
     const { spec, status } = node;
     const info = status.nodeInfo ?? {};
+    const load = followed.loadOf(name);
     return {
       actions: [
         rights.patch && button(spec.unschedulable ? t.uncordon : t.cordon, () => cordon(name, !spec.unschedulable), { key: 'cordon' }),
@@ -40,7 +34,7 @@ export function nodeDetails(page, { name }) {
       ],
       content: [
         progress && h('p', { class: 'banner', role: 'status', key: 'progress' }, progress),
-        nodeProblems([node]).map((problem) => problemCard(problem, { key: problem.title })),
+        (followed.status ? followed.problemsOf('Node', { name }) : nodeProblems([node])).map((problem) => problemCard(problem, { key: problem.title })),
         load && h('div', { class: 'card', key: 'load' }, h('p', { class: 'quiet' }, roles(load)), figures(load)),
         facts([
           [t.address, status.addresses?.filter((one) => one.type !== 'Hostname').map((one) => one.address).join(', ')],

@@ -2,7 +2,7 @@
 
 import { maySet, remove, replacePod, scale, workloadActions } from './actions.js';
 import { labelsOf, may } from './api.js';
-import { causeOf, podProblems, problemOf } from './causes.js';
+import { causeOf, followStatus, podProblems, problemOf } from './causes.js';
 import { edit } from './edit.js';
 import { h } from './dom.js';
 import { age, compare } from './format.js';
@@ -11,7 +11,7 @@ import { kindOf, linkTo, linkToKind, pathOf, resourceOf } from './kinds.js';
 import { describePod, kindRows } from './lists.js';
 import { log } from './log.js';
 import { nodeDetails } from './node.js';
-import { button, facts, link, memo, outside, problemCard, section } from './parts.js';
+import { button, facts, link, memo, outside, problemCard, prose, section } from './parts.js';
 import { terminal } from './terminal.js';
 import { texts as t } from './texts.js';
 import { webLinks } from './web_links.js';
@@ -30,6 +30,7 @@ export function object(page) {
   const kind = target.kind ?? plural;
   const events = page.follow(pathOf(resourceOf('Event'), namespace), { fields: `involvedObject.name=${name}${target.kind ? `,involvedObject.kind=${target.kind}` : ''}` });
   const details = (DETAILS[target.kind] ?? other)(page, target);
+  const status = ['Service', 'Ingress', 'PersistentVolumeClaim'].includes(target.kind) ? followStatus(page) : undefined;
   const rights = {};
   may('delete', resource.group, plural, namespace).then((allowed) => ((rights.delete = allowed), page.update()));
   may('update', resource.group, plural, namespace).then((allowed) => ((rights.update = allowed), page.update()));
@@ -50,6 +51,7 @@ export function object(page) {
       title(target, current),
       metadata.deletionTimestamp && h('p', { class: 'banner', key: 'deleting' }, t.deleting),
       h('div', { class: 'actions', key: 'actions' }, actions, link(rights.update ? t.edit : 'YAML', linkTo(resource, target, 'edit')), removal),
+      status?.problemsOf(target.kind, target).map((problem) => problemCard(problem, { key: problem.title })),
       content,
       section(t.events, eventList(events)),
       section(t.details, facts([
@@ -82,7 +84,7 @@ function eventList(events) {
   return h('ul', { class: 'events' }, all.map((event) => {
     const count = event.series?.count ?? event.count ?? 1;
     return h('li', { key: event.metadata.uid, class: event.type === 'Warning' ? 'warn' : '' },
-      h('span', { class: 'side' }, age(time(event)), count > 1 && ` ${t.times(count)}`), h('strong', {}, event.reason), ' ', event.message ?? event.note);
+      h('span', { class: 'side' }, t.happened(age(time(event)), count)), h('strong', {}, event.reason), ' ', prose(event.message ?? event.note));
   }));
 }
 

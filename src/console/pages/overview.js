@@ -4,18 +4,21 @@ import { getLocal, labelsOf, may, query } from './api.js';
 import { cordon, ownerOf, previousVersion, undo } from './actions.js';
 import { causeOf, clusterStatus, nodeProblems, podProblems } from './causes.js';
 import { h } from './dom.js';
-import { age, compare } from './format.js';
+import { age } from './format.js';
 import { icon } from './icons.js';
 import { linkToKind, pathOf, resourceOf } from './kinds.js';
-import { emptyText, namespace } from './lists.js';
-import { figures, roles } from './node_load.js';
-import { button, link, problemCard, section } from './parts.js';
+import { byName, describeNode, emptyText, namespace } from './lists.js';
+import { figures, nodeColumns, roles } from './node_load.js';
+import { button, isWide, link, objectName, problemCard, prose, section } from './parts.js';
+import { columnsOf, sorted, table } from './table.js';
 import { texts as t } from './texts.js';
 import { throttle } from './throttle.js';
 
 // Temperatures and disks change without any object.
 const REFRESH_MS = 30000;
 const PROBLEMS_SHOWN = 8;
+// More nodes only fit on one screen without their graphs.
+const NODE_ROWS_MAX = 15;
 const PODS_SEARCHED = 50;
 
 export function overview(page) {
@@ -52,13 +55,36 @@ export function overview(page) {
     if (!mends.has(id)) mends.set(id, await mendsFor(problem).catch(() => ({ buttons: [] })));
   };
 
+  const loadOf = ({ metadata }) => view.status?.nodes.find((one) => one.name === metadata.name);
+  const describe = (node) => describeNode(node, view.status);
+
+  const phone = (urgent, others) => {
+    const cards = (problems) => problems.slice(0, PROBLEMS_SHOWN).map((problem) => card(problem, mends.get(keyOf(problem))));
+    return [
+      cards(urgent),
+      urgent.length > PROBLEMS_SHOWN && h('p', { key: 'more' }, link(t.moreProblems(urgent.length - PROBLEMS_SHOWN), '#/pods')),
+      others.length > 0 && section(t.toWatch, cards(others)),
+      nodes.items.size > 0 && section(t.nodes, h('div', { class: 'cards' }, nodes.all.sort(byName).map((node) => nodeCard(describe(node), loadOf(node))))),
+    ];
+  };
+
+  const desk = (problems) => {
+    const columns = columnsOf(nodes, describe, nodeColumns(loadOf)).slice(0, -1);
+    const { sort } = page.state;
+    const all = sorted(nodes.all.sort(byName), columns, sort);
+    return h('div', { class: 'desk', key: 'desk' },
+      problems.length > 0 && h('div', { class: 'problems', key: 'problems' }, problems.map((problem) => line(problem, mends.get(keyOf(problem))))),
+      all.length > NODE_ROWS_MAX
+        ? h('div', { class: 'table tiles', key: 'tiles' }, all.map((node) => columns[0].show(node)))
+        : table(all, columns, { id: 'nodes', sort, onSort: (chosen) => ((page.state.sort = chosen), page.update()) }));
+  };
+
   return () => {
     const { status, problems } = view;
     // Somebody with rights in one namespace can choose it.
     if (!problems && pods?.error?.code === 403) return [h('h1', { key: 'title' }, t.overview), emptyText(pods, 0)];
     const urgent = problems?.filter((one) => one.severity !== 'watch');
     const others = problems?.filter((one) => one.severity === 'watch');
-    const shown = urgent?.slice(0, PROBLEMS_SHOWN);
     const running = status?.pods?.running ?? pods?.all.filter((row) => row.cells[2] === 'Running').length;
     return [
       h('div', { class: `verdict ${urgent ? (urgent.length ? 'bad' : 'good') : ''}`, key: 'verdict', role: 'status' },
@@ -66,11 +92,7 @@ export function overview(page) {
         h('div', {},
           h('h1', {}, verdict(urgent, others, !status && namespace())),
           running !== undefined && nodes.loaded && h('p', {}, t.summary(nodes.items.size, running)))),
-      shown?.map((problem) => card(problem, mends.get(keyOf(problem)))),
-      urgent?.length > PROBLEMS_SHOWN && h('p', { key: 'more' }, link(t.moreProblems(urgent.length - PROBLEMS_SHOWN), '#/pods')),
-      others?.length > 0 && section(t.toWatch, others.slice(0, PROBLEMS_SHOWN).map((problem) => card(problem, mends.get(keyOf(problem))))),
-      nodes.items.size > 0 && section(t.nodes, h('div', { class: 'cards' }, nodes.all.sort((a, b) => compare(a.metadata.name, b.metadata.name)).map((node) =>
-        nodeCard(node, status?.nodes.find((one) => one.name === node.metadata.name))))),
+      isWide() ? desk(problems ?? []) : phone(urgent ?? [], others ?? []),
       status && h('p', { class: 'quiet', key: 'dates' },
         [status.lastSnapshot && t.lastSnapshot(age(status.lastSnapshot)), status.certificatesExpire && t.certificates(new Date(status.certificatesExpire).toLocaleDateString())].filter(Boolean).join(' · ')),
     ];
@@ -80,7 +102,7 @@ export function overview(page) {
 function verdict(urgent, others, only) {
   if (!urgent) return t.checking;
   if (urgent.length) return t.needsYou(urgent.length);
-  if (others.length) return t.watchOnly;
+  if (others.length) return others.some((problem) => problem.code === 'Unknown') ? t.unchecked : t.watchOnly;
   return only ? t.wellIn(only) : t.well;
 }
 
@@ -88,7 +110,17 @@ const keyOf = ({ object = {}, title }) => [object.kind, object.namespace, object
 
 function card(problem, { title, buttons = [] } = {}) {
   const href = problem.object && linkToKind(problem.object.kind, problem.object);
-  return problemCard(title ? { ...problem, title, plain: true } : problem, { href, key: keyOf(problem), buttons: [buttons, href && link(t.details, href)] });
+  return problemCard(title ? { ...problem, title } : problem, { href, key: keyOf(problem), buttons: [buttons, href && link(t.details, href)] });
+}
+
+/** A problem in two lines, which open to its card. */
+function line(problem, mends) {
+  const { severity, object, reasons, fix } = problem;
+  return h('details', { class: `problem ${severity}`, key: keyOf(problem) },
+    h('summary', {}, icon('bad'),
+      h('strong', {}, prose(mends?.title ?? problem.title)),
+      h('span', { class: 'quiet' }, object && `${objectName(object)} · `, prose(reasons[0] ?? fix[0]?.advice))),
+    card(problem, mends));
 }
 
 /** The buttons that may mend a problem, the most helpful first, and a title for people who know no Kubernetes. */
@@ -122,9 +154,7 @@ async function illPodOf({ kind, namespace, name } = {}) {
   return pods.items.find(causeOf);
 }
 
-function nodeCard({ metadata, status }, load) {
-  const ready = status?.conditions?.find((one) => one.type === 'Ready')?.status === 'True';
-  return h('a', { class: 'card node', key: metadata.name, href: linkToKind('Node', metadata) },
-    h('h3', {}, icon(ready ? 'good' : 'bad', ready ? t.rowStates.good : t.rowStates.bad), metadata.name),
-    load && h('p', { class: 'quiet' }, roles(load)), figures(load));
+function nodeCard({ href, title, state }, load) {
+  return h('a', { class: 'card node', key: title, href },
+    h('h3', {}, icon(state, t.rowStates[state]), title), load && h('p', { class: 'quiet' }, roles(load)), figures(load));
 }

@@ -1,6 +1,7 @@
 // Parts that the pages share: buttons, questions, notices, lists.
 
 import { h, render } from './dom.js';
+import { printable } from './format.js';
 import { icon } from './icons.js';
 import { texts as t } from './texts.js';
 
@@ -21,26 +22,38 @@ export function section(title, ...children) {
   return h('section', { key: title }, h('h2', {}, title), children);
 }
 
+/** Whether the window has room for tables. style.css has the same width. */
+export function isWide() {
+  return matchMedia('(min-width: 70rem)').matches;
+}
+
+/** A message, with its parts between backticks as code. */
+export function prose(text) {
+  return printable(text).split(/`([^`]+)`/).map((part, index) => (index % 2 ? h('code', {}, part) : part));
+}
+
 /** Names and values; entries without a value are left out. */
 export function facts(pairs) {
   const known = pairs.filter(([, value]) => value !== undefined && value !== null && value !== '' && value !== false);
   return known.length > 0 && h('dl', { class: 'facts' }, known.map(([name, value]) => h('div', { key: name }, h('dt', {}, name), h('dd', {}, value))));
 }
 
+export function objectName({ kind, name, namespace }) {
+  return [t.kinds[kind] ?? kind, name, namespace && t.inNamespace(namespace)].filter(Boolean).join(' ');
+}
+
 /** What is wrong with an object, why, and what to do; then buttons. */
 export function problemCard(problem, { href, key, buttons } = {}) {
-  const { severity, object, title, plain, reasons, fix, said, more } = problem;
+  const { severity, object, title, reasons, fix, said, more } = problem;
   const commands = fix.map((step) => step.command).filter(Boolean);
-  // Plain titles begin with it.
-  const name = object && !plain && [t.kinds[object.kind] ?? object.kind, object.name, object.namespace && `(${object.namespace})`].filter(Boolean).join(' ');
   return h('article', { class: `card problem ${severity}`, key },
-    h('h2', {}, icon('bad'), href ? h('a', { href }, title) : title),
-    name && h('p', { class: 'quiet' }, name),
-    reasons.map((reason) => h('p', {}, reason)),
+    h('h2', {}, icon('bad'), h(href ? 'a' : 'span', { href }, prose(title))),
+    object && h('p', { class: 'quiet' }, objectName(object)),
+    reasons.map((reason) => h('p', {}, prose(reason))),
     more > 0 && h('p', { class: 'quiet' }, t.morePods(more)),
-    fix.map((step) => step.advice && h('p', { class: 'advice' }, step.advice.replace(/[^.!?]$/, '$&.'))),
+    fix.map((step) => step.advice && h('p', { class: 'advice' }, prose(step.advice.replace(/[^.!?]$/, '$&.')))),
     buttons && h('div', { class: 'actions' }, buttons),
-    said && h('details', { key: 'said' }, h('summary', {}, t.said), h('p', {}, said)),
+    said && h('details', { key: 'said' }, h('summary', {}, t.said), h('p', {}, prose(said))),
     commands.length > 0 && h('details', { key: 'commands' }, h('summary', {}, t.commands), h('pre', {}, h('code', {}, commands.join('\n')))));
 }
 
@@ -103,14 +116,17 @@ const ROW = 64;
 const ROWS_ALL = 80;
 const MARGIN = 12;
 
+/** The first and the last row that are drawn, of a list in the element `id`. */
+export function visibleRange(count, rowHeight, id) {
+  if (count <= ROWS_ALL) return [0, count];
+  const top = document.getElementById(id)?.getBoundingClientRect().top ?? 0;
+  const first = Math.min(Math.max(0, Math.floor(-top / rowHeight) - MARGIN), count);
+  return [first, Math.min(count, first + Math.ceil(innerHeight / rowHeight) + 2 * MARGIN)];
+}
+
 /** A list whose rows are links. `describe` returns a row's `key`, `href`, `state`, `title`, `detail` and `side`. */
-export function rows(items, describe) {
-  let [first, last] = [0, items.length];
-  if (items.length > ROWS_ALL) {
-    const top = document.querySelector('main .rows')?.getBoundingClientRect().top ?? 0;
-    first = Math.min(Math.max(0, Math.floor(-top / ROW) - MARGIN), items.length);
-    last = Math.min(items.length, first + Math.ceil(innerHeight / ROW) + 2 * MARGIN);
-  }
+export function rows(items, describe, id) {
+  const [first, last] = visibleRange(items.length, ROW, id);
   const shown = items.slice(first, last).map((item, index) => {
     const row = describe(item);
     return h('li', { key: row.key, 'aria-setsize': items.length, 'aria-posinset': first + index + 1 },
@@ -120,7 +136,7 @@ export function rows(items, describe) {
   });
   // With its border.
   const room = { height: `${items.length * ROW + 2}px`, paddingTop: `${first * ROW}px` };
-  return h('ul', { class: 'rows', key: 'rows', style: room }, shown);
+  return h('ul', { class: 'rows', key: 'rows', id, style: room }, shown);
 }
 
 /** Repeats a calculation only when an argument has changed. */

@@ -37,7 +37,7 @@ pub fn capacity_problem(capacity: &Value) -> Option<Problem> {
         ))
         .because(format!("the largest are {}", largest.collect::<Vec<_>>().join(", ")))
         .mend("delete or scale down what you do not need, or give the servers more memory");
-    Some(Problem::without_object(severity, cause))
+    Some(Problem::without_object("ClusterFull", severity, cause))
 }
 
 #[cfg(test)]

@@ -45,15 +45,17 @@ pub async fn fault_problems(client: &Client, reports: &BTreeMap<String, Report>)
                         object.kind.to_lowercase(),
                         object.name
                     );
-                    Problem::new(Severity::Act, object, cause.command(delete))
+                    Problem::new("SetAside", Severity::Act, object, cause.command(delete))
                 }
-                Found::Unknown if fault.set_aside => {
-                    Problem::without_object(Severity::Act, set_aside(node, fault, &fault.subject))
-                }
+                Found::Unknown if fault.set_aside => Problem::without_object(
+                    "SetAside",
+                    Severity::Act,
+                    set_aside(node, fault, &fault.subject),
+                ),
                 Found::Unknown if past == PAST_FAULTS_MAX => continue,
                 Found::Unknown => {
                     past += 1;
-                    Problem::without_object(Severity::Watch, passed(node, fault))
+                    Problem::without_object("NodeCrashed", Severity::Watch, passed(node, fault))
                 }
             };
             // Several parts may fail to read one object.

@@ -3,15 +3,24 @@
 mod capacity;
 mod collect;
 mod faults;
+mod node_reports;
 mod nodes;
+mod objects;
 mod problems;
+mod reader;
+mod routing;
 mod storage;
 mod unhealthy_pods;
 
-pub use collect::collect;
+pub use collect::{Checks, ask, collect};
+pub use reader::routing_problems;
 
 use crate::cause::{Cause, Fix, sentence};
+use coracle_client::ClientError;
 use serde::{Deserialize, Serialize};
+
+/// The code of a check that could not be made.
+pub const UNKNOWN: &str = "Unknown";
 
 /// The report of `coracle status -o json` and `/coracle/status`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -45,6 +54,9 @@ pub enum Severity {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Problem {
+    /// Names the kind of problem, and never changes. docs/status.md lists them.
+    #[serde(default)]
+    pub code: String,
     pub severity: Severity,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub object: Option<ObjectName>,
@@ -86,22 +98,78 @@ impl ObjectName {
 }
 
 impl Problem {
-    pub fn new(severity: Severity, object: ObjectName, cause: Cause) -> Problem {
+    pub fn new(code: &str, severity: Severity, object: ObjectName, cause: Cause) -> Problem {
         Problem {
             object: Some(object),
-            ..Problem::without_object(severity, cause)
+            ..Problem::without_object(code, severity, cause)
         }
     }
 
-    pub fn without_object(severity: Severity, cause: Cause) -> Problem {
+    pub fn without_object(code: &str, severity: Severity, cause: Cause) -> Problem {
+        // Users' texts must not move a terminal's cursor or add lines.
+        let plain = |text: String| text.replace(char::is_control, " ");
         let because = cause.because.iter().map(|why| sentence(why));
         let message = Some(cause.message).filter(|message| !message.is_empty());
         Problem {
+            code: code.to_owned(),
             severity,
             object: None,
-            title: sentence(&cause.problem),
-            reasons: because.chain(message).collect(),
+            title: plain(sentence(&cause.problem)),
+            reasons: because.chain(message).map(plain).collect(),
             fix: cause.fix,
+        }
+    }
+
+    /// A check that could not be made. Somebody without the right to it still learns the rest.
+    fn unknown(what: &str, error: &ClientError) -> Problem {
+        let cause = Cause::new(format!("cannot check {what}")).said(&error.to_string());
+        match error.code() {
+            Some(403) => Problem::without_object(
+                UNKNOWN,
+                Severity::Watch,
+                cause.mend("ask as a user who may read them"),
+            ),
+            _ => Problem::without_object(
+                UNKNOWN,
+                Severity::Act,
+                cause.mend("try again; if it stays so, look at the server's log"),
+            ),
+        }
+    }
+
+    /// As `coracle why` prints it.
+    pub fn into_cause(self) -> Cause {
+        let clause = |sentence: String| {
+            let mut letters = sentence.chars();
+            letters
+                .next()
+                .into_iter()
+                .flat_map(char::to_lowercase)
+                .chain(letters)
+                .collect()
+        };
+        Cause {
+            because: self.reasons.into_iter().map(clause).collect(),
+            fix: self.fix,
+            ..Cause::new(self.title)
+        }
+    }
+}
+
+impl ClusterStatus {
+    /// The problems for which somebody must act.
+    pub fn urgent(&self) -> impl Iterator<Item = &Problem> {
+        self.problems
+            .iter()
+            .filter(|problem| problem.severity == Severity::Act)
+    }
+
+    /// The status of a cluster about which nothing is known.
+    pub fn unknown(error: &ClientError) -> ClusterStatus {
+        ClusterStatus {
+            time: collect::time(jiff::Timestamp::now()),
+            problems: vec![Problem::unknown("the cluster", error)],
+            ..ClusterStatus::default()
         }
     }
 }
@@ -147,6 +215,16 @@ pub struct NodeLoad {
     /// Used part of the flash device's expected lifetime; SD cards do not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub card_wear_percent: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<LoadHistory>,
+}
+
+/// One value for each minute of the last hour, the oldest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LoadHistory {
+    pub cpu_percent: Vec<u8>,
+    pub memory_percent: Vec<u8>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,6 +19,12 @@ const HOT_CELSIUS: f64 = 80.0;
 const WORN_PERCENT: u64 = 90;
 const WORN_OUT_PERCENT: u64 = 100;
 
+pub const CHECK_THE_BOARD: &str =
+    "check its power, its network and its card, and that firewalls let UDP 7443 pass";
+
+/// A code, with the rest of a problem about a node.
+type Finding = (&'static str, Severity, Cause);
+
 pub struct NodeFacts<'a> {
     pub nodes: &'a [Value],
     /// The answer of `/coracle/members`, if the user may read it.
@@ -32,7 +38,7 @@ fn name(node: &Value) -> &str {
     text(node, "/metadata/name")
 }
 
-fn is_ready(node: &Value) -> bool {
+pub fn is_ready(node: &Value) -> bool {
     text(condition(node, "Ready"), "/status") == "True"
 }
 
@@ -79,48 +85,42 @@ pub fn node_states(facts: &NodeFacts<'_>) -> Vec<NodeState> {
 pub fn node_problems(facts: &NodeFacts<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for node in facts.nodes {
-        let mut add = |severity, cause| {
+        let mut add = |(code, severity, cause): Finding| {
             let object = ObjectName::new("Node", "", name(node));
-            problems.push(Problem::new(severity, object, cause));
+            problems.push(Problem::new(code, severity, object, cause));
         };
-        for (severity, cause) in conditions(node, facts.now) {
-            add(severity, cause);
-        }
+        conditions(node, facts.now).into_iter().for_each(&mut add);
         if boolean(node, "/spec/unschedulable") {
             let command = format!("coracle uncordon {}", name(node));
             let cause = Cause::new(format!(
                 "node {} takes no new pods: it is cordoned",
                 name(node)
             ));
-            add(Severity::Watch, cause.command(command));
+            add(("NodeCordoned", Severity::Watch, cause.command(command)));
         }
-        for (severity, cause) in facts
-            .loads
-            .get(name(node))
-            .into_iter()
+        let load = facts.loads.get(name(node));
+        load.into_iter()
             .flat_map(|load| load_causes(name(node), load))
-        {
-            add(severity, cause);
-        }
+            .for_each(add);
     }
     problems
 }
 
 /// What a node says about its host.
 pub fn host_problems(node: &str, report: &host_problems::Report) -> Vec<Problem> {
-    let problems = report.values().map(|problem| {
+    let problems = report.iter().map(|(code, problem)| {
         let cause = Cause::new(format!("node {node} {}", problem.predicate)).mend(&problem.remedy);
         let severity = if problem.is_urgent {
             Severity::Act
         } else {
             Severity::Watch
         };
-        Problem::new(severity, ObjectName::new("Node", "", node), cause)
+        Problem::new(code, severity, ObjectName::new("Node", "", node), cause)
     });
     problems.collect()
 }
 
-fn conditions(node: &Value, now: i64) -> Vec<(Severity, Cause)> {
+fn conditions(node: &Value, now: i64) -> Vec<Finding> {
     let name = name(node);
     let mut found = Vec::new();
     for one in list(node, "/status/conditions") {
@@ -131,11 +131,13 @@ fn conditions(node: &Value, now: i64) -> Vec<(Severity, Cause)> {
         );
         let cause = |problem: String| Cause::new(problem).said(message);
         found.push(match (kind, status) {
-            ("Ready", "True") => continue,
+            // The node reports the problems of its host itself.
+            ("Ready", "True") | ("HostProblem", _) => continue,
             ("Ready", "False") if text(condition(node, "StorageFault"), "/status") == "True" => {
                 continue;
             }
             ("StorageFault", "True") => (
+                "StorageFault",
                 Severity::Act,
                 out_of_service(name, text(one, "/reason"), message),
             ),
@@ -143,37 +145,44 @@ fn conditions(node: &Value, now: i64) -> Vec<(Severity, Cause)> {
                 let cause =
                     cause(format!("node {name} is not ready")).mend("look at the node's log");
                 let log = "sudo journalctl -u coracle -n 50";
-                (Severity::Act, cause.command(log))
+                ("NodeNotReady", Severity::Act, cause.command(log))
             }
             ("Ready", _) => {
                 let since = time::age(text(one, "/lastTransitionTime"), now);
                 let cause = Cause::new(format!("node {name} has not answered for {since}"));
                 (
+                    "NodeUnreachable",
                     Severity::Act,
-                    cause.mend("check its power, its network and its card, and that firewalls let UDP 7443 pass"),
+                    cause.mend(CHECK_THE_BOARD),
                 )
             }
             (_, status) if status != "True" => continue,
             ("MemoryPressure" | "DiskPressure" | "PIDPressure", _) => (
+                "NodePressure",
                 Severity::Act,
                 cause(format!(
                     "node {name} stops pods, because it runs out of {}",
                     resource(kind)
-                )),
+                ))
+                .mend("remove what it does not need, or move pods to other nodes"),
             ),
             // The message says what to do.
             ("UnderVoltage", _) => (
+                "UnderVoltage",
                 Severity::Watch,
                 cause(format!("node {name} gets too little power")),
             ),
             ("Throttled", _) => (
+                "Throttled",
                 Severity::Watch,
                 cause(format!("node {name} runs slower than it could")),
             ),
             // For example of the node problem detector.
             _ => (
+                "NodeCondition",
                 Severity::Watch,
-                cause(format!("node {name} reports {kind}")),
+                cause(format!("node {name} reports {kind}"))
+                    .command(format!("coracle describe node {name}")),
             ),
         });
     }
@@ -188,7 +197,7 @@ fn resource(pressure: &str) -> &'static str {
     }
 }
 
-fn load_causes(name: &str, load: &NodeLoad) -> Vec<(Severity, Cause)> {
+fn load_causes(name: &str, load: &NodeLoad) -> Vec<Finding> {
     let mut found = Vec::new();
     let disk = load.disk_used_bytes.zip(load.disk_bytes);
     if let Some(used) = disk.and_then(|(used, all)| used.saturating_mul(100).checked_div(all))
@@ -196,7 +205,7 @@ fn load_causes(name: &str, load: &NodeLoad) -> Vec<(Severity, Cause)> {
     {
         let cause = Cause::new(format!("the disk of {name} is {used} % full"));
         let cause = cause.mend("remove files, or use a larger card");
-        found.push((Severity::Watch, cause));
+        found.push(("DiskNearlyFull", Severity::Watch, cause));
     }
     if let Some(degrees) = load
         .temperature_celsius
@@ -204,6 +213,7 @@ fn load_causes(name: &str, load: &NodeLoad) -> Vec<(Severity, Cause)> {
     {
         let cause = Cause::new(format!("node {name} is hot: {degrees:.0} °C"));
         found.push((
+            "NodeHot",
             Severity::Watch,
             cause.mend("add a heat sink or a fan, or move it out of the sun"),
         ));
@@ -218,6 +228,7 @@ fn load_causes(name: &str, load: &NodeLoad) -> Vec<(Severity, Cause)> {
             Severity::Watch
         };
         found.push((
+            "CardWorn",
             severity,
             cause
                 .mend("take a snapshot and replace it")

@@ -2,11 +2,11 @@
 
 use super::{Problem, Severity};
 use crate::cause::Cause;
-use coracle_object::json_fields::{boolean, list, text};
+use coracle_object::json_fields::{boolean, list, map, text};
 use serde_json::Value;
 
 /// `members`: the answer of `/coracle/members`.
-pub fn server_problems(members: &Value) -> Vec<Problem> {
+pub fn server_problems(members: &Value, has_quorum: bool) -> Vec<Problem> {
     let voters = list(members, "/items").iter().filter(|member| {
         let role = text(member, "/role");
         role == "voter" || role == "leader"
@@ -15,8 +15,7 @@ pub fn server_problems(members: &Value) -> Vec<Problem> {
     let absent = voters.iter().filter(|voter| !boolean(voter, "/connected"));
     let absent: Vec<&str> = absent.map(|voter| text(voter, "/name")).collect();
     let (count, names) = (voters.len().max(1), absent.join(", "));
-    // A leader that lost the others takes a while to notice.
-    if members["leader"].is_null() || absent.len() > (count - 1) / 2 {
+    if !has_quorum {
         let cause = Cause::new("the cluster cannot store changes");
         let cause = if absent.is_empty() {
             cause
@@ -28,9 +27,9 @@ pub fn server_problems(members: &Value) -> Vec<Problem> {
                     "{} of {count} voting servers do not answer: {names}",
                     absent.len()
                 ))
-                .mend("start them, or check their power and network; pods keep running meanwhile")
+                .mend("start them, or check their power, their network and that firewalls let UDP 7443 pass; pods keep running meanwhile")
         };
-        return vec![Problem::without_object(Severity::Act, cause)];
+        return vec![Problem::without_object("NoQuorum", Severity::Act, cause)];
     }
     if absent.is_empty() {
         return Vec::new();
@@ -42,6 +41,7 @@ pub fn server_problems(members: &Value) -> Vec<Problem> {
     };
     let cause = Cause::new(format!("voting servers do not answer: {names}")).because(so);
     vec![Problem::without_object(
+        "VotersUnreachable",
         Severity::Act,
         cause.mend("check their power and network, and that firewalls let UDP 7443 pass"),
     )]
@@ -70,7 +70,7 @@ pub fn certificate_problems(certificates: &Value) -> Vec<Problem> {
         let cause = Cause::new(format!("the certificate of {name} has expired"))
             .mend("let it join again, with a new token")
             .command("coracle token create");
-        Problem::without_object(Severity::Act, cause)
+        Problem::without_object("CertificateExpired", Severity::Act, cause)
     });
     problems.collect()
 }
@@ -85,7 +85,20 @@ pub fn upgrade_problem(progress: &Value) -> Option<Problem> {
         .because(text(&state, "/why"))
         .mend("see how far it got")
         .command("sudo coracle upgrade --cluster");
-    Some(Problem::without_object(Severity::Watch, cause))
+    Some(Problem::without_object(
+        "UpgradeStopped",
+        Severity::Watch,
+        cause,
+    ))
+}
+
+/// The node that an upgrade in turns is restarting.
+pub fn upgrading_node(progress: &Value) -> Option<String> {
+    let state: Value = serde_json::from_str(text(progress, "/data/upgrade.json")).ok()?;
+    let (name, _) = map(&state, "/nodes")
+        .iter()
+        .find(|(_, node)| text(node, "/state") == "upgrading")?;
+    (text(&state, "/state") == "running").then(|| name.clone())
 }
 
 #[cfg(test)]
@@ -100,7 +113,7 @@ mod tests {
             let items: Vec<Value> = connected.iter().enumerate().map(item).collect();
             json!({"leader": leader, "items": items})
         };
-        let whole = server_problems(&members(Some("1"), &[true, true, true]));
+        let whole = server_problems(&members(Some("1"), &[true, true, true]), true);
         assert_eq!(whole, Vec::new());
         for (leader, connected, words) in [
             (
@@ -119,7 +132,7 @@ mod tests {
                 "2 of 3 voting servers do not answer: s1, s2.",
             ),
         ] {
-            let problems = server_problems(&members(leader, connected));
+            let problems = server_problems(&members(leader, connected), leader.is_some());
             assert_eq!(problems[0].reasons, [words]);
         }
     }

@@ -5,11 +5,12 @@ use crate::cause::Cause;
 use coracle_containment::storage::{Notice, Reason, Report};
 
 pub fn storage_problems(node: &str, report: &Report) -> Vec<Problem> {
-    let problem =
-        |severity, cause| Problem::new(severity, ObjectName::new("Node", "", node), cause);
+    let problem = |code, severity, cause| {
+        Problem::new(code, severity, ObjectName::new("Node", "", node), cause)
+    };
     let fault = report.fault.iter().map(|fault| {
         let cause = out_of_service(node, &format!("{:?}", fault.reason), &fault.message);
-        problem(Severity::Act, cause)
+        problem("StorageFault", Severity::Act, cause)
     });
     let (open, repairs): (Vec<&Notice>, _) = report
         .notices
@@ -17,7 +18,7 @@ pub fn storage_problems(node: &str, report: &Report) -> Vec<Problem> {
         .partition(|notice| notice.remedy.is_some());
     let open = open.into_iter().map(|notice| {
         let cause = Cause::new(&notice.message).mend(notice.remedy.clone().unwrap_or_default());
-        problem(Severity::Act, cause)
+        problem("NodeDataProblem", Severity::Act, cause)
     });
     let repairs = repairs.last().map(|newest| {
         let title = match repairs.len() {
@@ -26,6 +27,7 @@ pub fn storage_problems(node: &str, report: &Report) -> Vec<Problem> {
         };
         let cause = Cause::new(title).said(&newest.message);
         problem(
+            "DamageRepaired",
             Severity::Watch,
             cause.mend("if this happens again, replace its SD card"),
         )

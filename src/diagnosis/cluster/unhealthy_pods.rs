@@ -95,7 +95,9 @@ fn is_stuck(pod: &Value) -> bool {
     let mut all = statuses.iter().flat_map(|statuses| list(pod, statuses));
     all.any(|status| {
         let reason = text(status, "/state/waiting/reason");
-        !matches!(reason, "" | "ContainerCreating" | "PodInitializing")
+        let fails_again = integer(status, "/restartCount") > 0
+            && integer(status, "/state/terminated/exitCode") != 0;
+        fails_again || !matches!(reason, "" | "ContainerCreating" | "PodInitializing")
     })
 }
 
@@ -106,7 +108,7 @@ pub fn pod_problem(workload: ObjectName, count: usize, facts: &PodFacts) -> Opti
         cause.problem = format!("{count} pods do not run: {}", cause.problem);
     }
     cause = cause.command(facts.command(&format!("why {}", facts.name())));
-    Some(Problem::new(Severity::Act, workload, cause))
+    Some(Problem::new("PodsNotReady", Severity::Act, workload, cause))
 }
 
 /// Jobs that gave up. Of a CronJob only the newest one counts: the next run may have succeeded.
@@ -138,7 +140,7 @@ pub fn failed_jobs(jobs: Vec<Value>, now: i64) -> Vec<Problem> {
             ..ObjectFacts::default()
         };
         let cause: Cause = jobs::job(&facts).into_iter().next()?;
-        Some(Problem::new(Severity::Act, name, cause))
+        Some(Problem::new("JobFailed", Severity::Act, name, cause))
     });
     failed.collect()
 }

@@ -3,6 +3,7 @@
 //!
 //! Errors are `Status` objects with upstream's messages, so that the API server can return them unchanged.
 
+mod board;
 mod host_logs;
 mod images;
 mod info;
@@ -62,7 +63,7 @@ pub fn router(ctx: Arc<Context>, pods: Arc<Pods>, stats: Arc<Stats>) -> Router {
         .route("/logs/", get(host_logs::serve))
         .route("/logs/{*path}", get(host_logs::serve))
         .route("/stats/summary", get(stats::stats_summary))
-        .route("/stats/board", get(stats::board))
+        .route("/stats/board", get(board::report))
         .route("/metrics", get(stats::metrics))
         .route("/metrics/cadvisor", get(stats::cadvisor))
         .route("/metrics/resource", get(stats::resource))

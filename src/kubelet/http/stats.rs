@@ -1,7 +1,6 @@
 //! Statistics over HTTP: `/stats/summary` and the pages for Prometheus.
 
 use super::{Server, flag, query};
-use crate::board::{flash_devices, temperature};
 use crate::stats::claims::{Claim, ClaimPath};
 use crate::stats::summary::{ClaimedVolume, Disks, PodDisks, summary};
 use crate::stats::{Filesystem, cadvisor, claims, filesystem, resource_page};
@@ -11,9 +10,7 @@ use axum::body::Body;
 use axum::extract::State;
 use coracle_exposition::MetricType::{Counter, Gauge};
 use coracle_exposition::{self as exposition, TextEncoder};
-use serde_json::json;
 use std::collections::BTreeMap;
-use std::path::Path;
 
 /// `?only_cpu_and_memory=true` omits disks and networks, as upstream.
 pub async fn stats_summary(State(server): State<Server>, request: Request<Body>) -> Response<Body> {
@@ -25,28 +22,6 @@ pub async fn stats_summary(State(server): State<Server>, request: Request<Body>)
         let by_pod = pod_disks(&server).await;
         summary(node, &sample, Some((&disks(&server).await, &by_pod)))
     };
-    answer(value.to_string(), "application/json")
-}
-
-/// A few figures for `coracle status` and the console; much cheaper than the summary.
-pub async fn board(State(server): State<Server>) -> Response<Body> {
-    let sample = server.stats.rates().await;
-    let (root, node) = (Path::new("/"), &sample.node);
-    let cpus = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
-    let wear = flash_devices(root).iter().map(|device| device.tenths).max();
-    let disk = filesystem(&server.ctx.dirs.pods);
-    let value = json!({
-        "cpuPercent": node.cpu_rate.map(|rate| rate / cpus / 10_000_000),
-        "memoryUsedBytes": node.memory.working_set(),
-        "memoryBytes": node.memory.total,
-        "diskUsedBytes": disk.map(|disk| disk.capacity_bytes.saturating_sub(disk.available_bytes)),
-        "diskBytes": disk.map(|disk| disk.capacity_bytes),
-        "temperatureCelsius": temperature(root),
-        "containment": coracle_containment::report(),
-        "storage": coracle_containment::storage::report(),
-        "host": coracle_containment::host_problems::report(),
-        "cardWearPercent": wear.map(|tenths| u64::from(tenths) * 10),
-    });
     answer(value.to_string(), "application/json")
 }
 
@@ -194,7 +169,7 @@ fn page(text: String) -> Response<Body> {
     answer(text, exposition::MEDIA_TYPE)
 }
 
-fn answer(text: String, media_type: &'static str) -> Response<Body> {
+pub fn answer(text: String, media_type: &'static str) -> Response<Body> {
     let mut response = Response::new(Body::from(text));
     response
         .headers_mut()

@@ -2,13 +2,14 @@
 //!
 //! Reads cgroups and /proc for `/stats/summary`, the metrics pages and the eviction manager.
 //!
-//! Files are read only on request, and requests within a second share one sample. Rates are differences between two
+//! Except for `history`, files are read only on request, and requests within a second share one sample. Rates are differences between two
 //! samples. Disks are measured one at a time, with a limit on the entries, and for at most a hundredth of the time.
 //! Parsing and arithmetic are pure.
 
 pub mod cadvisor;
 pub mod claims;
 mod disk;
+pub mod history;
 mod network;
 mod node;
 pub mod resource_page;

@@ -30,6 +30,11 @@ impl NodeFiles {
         memory(self.read("/proc/meminfo"))
     }
 
+    /// Processor time since the boot.
+    pub fn cpu_ns(&mut self) -> u64 {
+        processor(self.read("/proc/stat")).0
+    }
+
     /// The number of tasks, and its maximum.
     pub fn pids(&mut self) -> (u64, u64) {
         let tasks = tasks(self.read("/proc/loadavg"));

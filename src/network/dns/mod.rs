@@ -44,6 +44,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
+/// A question for the addresses of `cluster.local`, which a node answers without a resolver.
+pub(crate) const OWN_QUESTION: &[u8] =
+    b"\x00\x01\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00\x07cluster\x05local\x00\x00\x01\x00\x01";
+
 /// Settings of the DNS server.
 #[derive(Debug, Clone)]
 pub struct DnsConfig {

@@ -9,7 +9,7 @@ use coracle_containment::host_problems::{self, HostProblem};
 use std::path::Path;
 use std::process::Command;
 
-const TOPIC: &str = "forward policy";
+const CODE: &str = "ForwardPolicy";
 const DIRECTORIES: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/local/sbin", "/usr/bin"];
 
 /// Whether the kernel has a filter table of the legacy iptables.
@@ -26,9 +26,9 @@ fn has_legacy_filter(family: &str) -> bool {
 pub async fn update(config: &NetworkConfig) {
     let config = config.clone();
     match run_blocking(move || apply(&config, true)).await {
-        Ok(()) => host_problems::clear(TOPIC),
+        Ok(()) => host_problems::clear(CODE),
         Err(error) => host_problems::set(
-            TOPIC,
+            CODE,
             HostProblem {
                 predicate: format!(
                     "has a firewall that drops the pods' packets (iptables' FORWARD chain), and {error}"

@@ -22,9 +22,6 @@ const PORT: u16 = 29_999;
 const TABLE: &str = "coracle-trial";
 /// The packets do not leave the host, but it may be busy.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A question for the addresses of `cluster.local`, which a node answers without a resolver.
-const DNS_QUESTION: &[u8] =
-    b"\x00\x01\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00\x07cluster\x05local\x00\x00\x01\x00\x01";
 /// The start of a QUIC packet of a reserved version, which every endpoint answers (RFC 9000, sections 6 and 15).
 const QUIC_PROBE: &[u8] = b"\xc0\x1a\x2a\x3a\x4a\x08trial-to\x08trialfro";
 const QUIC_BYTES_MIN: usize = 1200;
@@ -201,9 +198,10 @@ impl Stage {
 
     fn passes(&self, way: Way) -> io::Result<bool> {
         match way {
-            Way::PodToDns => self
-                .pod
-                .sends_to_host((self.gateway, dns::PREFERRED_PORT).into(), DNS_QUESTION),
+            Way::PodToDns => self.pod.sends_to_host(
+                (self.gateway, dns::PREFERRED_PORT).into(),
+                dns::OWN_QUESTION,
+            ),
             Way::PodToHost(port) => self.pod.connects_to_host(self.gateway, port),
             Way::PodToPod => self.pod.connects(self.other_pod.address, PORT),
             Way::PodToOutside => self.pod.connects(OUTSIDE, PORT),

@@ -65,6 +65,8 @@ pub struct ForeignTransactions {
     changes_table: bool,
     /// Set when the filter table of iptables changes.
     pub has_changed_iptables: bool,
+    /// Set when a table of another program changes.
+    pub has_changed_firewall: bool,
 }
 
 impl ForeignTransactions {
@@ -88,6 +90,8 @@ impl ForeignTransactions {
             } else if let Some((_, name)) = attributes.find(|(kind, _)| *kind == TABLE) {
                 self.changes_table |= name.strip_suffix(b"\0") == Some(table.as_bytes());
                 self.has_changed_iptables |= name == b"filter\0";
+                self.has_changed_firewall |=
+                    !name.starts_with(b"coracle") && !name.starts_with(table.as_bytes());
             }
         }
         foreign

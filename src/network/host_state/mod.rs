@@ -243,7 +243,7 @@ impl Network {
             let has_crashed = nft::CRASHED.notified().now_or_never().is_some();
             match restored {
                 Ok(()) if change == RulesChange::Rewritten && !has_crashed => {
-                    host_problems::clear(nft::CRASH_TOPIC);
+                    host_problems::clear(nft::CRASH_CODE);
                 }
                 Err(error) if !has_crashed => {
                     tracing::warn!("cannot check the host's network: {error}");
@@ -259,6 +259,9 @@ impl Network {
                 || change == RulesChange::Unknown
             {
                 forward_policy::update(&self.config).await;
+            }
+            if std::mem::take(&mut foreign.has_changed_firewall) {
+                self.probes.due.notify_one();
             }
             if change == RulesChange::Unknown {
                 next_listing = began + LISTING_PAUSE_MAX.min(began.elapsed() * LISTING_SHARE);
@@ -338,7 +341,7 @@ async fn next_event(
             news = routes.next() => news.map(|_| RulesChange::Unchanged),
             news = rules.next() => match news {
                 Ok(Some(datagram)) if foreign.read(&datagram, table, &nft::own_processes()) => Ok(others),
-                Ok(Some(_)) if foreign.has_changed_iptables => Ok(RulesChange::Unchanged),
+                Ok(Some(_)) if foreign.has_changed_firewall => Ok(RulesChange::Unchanged),
                 Ok(Some(_)) => continue,
                 Ok(None) => Ok(RulesChange::Unknown),
                 Err(error) => Err(error),

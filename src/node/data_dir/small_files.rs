@@ -6,7 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
+    crate::alerts::FILE,
     super::format::FILE,
     crate::cluster_config::FILE,
     crate::cluster_membership::ADDRESS_BOOK_FILE,

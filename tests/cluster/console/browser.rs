@@ -164,6 +164,25 @@ impl Browser {
         assert!(pressed, "there is no {label:?}: {}", self.text());
     }
 
+    /// Saves the window for the manual, if `CONSOLE_PICTURES` names a directory.
+    pub fn save_picture(&self, name: &str) {
+        use base64::Engine;
+        let Some(directory) = std::env::var_os("CONSOLE_PICTURES") else {
+            return;
+        };
+        let picture = self.call(
+            "Page.captureScreenshot",
+            json!({"format": "webp", "quality": 80}),
+        );
+        let bytes =
+            base64::engine::general_purpose::STANDARD.decode(picture["data"].as_str().unwrap());
+        std::fs::write(
+            std::path::Path::new(&directory).join(format!("console-wide-{name}.webp")),
+            bytes.unwrap(),
+        )
+        .unwrap();
+    }
+
     /// Types into the element that has the focus.
     pub fn enter(&self, text: &str) {
         self.call("Input.insertText", json!({"text": text}));

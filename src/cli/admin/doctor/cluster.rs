@@ -1,10 +1,11 @@
-//! Asks the server on this host, if there is one, whether all nodes refuse removed nodes, and what its pods need.
+//! Asks the server on this host, if there is one, for the cluster's status, whether all nodes refuse removed nodes, and what its pods need.
 
 use super::{Check, Level, propagation};
 use crate::admin::node::{accepting_removed_nodes, members};
 use crate::connect::ClientArgs;
 use crate::impersonation::ImpersonationArgs;
-use coracle_client::ListParams;
+use coracle_client::{Client, ListParams};
+use coracle_diagnosis::cluster::Problem;
 use k8s_openapi::api::core::v1::Pod;
 use std::path::Path;
 use std::time::Duration;
@@ -39,7 +40,13 @@ fn ask(data_dir: &Path) -> Option<Vec<Check>> {
             let pods = session.client.list::<Pod>(None, &params);
             tokio::join!(members(&session), pods)
         };
-        let (members, pods) = tokio::time::timeout(TIMEOUT, asked).await.ok()?;
+        let (answers, status) = tokio::join!(
+            tokio::time::timeout(TIMEOUT, asked),
+            status(&session.client)
+        );
+        let Ok((members, pods)) = answers else {
+            return Some(status);
+        };
         let members = members.ok();
         let versions = members.map(|found| check_versions(&accepting_removed_nodes(&found)));
         let mounts = coracle_host::mounts::read();
@@ -52,9 +59,34 @@ fn ask(data_dir: &Path) -> Option<Vec<Check>> {
                         .ok()
                         .and_then(|mounts| propagation::check(&mounts, &pods)),
                 )
+                .chain(status)
                 .collect(),
         )
     })
+}
+
+async fn status(client: &Client) -> Vec<Check> {
+    const WHAT: &str = "cluster";
+    match coracle_diagnosis::cluster::ask(client, true).await {
+        Ok(status) if status.well => vec![Check::ok(WHAT, "nobody has to act")],
+        Ok(status) => {
+            let check = |problem: &Problem| {
+                Check::new(
+                    Level::Warn,
+                    WHAT,
+                    format!("{} ({})", problem.title, problem.code),
+                    "see `coracle status`",
+                )
+            };
+            status.urgent().map(check).collect()
+        }
+        Err(error) => vec![Check::new(
+            Level::Warn,
+            WHAT,
+            format!("cannot tell: {error}"),
+            "start the node on this host",
+        )],
+    }
 }
 
 fn check_versions(old: &[&str]) -> Check {

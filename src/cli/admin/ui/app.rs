@@ -66,6 +66,8 @@ pub struct App {
     pub mode: Mode,
     /// The result of the last action, or an error.
     pub notice: String,
+    /// The cluster's state and load.
+    pub header: String,
     history: Vec<Request>,
 }
 
@@ -76,6 +78,7 @@ impl App {
             list: List::default(),
             mode: Mode::List,
             notice: String::new(),
+            header: String::new(),
             history: Vec::new(),
         }
     }

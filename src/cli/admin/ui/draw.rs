@@ -48,7 +48,9 @@ pub fn draw(frame: &mut Frame<'_>, app: &mut App, now: i64) {
     ])
     .areas(frame.area());
     let bar = Style::new().add_modifier(Modifier::REVERSED);
-    frame.render_widget(Line::from(title(app)).style(bar), head);
+    // On a narrow screen, the title covers the beginning of the header.
+    frame.render_widget(Line::from(format!("{} ", app.header)).right_aligned(), head);
+    frame.render_widget(Line::from(format!("{}  ", title(app))), head);
     frame.buffer_mut().set_style(head, bar);
     let mut hints = "? help  : list  / filter  q quit".to_owned();
     match &mut app.mode {

@@ -6,6 +6,7 @@
 mod app;
 mod draw;
 mod feed;
+mod header;
 mod list;
 mod program;
 mod text_view;
@@ -59,7 +60,10 @@ pub fn run(args: UiArgs, client: ClientArgs) -> Outcome {
         namespace: client.namespace.clone(),
         ..Request::default()
     };
+    let (sender, headers) = sync_channel(1);
+    runtime.spawn(header::run(session.client.clone(), sender));
     let mut screen = Screen {
+        headers,
         app: App::new(first.clone()),
         programs: Programs::new(&client),
         runtime,
@@ -76,6 +80,7 @@ pub fn run(args: UiArgs, client: ClientArgs) -> Outcome {
 }
 
 struct Screen {
+    headers: Receiver<String>,
     app: App,
     programs: Programs,
     runtime: Runtime,
@@ -169,6 +174,9 @@ impl Screen {
 
     /// Takes what has arrived since the last time.
     fn receive(&mut self) {
+        if let Ok(header) = self.headers.try_recv() {
+            self.app.header = header;
+        }
         if let Some((_, events)) = &self.feed {
             for event in events.try_iter().take(BATCH) {
                 match event {

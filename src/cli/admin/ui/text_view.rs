@@ -65,18 +65,11 @@ impl TextView {
 
     /// The lines on a screen of this size; long ones are wrapped.
     pub fn visible(&mut self, width: usize, height: usize) -> Vec<String> {
-        let width = width.max(1);
-        let rows = |line: &String| -> Vec<String> {
-            let letters: Vec<char> = line.chars().collect();
-            if letters.is_empty() {
-                return vec![String::new()];
-            }
-            letters
-                .chunks(width)
-                .map(|part| part.iter().collect())
-                .collect()
-        };
-        let all: Vec<String> = self.lines.iter().flat_map(rows).collect();
+        let all: Vec<String> = self
+            .lines
+            .iter()
+            .flat_map(|line| wrap(line, width.max(1)))
+            .collect();
         let last = all.len().saturating_sub(height);
         let first = if self.from_start {
             self.below_start = self.below_start.min(last);
@@ -89,9 +82,37 @@ impl TextView {
     }
 }
 
+/// Breaks after the last space that fits. Longer words are cut.
+fn wrap(line: &str, width: usize) -> Vec<String> {
+    let letters: Vec<char> = line.chars().collect();
+    let (mut rows, mut rest) = (Vec::new(), letters.as_slice());
+    while rest.len() > width {
+        let indentation = rest.iter().take_while(|letter| **letter == ' ').count();
+        let space = rest
+            .iter()
+            .take(width)
+            .rposition(|letter| *letter == ' ')
+            .filter(|space| *space > indentation);
+        let (row, others) = rest.split_at(space.map_or(width, |space| space + 1));
+        rows.push(row.iter().collect());
+        rest = others;
+    }
+    rows.push(rest.iter().collect());
+    rows
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn words_stay_whole() {
+        assert_eq!(
+            wrap("  the registry lacks it", 16),
+            ["  the registry ", "lacks it"]
+        );
+        assert_eq!(wrap("  registry", 6), ["  regi", "stry"]);
+    }
 
     #[test]
     fn a_log_shows_its_end_until_someone_scrolls() {

@@ -61,7 +61,19 @@ pub async fn gather_object(
                 case.pod = unhealthy_pod(session, job).await?;
             }
         }
-        _ => case.pod = unhealthy_pod(session, &object).await?,
+        "HelmChart" => {
+            let job = serde_json::json!({"spec": {"selector": {"job-name": text(&object, "/status/jobName")}}});
+            case.pod = unhealthy_pod(session, &job).await?;
+        }
+        "Deployment"
+        | "ReplicaSet"
+        | "ReplicationController"
+        | "StatefulSet"
+        | "DaemonSet"
+        | "Job" => {
+            case.pod = unhealthy_pod(session, &object).await?;
+        }
+        _ => {}
     }
     case.object = object;
     Ok(case)

@@ -9,10 +9,14 @@ use crate::connect::{ClientArgs, Session};
 use crate::discovery::Discovery;
 use crate::resource_args;
 use anyhow::Context;
+use coracle_client::ClientError;
 use coracle_diagnosis::cause::{Cause, pod_report, report};
+use coracle_diagnosis::cluster::{self, Problem};
 use coracle_diagnosis::object_facts::ObjectFacts;
 use coracle_diagnosis::pod::diagnose;
-use coracle_diagnosis::{applied_manifest, gather, jobs, namespace_and_claim, workloads};
+use coracle_diagnosis::{
+    applied_manifest, conditions, gather, jobs, namespace_and_claim, workloads,
+};
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
@@ -20,8 +24,8 @@ use std::process::ExitCode;
     after_help = "Exit code: 0 if nothing is wrong, 1 if something is wrong or the object cannot be read."
 )]
 pub struct WhyArgs {
-    /// Object to explain: a pod (`web`, `pod/web` or `pod web`), deployment, replicaset, statefulset, daemonset, job,
-    /// cronjob, pvc, namespace or manifest.
+    /// Object to explain: a pod (`web`, `pod/web` or `pod web`), or `KIND/NAME` of any other kind. Custom resources are judged
+    /// by their conditions.
     #[arg(value_name = "OBJECT")]
     object: String,
     #[arg(hide = true)]
@@ -68,22 +72,56 @@ async fn explain_object(
         .into_iter()
         .next()
         .context("no object given: type `coracle why KIND/NAME`")?;
-    let judge = diagnosis_for(&target.resource.kind).with_context(|| {
-        format!(
-            "`why` does not support {}, only pods, deployments, replicasets, replicationcontrollers, statefulsets, daemonsets, jobs, cronjobs, persistentvolumeclaims, namespaces and manifests; try `coracle describe {typed}`",
-            target.resource.plural
-        )
-    })?;
     let name = target
         .name
         .context("the object's name is missing: type `coracle why KIND/NAME`")?;
     let case = gather_object::gather_object(session, &discovery, &target.resource, &name).await?;
-    let causes = judge(&case);
+    let kind = target.resource.kind.as_str();
+    // A custom kind may have the name of a built-in one, as Knative's Service.
+    let built_in = ["", "apps", "batch", "networking.k8s.io", "helm.cattle.io"]
+        .contains(&target.resource.group.as_str())
+        || kind == "Manifest";
+    let causes = match diagnosis_for(kind).filter(|_| built_in) {
+        Some(judge) => judge(&case),
+        None if built_in && ["Service", "Ingress", "Node"].contains(&kind) => {
+            as_in_status(session, kind, &name).await?
+        }
+        None => {
+            let causes = conditions::any_kind(&case);
+            anyhow::ensure!(
+                !causes.is_empty() || conditions::has_any(&case),
+                "`why` cannot judge {}, because it has no conditions; try `coracle describe {typed}`",
+                case.title()
+            );
+            causes
+        }
+    };
     let notes = match target.resource.kind.as_str() {
         "CronJob" => jobs::notes(&case),
         _ => Vec::new(),
     };
     Ok((report(&case.headline(&causes), &causes, notes), causes))
+}
+
+/// The problems that `coracle status` finds for one object, and the checks that could not be made.
+async fn as_in_status(
+    session: &Session,
+    kind: &str,
+    name: &str,
+) -> Result<Vec<Cause>, ClientError> {
+    let problems = match kind {
+        "Node" => cluster::ask(&session.client, true).await?.problems,
+        _ => cluster::routing_problems(&session.client, &session.namespace).await,
+    };
+    let is_about_it = |problem: &Problem| match &problem.object {
+        Some(object) => object.kind == kind && object.name == name,
+        None => problem.code == cluster::UNKNOWN,
+    };
+    Ok(problems
+        .into_iter()
+        .filter(is_about_it)
+        .map(Problem::into_cause)
+        .collect())
 }
 
 fn diagnosis_for(kind: &str) -> Option<fn(&ObjectFacts) -> Vec<Cause>> {
@@ -96,6 +134,7 @@ fn diagnosis_for(kind: &str) -> Option<fn(&ObjectFacts) -> Vec<Cause>> {
         "CronJob" => jobs::cron_job,
         "PersistentVolumeClaim" => namespace_and_claim::claim,
         "Namespace" => namespace_and_claim::namespace,
+        "HelmChart" => conditions::helm_chart_and_pod,
         "Manifest" => applied_manifest::manifest,
         _ => return None,
     })

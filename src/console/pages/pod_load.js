@@ -1,0 +1,44 @@
+// The pods' load, as columns of a table. Its history is in this tab's memory, from the time that a table was open.
+
+import { get } from './api.js';
+import { h } from './dom.js';
+import { bytes, quantity } from './format.js';
+import { graph } from './graph.js';
+import { pathOf } from './kinds.js';
+import { isWide } from './parts.js';
+import { column } from './table.js';
+import { texts as t } from './texts.js';
+
+const METRICS = { group: 'metrics.k8s.io', version: 'v1beta1', plural: 'pods' };
+const REFRESH_MS = 15000;
+const MINUTE_MS = 60000;
+const SAMPLES_MAX = 60;
+
+// Only has the pods of the last answer.
+let loads = new Map();
+const idOf = ({ metadata }) => `${metadata.namespace}/${metadata.name}`;
+
+function record(pod) {
+  const sum = (resource) => pod.containers.reduce((all, { usage }) => all + (quantity(usage[resource]) ?? 0), 0);
+  const [cpu, minute, before] = [sum('cpu'), Math.floor(Date.now() / MINUTE_MS), loads.get(idOf(pod))];
+  // After a pause the old values would stand at the wrong minutes.
+  const earlier = { 0: before?.history.slice(0, -1), 1: before?.history }[minute - before?.minute] ?? [];
+  return [idOf(pod), { cpu, memory: sum('memory'), minute, history: [...earlier, cpu].slice(-SAMPLES_MAX) }];
+}
+
+export function loadColumns(page, namespace) {
+  const look = async () => {
+    if (!isWide()) return;
+    // Without an answer the columns are empty.
+    const { items = [] } = await get(pathOf(METRICS, namespace)).catch(() => ({}));
+    loads = new Map(items.map(record));
+    page.update();
+  };
+  look();
+  page.every(REFRESH_MS, look);
+  return [
+    column(t.processor, (pod) => loads.get(idOf(pod))?.cpu, (pod, cpu) =>
+      cpu !== undefined && h('span', { class: 'trend' }, graph(loads.get(idOf(pod)).history, t.lastHour), `${Math.round(cpu * 1000)}m`)),
+    column(t.memory, (pod) => loads.get(idOf(pod))?.memory, (pod, memory) => memory !== undefined && bytes(memory)),
+  ];
+}

@@ -1,0 +1,285 @@
+//! Asks each node for its load and its problems, and lets it try its disk and its pods' network.
+
+use super::nodes::{CHECK_THE_BOARD, host_problems, is_ready};
+use super::storage::storage_problems;
+use super::{Checks, NodeLoad, ObjectName, Problem, Severity, UNKNOWN};
+use crate::cause::Cause;
+use crate::gather::fetch;
+use coracle_client::{Client, ClientError};
+use coracle_containment::host_problems::REMOVED;
+use coracle_object::json_fields::{boolean, list, text};
+use futures::{FutureExt, StreamExt};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+/// All nodes of a site at once, so that dead ones cost one timeout together.
+const CONCURRENT_NODES: usize = 64;
+/// A node's own trials take up to 4.5 s.
+const TIMEOUT: Duration = Duration::from_secs(6);
+/// Each node probes this many others, in a ring. All pairs would open a connection between any two nodes.
+const PEERS_MAX: usize = 3;
+
+/// By node. `Err(None)`: no answer in time.
+pub struct NodeReports {
+    answers: BTreeMap<String, Result<Value, Option<ClientError>>>,
+    /// The addresses of the ready nodes on the pod network.
+    gateways: Vec<(String, Ipv4Addr)>,
+}
+
+fn gateway(node: &Value) -> Option<(String, Ipv4Addr)> {
+    let network: Ipv4Addr = text(node, "/spec/podCIDR")
+        .split_once('/')?
+        .0
+        .parse()
+        .ok()?;
+    Some((
+        text(node, "/metadata/name").to_owned(),
+        u32::from(network).checked_add(1)?.into(),
+    ))
+}
+
+/// The gateways that `node` probes.
+fn peers(gateways: &[(String, Ipv4Addr)], node: &str) -> Vec<String> {
+    let after = gateways
+        .iter()
+        .position(|(name, _)| name == node)
+        .map_or(0, |own| own + 1);
+    let ring = gateways
+        .iter()
+        .skip(after)
+        .chain(gateways.iter().take(after));
+    ring.filter(|(name, _)| name != node)
+        .take(PEERS_MAX)
+        .map(|(_, address)| address.to_string())
+        .collect()
+}
+
+impl NodeReports {
+    /// Nodes that have not answered at `give_up` are left out.
+    pub async fn ask(
+        client: &Client,
+        nodes: &[Value],
+        checks: Checks,
+        give_up: impl Future<Output = ()>,
+    ) -> NodeReports {
+        let gateways: Vec<(String, Ipv4Addr)> = nodes
+            .iter()
+            .filter(|node| is_ready(node))
+            .filter_map(gateway)
+            .collect();
+        let requests = nodes.iter().map(|node| {
+            let name = text(node, "/metadata/name").to_owned();
+            let mut query = vec![
+                ("write", checks.write.to_string()),
+                ("history", checks.history.to_string()),
+            ];
+            query.extend(
+                checks
+                    .network
+                    .then(|| ("probe", peers(&gateways, &name).join(","))),
+            );
+            async move {
+                let path = format!("/api/v1/nodes/{name}/proxy/stats/board");
+                let answer = tokio::time::timeout(TIMEOUT, fetch(client, &path, &query)).await;
+                (
+                    name,
+                    answer.map_or(Err(None), |answer| answer.map_err(Some)),
+                )
+            }
+            .boxed()
+        });
+        let requests: Vec<_> = requests.collect();
+        let answers = futures::stream::iter(requests)
+            .buffer_unordered(CONCURRENT_NODES)
+            .take_until(give_up)
+            .collect()
+            .await;
+        NodeReports { answers, gateways }
+    }
+
+    /// What each node has answered at `pointer`. Older versions lack some parts.
+    pub fn parts<T: DeserializeOwned>(&self, pointer: &str) -> BTreeMap<String, T> {
+        let part = |answer: &Value| T::deserialize(answer.pointer(pointer)?).ok();
+        self.answers
+            .iter()
+            .filter_map(|(name, answer)| Some((name.clone(), part(answer.as_ref().ok()?)?)))
+            .collect()
+    }
+
+    pub fn loads(&self) -> BTreeMap<String, NodeLoad> {
+        self.parts("")
+    }
+
+    pub fn has_answered(&self, node: &str) -> bool {
+        self.answers.get(node).is_some_and(Result::is_ok)
+    }
+
+    pub fn is_unreachable(&self, node: &str) -> bool {
+        match self.answers.get(node) {
+            Some(Err(error)) => error
+                .as_ref()
+                .and_then(ClientError::code)
+                .is_none_or(|code| code >= 500),
+            _ => false,
+        }
+    }
+
+    /// Whether the server that answers was removed from its cluster.
+    pub fn has_removed_node(&self) -> bool {
+        self.answers
+            .values()
+            .flatten()
+            .any(|answer| answer.pointer(&format!("/host/{REMOVED}")).is_some())
+    }
+
+    /// What nodes say about themselves.
+    pub fn own_problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for (node, report) in self.parts("/storage") {
+            problems.extend(storage_problems(&node, &report));
+        }
+        for (node, report) in self.parts("/host") {
+            problems.extend(host_problems(&node, &report));
+        }
+        problems
+    }
+
+    /// Trials that have failed, and nodes that count as ready and do not answer. `restarting` is expected to be away.
+    pub fn failed_trials(&self, nodes: &[Value], restarting: Option<&str>) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for name in nodes
+            .iter()
+            .filter(|node| is_ready(node))
+            .map(|node| text(node, "/metadata/name"))
+        {
+            let mut add = |code, severity, cause| {
+                problems.push(Problem::new(
+                    code,
+                    severity,
+                    ObjectName::new("Node", "", name),
+                    cause,
+                ));
+            };
+            match self.answers.get(name) {
+                _ if restarting == Some(name) => {
+                    add(
+                        "NodeUpgrading",
+                        Severity::Watch,
+                        Cause::new(format!("node {name} is being upgraded")).mend("wait"),
+                    );
+                }
+                Some(Err(error)) if self.is_unreachable(name) => {
+                    let message = error.as_ref().map(ToString::to_string).unwrap_or_default();
+                    let cause = Cause::new(format!("node {name} does not answer")).said(&message);
+                    add(
+                        "NodeUnreachable",
+                        Severity::Act,
+                        cause.mend(CHECK_THE_BOARD),
+                    );
+                }
+                // A version without this report.
+                Some(Err(Some(error))) if error.is_not_found() => {}
+                Some(Err(Some(error))) => {
+                    problems.push(Problem::unknown(&format!("node {name}"), error));
+                }
+                Some(Ok(answer)) => {
+                    if let Some(cause) = self.cut_off(name, answer, restarting) {
+                        add("PodsCannotReachNodes", Severity::Act, cause);
+                    }
+                    if let Some(error) = answer.get("probeError").and_then(Value::as_str) {
+                        let cause =
+                            Cause::new(format!("cannot check the pods' network on node {name}"))
+                                .said(error);
+                        add(UNKNOWN, Severity::Watch, cause.mend("try again"));
+                    }
+                    if boolean(answer, "/isDiskSlow") {
+                        let cause = Cause::new(format!(
+                            "the disk of node {name} has not finished a write for several seconds"
+                        ));
+                        add(
+                            UNKNOWN,
+                            Severity::Watch,
+                            cause.mend("try again; if it stays so, replace its SD card"),
+                        );
+                    }
+                }
+                _ => {}
+            }
+        }
+        problems
+    }
+
+    fn cut_off(&self, node: &str, answer: &Value, restarting: Option<&str>) -> Option<Cause> {
+        let failed = list(answer, "/unreachableGateways");
+        let others = self.gateways.iter().filter(|(name, address)| {
+            failed.contains(&address.to_string().into())
+                && self.has_answered(name)
+                && restarting != Some(name)
+        });
+        let others: Vec<&str> = others.map(|(name, _)| name.as_str()).collect();
+        let first = others.first()?;
+        let cause = Cause::new(format!(
+            "pods on node {node} cannot reach the pods of {}",
+            others.join(", ")
+        ));
+        Some(
+            cause
+                .mend(format!(
+                    "look for a firewall on {node}, on {first} or between them"
+                ))
+                .command("sudo coracle doctor"),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn nodes(count: u8) -> Vec<Value> {
+        let node = |number| {
+            json!({"metadata": {"name": format!("n{number}")}, "spec": {"podCIDR": format!("10.42.{number}.0/24")},
+                "status": {"conditions": [{"type": "Ready", "status": "True"}]}})
+        };
+        (0..count).map(node).collect()
+    }
+
+    #[test]
+    fn nodes_probe_their_successors_in_a_ring() {
+        let gateways = |count| nodes(count).iter().filter_map(gateway).collect::<Vec<_>>();
+        assert_eq!(peers(&gateways(1), "n0"), [""; 0]);
+        assert_eq!(peers(&gateways(2), "n1"), ["10.42.0.1"]);
+        assert_eq!(
+            peers(&gateways(9), "n7"),
+            ["10.42.8.1", "10.42.0.1", "10.42.1.1"]
+        );
+    }
+
+    #[test]
+    fn a_silent_node_is_one_problem_unless_it_is_being_upgraded() {
+        let nodes = nodes(3);
+        let probed = json!({"unreachableGateways": ["10.42.1.1", "10.42.2.1"]});
+        let answers = [("n0", Ok(probed)), ("n1", Ok(json!({}))), ("n2", Err(None))];
+        let reports = NodeReports {
+            answers: answers
+                .into_iter()
+                .map(|(name, answer)| (name.to_owned(), answer))
+                .collect(),
+            gateways: nodes.iter().filter_map(gateway).collect(),
+        };
+        let titles = |restarting| {
+            reports
+                .failed_trials(&nodes, restarting)
+                .into_iter()
+                .map(|problem| problem.title)
+                .collect::<Vec<_>>()
+        };
+        let cut_off = "Pods on node n0 cannot reach the pods of n1.";
+        assert_eq!(titles(None), [cut_off, "Node n2 does not answer."]);
+        assert_eq!(titles(Some("n2")), [cut_off, "Node n2 is being upgraded."]);
+    }
+}

@@ -1,0 +1,213 @@
+//! Reads the cluster's objects page by page, and collects their problems. A kind that cannot be read is a problem too.
+
+use super::objects::{claim_problem, helm_chart_problem, manifest_problem, workload_problem};
+use super::routing::Routing;
+use super::unhealthy_pods::{Unhealthy, failed_jobs, pod_problem};
+use super::{PodCounts, Problem, Severity};
+use crate::cause::Cause;
+use crate::gather::{fetch, gather, items};
+use coracle_client::{Client, ClientError, object_path};
+use coracle_object::json_fields::text;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// Objects per request, so that thousands of pods are never in memory at once.
+const PAGE: &str = "250";
+/// Workloads whose pods are examined; others are only counted.
+const WORKLOADS_MAX: usize = 20;
+/// Group, resource and kind of what has a pod template.
+const WORKLOADS: [(&str, &str, &str); 5] = [
+    ("apps", "deployments", "Deployment"),
+    ("apps", "statefulsets", "StatefulSet"),
+    ("apps", "daemonsets", "DaemonSet"),
+    ("batch", "cronjobs", "CronJob"),
+    ("", "replicationcontrollers", "ReplicationController"),
+];
+
+/// Passes each object of a collection to `take`.
+pub async fn each(
+    client: &Client,
+    path: &str,
+    take: &mut (dyn FnMut(Value) + Send),
+) -> Result<(), ClientError> {
+    let mut query = vec![("limit", PAGE.to_owned())];
+    loop {
+        let page = fetch(client, path, &query).await?;
+        let after = text(&page, "/metadata/continue").to_owned();
+        items(page).into_iter().for_each(&mut *take);
+        if after.is_empty() {
+            return Ok(());
+        }
+        query = vec![("limit", PAGE.to_owned()), ("continue", after)];
+    }
+}
+
+pub struct Reader<'a> {
+    client: &'a Client,
+    /// `None`: all.
+    namespace: Option<&'a str>,
+    pub problems: Vec<Problem>,
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(client: &'a Client, namespace: Option<&'a str>) -> Reader<'a> {
+        Reader {
+            client,
+            namespace,
+            problems: Vec::new(),
+        }
+    }
+
+    /// Adds the problems that `judge` finds. Returns whether all objects were read.
+    async fn judge(
+        &mut self,
+        path: &str,
+        judge: &mut (dyn FnMut(Value) -> Vec<Problem> + Send),
+    ) -> bool {
+        let problems = &mut self.problems;
+        match each(self.client, path, &mut |object| {
+            problems.extend(judge(object));
+        })
+        .await
+        {
+            // Manifests and HelmCharts are custom kinds, which may not exist.
+            Err(error) if !error.is_not_found() => {
+                problems.push(Problem::unknown(
+                    path.rsplit('/').next().unwrap_or(path),
+                    &error,
+                ));
+                false
+            }
+            _ => true,
+        }
+    }
+
+    async fn read(&mut self, path: &str, mut take: impl FnMut(Value) + Send) -> bool {
+        self.judge(path, &mut |object| {
+            take(object);
+            Vec::new()
+        })
+        .await
+    }
+
+    fn path(&self, group: &str, resource: &str) -> String {
+        object_path(group, "v1", resource, self.namespace, None, None)
+    }
+
+    /// Judges Services, workloads and Ingresses, and passes each pod to `take`.
+    async fn routing(&mut self, is_thorough: bool, take: &mut (dyn FnMut(&Value) + Send)) {
+        let mut routing = Routing::default();
+        let has_services = self
+            .read(&self.path("", "services"), |service| {
+                routing.add_service(&service);
+            })
+            .await;
+        let mut has_pods = self
+            .read(&self.path("", "pods"), |pod| {
+                routing.add_pod(&pod);
+                take(&pod);
+            })
+            .await;
+        for (group, resource, kind) in WORKLOADS {
+            let mut judge = |workload| {
+                routing.add_workload(&workload);
+                Vec::from_iter(workload_problem(kind, &workload))
+            };
+            has_pods &= self.judge(&self.path(group, resource), &mut judge).await;
+        }
+        if !has_services || !has_pods {
+            return;
+        }
+        self.problems.extend(routing.service_problems(is_thorough));
+        let mut classes = BTreeSet::new();
+        let mut add = |class: Value| {
+            classes.insert(text(&class, "/metadata/name").to_owned());
+        };
+        // Users of one namespace may not read them.
+        let has_classes = each(
+            self.client,
+            "/apis/networking.k8s.io/v1/ingressclasses",
+            &mut add,
+        )
+        .await
+        .is_ok();
+        let mut judge = |ingress| {
+            routing.ingress_problems(&ingress, has_classes.then_some(&classes), is_thorough)
+        };
+        self.judge(&self.path("networking.k8s.io", "ingresses"), &mut judge)
+            .await;
+    }
+
+    /// Judges all kinds but nodes.
+    pub async fn all(&mut self, now: i64) -> PodCounts {
+        let (mut counts, mut unhealthy) = (PodCounts::default(), Unhealthy::default());
+        let mut count = |pod: &Value| {
+            match text(pod, "/status/phase") {
+                "Running" => counts.running += 1,
+                "Failed" => counts.failed += 1,
+                "Succeeded" => {}
+                _ => counts.pending += 1,
+            }
+            unhealthy.add(pod, now);
+        };
+        self.routing(false, &mut count).await;
+        let of_pods = explain(self.client, unhealthy).await;
+        self.problems.splice(..0, of_pods);
+        let (mut jobs, mut classes) = (Vec::new(), Vec::new());
+        self.read("/apis/batch/v1/jobs", |job| jobs.push(job)).await;
+        self.problems.extend(failed_jobs(jobs, now));
+        if self
+            .read("/apis/storage.k8s.io/v1/storageclasses", |class| {
+                classes.push(class);
+            })
+            .await
+        {
+            self.judge("/api/v1/persistentvolumeclaims", &mut |claim| {
+                Vec::from_iter(claim_problem(claim, &classes, now))
+            })
+            .await;
+        }
+        self.judge(coracle_manifests::manifest::COLLECTION, &mut |manifest| {
+            Vec::from_iter(manifest_problem(manifest, now))
+        })
+        .await;
+        self.judge("/apis/helm.cattle.io/v1/helmcharts", &mut |chart| {
+            Vec::from_iter(helm_chart_problem(chart, now))
+        })
+        .await;
+        counts
+    }
+}
+
+/// For `coracle why`: all that keeps the Services and Ingresses of a namespace from answering.
+pub async fn routing_problems(client: &Client, namespace: &str) -> Vec<Problem> {
+    let mut reader = Reader::new(client, Some(namespace));
+    reader.routing(true, &mut |_| {}).await;
+    reader.problems
+}
+
+async fn explain(client: &Client, unhealthy: Unhealthy) -> Vec<Problem> {
+    let workloads = unhealthy.into_workloads();
+    let rest = workloads.len().saturating_sub(WORKLOADS_MAX);
+    let mut problems = Vec::new();
+    for (workload, pods) in workloads.into_iter().take(WORKLOADS_MAX) {
+        match gather(client, &workload.namespace, &pods.example).await {
+            Ok(facts) => problems.extend(pod_problem(workload, pods.count, &facts)),
+            Err(error) if error.is_not_found() => {}
+            Err(error) => problems.push(Problem::unknown(&workload.to_string(), &error)),
+        }
+    }
+    if rest > 0 {
+        let cause = Cause::new(format!(
+            "{rest} more workloads have pods that are not ready"
+        ))
+        .mend("list them")
+        .command("coracle get pods -A");
+        problems.push(Problem::without_object(
+            "PodsNotReady",
+            Severity::Act,
+            cause,
+        ));
+    }
+    problems
+}

@@ -1,0 +1,142 @@
+//! What an object's conditions say: for HelmCharts, and for all kinds without a diagnosis of their own.
+//! <https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md#typical-status-properties>
+
+use super::cause::Cause;
+use super::object_facts::ObjectFacts;
+use coracle_object::json_fields::{integer, list, present, text};
+
+/// Endings of the types of conditions that should be true, and of those that should be false. Others say nothing.
+const GOOD: [&str; 12] = [
+    "Ready",
+    "Available",
+    "Healthy",
+    "Established",
+    "Accepted",
+    "Programmed",
+    "ResolvedRefs",
+    "Synced",
+    "Reconciled",
+    "Succeeded",
+    "AbleToScale",
+    "ScalingActive",
+];
+const BAD: [&str; 8] = [
+    "Failed", "Failure", "Error", "Degraded", "Stalled", "Denied", "NotReady", "Invalid",
+];
+
+pub fn helm_chart(facts: &ObjectFacts) -> Vec<Cause> {
+    let log = facts.command(&format!(
+        "logs job/{}",
+        text(&facts.object, "/status/jobName")
+    ));
+    let cause = Cause::new(format!("Helm has failed for the chart {}", facts.name()))
+        .said(text(facts.condition("Failed"), "/message"));
+    let cause = cause.mend("correct the chart, its values or its repository");
+    let cause = if text(&facts.object, "/status/jobName").is_empty() {
+        cause
+    } else {
+        cause.command(log)
+    };
+    facts
+        .has_condition("Failed", "True")
+        .then_some(cause)
+        .into_iter()
+        .collect()
+}
+
+/// The same, with the pod in which Helm cannot run.
+pub fn helm_chart_and_pod(facts: &ObjectFacts) -> Vec<Cause> {
+    let mut causes = helm_chart(facts);
+    if facts.pod.is_some() {
+        causes.push(facts.because_of_pod(Cause::new("its Job has not finished")));
+    }
+    causes
+}
+
+pub fn any_kind(facts: &ObjectFacts) -> Vec<Cause> {
+    let describe = facts.command(&format!("describe {} {}", facts.kind_name, facts.name()));
+    let mut causes = Vec::new();
+    for condition in list(&facts.object, "/status/conditions") {
+        let (kind, status) = (text(condition, "/type"), text(condition, "/status"));
+        let is_one_of = |endings: &[&str]| endings.iter().any(|ending| kind.ends_with(ending));
+        let is_wrong = if is_one_of(&BAD) {
+            status == "True"
+        } else {
+            is_one_of(&GOOD) && status != "True"
+        };
+        if is_wrong {
+            let reason = Some(text(condition, "/reason")).filter(|reason| !reason.is_empty());
+            let reason = reason
+                .map(|reason| format!(" ({reason})"))
+                .unwrap_or_default();
+            let cause = Cause::new(
+                format!("its condition {kind} is {status}{reason}").replace(char::is_control, " "),
+            );
+            causes.push(
+                cause
+                    .said(text(condition, "/message"))
+                    .mend("read its events, and the log of its controller")
+                    .command(&describe),
+            );
+        }
+    }
+    let (seen, generation) = (
+        integer(&facts.object, "/status/observedGeneration"),
+        integer(&facts.object, "/metadata/generation"),
+    );
+    if (1..generation).contains(&seen) {
+        causes.push(
+            Cause::new("its controller has not seen its last change")
+                .mend("check that the controller runs"),
+        );
+    }
+    if present(&facts.object, "/metadata/deletionTimestamp") {
+        let finalizers: Vec<&str> = list(&facts.object, "/metadata/finalizers")
+            .iter()
+            .filter_map(|name| name.as_str())
+            .collect();
+        causes.push(
+            Cause::new(format!(
+                "it waits for its finalizers: {}",
+                finalizers.join(", ")
+            ))
+            .mend("check that the controllers that added them run"),
+        );
+    }
+    causes
+}
+
+/// Whether [`any_kind`] has anything to go by.
+pub fn has_any(facts: &ObjectFacts) -> bool {
+    !list(&facts.object, "/status/conditions").is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn conditions_count_by_their_polarity() {
+        for (kind, status, is_wrong) in [
+            ("Ready", "True", false),
+            ("Ready", "False", true),
+            ("DatabaseReady", "Unknown", true),
+            ("NotReady", "False", false),
+            ("Degraded", "True", true),
+            ("Issuing", "False", false),
+            ("Issuing", "True", false),
+        ] {
+            let object = json!({"status": {"conditions": [{"type": kind, "status": status}]}});
+            assert_eq!(
+                any_kind(&ObjectFacts {
+                    object,
+                    ..ObjectFacts::default()
+                })
+                .len(),
+                usize::from(is_wrong),
+                "{kind} {status}"
+            );
+        }
+    }
+}

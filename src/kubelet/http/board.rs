@@ -1,0 +1,72 @@
+//! `/stats/board`: a few figures and the node's problems, for `coracle status` and the console. Much cheaper than the summary.
+
+use super::stats::answer;
+use super::{Server, flag, query, value};
+use crate::board::{flash_devices, temperature};
+use crate::stats::{filesystem, history};
+use ::http::{Request, Response};
+use axum::body::Body;
+use axum::extract::State;
+use coracle_containment::{host_problems, storage};
+use serde_json::json;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Longer than a probe's packets may take, and shorter than servers wait for this answer.
+const TRIAL_TIMEOUT: Duration = Duration::from_millis(4500);
+const GATEWAYS_MAX: usize = 8;
+
+/// `?probe=GATEWAY,…` tries the pods' network, `write=true` the disk, and `history=true` adds the load of the last hour.
+pub async fn report(State(server): State<Server>, request: Request<Body>) -> Response<Body> {
+    let query = query(request.uri());
+    let probing = async {
+        let gateways = value(&query, "probe")?
+            .split(',')
+            .filter_map(|address| address.parse().ok());
+        let (gateways, network): (Vec<Ipv4Addr>, _) = (
+            gateways.take(GATEWAYS_MAX).collect(),
+            server.ctx.network.clone(),
+        );
+        let probing = tokio::spawn(async move { network.probe(&gateways).await });
+        Some(match timeout(TRIAL_TIMEOUT, probing).await {
+            Ok(Ok(Ok(unreachable))) => Ok(unreachable),
+            Ok(Ok(Err(error))) => Err(error.to_string()),
+            _ => Err("the probe has not ended in time".to_owned()),
+        })
+    };
+    let writing = async {
+        let data_dir = server
+            .ctx
+            .dirs
+            .pods
+            .parent()
+            .filter(|_| flag(&query, "write"))?;
+        timeout(TRIAL_TIMEOUT, crate::write_trial::run(data_dir))
+            .await
+            .err()
+    };
+    let (sample, probed, late_write) = tokio::join!(server.stats.rates(), probing, writing);
+    let (root, node) = (Path::new("/"), &sample.node);
+    let cpus = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
+    let wear = flash_devices(root).iter().map(|device| device.tenths).max();
+    let disk = filesystem(&server.ctx.dirs.pods);
+    let value = json!({
+        "cpuPercent": node.cpu_rate.map(|rate| rate / cpus / 10_000_000),
+        "memoryUsedBytes": node.memory.working_set(),
+        "memoryBytes": node.memory.total,
+        "diskUsedBytes": disk.map(|disk| disk.capacity_bytes.saturating_sub(disk.available_bytes)),
+        "diskBytes": disk.map(|disk| disk.capacity_bytes),
+        "temperatureCelsius": temperature(root),
+        "containment": coracle_containment::report(),
+        "storage": storage::report(),
+        "host": host_problems::report(),
+        "cardWearPercent": wear.map(|tenths| u64::from(tenths) * 10),
+        "unreachableGateways": probed.as_ref().and_then(|probed| probed.as_ref().ok()),
+        "probeError": probed.as_ref().and_then(|probed| probed.as_ref().err()),
+        "isDiskSlow": late_write.is_some(),
+        "history": flag(&query, "history").then(history::read),
+    });
+    answer(value.to_string(), "application/json")
+}

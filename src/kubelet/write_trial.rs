@@ -1,0 +1,68 @@
+//! Tries whether the disk takes a write. That wears a card, so it only happens on request, and after a failure.
+
+use coracle_containment::host_problems::{self, HostProblem};
+use coracle_containment::storage;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::{sleep, timeout};
+
+const CODE: &str = "DiskRefusesWrites";
+const FILE: &str = "write-trial";
+/// Above the pauses of a busy card.
+const STALLED_AFTER: Duration = Duration::from_secs(8);
+const RETRY: Duration = Duration::from_secs(3);
+
+/// Held until a write has succeeded, so that a hanging disk blocks one thread.
+static TRYING: Mutex<()> = Mutex::const_new(());
+
+/// Returns when a write has ended. A failure is a problem of the host until a write succeeds.
+pub async fn run(data_dir: &Path) {
+    if storage::fault().is_some() || host_problems::report().contains_key(CODE) {
+        return;
+    }
+    let Ok(trying) = TRYING.try_lock() else {
+        return drop(TRYING.lock().await);
+    };
+    let (path, (sender, first)) = (data_dir.join(FILE), oneshot::channel::<()>());
+    tokio::spawn(async move {
+        let mut sender = Some(sender);
+        while let Err(error) = attempt(path.clone()).await {
+            report(&error.to_string());
+            drop(sender.take());
+            sleep(RETRY).await;
+        }
+        host_problems::clear(CODE);
+        drop(trying);
+    });
+    let _ = first.await;
+}
+
+async fn attempt(path: PathBuf) -> io::Result<()> {
+    let mut writing = tokio::task::spawn_blocking(move || {
+        let mut file = std::fs::File::create(&path)?;
+        // Removed first, so that nothing stays behind.
+        std::fs::remove_file(&path)?;
+        file.write_all(b"coracle")?;
+        file.sync_data()
+    });
+    if let Ok(written) = timeout(STALLED_AFTER, &mut writing).await {
+        return written?;
+    }
+    report(&format!("no answer for {} s", STALLED_AFTER.as_secs()));
+    writing.await?
+}
+
+fn report(why: &str) {
+    let predicate = format!("cannot write to its disk: {why}");
+    let remedy = "check its power supply and its kernel's log, and replace its SD card".to_owned();
+    host_problems::set(
+        CODE,
+        HostProblem {
+            predicate,
+            remedy,
+            is_urgent: true,
+        },
+    );
+}

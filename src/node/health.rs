@@ -1,0 +1,146 @@
+//! The cluster's status on a server: for `/coracle/status`, `/readyz/cluster`, `/metrics` and alerts. It is only collected when
+//! one of them asks.
+
+use coracle_client::{Client, ClientError};
+use coracle_containment::Work;
+use coracle_diagnosis::cluster::{Checks, ClusterStatus, Severity, collect};
+use coracle_exposition::MetricType::Gauge;
+use coracle_exposition::TextEncoder;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// Each holds a page of objects in memory.
+const COLLECTIONS_MAX: usize = 4;
+const TIMEOUT: Duration = Duration::from_secs(25);
+/// A scrape starts a check if the last one is older.
+const METRICS_AGE_MAX: Duration = Duration::from_secs(25);
+
+pub const PROBING: Checks = Checks {
+    network: true,
+    write: false,
+    history: false,
+};
+
+pub struct Health {
+    client: Client,
+    permits: Semaphore,
+    newest: Mutex<Summary>,
+}
+
+#[derive(Default)]
+struct Summary {
+    /// When a check has last begun.
+    began: Option<Instant>,
+    /// Unix seconds, and whether the cluster was well.
+    verdict: Option<(i64, bool)>,
+    /// The number of problems by code, severity, kind, namespace and name.
+    counts: BTreeMap<[String; 5], usize>,
+}
+
+impl Health {
+    pub fn new(client: Client) -> Arc<Health> {
+        Arc::new(Health {
+            client,
+            permits: Semaphore::new(COLLECTIONS_MAX),
+            newest: Mutex::default(),
+        })
+    }
+
+    /// A status that cannot be collected is not well.
+    pub async fn status(&self, checks: Checks) -> ClusterStatus {
+        self.newest.lock().began = Some(Instant::now());
+        let collecting = async {
+            let _permit = self.permits.acquire().await;
+            Box::pin(collect(&self.client, checks)).await
+        };
+        let late = |_| {
+            Err(ClientError::Decode(format!(
+                "none has come in {} s",
+                TIMEOUT.as_secs()
+            )))
+        };
+        let status = timeout(TIMEOUT, collecting).await.unwrap_or_else(late);
+        let status = status.unwrap_or_else(|error| ClusterStatus::unknown(&error));
+        let mut newest = self.newest.lock();
+        newest.verdict = Some((jiff::Timestamp::now().as_second(), status.well));
+        newest.counts.clear();
+        for problem in &status.problems {
+            let severity = if problem.severity == Severity::Act {
+                "act"
+            } else {
+                "watch"
+            };
+            let (kind, namespace, name) = problem
+                .object
+                .clone()
+                .map(|object| (object.kind, object.namespace, object.name))
+                .unwrap_or_default();
+            *newest
+                .counts
+                .entry([
+                    problem.code.clone(),
+                    severity.to_owned(),
+                    kind,
+                    namespace,
+                    name,
+                ])
+                .or_default() += 1;
+        }
+        status
+    }
+
+    /// Whether the last check, for whomever, has found an urgent problem.
+    pub fn was_unwell(&self) -> bool {
+        self.newest
+            .lock()
+            .verdict
+            .is_some_and(|(_, is_well)| !is_well)
+    }
+
+    /// Writes the result of the last check, because a scrape must not wait for nodes, and starts the next one.
+    pub fn write_metrics(self: &Arc<Health>, page: &mut TextEncoder) {
+        let mut newest = self.newest.lock();
+        if newest
+            .began
+            .is_none_or(|began| began.elapsed() > METRICS_AGE_MAX)
+        {
+            newest.began = Some(Instant::now());
+            let health = self.clone();
+            let check = Box::pin(async move { drop(health.status(PROBING).await) });
+            tokio::spawn(async move {
+                Work::part("status for metrics", &CancellationToken::new(), check).await;
+            });
+        }
+        let Some((time, is_well)) = newest.verdict else {
+            return;
+        };
+        page.family(
+            "coracle_cluster_well",
+            Gauge,
+            "1 if nobody has to act, as `coracle status` says.",
+        )
+        .sample(&[], u8::from(is_well));
+        page.family(
+            "coracle_cluster_checked_timestamp_seconds",
+            Gauge,
+            "When the cluster was last checked.",
+        )
+        .sample(&[], time);
+        page.family(
+            "coracle_cluster_problems",
+            Gauge,
+            "Problems that `coracle status` shows.",
+        );
+        for (values, count) in &newest.counts {
+            let labels = ["code", "severity", "kind", "namespace", "name"]
+                .into_iter()
+                .zip(values.iter().map(String::as_str));
+            page.sample(&labels.collect::<Vec<_>>(), count);
+        }
+    }
+}
