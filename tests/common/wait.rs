@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 /// Long enough for a loaded two-core machine. Conditions are polled, so a fast machine does not wait this long.
 pub const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause between attempts grows with the wait, because most attempts start a program and would keep a core busy.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(800);
 /// Only the end of a longer observation is shown.
 const SHOWN_LINES_MAX: usize = 40;
 
@@ -25,7 +27,7 @@ pub fn eventually(mut condition: impl FnMut() -> bool) -> bool {
         if condition() {
             return true;
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep((started.elapsed() / 4).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
     }
     let outer = OBSERVED.replace(Some(Vec::new()));
     let holds = condition();

@@ -192,25 +192,32 @@ async fn a_full_disk_is_reported_before_or_during_the_transfer() {
 async fn a_transfer_waits_for_its_link_and_lets_others_pass() {
     provider();
     let fake = FakeRegistry::start(&image(Form::Gzip), Authentication::Open).await;
-    fake.faults.cut_after.store(300_000, Ordering::SeqCst);
-    fake.faults.cuts.store(1, Ordering::SeqCst);
     let store = Store::new();
     let link = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = link.local_addr().unwrap();
-    // Forwards connections until the registry has cut one, then closes the port.
-    let forward = async |link: tokio::net::TcpListener, until_cut: bool| {
-        while let Ok((mut near, _)) = link.accept().await {
-            if until_cut && fake.faults.cuts.load(Ordering::SeqCst) == 0 {
-                return;
-            }
+    // Forwards connections until one has carried `limit` bytes of responses. Then it closes them all, and the port.
+    let forward = async |link: tokio::net::TcpListener, limit: u64| {
+        let mut connections = tokio::task::JoinSet::new();
+        loop {
+            let (mut near, _) = tokio::select! {
+                accepted = link.accept() => accepted.unwrap(),
+                Some(Ok(true)) = connections.join_next() => return,
+            };
             let mut far = tokio::net::TcpStream::connect(("127.0.0.1", fake.port))
                 .await
                 .unwrap();
-            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+            connections.spawn(async move {
+                let ((mut requests, mut to_client), (responses, mut to_registry)) = (near.split(), far.split());
+                let mut responses = tokio::io::AsyncReadExt::take(responses, limit);
+                tokio::select! {
+                    _ = tokio::io::copy(&mut requests, &mut to_registry) => false,
+                    copied = tokio::io::copy(&mut responses, &mut to_client) => copied.is_ok_and(|bytes| bytes == limit),
+                }
+            });
         }
     };
     let outage = async {
-        forward(link, true).await;
+        forward(link, 300_000).await;
         store.images.outage().await;
         let layer = crate::archives::Layer::new().file("other", b"1").tar();
         let other = crate::archives::Oci::default().image(
@@ -221,14 +228,19 @@ async fn a_transfer_waits_for_its_link_and_lets_others_pass() {
         );
         let nearby = FakeRegistry::start(&other, Authentication::Open).await;
         store.pull(&nearby.name("team/b:1")).await.unwrap();
-        forward(tokio::net::TcpListener::bind(address).await.unwrap(), false).await;
+        forward(
+            tokio::net::TcpListener::bind(address).await.unwrap(),
+            u64::MAX,
+        )
+        .await;
     };
     let name = format!("{address}/team/a:1");
     tokio::select! {
         pulled = store.pull(&name) => pulled.unwrap(),
         () = outage => panic!("the link has ended"),
     };
-    assert_eq!(fake.count("range=bytes=300000-"), 1);
+    // A little less than the limit, which counts headers too.
+    assert_eq!(fake.count("range=bytes=29"), 1);
     assert_eq!(
         store
             .images

@@ -124,7 +124,8 @@ fn each_fault_is_named_and_called_once() {
             lab.nodes[*node].up_unready();
         }
         assert!(
-            eventually(|| lab.nodes[0].coracle(&["version"]).ok && urgent(&lab.nodes[0]).is_empty()),
+            eventually(|| lab.nodes[0].kubectl(&["get", "--raw=/livez"]).ok
+                && urgent(&lab.nodes[0]).is_empty()),
             "{code} {words} stays"
         );
         await_message("resolved");
