@@ -116,15 +116,19 @@ impl<'a> Children<'a> {
         let started = self.all.iter();
         let started = started.filter_map(|job| scheduled_time(self.name(), job));
         let is_real = |at: &Timestamp| !clock::is_ahead(*at, now);
+        if self.cron_job.spec.suspend == Some(true) {
+            // No run depends on the recorded time, so it is corrected only when the CronJob is resumed.
+            return started.filter(is_real).chain(recorded).max();
+        }
         let last = started.chain(recorded).filter(is_real).max();
         let created = self.cron_job.metadata.creation_timestamp.as_ref();
         let base = recorded.or(created.map(|at| at.0));
         match (base, cron) {
             // The recorded time is in the future, because the clock was set back. Waiting for it could take years, so
             // continue as if the latest run before now was done.
-            (Some(base), Some(cron)) if clock::is_ahead(base, now) && last.is_none() => {
+            (Some(base), Some(cron)) if clock::is_ahead(base, now) => {
                 let since = now.saturating_sub(SEARCH_WINDOW).unwrap_or(Timestamp::MIN);
-                Some(schedule::latest_due(cron, since, now).unwrap_or(now))
+                last.max(Some(schedule::latest_due(cron, since, now).unwrap_or(now)))
             }
             _ => last,
         }
