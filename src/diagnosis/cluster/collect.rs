@@ -12,7 +12,7 @@ use super::{ClusterStatus, Problem, Severity};
 use crate::cause::Cause;
 use crate::gather::fetch;
 use coracle_client::{Client, ClientError};
-use coracle_object::json_fields::{FieldsMut, text};
+use coracle_object::json_fields::{FieldsMut, list, text};
 use futures::FutureExt;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -164,7 +164,7 @@ pub async fn collect(client: &Client, checks: Checks) -> Result<ClusterStatus, C
             member.set("connected", true);
         }
     }
-    let loads = reports.loads();
+    let loads = reports.parts("", &mut problems);
     let facts = NodeFacts {
         nodes: &nodes,
         members: members.as_ref(),
@@ -172,7 +172,16 @@ pub async fn collect(client: &Client, checks: Checks) -> Result<ClusterStatus, C
         now: now.as_second(),
     };
     // What a removed server knows about the others is out of date.
-    if !reports.has_removed_node() {
+    let mut listed = members.iter().flat_map(|members| list(members, "/items"));
+    let own = listed.find(|member| text(member, "/path") == "this server");
+    // One that has learned of its removal is no longer among the members.
+    let is_removed = match own {
+        Some(own) => reports.is_removed(text(own, "/name")),
+        None => nodes
+            .iter()
+            .any(|node| reports.is_removed(text(node, "/metadata/name"))),
+    };
+    if !is_removed {
         problems.extend(server_problems(
             members.as_ref().unwrap_or(&Value::Null),
             has_quorum,
@@ -181,7 +190,8 @@ pub async fn collect(client: &Client, checks: Checks) -> Result<ClusterStatus, C
         problems.extend(reports.failed_trials(&nodes, restarting.as_deref()));
     }
     problems.extend(reports.own_problems());
-    problems.extend(fault_problems(client, &reports.parts("/containment")).await);
+    let faults = reports.parts("/containment", &mut problems);
+    problems.extend(fault_problems(client, &faults).await);
     problems.append(&mut reader.problems);
     problems.extend(upgrade.as_ref().and_then(upgrade_problem));
     problems.extend(certificates.iter().flat_map(certificate_problems));

@@ -2,7 +2,7 @@
 
 use super::nodes::{CHECK_THE_BOARD, host_problems, is_ready};
 use super::storage::storage_problems;
-use super::{Checks, NodeLoad, ObjectName, Problem, Severity, UNKNOWN};
+use super::{Checks, ObjectName, Problem, Severity, UNKNOWN};
 use crate::cause::Cause;
 use crate::gather::fetch;
 use coracle_client::{Client, ClientError};
@@ -100,17 +100,28 @@ impl NodeReports {
         NodeReports { answers, gateways }
     }
 
-    /// What each node has answered at `pointer`. Older versions lack some parts.
-    pub fn parts<T: DeserializeOwned>(&self, pointer: &str) -> BTreeMap<String, T> {
-        let part = |answer: &Value| T::deserialize(answer.pointer(pointer)?).ok();
-        self.answers
-            .iter()
-            .filter_map(|(name, answer)| Some((name.clone(), part(answer.as_ref().ok()?)?)))
-            .collect()
-    }
-
-    pub fn loads(&self) -> BTreeMap<String, NodeLoad> {
-        self.parts("")
+    /// What each node has answered at `pointer`. Older versions lack some parts. One that cannot be read is a problem.
+    pub fn parts<T: DeserializeOwned>(
+        &self,
+        pointer: &str,
+        problems: &mut Vec<Problem>,
+    ) -> BTreeMap<String, T> {
+        let mut parts = BTreeMap::new();
+        for (name, answer) in &self.answers {
+            let part = answer
+                .as_ref()
+                .ok()
+                .and_then(|answer| answer.pointer(pointer));
+            match part.filter(|part| !part.is_null()).map(T::deserialize) {
+                Some(Ok(part)) => drop(parts.insert(name.clone(), part)),
+                Some(Err(error)) => problems.push(Problem::unknown(
+                    &format!("node {name}"),
+                    &ClientError::Decode(error.to_string()),
+                )),
+                None => {}
+            }
+        }
+        parts
     }
 
     pub fn has_answered(&self, node: &str) -> bool {
@@ -127,21 +138,22 @@ impl NodeReports {
         }
     }
 
-    /// Whether the server that answers was removed from its cluster.
-    pub fn has_removed_node(&self) -> bool {
-        self.answers
-            .values()
-            .flatten()
-            .any(|answer| answer.pointer(&format!("/host/{REMOVED}")).is_some())
+    /// Whether this node says that it was removed from its cluster.
+    pub fn is_removed(&self, node: &str) -> bool {
+        let answer = self
+            .answers
+            .get(node)
+            .and_then(|answer| answer.as_ref().ok());
+        answer.is_some_and(|answer| answer.pointer(&format!("/host/{REMOVED}")).is_some())
     }
 
     /// What nodes say about themselves.
     pub fn own_problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
-        for (node, report) in self.parts("/storage") {
+        for (node, report) in self.parts("/storage", &mut problems) {
             problems.extend(storage_problems(&node, &report));
         }
-        for (node, report) in self.parts("/host") {
+        for (node, report) in self.parts("/host", &mut problems) {
             problems.extend(host_problems(&node, &report));
         }
         problems
