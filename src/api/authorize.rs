@@ -162,7 +162,7 @@ pub(super) fn attributes(method: &Method, target: &Target, uri: &Uri) -> Attribu
     if path.name.is_none() {
         for (key, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
             match &*key {
-                "watch" if verb == "list" && !matches!(&*value, "0" | "false" | "False") => {
+                "watch" if verb == "list" && coracle_object::url::is_true(&value) => {
                     verb = "watch";
                 }
                 // A list restricted to one name can be allowed by that name.

@@ -1,10 +1,11 @@
 //! Decodes request bodies. `budgets::request` reads them, and charges their memory.
 
 use super::budgets::request::{allow, refusal_or};
-use super::kinds::Kind;
+use super::kinds::{FieldError, Kind};
 use super::query::FieldValidation;
 use super::status::{ApiError, ApiResult};
 use coracle_object::decode::{self, Decoded};
+use coracle_object::json_fields;
 use coracle_schema::protobuf;
 use http::header;
 use serde_json::Value;
@@ -44,9 +45,13 @@ pub fn decode_as(
         value: mut object,
         duplicates,
     } = read_text(headers, body)?;
-    let mut warnings = report_fields(kind, validation, "duplicate", &duplicates)?;
-    warnings.extend(check(kind, &mut object, Vec::new, validation)?);
-    Ok((object, warnings))
+    let mut problems = unknown_fields(kind, &mut object, Vec::new, validation)?;
+    problems.extend(
+        duplicates
+            .iter()
+            .map(|path| format!("duplicate field {path:?}")),
+    );
+    Ok((object, report_fields(kind, validation, problems)?))
 }
 
 /// Decodes an applied object, which is YAML or JSON. Duplicate fields are only an error if the client asks for it.
@@ -130,12 +135,45 @@ pub fn check(
     accepted: impl FnOnce() -> Vec<String>,
     validation: FieldValidation,
 ) -> ApiResult<Vec<String>> {
+    report_fields(
+        kind,
+        validation,
+        unknown_fields(kind, object, accepted, validation)?,
+    )
+}
+
+/// Normalizes `object`, and returns a message for each unknown field.
+fn unknown_fields(
+    kind: &Kind,
+    object: &mut Value,
+    accepted: impl FnOnce() -> Vec<String>,
+    validation: FieldValidation,
+) -> ApiResult<Vec<String>> {
     let api_version = kind.api_version();
     for (field, expected) in [("apiVersion", api_version.as_str()), ("kind", kind.kind)] {
         match object.get(field) {
             None => object[field] = expected.into(),
             Some(Value::String(actual)) if actual == expected => {}
+            Some(given @ Value::String(name))
+                if field == "kind" && kind.strategy.custom().is_some() =>
+            {
+                let error = FieldError::invalid(field, given, format!("must be {expected}"));
+                return Err(ApiError::invalid_object(
+                    kind.group,
+                    name,
+                    json_fields::text(object, "/metadata/name"),
+                    &[error],
+                ));
+            }
             Some(given) => {
+                let field = if field == "kind" {
+                    field
+                } else {
+                    "API version"
+                };
+                let given = given
+                    .as_str()
+                    .map_or_else(|| given.to_string(), str::to_owned);
                 return Err(ApiError::bad_request(format!(
                     "the {field} in the data ({given}) does not match the expected {field} ({expected})"
                 )));
@@ -151,23 +189,23 @@ pub fn check(
         let accepted = accepted();
         checked.unknown.retain(|path| !accepted.contains(path));
     }
-    report_fields(kind, validation, "unknown", &checked.unknown)
+    Ok(checked
+        .unknown
+        .iter()
+        .map(|path| format!("unknown field {path:?}"))
+        .collect())
 }
 
 /// Reports duplicate or unknown fields as `validation` says: not at all, as warnings, or as an error.
 fn report_fields(
     kind: &Kind,
     validation: FieldValidation,
-    problem: &str,
-    fields: &[String],
+    messages: Vec<String>,
 ) -> ApiResult<Vec<String>> {
-    if validation == FieldValidation::Ignore || fields.is_empty() {
+    if validation == FieldValidation::Ignore || messages.is_empty() {
         return Ok(Vec::new());
     }
-    let fields = fields
-        .iter()
-        .map(|path| format!("{problem} field {path:?}"));
-    let messages: Vec<String> = fields.collect();
+
     if validation == FieldValidation::Strict {
         let all = messages.join(", ");
         return Err(cannot_handle(

@@ -28,7 +28,8 @@ impl Api {
             CHECKS
         };
         if let Some((_, check)) = path.split_once('/') {
-            if !checks.contains(&check) && (checks, check) != (READY_CHECKS, CLUSTER_CHECK) {
+            let is_extra = checks == READY_CHECKS && matches!(check, CLUSTER_CHECK | "shutdown");
+            if !checks.contains(&check) && !is_extra {
                 return Err(ApiError::no_resource());
             }
             return Ok(match self.check(check).await {

@@ -53,6 +53,7 @@ pub mod status;
 pub mod table;
 pub mod tokens;
 mod transport;
+mod validation;
 mod verbs;
 mod warnings;
 

@@ -26,7 +26,12 @@ const SERVER_FIELDS: &[&str] = &[
 
 /// Kinds whose `generation` counts the changes of their `spec` or `webhooks`. Workloads and pods set it themselves.
 const COUNT_CHANGES: &[&str] = &[
+    "DeviceClass",
+    "DeviceTaintRule",
+    "EndpointSlice",
     "FlowSchema",
+    "HorizontalPodAutoscaler",
+    "ResourceSlice",
     "Ingress",
     "IngressClass",
     "MutatingAdmissionPolicy",
@@ -190,6 +195,23 @@ pub fn prepare_update(old: &Value, object: &mut Value) {
         metadata.insert("generation".into(), (generation + 1).into());
     }
     drop_empty(metadata);
+}
+
+/// Keeps the first of equal owner references, and warns about the others.
+pub fn remove_repeated_owners(object: &mut Value) -> Option<String> {
+    let owners = object
+        .get_mut("metadata")?
+        .get_mut("ownerReferences")?
+        .as_array_mut()?;
+    let (mut seen, mut repeated) = (std::collections::HashSet::new(), Vec::new());
+    if owners.len() > 1 {
+        owners.retain(|owner| {
+            let is_new = seen.insert(owner.clone());
+            repeated.extend((!is_new).then(|| text(owner, "/uid").to_owned()));
+            is_new
+        });
+    }
+    (!repeated.is_empty()).then(|| format!(".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, and may reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {}", repeated.join(", ")))
 }
 
 /// Whether the metadata that clients may set is unchanged.

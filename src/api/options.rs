@@ -22,6 +22,13 @@ pub(super) fn check(
     applies: bool,
     query: &Query,
 ) -> ApiResult<()> {
+    if let Some(timeout) = query.text("timeout")
+        && coracle_object::duration::parse_ns(timeout).is_none()
+    {
+        return Err(ApiError::bad_request(format!(
+            "invalid timeout specified in the request URL - time: invalid duration {timeout:?}"
+        )));
+    }
     let (kind, errors) = match *method {
         Method::POST => ("CreateOptions", of_write(query)),
         Method::PUT => ("UpdateOptions", of_write(query)),

@@ -64,7 +64,7 @@ impl Query {
     /// Like [`Query::flag`], but `None` if the parameter is missing.
     pub fn optional_flag(&self, name: &str) -> Option<bool> {
         let value = self.parameters.get(name)?;
-        Some(value != "0" && !value.eq_ignore_ascii_case("false"))
+        Some(coracle_object::url::is_true(value))
     }
 
     pub fn revision(&self) -> ApiResult<Option<Revision>> {

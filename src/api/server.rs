@@ -112,7 +112,7 @@ impl LongRunningPermit {
 pub(super) fn is_long_running(request: &Request<Body>) -> bool {
     let query = request.uri().query().unwrap_or_default();
     let stays = |(key, value): (Cow<'_, str>, Cow<'_, str>)| {
-        matches!(&*key, "watch" | "follow") && !matches!(&*value, "0" | "false")
+        matches!(&*key, "watch" | "follow") && coracle_object::url::is_true(&value)
     };
     request.headers().contains_key(header::UPGRADE)
         || form_urlencoded::parse(query.as_bytes()).any(stays)

@@ -3,6 +3,11 @@
 use super::text::{quote, split_while};
 use std::fmt::Write;
 
+/// A boolean in a query, as upstream reads it. Python's clients write `False`.
+pub fn is_true(value: &str) -> bool {
+    value != "0" && !value.eq_ignore_ascii_case("false")
+}
+
 #[derive(Debug, PartialEq, Eq)]
 pub struct Url {
     pub scheme: String,

@@ -9,7 +9,7 @@ const MESSAGE_CHARS_MAX: usize = 8192;
 const VALUE_CHARS_MAX: usize = 2048;
 
 /// Errors that are collected for one object. More do not change the result.
-const ERRORS_MAX: usize = 1000;
+pub const ERRORS_MAX: usize = 1000;
 
 /// A field error, an entry of `details.causes` in a 422 `Status`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,6 +114,57 @@ pub struct Errors {
 }
 
 impl Errors {
+    /// Like [`Errors::check_rule`], for a text that must not be empty.
+    pub fn check_required(
+        &mut self,
+        field: impl Into<String>,
+        text: &str,
+        rule: fn(&str) -> Result<(), String>,
+    ) {
+        if text.is_empty() {
+            self.push(FieldError::required(field, ""));
+        } else {
+            self.check_rule(field, text, rule);
+        }
+    }
+
+    /// Like [`Errors::check_rule`], for a field that may be absent.
+    pub fn check_optional(
+        &mut self,
+        field: impl Into<String>,
+        value: &Value,
+        rule: fn(&str) -> Result<(), String>,
+    ) {
+        if let Some(text) = value.as_str() {
+            self.check_rule(field, text, rule);
+        }
+    }
+
+    /// Checks that the list at `field` has at most `max` items.
+    pub fn check_count(&mut self, field: impl Into<String>, count: usize, max: usize) {
+        if count > max {
+            self.push(FieldError::too_many(field, count, max));
+        }
+    }
+
+    /// Checks that no two of `items` have the same `key`. An empty `key` compares whole items.
+    pub fn check_unique(&mut self, at: &str, items: &[Value], key: &str) {
+        let mut seen = std::collections::HashSet::new();
+        for (index, item) in items.iter().enumerate() {
+            let (value, dot) = if key.is_empty() {
+                (item, "")
+            } else {
+                (item.get(key).unwrap_or(&Value::Null), ".")
+            };
+            if !seen.insert(value) {
+                self.push(FieldError::duplicate(
+                    format!("{at}[{index}]{dot}{key}"),
+                    value,
+                ));
+            }
+        }
+    }
+
     pub fn push(&mut self, error: FieldError) {
         if self.list.len() < ERRORS_MAX {
             self.list.push(error);

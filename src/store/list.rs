@@ -79,14 +79,14 @@ fn remaining(
     if keys.len() > REMAINING_MAX {
         return Ok(None);
     }
-    for (key, row) in dirty {
+    let undo = shared.window().undo(at, prefix, |key| key > last)?;
+    for (key, row) in dirty.into_iter().chain(undo) {
         match row {
             Some(_) => keys.insert(key),
             None => keys.remove(&key),
         };
     }
-    let unchanged = shared.window().revision() == at;
-    Ok(unchanged.then_some(keys.len() as u64))
+    Ok(Some(keys.len() as u64))
 }
 
 /// The buffered changes after `after` with `prefix`.

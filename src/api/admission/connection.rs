@@ -48,7 +48,7 @@ fn connect_options(part: Subresource, path: &ResourcePath, query: &str) -> Value
     }
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
         match &*name {
-            "stdin" | "stdout" | "stderr" | "tty" if !matches!(&*value, "0" | "false") => {
+            "stdin" | "stdout" | "stderr" | "tty" if coracle_object::url::is_true(&value) => {
                 options.set(&*name, true);
             }
             "container" => options.set("container", &*value),

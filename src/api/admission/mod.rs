@@ -30,7 +30,8 @@ use super::status::{ApiError, ApiResult, qualified};
 use super::{Api, Call, decode_stored, flow_control, node_limits};
 use crate::authn::certificate_requests;
 use coracle_object::footprint::Footprint;
-use coracle_object::json_fields::{Fields, list, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
+use coracle_object::{json_text, topology};
 use coracle_store::Key;
 use serde_json::Value;
 
@@ -155,6 +156,9 @@ impl Api {
         if pod_is_mirror(pod) {
             return Ok(mirror::check_references(pod));
         }
+        for (label, value) in topology_labels(&self.inner.store, text(pod, "/spec/nodeName"))? {
+            pod.set(["metadata", "labels", label], value);
+        }
         let mut completed = false;
         for range in limit_range::ranges(&self.inner.store, text(pod, "/metadata/namespace"))? {
             // Each container gets a copy of the defaults, or an error for each limit.
@@ -216,6 +220,28 @@ fn restrict_node(
         Err(why) => return Ok(Err(why)),
     }
     api.check_agent_node(call.user, before, object)
+}
+
+/// The zone and region of a node, which its pods get as labels.
+pub(crate) fn topology_labels(
+    store: &coracle_store::Store,
+    node: &str,
+) -> ApiResult<Vec<(&'static str, String)>> {
+    let Some(node) = store.get(&Key(format!("nodes/{node}")))? else {
+        return Ok(Vec::new());
+    };
+    let label = |name: &str| {
+        json_text::text(
+            &node.json,
+            &format!("/metadata/labels/{}", name.replace('/', "~1")),
+        )
+        .to_string()
+    };
+    let labels = [topology::ZONE, topology::REGION].map(|name| (name, label(name)));
+    Ok(labels
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .collect())
 }
 
 fn forbidden(kind: &Kind, object: &Value, why: &str) -> ApiError {

@@ -2,7 +2,6 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#serviceaccount-admission-controller>
 
 use crate::authn::token_request::POD_TOKEN_SECONDS;
-use crate::kinds::pod_field_is_refused;
 use crate::metadata::random_suffix;
 use crate::status::ApiResult;
 use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
@@ -28,19 +27,18 @@ pub fn admit(store: &Store, pod: &mut Value) -> ApiResult<Result<(), String>> {
         )));
     };
     let account = crate::decode_stored(&account.json)?;
-    let mounts = !pod_field_is_refused("spec.volumes[].projected");
-    complete(pod, &account, mounts, &random_suffix());
+    complete(pod, &account, &random_suffix());
     Ok(Ok(()))
 }
 
-fn complete(pod: &mut Value, account: &Value, mounts: bool, suffix: &str) {
+fn complete(pod: &mut Value, account: &Value, suffix: &str) {
     if list(pod, "/spec/imagePullSecrets").is_empty() && present(account, "/imagePullSecrets") {
         pod.set(
             ["spec", "imagePullSecrets"],
             account.field("imagePullSecrets").clone(),
         );
     }
-    if mounts && wants_token(pod, account) {
+    if wants_token(pod, account) {
         mount_token(pod, suffix);
     }
 }
@@ -130,7 +128,6 @@ mod tests {
         complete(
             &mut with,
             &json!({"imagePullSecrets": [{"name": "pull"}]}),
-            true,
             "abcde",
         );
         assert_eq!(with["spec"]["imagePullSecrets"], json!([{"name": "pull"}]));
@@ -155,7 +152,7 @@ mod tests {
         }
         // A pod that was copied from another one keeps its volume.
         let mut again = with.clone();
-        complete(&mut again, &json!({}), true, "other");
+        complete(&mut again, &json!({}), "other");
         assert_eq!(again, with);
     }
 
@@ -172,7 +169,7 @@ mod tests {
                 pod["spec"]["automountServiceAccountToken"] = of_pod.clone();
             }
             let account = json!({"automountServiceAccountToken": of_account});
-            complete(&mut pod, &account, true, "abcde");
+            complete(&mut pod, &account, "abcde");
             let found = !list(&pod, "/spec/volumes").is_empty();
             assert_eq!(found, mounted, "{of_pod} {of_account}");
         }
@@ -191,11 +188,10 @@ mod tests {
         complete(
             &mut own,
             &json!({"imagePullSecrets": [{"name": "pull"}]}),
-            true,
             "abcde",
         );
         assert_eq!(own, before);
         let mut odd = json!({"spec": {"containers": [7, {"volumeMounts": "x"}], "volumes": 3}});
-        complete(&mut odd, &json!({}), true, "abcde");
+        complete(&mut odd, &json!({}), "abcde");
     }
 }

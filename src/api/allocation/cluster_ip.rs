@@ -102,7 +102,8 @@ fn assign(
 ) -> ApiResult<Option<Op>> {
     let requested = text(object, "/spec/clusterIP").to_owned();
     let is_kept = !requested.is_empty() && text(before, "/spec/clusterIP") == requested;
-    if is_kept && requested == "None" {
+    // Without a selector it gets no address and no endpoints from this cluster, so any family will do.
+    if requested == "None" && (is_kept || map(object, "/spec/selector").is_empty()) {
         return Ok(None);
     }
     let families = select_families(&object["spec"], networks.is_dual, !is_kept)

@@ -2,8 +2,9 @@
 //! Rules and messages: upstream's `ValidateEndpointsCreate` and `ValidateEndpointSlice`.
 
 use super::errors::{Errors, IMMUTABLE};
-use super::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::{list, map, text};
+use super::fields::{set_default, set_or_remove};
+use super::{FieldError, Strategy, addresses, metadata};
+use coracle_object::json_fields::{Fields, FieldsMut, integer, list, text};
 use coracle_object::names;
 use serde_json::Value;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -14,6 +15,7 @@ const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
 const SLICE_ENDPOINTS_MAX: usize = 1000;
 const SLICE_PORTS_MAX: usize = 20_000;
 const SLICE_ADDRESSES_MAX: usize = 100;
+const HINTS_MAX: usize = 8;
 
 pub struct Endpoints;
 
@@ -39,18 +41,35 @@ impl Strategy for Endpoints {
                 let detail = "must specify `addresses` or `notReadyAddresses`";
                 errors.push(FieldError::required(at.clone(), detail));
             }
-            for (field, addresses) in [("addresses", ready), ("notReadyAddresses", waiting)] {
-                for (number, address) in addresses.iter().enumerate() {
-                    let field = format!("{at}.{field}[{number}].ip");
-                    let ip = text(address, "/ip");
-                    if ip.parse::<std::net::IpAddr>().is_err() {
-                        let detail =
-                            "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-                        errors.push(FieldError::invalid(field, &ip.into(), detail));
-                    }
+            for (field, all) in [("addresses", ready), ("notReadyAddresses", waiting)] {
+                for (number, address) in all.iter().enumerate() {
+                    let at = format!("{at}.{field}[{number}]");
+                    errors.check_rule(
+                        format!("{at}.ip"),
+                        text(address, "/ip"),
+                        addresses::check_ip,
+                    );
+                    validate_names(address, &at, &mut errors);
                 }
             }
             validate_ports(subset, &format!("{at}.ports"), true, &mut errors);
+        }
+        errors.list
+    }
+
+    /// A node that serves only its own host has a loopback address, and so have its pods on the host's network.
+    fn validate_from_client(&self, object: &Value) -> Vec<FieldError> {
+        let mut errors = Errors::default();
+        for (index, subset) in list(object, "/subsets").iter().enumerate() {
+            for field in ["addresses", "notReadyAddresses"] {
+                for (number, address) in list(&subset[field], "").iter().enumerate() {
+                    errors.check_rule(
+                        format!("subsets[{index}].{field}[{number}].ip"),
+                        text(address, "/ip"),
+                        addresses::check_not_special,
+                    );
+                }
+            }
         }
         errors.list
     }
@@ -67,8 +86,39 @@ impl Strategy for EndpointSlice {
         default_protocols(object);
         let ports = object.get_mut("ports").and_then(Value::as_array_mut);
         for port in ports.into_iter().flatten() {
-            super::fields::set_default(port, "name", "");
+            set_default(port, "name", "");
         }
+        let endpoints = object.get_mut("endpoints").and_then(Value::as_array_mut);
+        for endpoint in endpoints.into_iter().flatten() {
+            set_or_remove(endpoint, "deprecatedTopology", Value::Null);
+        }
+    }
+
+    fn prepare_update(&self, old: &Value, object: &mut Value) {
+        let is_changed = ["endpoints", "ports"]
+            .iter()
+            .any(|field| old[field] != object[field])
+            || old.field(["metadata", "labels"]) != object.field(["metadata", "labels"]);
+        if is_changed {
+            object.set(
+                ["metadata", "generation"],
+                integer(old, "/metadata/generation") + 1,
+            );
+        }
+    }
+
+    fn validate_from_client(&self, object: &Value) -> Vec<FieldError> {
+        let mut errors = Errors::default();
+        for (index, endpoint) in list(object, "/endpoints").iter().enumerate() {
+            for (number, address) in list(endpoint, "/addresses").iter().enumerate() {
+                errors.check_optional(
+                    format!("endpoints[{index}].addresses[{number}]"),
+                    address,
+                    addresses::check_not_special,
+                );
+            }
+        }
+        errors.list
     }
 
     fn validate(&self, object: &Value) -> Vec<FieldError> {
@@ -82,26 +132,32 @@ impl Strategy for EndpointSlice {
             errors.check_supported("addressType", family, &["FQDN", "IPv4", "IPv6"]);
         }
         let endpoints = list(object, "/endpoints");
-        if endpoints.len() > SLICE_ENDPOINTS_MAX {
-            errors.push(too_many("endpoints", endpoints.len(), SLICE_ENDPOINTS_MAX));
-        }
-        if list(object, "/ports").len() > SLICE_PORTS_MAX {
-            errors.push(too_many(
-                "ports",
-                list(object, "/ports").len(),
-                SLICE_PORTS_MAX,
-            ));
-        }
+        errors.check_count("endpoints", endpoints.len(), SLICE_ENDPOINTS_MAX);
+        errors.check_count("ports", list(object, "/ports").len(), SLICE_PORTS_MAX);
+        errors.check_unique("ports", list(object, "/ports"), "name");
         for (index, endpoint) in endpoints.iter().enumerate() {
+            validate_names(endpoint, &format!("endpoints[{index}]"), &mut errors);
+            for (field, rule) in [
+                ("forZones", names::check_label_value as fn(&str) -> _),
+                ("forNodes", names::check_subdomain),
+            ] {
+                let (at, hints) = (
+                    format!("endpoints[{index}].hints.{field}"),
+                    list(endpoint.field(["hints", field]), ""),
+                );
+                errors.check_count(&at, hints.len(), HINTS_MAX);
+                errors.check_unique(&at, hints, "name");
+                for (number, hint) in hints.iter().enumerate() {
+                    errors.check_rule(format!("{at}[{number}].name"), text(hint, "/name"), rule);
+                }
+            }
             let at = format!("endpoints[{index}].addresses");
             let addresses = list(endpoint, "/addresses");
             if addresses.is_empty() {
                 let detail = "must contain at least 1 address";
                 errors.push(FieldError::required(at.clone(), detail));
             }
-            if addresses.len() > SLICE_ADDRESSES_MAX {
-                errors.push(too_many(&at, addresses.len(), SLICE_ADDRESSES_MAX));
-            }
+            errors.check_count(&at, addresses.len(), SLICE_ADDRESSES_MAX);
             for (number, address) in addresses.iter().enumerate() {
                 let ip = address.as_str().unwrap_or_default();
                 let problem = match family {
@@ -131,17 +187,15 @@ impl Strategy for EndpointSlice {
 fn default_protocols(object: &mut Value) {
     let ports = object.get_mut("ports").and_then(Value::as_array_mut);
     for port in ports.into_iter().flatten() {
-        if text(port, "/protocol").is_empty() {
-            super::fields::set_or_remove(port, "protocol", "TCP".into());
-        }
+        set_default(port, "protocol", "TCP");
     }
 }
 
 fn validate_ports(object: &Value, at: &str, number_needed: bool, errors: &mut Errors) {
     for (index, port) in list(object, "/ports").iter().enumerate() {
         let at = format!("{at}[{index}]");
-        // In a slice, a port without a number means all ports.
-        if number_needed || map(port, "").contains_key("port") {
+        // Upstream does not check the number in a slice. Nodes skip one that is no port.
+        if number_needed {
             errors.check_range(format!("{at}.port"), &port["port"], 1..=65_535);
         }
         let protocol = text(port, "/protocol");
@@ -149,16 +203,28 @@ fn validate_ports(object: &Value, at: &str, number_needed: bool, errors: &mut Er
         let name = text(port, "/name");
         if !name.is_empty() {
             errors.check_rule(format!("{at}.name"), name, names::check_label);
+        } else if number_needed && list(object, "/ports").len() > 1 {
+            errors.push(FieldError::required(format!("{at}.name"), ""));
         }
+        errors.check_optional(
+            format!("{at}.appProtocol"),
+            &port["appProtocol"],
+            names::check_qualified,
+        );
     }
 }
 
-fn too_many(field: &str, found: usize, max: usize) -> FieldError {
-    FieldError {
-        field: field.to_owned(),
-        reason: "FieldValueTooMany",
-        message: format!("Too many: {found}: must have at most {max} items"),
-    }
+fn validate_names(endpoint: &Value, at: &str, errors: &mut Errors) {
+    errors.check_optional(
+        format!("{at}.hostname"),
+        &endpoint["hostname"],
+        names::check_label,
+    );
+    errors.check_optional(
+        format!("{at}.nodeName"),
+        &endpoint["nodeName"],
+        names::check_subdomain,
+    );
 }
 
 #[cfg(test)]

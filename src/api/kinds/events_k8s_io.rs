@@ -1,12 +1,65 @@
 //! `events.k8s.io/v1` Events: core/v1 Events with other field names.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/event-v1/>
 
-use super::Strategy;
 use super::alternate_version::{AlternateVersion, rename_fields};
+use super::errors::{Errors, IMMUTABLE};
+use super::{FieldError, Strategy};
+use coracle_object::json_fields::{Fields, integer, map, present, text};
+use coracle_object::names;
+use serde_json::Value;
 
 pub struct EventsK8sIo;
 
+/// Its rules are stricter than those of core/v1. They see the stored version.
 impl Strategy for EventsK8sIo {
+    fn validate_create(&self, event: &Value) -> Vec<FieldError> {
+        let mut errors = Errors::default();
+        errors.check_optional(
+            "metadata.name",
+            event.field(["metadata", "name"]),
+            names::check_subdomain,
+        );
+        validate_series(event, &mut errors);
+        if !present(event, "/eventTime") {
+            errors.push(FieldError::required("eventTime", ""));
+        }
+        let severity = text(event, "/type");
+        if !matches!(severity, "Normal" | "Warning") {
+            errors.push(FieldError::invalid(
+                "type",
+                &"".into(),
+                format!("has invalid value: {severity}"),
+            ));
+        }
+        for field in ["firstTimestamp", "lastTimestamp", "count", "source"] {
+            if !event[field].is_null() && (field != "source" || !map(event, "/source").is_empty()) {
+                errors.push(FieldError::invalid(field, &"".into(), "needs to be unset"));
+            }
+        }
+        errors.list
+    }
+
+    fn validate_update(&self, old: &Value, event: &Value) -> Vec<FieldError> {
+        let mut errors = Errors::default();
+        if old["series"] != event["series"] {
+            validate_series(event, &mut errors);
+        }
+        let renamed = FIELD_NAMES.iter().map(|(stored, _)| *stored);
+        for field in renamed.chain([
+            "reason",
+            "type",
+            "eventTime",
+            "action",
+            "related",
+            "reportingInstance",
+        ]) {
+            if old[field] != event[field] {
+                errors.push(FieldError::invalid(field, &event[field], IMMUTABLE));
+            }
+        }
+        errors.list
+    }
+
     fn alternate_of(&self) -> Option<&'static AlternateVersion> {
         Some(&AlternateVersion {
             group: "",
@@ -18,6 +71,24 @@ impl Strategy for EventsK8sIo {
             },
             from_stored: |event| rename_fields(event, FIELD_NAMES, "events.k8s.io/v1"),
         })
+    }
+}
+
+fn validate_series(event: &Value, errors: &mut Errors) {
+    if !present(event, "/series") {
+        return;
+    }
+    if integer(event, "/series/count") < 2 {
+        errors.push(FieldError::invalid(
+            "series.count",
+            &"".into(),
+            "should be at least 2",
+        ));
+    }
+    if !present(event, "/series/lastObservedTime")
+        || text(event, "/series/lastObservedTime").starts_with("0001-")
+    {
+        errors.push(FieldError::required("series.lastObservedTime", ""));
     }
 }
 

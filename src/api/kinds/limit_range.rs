@@ -30,6 +30,12 @@ impl Strategy for LimitRange {
         }
     }
 
+    /// A range without a name gets a random one.
+    fn prepare_create(&self, object: &mut Value) {
+        let uid = text(object, "/metadata/uid").to_owned();
+        super::fields::set_default_text(object.field_mut("metadata"), "name", &uid);
+    }
+
     fn validate(&self, object: &Value) -> Vec<FieldError> {
         let mut errors = Errors {
             list: metadata::validate(object, names::check_subdomain),
@@ -46,6 +52,9 @@ impl Strategy for LimitRange {
                     &kind.into(),
                     detail,
                 ));
+            }
+            if kind.contains('/') {
+                errors.check_rule(format!("{at}.type"), kind, names::check_qualified);
             }
             if !seen.insert(kind) {
                 errors.push(FieldError::duplicate(format!("{at}.type"), &kind.into()));
@@ -90,7 +99,11 @@ fn validate_item(limit: &Value, kind: &str, at: &str, errors: &mut Errors) {
         }
         for (name, amount) in amounts {
             let field = format!("{at}.{group}[{name}]");
-            errors.check_rule(&field, name, names::check_qualified);
+            if matches!(kind, "Container" | "Pod") {
+                super::pod::validate_container_resource(name, &field, errors);
+            } else {
+                super::pod::validate_resource(name, &field, errors);
+            }
             if let Err(why) = Quantity::parse(amount.as_str().unwrap_or_default()) {
                 errors.push(FieldError::invalid(field, amount, why));
             }
@@ -156,7 +169,7 @@ fn validate_order(limit: &Value, name: &str, at: &str, errors: &mut Errors) {
             errors.push(FieldError::invalid(&field, &text.into(), detail));
         }
         if let (Some((low, _)), Some((high, _))) = (amount("min"), amount("max"))
-            && low.nano > 0
+            && low.nano != 0
         {
             let most = high.nano as f64 / low.nano as f64;
             if ratio.nano as f64 / 1e9 > most {
@@ -166,7 +179,7 @@ fn validate_order(limit: &Value, name: &str, at: &str, errors: &mut Errors) {
         }
     }
     // Devices and huge pages cannot be overcommitted: request and limit must be equal.
-    let exact = name.contains('/') || name.starts_with("hugepages-");
+    let exact = super::pod::is_extended_resource(name) || name.starts_with("hugepages-");
     if let (true, Some((default, text)), Some((request, request_text))) =
         (exact, amount("default"), amount("defaultRequest"))
         && default != request

@@ -17,6 +17,18 @@ pub fn validate(object: &serde_json::Value) -> Vec<FieldError> {
             let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
             errors.push(FieldError::invalid(format!("{at}.ip"), &ip.into(), detail));
         }
+        match ingress["ipMode"].as_str() {
+            Some(_) if ip.is_empty() => errors.push(FieldError::forbidden(
+                format!("{at}.ipMode"),
+                "may not be specified when `ip` is not set",
+            )),
+            None | Some("VIP" | "Proxy") => {}
+            Some(other) => errors.push(FieldError::not_supported(
+                format!("{at}.ipMode"),
+                other,
+                &["Proxy", "VIP"],
+            )),
+        }
         let at = format!("{at}.hostname");
         if name.parse::<IpAddr>().is_ok() {
             let detail = "must be a DNS name, not an IP address";

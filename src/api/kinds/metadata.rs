@@ -67,6 +67,21 @@ pub fn validate(object: &Value, name_rule: fn(&str) -> Result<(), String>) -> Ve
                 errors.push(FieldError::invalid(field, &"".into(), detail));
             }
         }
+        let version = text(owner, "/apiVersion");
+        if version.matches('/').count() > 1 || version.ends_with('/') {
+            errors.push(FieldError::invalid(
+                "metadata.ownerReferences.apiVersion",
+                &version.into(),
+                "version must not be empty",
+            ));
+        }
+        if (version, text(owner, "/kind")) == ("v1", "Event") {
+            errors.push(FieldError::invalid(
+                "metadata.ownerReferences",
+                owner,
+                "/v1, Kind=Event is disallowed from being an owner",
+            ));
+        }
         controllers += usize::from(owner["controller"] == true);
     }
     if controllers > 1 {
@@ -74,6 +89,31 @@ pub fn validate(object: &Value, name_rule: fn(&str) -> Result<(), String>) -> Ve
             "metadata.ownerReferences",
             object.field(["metadata", "ownerReferences"]),
             "Only one reference can have Controller set to true",
+        ));
+    }
+    errors.list
+}
+
+/// Built-in kinds take only upstream's own finalizers without a domain.
+pub fn validate_finalizers(object: &Value, pointer: &str) -> Vec<FieldError> {
+    let at = pointer.trim_start_matches('/').replace('/', ".");
+    let all = list(object, pointer);
+    let mut errors = Errors::default();
+    for (index, finalizer) in all.iter().enumerate() {
+        let name = finalizer.as_str().unwrap_or_default();
+        if !name.contains('/') && !matches!(name, "kubernetes" | "orphan" | "foregroundDeletion") {
+            errors.push(FieldError::invalid(
+                format!("{at}[{index}]"),
+                finalizer,
+                "name is neither a standard finalizer name nor is it fully qualified",
+            ));
+        }
+    }
+    if all.contains(&"orphan".into()) && all.contains(&"foregroundDeletion".into()) {
+        errors.push(FieldError::invalid(
+            at,
+            &all.into(),
+            "finalizer orphan and foregroundDeletion cannot be both set",
         ));
     }
     errors.list

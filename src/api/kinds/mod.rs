@@ -4,6 +4,7 @@
 //! create: `check`, `default`, `prepare_create`, `validate`; for an update: `check`, `default`, `prepare_update`,
 //! `validate`, `validate_update`. All of it is pure.
 
+mod addresses;
 mod admission_policy;
 pub mod alternate_version;
 pub mod api_service;
@@ -49,6 +50,7 @@ mod selector;
 mod service;
 mod service_account;
 pub mod service_cidr;
+mod status;
 mod storage_class;
 mod webhook_configuration;
 mod workload;
@@ -56,13 +58,12 @@ mod workload;
 pub use fields::set_default;
 pub use ingress::CLASS_ANNOTATION as INGRESS_CLASS_ANNOTATION;
 pub use pod::is_mirror as pod_is_mirror;
-pub use pod::is_unsupported_field as pod_field_is_refused;
 pub use pod::merge_tolerations;
 pub use pod::prepare_static_pod as complete_static_pod;
 pub use priority_class::{SYSTEM_CLASSES, is_system as is_system_priority_class};
 pub use registry::all;
 pub use review::token_request as token_request_kind;
-pub use scale::{KIND as SCALE, from_workload as scale_of, set_replicas};
+pub use scale::{KIND as SCALE, from_workload as scale_of, missing_replicas, set_replicas};
 
 use super::custom_kinds::CustomVersion;
 use super::status::ApiResult;
@@ -93,7 +94,7 @@ pub trait Strategy: Sync {
     fn prepare_subresource_update(&self, _part: Subresource, old: &Value, object: &mut Value) {
         *object = old.clone();
     }
-    /// Validates an update of a subresource other than `status`.
+    /// Validates a change through a subresource.
     fn validate_subresource_update(
         &self,
         _part: Subresource,
@@ -106,6 +107,16 @@ pub trait Strategy: Sync {
     fn validate(&self, _object: &Value) -> Vec<FieldError> {
         Vec::new()
     }
+    /// Rules from which Coracle's own components are exempt.
+    fn validate_from_client(&self, _object: &Value) -> Vec<FieldError> {
+        Vec::new()
+    }
+
+    /// Validates `status`, when its subresource is written.
+    fn validate_status(&self, _object: &Value) -> Vec<FieldError> {
+        Vec::new()
+    }
+
     /// Further validation for new objects.
     fn validate_create(&self, _object: &Value) -> Vec<FieldError> {
         Vec::new()

@@ -11,6 +11,9 @@ pub struct Namespace;
 impl Strategy for Namespace {
     /// Adds the label `kubernetes.io/metadata.name`, so that selectors can match namespaces by name.
     fn default(&self, object: &mut Value) {
+        if let Some(status) = object.get_mut("status") {
+            super::fields::set_default_text(status, "phase", "Active");
+        }
         let name = text(object, "/metadata/name").to_owned();
         if let Some(metadata) = object.get_mut("metadata").filter(|_| !name.is_empty()) {
             set_default(metadata, "labels", json!({}));
@@ -50,6 +53,7 @@ impl Strategy for Namespace {
                 ));
             }
         }
+        errors.extend(metadata::validate_finalizers(object, "/spec/finalizers"));
         if let Some(value) = map(object, "/metadata/annotations").get(vni::ANNOTATION)
             && let Err(rule) = vni::parse(value.as_str().unwrap_or_default())
         {
@@ -57,6 +61,10 @@ impl Strategy for Namespace {
             errors.push(FieldError::invalid(field, value, rule));
         }
         errors
+    }
+
+    fn validate_status(&self, object: &Value) -> Vec<FieldError> {
+        super::status::namespace(object)
     }
 
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {

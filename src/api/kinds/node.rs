@@ -1,26 +1,61 @@
 //! Nodes.
 
 use super::errors::Errors;
-use super::fields::set_default;
-use super::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::{Fields, list, map, text};
+use super::fields::{set_default, set_or_remove};
+use super::{FieldError, Strategy, addresses, metadata};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_object::names;
-use coracle_object::quantity::Quantity;
 use serde_json::{Value, json};
+
+fn taint_identity(taint: &Value) -> (&str, &str) {
+    (text(taint, "/key"), text(taint, "/effect"))
+}
 
 pub struct Node;
 
 impl Strategy for Node {
     fn default(&self, object: &mut Value) {
         set_default(object, "spec", json!({}));
+        let spec = object.field_mut("spec");
+        set_or_remove(spec, "configSource", Value::Null);
+        // The older field wins if the two disagree.
+        match (
+            text(spec, "/podCIDR").to_owned(),
+            text(spec, "/podCIDRs/0").to_owned(),
+        ) {
+            (one, first) if one == first => {}
+            (one, first) if one.is_empty() => spec.set("podCIDR", first),
+            (one, _) => spec.set("podCIDRs", json!([one])),
+        }
+    }
+
+    /// Keeps pods away until the node controller has seen the node ready.
+    fn prepare_create(&self, object: &mut Value) {
+        let taint = json!({"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"});
+        let is_ready = list(object, "/status/conditions")
+            .iter()
+            .any(|one| one["type"] == "Ready" && one["status"] == "True");
+        let mut taints = list(object, "/spec/taints").to_vec();
+        if !is_ready
+            && !taints
+                .iter()
+                .any(|one| taint_identity(one) == taint_identity(&taint))
+        {
+            taints.push(taint);
+            object.set(["spec", "taints"], taints);
+        }
     }
 
     fn validate(&self, object: &Value) -> Vec<FieldError> {
         let mut errors = Errors {
             list: metadata::validate(object, names::check_subdomain),
         };
+        let mut seen = std::collections::HashSet::new();
         for (index, taint) in list(object, "/spec/taints").iter().enumerate() {
             let at = format!("spec.taints[{index}]");
+            if !seen.insert(taint_identity(taint)) {
+                errors.push(FieldError::duplicate(&at, taint));
+            }
             errors.check_rule(
                 format!("{at}.key"),
                 text(taint, "/key"),
@@ -34,18 +69,27 @@ impl Strategy for Node {
             let effects = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
             errors.check_supported(format!("{at}.effect"), text(taint, "/effect"), &effects);
         }
-        for group in ["capacity", "allocatable"] {
-            for (name, amount) in map(object, &format!("/status/{group}")) {
-                if let Err(problem) = Quantity::parse(amount.as_str().unwrap_or_default()) {
-                    errors.push(FieldError::invalid(
-                        format!("status.{group}.{name}"),
-                        amount,
-                        problem,
-                    ));
-                }
-            }
+        let networks = list(object, "/spec/podCIDRs");
+        for (index, network) in networks.iter().enumerate() {
+            errors.check_optional(
+                format!("spec.podCIDRs[{index}]"),
+                network,
+                addresses::check_cidr,
+            );
         }
+        if addresses::repeats_a_family(networks.iter().filter_map(Value::as_str)) {
+            errors.push(FieldError::invalid(
+                "spec.podCIDRs",
+                &networks.into(),
+                "may specify no more than one CIDR for each IP family",
+            ));
+        }
+        errors.list.extend(super::status::node(object));
         errors.list
+    }
+
+    fn validate_status(&self, object: &Value) -> Vec<FieldError> {
+        super::status::node(object)
     }
 
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {

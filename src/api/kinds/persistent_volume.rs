@@ -57,7 +57,14 @@ impl Strategy for PersistentVolume {
         validate_source(spec, &mut errors);
         let policy = text(spec, "/persistentVolumeReclaimPolicy");
         let policies = ["Delete", "Retain"];
-        errors.check_supported("spec.persistentVolumeReclaimPolicy", policy, &policies);
+        if policy == "Recycle" {
+            errors.push(FieldError::forbidden(
+                "spec.persistentVolumeReclaimPolicy",
+                format!("Recycle is {UNSUPPORTED}"),
+            ));
+        } else {
+            errors.check_supported("spec.persistentVolumeReclaimPolicy", policy, &policies);
+        }
         validate_common(spec, "spec", &mut errors);
         let has_driver = present(spec, "/csi");
         if !list(spec, "/mountOptions").is_empty() && !has_driver && !present(spec, "/nfs") {
@@ -215,6 +222,14 @@ fn validate_source(spec: &Value, errors: &mut Errors) {
         let detail = "must have at least one node selector term";
         errors.push(FieldError::required(field, detail));
     }
+    for (index, term) in affinity.iter().enumerate() {
+        super::pod::validate_node_term(
+            term,
+            &format!("spec.nodeAffinity.required.nodeSelectorTerms[{index}]"),
+            true,
+            errors,
+        );
+    }
     let mut count = 0;
     for (kind, value) in sources(spec) {
         count += 1;
@@ -304,8 +319,8 @@ mod tests {
                 "",
             ),
             (
-                json!({"hostPath": null, "csi": {"nodeStageSecretRef": {"name": "s"}}}),
-                "spec.csi.driver spec.csi.volumeHandle spec.csi.nodeStageSecretRef.namespace",
+                json!({"hostPath": null, "csi": {"nodePublishSecretRef": {"name": "s"}}}),
+                "spec.csi.driver spec.csi.volumeHandle spec.csi.nodePublishSecretRef.namespace",
             ),
             (json!({"hostPath": null, "rbd": {}}), "spec.rbd"),
             (

@@ -33,12 +33,26 @@ impl Strategy for PersistentVolumeClaim {
         }
     }
 
+    fn prepare_update(&self, old: &Value, object: &mut Value) {
+        super::fields::keep_status(old, object);
+        if old.get("spec") != object.get("spec") {
+            object
+                .get_mut("spec")
+                .into_iter()
+                .for_each(complete_data_source);
+        }
+    }
+
     fn validate(&self, object: &Value) -> Vec<FieldError> {
         let mut errors = Errors {
             list: metadata::validate(object, names::check_subdomain),
         };
         validate_spec(&object["spec"], "spec", &mut errors);
         errors.list
+    }
+
+    fn validate_status(&self, object: &Value) -> Vec<FieldError> {
+        super::status::claim(object)
     }
 
     /// A missing class and volume may be set later, and bound claims may grow. Admission checks whether their class

@@ -22,7 +22,7 @@ impl Strategy for PodDisruptionBudget {
 
     fn validate(&self, object: &Value) -> Vec<FieldError> {
         let mut errors = Errors {
-            list: metadata::validate(object, names::check_subdomain),
+            list: metadata::validate(object, names::check_path_segment),
         };
         let spec = &object["spec"];
         if present(spec, "/minAvailable") && present(spec, "/maxUnavailable") {
@@ -39,6 +39,16 @@ impl Strategy for PodDisruptionBudget {
             let all = ["AlwaysAllow", "IfHealthyBudget"];
             errors.check_supported("spec.unhealthyPodEvictionPolicy", policy, &all);
         }
+        errors.list
+    }
+
+    fn validate_status(&self, object: &Value) -> Vec<FieldError> {
+        let mut errors = super::status::counts(object);
+        super::status::conditions(
+            coracle_object::json_fields::list(object, "/status/conditions"),
+            "status.conditions",
+            &mut errors,
+        );
         errors.list
     }
 

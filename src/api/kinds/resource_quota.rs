@@ -56,6 +56,12 @@ impl Strategy for ResourceQuota {
         errors.list
     }
 
+    fn validate_status(&self, object: &Value) -> Vec<FieldError> {
+        let mut errors = Errors::default();
+        super::status::amounts(object, &["hard", "used"], &mut errors);
+        errors.list
+    }
+
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {
         let mut errors = metadata::validate_update(old, object);
         let scopes = |object: &Value| -> BTreeSet<String> {

@@ -28,6 +28,7 @@ impl Strategy for RuntimeClass {
             errors.check_rule(at, value, names::check_label_value);
         }
         let tolerations = list(scheduling, "/tolerations");
+        errors.check_unique("scheduling.tolerations", tolerations, "");
         pod::validate_tolerations(tolerations, "scheduling.tolerations", &mut errors);
         errors.list
     }

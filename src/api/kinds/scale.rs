@@ -51,6 +51,15 @@ pub fn from_workload(kind: &Kind, workload: &Value) -> Value {
     scale(workload, replicas, observed, &selector)
 }
 
+/// The path of the replicas, if an object of a custom kind has no value there.
+pub fn missing_replicas(kind: &Kind, workload: &Value) -> Option<String> {
+    let path = custom_paths(kind)?.spec_replicas.pointer;
+    workload
+        .pointer(&path)
+        .is_none()
+        .then(|| path.replace('/', "."))
+}
+
 fn custom_paths(kind: &Kind) -> Option<ScalePaths> {
     kind.strategy
         .custom()?
@@ -115,10 +124,11 @@ pub fn set_replicas(
     let before = workload.clone();
     let path = custom_paths(kind).map(|paths| paths.spec_replicas.pointer);
     let path = path.as_deref().unwrap_or("/spec/replicas");
-    let (outer, name) = path.rsplit_once('/').unwrap_or_default();
-    if let Some(fields) = workload.pointer_mut(outer).and_then(Value::as_object_mut) {
-        fields.insert(name.into(), integer(scale, "/spec/replicas").into());
-    }
+    let field = path
+        .split('/')
+        .skip(1)
+        .fold(&mut *workload, |value, name| value.field_mut(name));
+    *field = integer(scale, "/spec/replicas").into();
     kind.strategy.prepare_update(&before, workload);
     let errors = if is_custom {
         let part = Subresource::Scale;

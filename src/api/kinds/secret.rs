@@ -72,6 +72,22 @@ impl Strategy for Secret {
                 ));
             }
         }
+        let missing: &[&str] = match text(object, "/type") {
+            "kubernetes.io/basic-auth"
+                if ["username", "password"]
+                    .iter()
+                    .all(|key| object.field(["data", *key]).is_null()) =>
+            {
+                &["username", "password"]
+            }
+            "kubernetes.io/ssh-auth" if object.field(["data", "ssh-privatekey"]) == "" => {
+                &["ssh-privatekey"]
+            }
+            _ => &[],
+        };
+        for key in missing {
+            errors.push(FieldError::required(format!("data[{key}]"), ""));
+        }
         if text(object, "/type") == ACCOUNT_TOKEN
             && object
                 .field(["metadata", "annotations", ACCOUNT_NAME])

@@ -8,6 +8,18 @@ use serde_json::Value;
 pub struct ServiceAccount;
 
 impl Strategy for ServiceAccount {
+    /// References to Secrets keep only their names.
+    fn default(&self, object: &mut Value) {
+        let secrets = object.get_mut("secrets").and_then(Value::as_array_mut);
+        for reference in secrets
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_object_mut)
+        {
+            reference.retain(|field, _| field == "name");
+        }
+    }
+
     fn validate(&self, object: &Value) -> Vec<FieldError> {
         metadata::validate(object, names::check_subdomain)
     }

@@ -4,10 +4,64 @@ use super::errors::Errors;
 use super::fields::set_default;
 use super::persistent_volume::UNSUPPORTED;
 use super::{FieldError, Strategy, deprecated_labels, metadata};
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{list, map, text};
 use coracle_object::names;
 use coracle_object::storage::LOCAL_PATH_PROVISIONER;
 use serde_json::Value;
+
+const PARAMETERS_MAX: usize = 512;
+const PARAMETERS_BYTES_MAX: usize = 256 * 1024;
+
+/// Also for VolumeAttributesClasses.
+pub fn validate_parameters(object: &Value, errors: &mut Errors) {
+    let parameters = map(object, "/parameters");
+    if parameters.contains_key("") {
+        errors.push(FieldError::invalid(
+            "parameters",
+            &"".into(),
+            "field can not be empty.",
+        ));
+    }
+    errors.check_count("parameters", parameters.len(), PARAMETERS_MAX);
+    if parameters
+        .iter()
+        .map(|(key, value)| key.len() + text(value, "").len())
+        .sum::<usize>()
+        > PARAMETERS_BYTES_MAX
+    {
+        errors.push(FieldError::too_long("parameters", PARAMETERS_BYTES_MAX));
+    }
+}
+
+fn validate_topologies(terms: &[Value], errors: &mut Errors) {
+    let mut seen = std::collections::HashSet::new();
+    for (index, term) in terms.iter().enumerate() {
+        let (at, expressions) = (
+            format!("allowedTopologies[{index}].matchLabelExpressions"),
+            list(term, "/matchLabelExpressions"),
+        );
+        // Upstream reports a term without expressions like this too.
+        if expressions.is_empty() || !seen.insert(expressions) {
+            errors.push(FieldError::duplicate(&at, &"".into()));
+        }
+        errors.check_unique(&at, expressions, "key");
+        for (number, expression) in expressions.iter().enumerate() {
+            let (values_at, values) = (
+                format!("{at}[{number}].values"),
+                list(expression, "/values"),
+            );
+            if values.is_empty() {
+                errors.push(FieldError::required(&values_at, ""));
+            }
+            errors.check_unique(&values_at, values, "");
+            errors.check_rule(
+                format!("{at}[{number}].key"),
+                text(expression, "/key"),
+                names::check_qualified,
+            );
+        }
+    }
+}
 
 pub struct StorageClass;
 
@@ -36,6 +90,8 @@ impl Strategy for StorageClass {
             text(object, "/volumeBindingMode"),
             &modes,
         );
+        validate_parameters(object, &mut errors);
+        validate_topologies(list(object, "/allowedTopologies"), &mut errors);
         // Other provisioners may support these fields; the built-in one does not.
         if provisioner == LOCAL_PATH_PROVISIONER {
             if text(object, "/volumeBindingMode") == "Immediate" {

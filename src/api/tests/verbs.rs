@@ -246,7 +246,7 @@ async fn unknown_and_duplicate_fields_are_removed_or_rejected() {
         (
             "Strict",
             400,
-            "strict decoding error: duplicate field \\\"data.x\\\"",
+            r#"strict decoding error: unknown field \"color\", duplicate field \"data.x\""#,
         ),
         ("Warn", 201, "\"x\":\"2\""),
     ] {

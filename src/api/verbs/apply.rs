@@ -1,7 +1,7 @@
 //! Server-side apply: a PATCH with the media type `application/apply-patch+yaml`.
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
 
-use crate::kinds::{SCALE, Subresource};
+use crate::kinds::{FieldError, SCALE, Subresource};
 use crate::status::{ApiError, ApiResult};
 use crate::{Call, body, metadata};
 use coracle_object::json_fields::{FieldsMut, text};
@@ -105,4 +105,27 @@ pub(crate) fn workload_of(call: &Call<'_>, scale: &Value) -> Value {
         "metadata": scale["metadata"],
         "spec": scale["spec"],
     })
+}
+
+/// A uid in the body keeps an apply from creating a deleted object again, and from changing its successor.
+pub(crate) fn check_uid(call: &Call<'_>, before: Option<&Value>, applied: &Value) -> ApiResult<()> {
+    let (name, uid) = (call.name()?, text(applied, "/metadata/uid"));
+    match before {
+        _ if uid.is_empty() => Ok(()),
+        Some(before) if text(before, "/metadata/uid") == uid => Ok(()),
+        Some(_) => {
+            let error = FieldError::invalid(
+                "metadata.uid",
+                &uid.into(),
+                coracle_schema::field_error::IMMUTABLE,
+            );
+            Err(ApiError::invalid(call.kind, name, &[error]))
+        }
+        None => {
+            let why = format!(
+                "uid mismatch: the provided object specified uid {uid}, and no existing object was found"
+            );
+            Err(ApiError::conflict(call.kind, name, &why))
+        }
+    }
 }

@@ -116,10 +116,11 @@ impl Api {
             metadata::prepare_create(&mut object, Timestamp::now());
         }
         self.check_policies(call, &object)?;
+        call.warnings
+            .add(metadata::remove_repeated_owners(&mut object));
         kind.strategy.prepare_create(&mut object);
         let name = text(&object, "/metadata/name").to_owned();
-        let mut errors = kind.strategy.validate(&object);
-        errors.extend(kind.strategy.validate_create(&object));
+        let errors = crate::validation::of_create(call, &object);
         if !errors.is_empty() {
             return Err(ApiError::invalid(kind, &name, &errors).after_webhooks(&changed_by));
         }

@@ -14,6 +14,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use coracle_object::selector::{FieldSelector, LabelSelector};
 use coracle_store::{Key, ListOptions, PAGE_BYTES_MAX, Page, Revision, Store};
 use http::Response;
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -23,9 +24,30 @@ struct Continue {
     /// 0: the newest revision. The earlier pages were older, which the client accepted.
     rv: u64,
     start: String,
+    /// When the first page was read, in Unix seconds; 0 in tokens that do not expire.
+    #[serde(default)]
+    since: i64,
 }
 
+/// How long the pages of a list stay consistent at most, like upstream's interval of compaction.
+const CONTINUE_SECONDS: i64 = 300;
+
 const INCONSISTENT: &str = "The provided continue parameter is too old to display a consistent list result. You can start a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
+
+/// Has a token that continues after `start` at the newest revision.
+fn expired(start: String) -> ApiError {
+    ApiError {
+        next: Some(
+            Continue {
+                rv: 0,
+                start,
+                since: 0,
+            }
+            .encode(),
+        ),
+        ..ApiError::expired(INCONSISTENT)
+    }
+}
 
 impl Continue {
     fn encode(&self) -> String {
@@ -135,6 +157,11 @@ impl Api {
                     ));
                 }
                 let token = Continue::decode(token, &prefix)?;
+                if token.since != 0
+                    && Timestamp::now().as_second().saturating_sub(token.since) > CONTINUE_SECONDS
+                {
+                    return Err(expired(token.start));
+                }
                 ListOptions {
                     prefix,
                     at: Some(Revision(token.rv)).filter(|revision| revision.0 > 0),
@@ -160,10 +187,7 @@ impl Api {
             let Some(Key(start)) = start.filter(|_| error.code == 410) else {
                 return error;
             };
-            ApiError {
-                next: Some(Continue { rv: 0, start }.encode()),
-                ..ApiError::expired(INCONSISTENT)
-            }
+            expired(start)
         })?;
         if !selectors.is_empty() {
             page.remaining = None;
@@ -217,9 +241,17 @@ impl Api {
     /// Writes a list in the form that the client asked for.
     pub(crate) fn answer_list(&self, call: &Call<'_>, page: Page) -> ApiResult<Response<Body>> {
         let next = page.more.then(|| page.items.last()).flatten().map(|last| {
+            let previous = call
+                .query
+                .text("continue")
+                .and_then(|token| Continue::decode(token, "").ok());
+            let since = previous
+                .map(|token| token.since)
+                .filter(|since| *since != 0);
             Continue {
                 rv: page.revision.0,
                 start: last.key.0.clone(),
+                since: since.unwrap_or_else(|| Timestamp::now().as_second()),
             }
             .encode()
         });
@@ -372,6 +404,7 @@ mod tests {
     #[test]
     fn continue_tokens_are_valid_for_their_collection_only() {
         let token = Continue {
+            since: 1,
             rv: 7,
             start: "pods/default/web".into(),
         };

@@ -6,7 +6,7 @@ use super::patch_body::{apply_patch, patch_type};
 use super::update::check_revision;
 use crate::admission::AdmissionRequest;
 use crate::encoding::form;
-use crate::kinds::{Kind, SCALE, Subresource, scale_of, set_replicas};
+use crate::kinds::{Kind, SCALE, Subresource, missing_replicas, scale_of, set_replicas};
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, Call, body, decode_stored, managed_fields, metadata};
 use axum::body::Body;
@@ -24,6 +24,14 @@ impl Api {
             .store
             .get(&call.key()?)?
             .ok_or_else(|| ApiError::not_found(call.kind, call.name().unwrap_or_default()))?;
+        if let Some(path) = missing_replicas(
+            call.kind,
+            &decode_stored(&self.converted(call.kind, stored.json.clone()).await?)?,
+        ) {
+            return Err(ApiError::internal(format!(
+                "the spec replicas field {path:?} does not exist"
+            )));
+        }
         self.scale_response(call, stored.json).await
     }
 
@@ -160,7 +168,7 @@ fn apply_applied(
     let part = Some(Subresource::Scale);
     let applied = apply::workload_of(call, scale);
     let (object, managers) = apply::apply(call, part, Some(workload), &applied)?;
-    let wanted = json!({"spec": {"replicas": object.field(["spec", "replicas"])}});
+    let wanted = json!({"metadata": {"name": name}, "spec": {"replicas": object.field(["spec", "replicas"])}});
     set_replicas(call.kind, workload, &wanted)
         .map_err(|errors| ApiError::invalid(invalid_kind(call), name, &errors))?;
     managed_fields::store(workload, &managers);

@@ -43,6 +43,7 @@ impl Api {
             // The given version must match the newest one.
             self.ensure_fresh(Freshness::MostRecent).await?;
         }
+        let topology = crate::admission::topology_labels(&self.inner.store, &node)?;
         self.modify(call, |_, pod| {
             let refuse = |why: String| Err(ApiError::conflict(kind, name, &why));
             if !uid.is_empty() && uid != text(pod, "/metadata/uid") {
@@ -75,6 +76,9 @@ impl Api {
                     all.extend(added.clone());
                     pod.set(["metadata", field], all);
                 }
+            }
+            for (label, value) in &topology {
+                pod.set(["metadata", "labels", *label], value.as_str());
             }
             set_scheduled(pod, &now);
             // The pod is scheduled, so it no longer waits for a preemption on its nominated node.

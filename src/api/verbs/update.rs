@@ -108,6 +108,9 @@ impl Api {
             let attempt = async {
                 let old = self.read_current(kind, &key, name)?;
                 let before = self.comparable(kind, &old).await?;
+                if let Patch::Apply(applied) = &patch {
+                    apply::check_uid(call, Some(&before), applied)?;
+                }
                 let patched = self.with_conversions(call, || patch.apply(call, part, &before));
                 let (mut object, managers) = patched.await??;
                 metadata::match_path(
@@ -127,6 +130,7 @@ impl Api {
                 && part.is_none()
             {
                 apply::require_name(call, applied)?;
+                apply::check_uid(call, None, applied)?;
                 let (object, managers) = apply::apply(call, None, None, applied)?;
                 let created = self.create_by_update(call, object, Some(managers)).await;
                 if matches!(&created, Err(error) if error.reason == "AlreadyExists") {
@@ -258,7 +262,7 @@ impl Api {
         let changed_by = changed_by.await?;
         let (namespace, name) = (call.path.namespace.as_deref(), call.name()?);
         let mut object = metadata::match_path(kind, &mut object, namespace, Some(name))
-            .and_then(|()| prepared(kind, &before, object, part))
+            .and_then(|()| prepared(call, &before, object, part))
             .map_err(|error| error.after_webhooks(&changed_by))?;
         self.admit_change(call, part, &before, &mut object)?;
         self.check_escalation(kind, call.user, Some(&before), &object)?;
@@ -390,29 +394,28 @@ impl Api {
 
 /// The object to store, with defaults: fields that the client may change come from `object`, all others from `before`.
 fn prepared(
-    kind: &Kind,
+    call: &Call<'_>,
     before: &Value,
     mut object: Value,
     part: Option<Subresource>,
 ) -> ApiResult<Value> {
+    let kind = call.kind;
     let (name, strategy) = (text(before, "/metadata/name"), kind.strategy);
+    call.warnings
+        .add(metadata::remove_repeated_owners(&mut object));
+    kinds::fields::keep_metadata(before, &mut object, "generation");
     match part {
         None => strategy.prepare_update(before, &mut object),
         Some(Subresource::Status) => strategy.prepare_status_update(before, &mut object),
         Some(part) => strategy.prepare_subresource_update(part, before, &mut object),
     }
+    // Some strategies count changes outside of `spec` too.
+    let counted = object.field(["metadata", "generation"]).as_i64();
     metadata::prepare_update(before, &mut object);
-    let mut errors = match part {
-        // Everything else comes from the stored object, which was validated when it was written.
-        Some(Subresource::Status) if metadata::is_unchanged(before, &object) => Vec::new(),
-        Some(Subresource::Status) => kinds::metadata::validate(&object, |_| Ok(())),
-        _ => strategy.validate(&object),
-    };
-    errors.extend(match part {
-        Some(part) => strategy.validate_subresource_update(part, before, &object),
-        None => strategy.validate_update(before, &object),
-    });
-    errors.extend(metadata::added_finalizers(before, &object));
+    if counted > object.field(["metadata", "generation"]).as_i64() {
+        metadata::metadata_mut(&mut object).insert("generation".into(), counted.into());
+    }
+    let errors = crate::validation::of_update(call, part, before, &object);
     if errors.is_empty() {
         Ok(object)
     } else {

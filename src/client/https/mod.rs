@@ -80,7 +80,7 @@ impl ConnectionUse {
     pub fn of(uri: &Uri) -> ConnectionUse {
         let query = uri.query().unwrap_or_default();
         let mut pairs = form_urlencoded::parse(query.as_bytes());
-        if pairs.any(|(key, value)| key == "watch" && !matches!(&*value, "0" | "false")) {
+        if pairs.any(|(key, value)| key == "watch" && coracle_object::url::is_true(&value)) {
             ConnectionUse::Watch
         } else {
             ConnectionUse::Requests

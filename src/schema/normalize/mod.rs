@@ -8,7 +8,7 @@
 use super::OBJECT_BYTES_MAX;
 use super::model::{Field, Scalar, Shape, Struct, Type};
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
 use coracle_object::excerpt::excerpt;
 use coracle_object::formatted_quantity::FormattedQuantity;
 use coracle_object::quantity::Quantity;
@@ -142,6 +142,9 @@ impl Problems {
             (Shape::Map(inner), Value::Object(entries)) => {
                 for (key, value) in entries.iter_mut() {
                     self.value(inner, value, &Path::Field(at, key));
+                    if matches!(inner.shape(), Shape::Scalar(Scalar::Quantity)) {
+                        round_up_to_milli(value);
+                    }
                 }
                 if !entries.keys().is_sorted() {
                     entries.sort_keys();
@@ -160,7 +163,7 @@ impl Problems {
             Scalar::Int64 => (value.is_i64(), "an int64"),
             Scalar::Float64 => (value.is_number(), "a number"),
             Scalar::String => (value.is_string(), "a string"),
-            Scalar::Bytes => (is_base64(value), "a base64 string"),
+            Scalar::Bytes => (normalize_base64(value), "a base64 string"),
             Scalar::Time => (normalize_time(value, 0), "an RFC 3339 time"),
             Scalar::MicroTime => (
                 normalize_time(value, MICRO_DIGITS),
@@ -298,10 +301,33 @@ fn is_int32(value: &Value) -> bool {
         .is_some_and(|number| i32::try_from(number).is_ok())
 }
 
-fn is_base64(value: &Value) -> bool {
-    value
-        .as_str()
-        .is_some_and(|text| STANDARD.decode(text).is_ok())
+/// Like Go, accepts line breaks, and spare bits in the last character.
+fn normalize_base64(value: &mut Value) -> bool {
+    const LENIENT: GeneralPurpose = GeneralPurpose::new(
+        &base64::alphabet::STANDARD,
+        PAD.with_decode_allow_trailing_bits(true),
+    );
+    let Some(text) = value.as_str() else {
+        return false;
+    };
+    if STANDARD.decode(text).is_ok() {
+        return true;
+    }
+    let decoded = LENIENT.decode(text.replace(['\r', '\n'], ""));
+    decoded
+        .map(|bytes| *value = STANDARD.encode(bytes).into())
+        .is_ok()
+}
+
+/// Amounts of resources are rounded up to thousandths.
+fn round_up_to_milli(value: &mut Value) {
+    const MILLI: i128 = 1_000_000;
+    let amount = value.as_str().and_then(FormattedQuantity::parse);
+    if let Some(mut amount) = amount.filter(|amount| amount.quantity.nano % MILLI != 0) {
+        let nano = amount.quantity.nano;
+        amount.quantity.nano = (nano / MILLI + nano.signum()) * MILLI;
+        *value = amount.to_string().into();
+    }
 }
 
 /// Writes a quantity in its canonical form; false if it is neither text nor a number.

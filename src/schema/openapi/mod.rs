@@ -49,6 +49,9 @@ fn definition_name(api_version: &str, name: &str) -> String {
         "apiregistration" => {
             format!("io.k8s.kube-aggregator.pkg.apis.apiregistration.{version}.{name}")
         }
+        "apiextensions" => {
+            format!("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.{version}.{name}")
+        }
         "meta" => format!("io.k8s.apimachinery.pkg.apis.meta.v1.{name}"),
         "metrics" => format!("io.k8s.metrics.pkg.apis.metrics.{version}.{name}"),
         _ => format!("io.k8s.api.{group}.{version}.{name}"),

@@ -3,7 +3,7 @@
 use crate::kinds::errors::{Errors, IMMUTABLE};
 use crate::kinds::fields::{set_default, set_or_remove};
 use crate::kinds::{FieldError, Strategy, metadata};
-use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, integer, list, present, text};
 use coracle_object::names;
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -33,6 +33,15 @@ impl Strategy for CsiDriver {
         }
         if list(spec, "/volumeLifecycleModes").is_empty() {
             set_or_remove(spec, "volumeLifecycleModes", json!(["Persistent"]));
+        }
+    }
+
+    fn prepare_update(&self, old: &Value, object: &mut Value) {
+        if old["spec"] != object["spec"] {
+            object.set(
+                ["metadata", "generation"],
+                integer(old, "/metadata/generation") + 1,
+            );
         }
     }
 

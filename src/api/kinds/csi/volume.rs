@@ -4,24 +4,25 @@ use super::validate_driver_name;
 use crate::kinds::FieldError;
 use crate::kinds::errors::Errors;
 use coracle_object::json_fields::{present, text};
+use coracle_object::names;
 use serde_json::Value;
 
-/// Secrets for the calls of a driver.
-const SECRETS: [&str; 5] = [
+/// Secrets for the calls of a driver. Upstream does not check `nodeStageSecretRef`.
+const SECRETS: [&str; 4] = [
     "controllerPublishSecretRef",
     "controllerExpandSecretRef",
-    "nodeStageSecretRef",
     "nodePublishSecretRef",
     "nodeExpandSecretRef",
 ];
 
 pub fn validate_inline(source: &Value, at: &str, errors: &mut Errors) {
     validate_driver_name(text(source, "/driver"), format!("{at}.driver"), errors);
-    if present(source, "/nodePublishSecretRef")
-        && text(source, "/nodePublishSecretRef/name").is_empty()
-    {
-        let field = format!("{at}.nodePublishSecretRef.name");
-        errors.push(FieldError::required(field, ""));
+    if present(source, "/nodePublishSecretRef") {
+        errors.check_required(
+            format!("{at}.nodePublishSecretRef.name"),
+            text(source, "/nodePublishSecretRef/name"),
+            names::check_subdomain,
+        );
     }
 }
 
@@ -34,10 +35,15 @@ pub fn validate_persistent(source: &Value, at: &str, errors: &mut Errors) {
         .into_iter()
         .filter(|name| present(source, &format!("/{name}")))
     {
-        for part in ["name", "namespace"] {
-            if text(source, &format!("/{secret}/{part}")).is_empty() {
-                errors.push(FieldError::required(format!("{at}.{secret}.{part}"), ""));
-            }
-        }
+        errors.check_required(
+            format!("{at}.{secret}.name"),
+            text(&source[secret], "/name"),
+            names::check_subdomain,
+        );
+        errors.check_required(
+            format!("{at}.{secret}.namespace"),
+            text(&source[secret], "/namespace"),
+            names::check_label,
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! Converts autoscalers to `autoscaling/v1`, which only supports CPU. As in upstream's conversion, annotations hold the
-//! fields that v1 lacks; their JSON is that of v2.
+//! fields that v1 lacks.
 
+use super::v1_metrics;
 use crate::kinds::Strategy;
 use crate::kinds::alternate_version::AlternateVersion;
 use crate::kinds::fields::set_or_remove;
@@ -81,6 +82,13 @@ fn from_stored(mut object: Value) -> Value {
                 .clone();
             set_or_remove(object.field_mut(half.as_str()), short, share);
         }
+        if !key.is_empty() {
+            carried
+                .as_array_mut()
+                .into_iter()
+                .flatten()
+                .for_each(|metric| v1_metrics::from_v2(metric, key));
+        }
         let empty = carried.is_null() || carried.as_array().is_some_and(Vec::is_empty);
         if !empty && object.field("metadata").is_object() {
             if !object.field(["metadata", "annotations"]).is_object() {
@@ -108,9 +116,16 @@ fn to_stored(mut object: Value) -> Value {
             .as_ref()
             .and_then(Value::as_str)
             .and_then(coracle_object::footprint::decode_embedded);
-        if let Some(carried) = carried
+        if let Some(mut carried) = carried
             && object.field(half.as_str()).is_object()
         {
+            for (list, key) in [("metrics", "target"), ("currentMetrics", "current")] {
+                let metrics = carried.as_array_mut().filter(|_| field == list);
+                metrics
+                    .into_iter()
+                    .flatten()
+                    .for_each(|metric| v1_metrics::to_v2(metric, key));
+            }
             set_or_remove(object.field_mut(half.as_str()), &field, carried);
         }
     }
@@ -130,8 +145,8 @@ fn to_stored(mut object: Value) -> Value {
         if key == "target" {
             aim.set("type", "Utilization");
         }
-        let mut metrics = vec![json!({"type": "Resource", "resource": {"name": "cpu", key: aim}})];
-        metrics.extend(list(fields, &format!("/{field}")).iter().cloned());
+        let mut metrics = list(fields, &format!("/{field}")).to_vec();
+        metrics.push(json!({"type": "Resource", "resource": {"name": "cpu", key: aim}}));
         set_or_remove(fields, field, metrics.into());
     }
     let empty = object
@@ -155,7 +170,7 @@ mod tests {
         let cpu = json!({"type": "Resource", "resource": {"name": "cpu", "target": {"averageUtilization": 50, "type": "Utilization"}}});
         let stored = json!({
             "apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler", "metadata": {"name": "a"},
-            "spec": {"minReplicas": 1, "maxReplicas": 3, "metrics": [cpu, memory], "behavior": {"scaleUp": {"selectPolicy": "Max"}}},
+            "spec": {"minReplicas": 1, "maxReplicas": 3, "metrics": [memory, cpu], "behavior": {"scaleUp": {"selectPolicy": "Max"}}},
             "status": {"desiredReplicas": 1, "currentReplicas": 1,
                 "currentMetrics": [{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": 7}}}]},
         });

@@ -4,6 +4,7 @@
 //! As upstream, metrics that nobody serves are accepted; the object's conditions report them.
 
 mod autoscaling_v1;
+mod v1_metrics;
 mod validate;
 
 pub use autoscaling_v1::AutoscalingV1;
@@ -57,6 +58,10 @@ impl Strategy for HorizontalPodAutoscaler {
 
     fn validate(&self, object: &Value) -> Vec<FieldError> {
         validate::validate(object)
+    }
+
+    fn validate_status(&self, object: &Value) -> Vec<FieldError> {
+        super::status::counts(object).list
     }
 
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {

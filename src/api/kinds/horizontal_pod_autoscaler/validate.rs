@@ -1,7 +1,7 @@
 //! Validates autoscalers (upstream's `pkg/apis/autoscaling/validation`).
 
 use crate::kinds::errors::Errors;
-use crate::kinds::{FieldError, metadata, selector};
+use crate::kinds::{FieldError, metadata, pod};
 use coracle_object::json_fields::{Fields, list, present, text};
 use coracle_object::names;
 use coracle_object::quantity::Quantity;
@@ -41,6 +41,18 @@ pub fn validate(object: &Value) -> Vec<FieldError> {
         errors.push(FieldError::invalid("spec.maxReplicas", value, detail));
     }
     validate_reference(&spec["scaleTargetRef"], "spec.scaleTargetRef", &mut errors);
+    let version = text(spec, "/scaleTargetRef/apiVersion");
+    if version
+        .split_once('/')
+        .is_none_or(|(group, _)| group.is_empty())
+        && text(spec, "/scaleTargetRef/kind") != "ReplicationController"
+    {
+        errors.push(FieldError::invalid(
+            "spec.scaleTargetRef.apiVersion",
+            &version.into(),
+            "apiVersion must specify API group",
+        ));
+    }
     for (index, metric) in list(spec, "/metrics").iter().enumerate() {
         validate_metric(metric, &format!("spec.metrics[{index}]"), &mut errors);
     }
@@ -60,6 +72,14 @@ pub fn validate(object: &Value) -> Vec<FieldError> {
 }
 
 fn validate_reference(reference: &Value, at: &str, errors: &mut Errors) {
+    let version = text(reference, "/apiVersion");
+    if version.matches('/').count() > 1 {
+        errors.push(FieldError::invalid(
+            format!("{at}.apiVersion"),
+            &version.into(),
+            format!("unexpected GroupVersion string: {version}"),
+        ));
+    }
     for part in ["kind", "name"] {
         let field = format!("{at}.{part}");
         match text(reference, &format!("/{part}")) {
@@ -126,6 +146,15 @@ fn validate_source(field: &str, source: &Value, at: &str, errors: &mut Errors) {
     if field == "containerResource" && text(source, "/container").is_empty() {
         let detail = "must specify a container";
         errors.push(FieldError::required(format!("{at}.container"), detail));
+    } else if field == "containerResource" {
+        errors.check_rule(
+            format!("{at}.container"),
+            text(source, "/container"),
+            names::check_label,
+        );
+    }
+    if field == "containerResource" && !text(source, "/name").is_empty() {
+        pod::validate_container_resource(text(source, "/name"), &format!("{at}.name"), errors);
     }
     if matches!(field, "object" | "pods" | "external") {
         let name = text(source, "/metric/name");
@@ -135,8 +164,6 @@ fn validate_source(field: &str, source: &Value, at: &str, errors: &mut Errors) {
         } else {
             errors.check_rule(format!("{at}.metric.name"), name, names::check_path_segment);
         }
-        let chosen = source.field(["metric", "selector"]);
-        selector::validate(chosen, &format!("{at}.metric.selector"), errors);
     }
     validate_target(metric_target, &format!("{at}.target"), errors);
     let has = |name: &str| present(metric_target, &format!("/{name}"));
@@ -321,7 +348,7 @@ mod tests {
             ),
         ] {
             let mut object = json!({"metadata": {"name": "a"}, "spec": {
-                "minReplicas": 1, "maxReplicas": 5, "scaleTargetRef": {"kind": "Deployment", "name": "web"}}});
+                "minReplicas": 1, "maxReplicas": 5, "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}}});
             json_patch::merge(&mut object["spec"], &change);
             let found: Vec<String> = validate(&object).into_iter().map(|e| e.field).collect();
             assert_eq!(found.join(" "), want, "{change}");

@@ -59,6 +59,7 @@ pub fn validate(pod: &Value, volumes: &HashSet<&str>, errors: &mut Errors) {
             let policy = text(pod, "/spec/restartPolicy");
             resources::validate_resize_policies(container, &at, policy, errors);
             validate_common(container, &at, volumes, errors);
+            mounts::validate_devices(pod, container, &at, errors);
             let keeps_running = group == "containers" || container.is_sidecar();
             probes::validate(container, &at, keeps_running, errors);
         }
@@ -73,17 +74,28 @@ pub fn validate_common(container: &Value, at: &str, volumes: &HashSet<&str>, err
     security::validate_container(container, at, errors);
 }
 
+/// Only for pods: a template may have a placeholder.
+pub fn validate_images(pod: &Value) -> Vec<FieldError> {
+    let mut errors = Errors::default();
+    for group in ["initContainers", "containers", "ephemeralContainers"] {
+        for (index, container) in list(pod, &format!("/spec/{group}")).iter().enumerate() {
+            let image = text(container, "/image");
+            if image.trim() != image {
+                errors.push(FieldError::invalid(
+                    format!("spec.{group}[{index}].image"),
+                    &image.into(),
+                    "must not have leading or trailing whitespace",
+                ));
+            }
+        }
+    }
+    errors.list
+}
+
 fn validate_container(container: &Value, at: &str, errors: &mut Errors) {
     let image = text(container, "/image");
     if image.is_empty() {
         errors.push(FieldError::required(format!("{at}.image"), ""));
-    } else if image.trim() != image {
-        let detail = "must not have leading or trailing whitespace";
-        errors.push(FieldError::invalid(
-            format!("{at}.image"),
-            &image.into(),
-            detail,
-        ));
     }
     let policies = ["Always", "IfNotPresent", "Never"];
     errors.check_supported(
@@ -189,10 +201,17 @@ fn validate_environment(container: &Value, at: &str, errors: &mut Errors) {
             )),
         }
         for (kind, _) in kinds.iter().filter(|(_, given)| *given) {
-            if text(source, &format!("/{kind}/name")).is_empty() {
-                errors.push(FieldError::required(format!("{at}.{kind}.name"), ""));
-            }
+            errors.check_required(
+                format!("{at}.{kind}.name"),
+                text(&source[*kind], "/name"),
+                names::check_subdomain,
+            );
         }
+        errors.check_optional(
+            format!("{at}.prefix"),
+            &source["prefix"],
+            names::check_environment_name,
+        );
     }
 }
 
@@ -219,14 +238,23 @@ fn validate_value_source(variable: &Value, at: &str, errors: &mut Errors) {
         }
         [kind] if *kind == "fieldRef" => {
             let path = text(source, "/fieldRef/fieldPath");
-            validate_field_ref(path, format!("{at}.fieldRef.fieldPath"), errors);
+            validate_field_version(&source["fieldRef"], &format!("{at}.fieldRef"), errors);
+            // The former name of `spec.nodeName`.
+            if path != "spec.host" {
+                validate_field_ref(path, format!("{at}.fieldRef.fieldPath"), errors);
+            }
         }
         [kind] if *kind == "configMapKeyRef" || *kind == "secretKeyRef" => {
-            for field in ["name", "key"] {
-                if text(source, &format!("/{kind}/{field}")).is_empty() {
-                    errors.push(FieldError::required(format!("{at}.{kind}.{field}"), ""));
-                }
-            }
+            errors.check_required(
+                format!("{at}.{kind}.name"),
+                text(&source[*kind], "/name"),
+                names::check_subdomain,
+            );
+            errors.check_required(
+                format!("{at}.{kind}.key"),
+                text(&source[*kind], "/key"),
+                names::check_data_key,
+            );
         }
         [kind] if *kind == "resourceFieldRef" => {
             validate_resource_field_ref(&source[*kind], &format!("{at}.{kind}"), errors);
@@ -254,6 +282,17 @@ fn validate_value_source(variable: &Value, at: &str, errors: &mut Errors) {
             &"".into(),
             "may not have more than one field specified at a time",
         )),
+    }
+}
+
+pub fn validate_field_version(reference: &Value, at: &str, errors: &mut Errors) {
+    let version = text(reference, "/apiVersion");
+    if !matches!(version, "" | "v1") {
+        errors.push(FieldError::invalid(
+            format!("{at}.fieldPath"),
+            &reference["fieldPath"],
+            format!("error converting fieldPath: unsupported pod version: {version}"),
+        ));
     }
 }
 

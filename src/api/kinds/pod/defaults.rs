@@ -30,8 +30,11 @@ pub fn apply(pod: &mut Value) {
     apply_to_spec(spec);
     apply_to_containers(spec);
     super::resources::default_pod_requests(spec);
-    if super::qos::class(pod) != "BestEffort" {
-        tolerate_memory_pressure(pod.field_mut("spec"));
+    if spec["terminationGracePeriodSeconds"]
+        .as_i64()
+        .is_some_and(|seconds| seconds < 0)
+    {
+        spec.set("terminationGracePeriodSeconds", 1);
     }
 }
 
@@ -84,23 +87,6 @@ pub fn apply_to_spec(spec: &mut Value) {
     each_container(spec, default_container);
     if let Some(Value::Array(volumes)) = spec.get_mut("volumes") {
         volumes.iter_mut().for_each(default_volume);
-    }
-}
-
-/// Pods with requests or limits tolerate memory pressure; only BestEffort pods are kept off such nodes.
-/// <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/#taint-nodes-by-condition>
-fn tolerate_memory_pressure(spec: &mut Value) {
-    const KEY: &str = "node.kubernetes.io/memory-pressure";
-    let Some(Value::Array(tolerations)) = spec.get_mut("tolerations") else {
-        return;
-    };
-    let tolerated = tolerations.iter().any(|t| {
-        let (own, effect) = (text(t, "/key"), text(t, "/effect"));
-        (own == KEY || (own.is_empty() && text(t, "/operator") == "Exists"))
-            && (effect == "NoSchedule" || effect.is_empty())
-    });
-    if !tolerated {
-        tolerations.push(json!({"key": KEY, "operator": "Exists", "effect": "NoSchedule"}));
     }
 }
 
@@ -184,7 +170,7 @@ fn default_container(container: &mut Value) {
 
 /// `Always` for the tag `:latest` and for images with neither tag nor digest.
 pub fn pull_policy(image: &str) -> &'static str {
-    if image.contains('@') {
+    if !is_reference(image) || image.contains('@') && !image.contains(":latest@") {
         return "IfNotPresent";
     }
     let name = image.rsplit('/').next().unwrap_or_default();
@@ -192,6 +178,30 @@ pub fn pull_policy(image: &str) -> &'static str {
         None | Some((_, "latest")) => "Always",
         Some(_) => "IfNotPresent",
     }
+}
+
+/// Whether the part before the tag follows the grammar of image names.
+fn is_reference(image: &str) -> bool {
+    const NAME_BYTES_MAX: usize = 255 - "library/".len();
+    let (host, path) = match image.split_once('/') {
+        Some((host, path)) if host.contains(['.', ':']) || host.contains(char::is_uppercase) => {
+            (host, path)
+        }
+        _ => ("docker.io", image),
+    };
+    let path = path.split([':', '@']).next().unwrap_or_default();
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_component = |part: &str| {
+        part.starts_with(is_plain)
+            && part.ends_with(is_plain)
+            && part.chars().all(|c| is_plain(c) || "._-".contains(c))
+    };
+    // Those are image IDs.
+    let is_hash = image.len() == 64 && image.chars().all(|c| c.is_ascii_hexdigit());
+    host.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '[')
+        && path.split('/').all(is_component)
+        && path.len() <= NAME_BYTES_MAX
+        && !is_hash
 }
 
 fn default_volume(volume: &mut Value) {
@@ -301,9 +311,8 @@ mod tests {
             json!([{"name": "v", "emptyDir": {}}, {"name": "c", "configMap": {"name": "c", "defaultMode": 420}}])
         );
         let tolerated = spec["tolerations"].as_array().unwrap();
-        // Tolerations: the given one, unreachable, and memory pressure, as the pod is not BestEffort.
-        assert_eq!(tolerated.len(), 3);
-        assert_eq!(tolerated[2]["effect"], "NoSchedule");
+        assert_eq!(tolerated.len(), 2);
+        assert_eq!(tolerated[1]["key"], "node.kubernetes.io/unreachable");
         assert_eq!(spec["serviceAccountName"], "default");
         let once = pod.clone();
         apply(&mut pod);

@@ -74,6 +74,7 @@ pub fn validate_downward_api(source: &Value, at: &str, errors: &mut Errors) {
 }
 
 fn validate_field_ref(item: &Value, at: &str, errors: &mut Errors) {
+    super::containers::validate_field_version(&item["fieldRef"], at, errors);
     let path = text(item, "/fieldRef/fieldPath");
     let one_of_map = ["metadata.labels['", "metadata.annotations['"]
         .iter()
@@ -117,7 +118,6 @@ pub fn validate_projected(source: &Value, at: &str, errors: &mut Errors) {
             }
         }
         let Some(kind) = specified.first().map(|kind| kind.as_str()) else {
-            errors.push(FieldError::required(at, "must specify a volume type"));
             continue;
         };
         let value = &part[kind];
@@ -245,7 +245,7 @@ mod tests {
                 json!([{"configMap": {"name": "a"}}, {"secret": {"name": "b", "items": [{"key": "k", "path": "p"}]}}]),
                 "",
             ),
-            (json!([{}]), "v.sources[0]"),
+            (json!([{}]), ""),
             (json!([{"configMap": {}}]), "v.sources[0].configMap.name"),
             (
                 json!([{"configMap": {"name": "a"}, "secret": {"name": "a"}}]),

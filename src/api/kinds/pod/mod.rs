@@ -25,7 +25,10 @@ mod warnings;
 mod windows;
 
 pub use containers::check_port_name;
-pub use resources::validate_overhead;
+pub use resources::{
+    is_extended_resource, validate_container_resource, validate_overhead, validate_resource,
+};
+pub use scheduling::validate_node_term;
 pub use tolerations::{merge as merge_tolerations, validate as validate_tolerations};
 pub use volumes::{HOST_PATH_TYPES, validate_nfs};
 pub use warnings::of_template as template_warnings;
@@ -37,11 +40,6 @@ use serde_json::{Value, json};
 
 /// Default termination grace period in seconds.
 const GRACE_PERIOD_SECONDS: i64 = 30;
-
-/// Whether this version rejects pods that use the field `path` (`spec.volumes[].projected`).
-pub fn is_unsupported_field(path: &str) -> bool {
-    unsupported::is_listed(path)
-}
 
 /// Applies defaults to a pod template.
 pub fn default_template(template: &mut Value) {
@@ -59,7 +57,8 @@ pub fn validate_template(template: &Value, at: &str) -> Vec<FieldError> {
     // The controller sets the pod's name, and the API further fields.
     pod.set(["metadata", "name"], "template");
     defaults::apply_to_containers(pod.field_mut("spec"));
-    let mut errors = Pod.validate(&pod);
+    let mut errors = unsupported::validate(&pod);
+    errors.extend(validate::validate(&pod));
     errors.extend(Pod.validate_create(&pod));
     for error in &mut errors {
         error.field = format!("{at}.{}", error.field);
@@ -113,6 +112,17 @@ impl Strategy for Pod {
         // Changes would break garbage collection with old kubelets (upstream's reason).
         keep_metadata(old, object, "ownerReferences");
         // The QoS class depends on the spec; a status without it does not remove it.
+        if let Some(status) = object.get_mut("status") {
+            // The older field wins if the two disagree.
+            match (
+                text(status, "/podIP").to_owned(),
+                text(status, "/podIPs/0/ip").to_owned(),
+            ) {
+                (one, first) if one == first => {}
+                (one, first) if one.is_empty() => status.set("podIP", first),
+                (one, _) => status.set("podIPs", json!([{"ip": one}])),
+            }
+        }
         let class = old.field(["status", "qosClass"]).clone();
         if let Some(status) = object.get_mut("status").filter(|_| !class.is_null()) {
             set_or_remove(status, "qosClass", class);
@@ -146,6 +156,7 @@ impl Strategy for Pod {
     fn validate(&self, object: &Value) -> Vec<FieldError> {
         let mut errors = unsupported::validate(object);
         errors.extend(validate::validate(object));
+        errors.extend(containers::validate_images(object));
         errors
     }
 
@@ -163,6 +174,10 @@ impl Strategy for Pod {
             None => warnings::of_pod(object),
             Some(_) => Vec::new(),
         }
+    }
+
+    fn validate_status(&self, object: &Value) -> Vec<FieldError> {
+        super::status::pod(object)
     }
 
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {

@@ -5,7 +5,7 @@ use crate::kinds::FieldError;
 use crate::kinds::errors::Errors;
 use coracle_object::json_fields::{boolean, list, present, text};
 use serde_json::Value;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 const PROPAGATIONS: [&str; 3] = ["Bidirectional", "HostToContainer", "None"];
 const RECURSIONS: [&str; 3] = ["Disabled", "Enabled", "IfPossible"];
@@ -36,6 +36,51 @@ pub fn validate(container: &Value, at: &str, volumes: &HashSet<&str>, errors: &m
             let field = format!("{at}.bindMountOptions[{number}]");
             errors.check_supported(field, option.as_str().unwrap_or_default(), &BIND_OPTIONS);
         }
+    }
+}
+
+/// Upstream's `ValidateVolumeDevices`.
+pub fn validate_devices(pod: &Value, container: &Value, at: &str, errors: &mut Errors) {
+    let (at, devices) = (
+        format!("{at}.volumeDevices"),
+        list(container, "/volumeDevices"),
+    );
+    if devices.is_empty() {
+        return;
+    }
+    let volumes: HashMap<&str, &Value> = list(pod, "/spec/volumes")
+        .iter()
+        .map(|volume| (text(volume, "/name"), volume))
+        .collect();
+    let mounts = list(container, "/volumeMounts").iter();
+    let (mut names, mut paths): (HashSet<&str>, HashSet<&str>) = mounts
+        .map(|mount| (text(mount, "/name"), text(mount, "/mountPath")))
+        .unzip();
+    for (index, device) in devices.iter().enumerate() {
+        let (name, path) = (text(device, "/name"), text(device, "/devicePath"));
+        let (name_at, path_at) = (
+            format!("{at}[{index}].name"),
+            format!("{at}[{index}].devicePath"),
+        );
+        match volumes.get(name) {
+            _ if name.is_empty() => errors.push(FieldError::required(&name_at, "")),
+            None => errors.push(FieldError::not_found(&name_at, &name.into())),
+            Some(volume) if present(volume, "/persistentVolumeClaim") || present(volume, "/ephemeral") => {}
+            Some(_) => errors.push(FieldError::invalid(&name_at, &name.into(), "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode")),
+        }
+        for (field, value, seen) in [(&name_at, name, &mut names), (&path_at, path, &mut paths)] {
+            if !seen.insert(value) {
+                errors.push(FieldError::invalid(
+                    field,
+                    &value.into(),
+                    "must be unique among volumeDevices and volumeMounts",
+                ));
+            }
+        }
+        if path.is_empty() {
+            errors.push(FieldError::required(&path_at, ""));
+        }
+        check_no_parent_segments(path_at, path, errors);
     }
 }
 

@@ -22,6 +22,11 @@ pub fn keep_all_but_resources(old: &Value, object: &mut Value) {
             sent.field(["metadata", "resourceVersion"]).clone(),
         );
     }
+    set_or_remove(
+        object.field_mut("spec"),
+        "resources",
+        sent.field(["spec", "resources"]).clone(),
+    );
     for group in GROUPS {
         let theirs = list(&sent, &format!("/spec/{group}"));
         let names = |all: &[Value]| -> Vec<String> {
@@ -56,6 +61,15 @@ pub fn validate(old: &Value, object: &Value) -> Vec<FieldError> {
         let detail = "Pod QOS Class may not change as a result of resizing";
         errors.push(FieldError::invalid("spec", &class, detail));
     }
+    let own = |pod: &Value| serde_json::json!({"resources": pod.field(["spec", "resources"])});
+    if present(old, "/spec/resources") == present(object, "/spec/resources") {
+        validate_container(&own(old), &own(object), "spec", &mut errors);
+    } else {
+        errors.push(FieldError::forbidden(
+            "spec.resources",
+            "a pod's own resources can be changed, but not added or removed",
+        ));
+    }
     for group in GROUPS {
         let pointer = format!("/spec/{group}");
         let (before, after) = (list(old, &pointer), list(object, &pointer));
@@ -78,8 +92,11 @@ pub fn validate(old: &Value, object: &Value) -> Vec<FieldError> {
             );
             let is_plain_init =
                 group == "initContainers" && text(after, "/restartPolicy") != "Always";
-            if is_plain_init && before != after {
-                let detail = "only cpu and memory resources for sidecar containers are mutable";
+            let restarts = list(after, "/resizePolicy")
+                .iter()
+                .any(|policy| policy["restartPolicy"] == "RestartContainer");
+            if is_plain_init && restarts && before != after {
+                let detail = "an init container that is no sidecar cannot be resized with the policy RestartContainer";
                 errors.push(FieldError::forbidden("spec", detail));
             }
         }

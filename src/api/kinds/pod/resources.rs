@@ -24,21 +24,25 @@ fn parse(amount: &Value) -> Option<Quantity> {
 /// Sets requests of a pod with pod-level limits: the total of its containers' requests, or else the limit (upstream's
 /// `defaultPodRequests`).
 pub fn default_pod_requests(spec: &mut Value) {
-    let limits = map(spec, "/resources/limits").clone();
-    if limits.is_empty() {
+    if map(spec, "/resources/limits").is_empty() {
         return;
     }
+    for (name, amount) in containers_resources(spec, "limits") {
+        if name.starts_with(HUGE_PAGES) {
+            set_default(
+                spec.field_mut(["resources", "limits"]),
+                &name,
+                amount.to_string(),
+            );
+        }
+    }
+    let limits = map(spec, "/resources/limits").clone();
     let together = containers_resources(spec, "requests");
     set_default(spec.field_mut("resources"), "requests", json!({}));
     let requests = spec.field_mut(["resources", "requests"]);
     for (name, amount) in together {
         if matches!(name.as_str(), "cpu" | "memory") {
-            let text = if name == "cpu" {
-                format!("{}m", amount.quantity.milli())
-            } else {
-                amount.quantity.value().to_string()
-            };
-            set_default(requests, &name, text);
+            set_default(requests, &name, amount.to_string());
         }
     }
     for (name, limit) in limits
@@ -52,17 +56,49 @@ pub fn default_pod_requests(spec: &mut Value) {
 /// Validates the resources of a container.
 pub fn validate(container: &Value, at: &str, errors: &mut Errors) {
     let at = format!("{at}.resources");
-    validate_amounts(&container["resources"], &at, errors, |name| {
-        (!matches!(name, "cpu" | "memory" | "ephemeral-storage")
-            && !name.contains('/')
-            && !name.starts_with(HUGE_PAGES))
-        .then_some("must be a standard resource for containers")
-    });
+    validate_amounts(
+        &container["resources"],
+        &at,
+        errors,
+        validate_container_resource,
+    );
+}
+
+/// A resource of a device plugin or of the user, which is counted in whole units and cannot be overcommitted.
+pub fn is_extended_resource(name: &str) -> bool {
+    name.contains('/') && !name.contains("kubernetes.io/")
+}
+
+pub fn validate_resource(name: &str, field: &str, errors: &mut Errors) {
+    errors.check_rule(field, name, names::check_qualified);
+    if !name.contains('/') && !name.starts_with(HUGE_PAGES) && !is_standard(name) {
+        errors.push(FieldError::invalid(
+            field,
+            &name.into(),
+            "must be a standard resource type or fully qualified",
+        ));
+    }
+}
+
+pub fn validate_container_resource(name: &str, field: &str, errors: &mut Errors) {
+    validate_resource(name, field, errors);
+    if !name.contains('/') && !is_pod_level_resource(name) && name != "ephemeral-storage" {
+        errors.push(FieldError::invalid(
+            field,
+            &name.into(),
+            "must be a standard resource for containers",
+        ));
+    }
 }
 
 /// Validates the pod's overhead (upstream's `validateOverhead`, with its path).
 pub fn validate_overhead(overhead: &Value, at: &str, errors: &mut Errors) {
-    validate_amounts(&json!({"limits": overhead}), at, errors, |_| None);
+    validate_amounts(
+        &json!({"limits": overhead}),
+        at,
+        errors,
+        validate_container_resource,
+    );
 }
 
 /// Validates pod-level resources, and that the containers' resources fit in them.
@@ -79,9 +115,15 @@ pub fn validate_pod_level(pod: &Value, errors: &mut Errors) {
         let detail = "may not be set for a windows pod";
         errors.push(FieldError::forbidden("spec.resources", detail));
     }
-    validate_amounts(own, "spec.resources", errors, |name| {
-        (!is_pod_level_resource(name))
-            .then_some("not supported at pod level: use cpu, memory or hugepages-<size>")
+    validate_amounts(own, "spec.resources", errors, |name, field, errors| {
+        validate_resource(name, field, errors);
+        if !is_pod_level_resource(name) {
+            errors.push(FieldError::invalid(
+                field,
+                &name.into(),
+                "not supported at pod level: use cpu, memory or hugepages-<size>",
+            ));
+        }
     });
     let together = containers_resources(&pod["spec"], "requests");
     for (name, amount) in map(own, "/requests") {
@@ -125,21 +167,13 @@ fn validate_amounts(
     resources: &Value,
     at: &str,
     errors: &mut Errors,
-    wrong: impl Fn(&str) -> Option<&'static str>,
+    validate_name: fn(&str, &str, &mut Errors),
 ) {
     let set = |group: &str| map(resources, &format!("/{group}"));
     for group in ["limits", "requests"] {
         for (name, amount) in set(group) {
             let field = format!("{at}.{group}[{name}]");
-            if let Some(detail) = wrong(name) {
-                if !is_standard(name) {
-                    let detail = "must be a standard resource type or fully qualified";
-                    errors.push(FieldError::invalid(&field, &name.as_str().into(), detail));
-                }
-                errors.push(FieldError::invalid(&field, &name.as_str().into(), detail));
-            } else {
-                errors.check_rule(&field, name, names::check_qualified);
-            }
+            validate_name(name, &field, errors);
             match Quantity::parse(amount.as_str().unwrap_or_default()) {
                 Err(problem) => errors.push(FieldError::invalid(field, amount, problem)),
                 Ok(quantity) if quantity.nano < 0 => {
@@ -203,7 +237,7 @@ fn validate_whole_units(
                 return errors.push(FieldError::invalid(field, &name.into(), detail));
             }
         }
-    } else if name.contains('/') {
+    } else if is_extended_resource(name) {
         ONE
     } else {
         return;
@@ -226,7 +260,7 @@ fn validate_requests_within_limits(
 ) {
     for (name, request) in requests {
         // Devices and huge pages cannot be overcommitted: request and limit must be equal.
-        let exact = name.contains('/') || name.starts_with(HUGE_PAGES);
+        let exact = is_extended_resource(name) || name.starts_with(HUGE_PAGES);
         let field = format!("{at}.requests");
         let Some(limit) = limits.get(name) else {
             if exact {

@@ -26,8 +26,7 @@ pub fn validate(pod: &Value, errors: &mut Errors) {
             0..=ID_MAX,
         );
     }
-    let policy = text(context, "/supplementalGroupsPolicy");
-    if !policy.is_empty() {
+    if let Some(policy) = context["supplementalGroupsPolicy"].as_str() {
         let field = format!("{at}.supplementalGroupsPolicy");
         errors.check_supported(field, policy, &["Merge", "Strict"]);
     }
@@ -77,8 +76,7 @@ pub fn validate_container(container: &Value, at: &str, errors: &mut Errors) {
     let at = format!("{at}.securityContext");
     validate_ids(context, &at, errors);
     validate_profiles(context, &at, errors);
-    let mount = text(context, "/procMount");
-    if !mount.is_empty() {
+    if let Some(mount) = context["procMount"].as_str() {
         errors.check_supported(format!("{at}.procMount"), mount, &["Default", "Unmasked"]);
     }
     if context["allowPrivilegeEscalation"] == false {

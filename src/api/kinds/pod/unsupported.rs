@@ -22,6 +22,14 @@ fn is_non_empty(value: &Value) -> bool {
 fn is_present(value: &Value) -> bool {
     !value.is_null()
 }
+fn not_http_1(value: &Value) -> bool {
+    is_non_empty(value) && value != "HTTP1"
+}
+
+fn not_plain_text(value: &Value) -> bool {
+    is_non_empty(value) && value != "Plaintext"
+}
+
 fn not_linux(value: &Value) -> bool {
     is_non_empty(value) && value != "linux"
 }
@@ -30,6 +38,18 @@ fn not_linux(value: &Value) -> bool {
 const FIELDS: &[(&str, HasEffect)] = &[
     ("spec.os.name", not_linux),
     ("spec.resourceClaims", is_non_empty),
+    (
+        "spec.initContainers|containers[].livenessProbe|readinessProbe|startupProbe.httpGet.protocol",
+        not_http_1,
+    ),
+    (
+        "spec.initContainers|containers[].lifecycle.postStart|preStop.httpGet.protocol",
+        not_http_1,
+    ),
+    (
+        "spec.initContainers|containers[].livenessProbe|readinessProbe|startupProbe.grpc.mode",
+        not_plain_text,
+    ),
     ("spec.schedulingGroup", is_non_empty),
     ("spec.workloadRef", is_non_empty),
     (
@@ -62,11 +82,6 @@ const FIELDS: &[(&str, HasEffect)] = &[
 ];
 
 const DETAIL: &str = "not supported by this version of Coracle";
-
-/// Whether `path` is in the table.
-pub fn is_listed(path: &str) -> bool {
-    FIELDS.iter().any(|(listed, _)| *listed == path)
-}
 
 /// Returns an error for every use of an unsupported field.
 pub fn validate(pod: &Value) -> Vec<FieldError> {

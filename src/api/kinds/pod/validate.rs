@@ -26,9 +26,15 @@ pub fn validate(pod: &Value) -> Vec<FieldError> {
         text(pod, "/spec/restartPolicy"),
         &["Always", "OnFailure", "Never"],
     );
-    if present(pod, "/spec/terminationGracePeriodSeconds") {
-        let grace = pod.field(["spec", "terminationGracePeriodSeconds"]);
-        errors.check_range("spec.terminationGracePeriodSeconds", grace, 0..=i64::MAX);
+    if let Some(policy) = pod.field(["spec", "preemptionPolicy"]).as_str() {
+        errors.check_supported(
+            "spec.preemptionPolicy",
+            policy,
+            &["PreemptLowerPriority", "Never"],
+        );
+    }
+    if present(pod, "/spec/os") && text(pod, "/spec/os/name").is_empty() {
+        errors.push(FieldError::required("spec.os.name", ""));
     }
     for (field, rule) in [
         (
@@ -36,7 +42,6 @@ pub fn validate(pod: &Value) -> Vec<FieldError> {
             names::check_subdomain as fn(&str) -> Result<(), String>,
         ),
         ("serviceAccountName", names::check_subdomain),
-        ("schedulerName", names::check_subdomain),
         ("hostname", names::check_label),
         ("subdomain", names::check_label),
         ("hostnameOverride", names::check_subdomain),
@@ -125,10 +130,7 @@ mod tests {
             ),
             (json!({"spec": {"nodeName": "a_b"}}), "spec.nodeName"),
             (json!({"spec": {"hostname": "a.b"}}), "spec.hostname"),
-            (
-                json!({"spec": {"terminationGracePeriodSeconds": -1}}),
-                "spec.terminationGracePeriodSeconds",
-            ),
+            (json!({"spec": {"terminationGracePeriodSeconds": -1}}), ""),
             (
                 json!({"spec": {"securityContext": {"runAsUser": -1}}}),
                 "spec.securityContext.runAsUser",

@@ -3,7 +3,7 @@
 use super::file_volumes;
 use crate::kinds::errors::Errors;
 use crate::kinds::{FieldError, csi, persistent_volume_claim};
-use coracle_object::json_fields::{Fields, list, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
 use coracle_object::names;
 use coracle_object::quantity::Quantity;
 use serde_json::Value;
@@ -106,6 +106,11 @@ fn validate_source(volume: &Value, source: &str, at: &str, errors: &mut Errors) 
         "ephemeral" => {
             let at = format!("{at}.volumeClaimTemplate");
             if present(source_value, "/volumeClaimTemplate") {
+                validate_claim_metadata(
+                    source_value.field(["volumeClaimTemplate", "metadata"]),
+                    &at,
+                    errors,
+                );
                 let spec = source_value.field(["volumeClaimTemplate", "spec"]);
                 persistent_volume_claim::validate_spec(spec, &format!("{at}.spec"), errors);
             } else {
@@ -116,6 +121,30 @@ fn validate_source(volume: &Value, source: &str, at: &str, errors: &mut Errors) 
             errors.push(FieldError::required(format!("{at}.claimName"), ""));
         }
         _ => {}
+    }
+}
+
+/// The template of a claim, at `at`, may only have labels and annotations.
+pub fn validate_claim_metadata(metadata: &Value, at: &str, errors: &mut Errors) {
+    let mut named = serde_json::json!({"metadata": {"name": "claim"}});
+    for (field, value) in metadata
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(_, value)| !value.is_null())
+    {
+        if matches!(field.as_str(), "labels" | "annotations") {
+            named.set(["metadata", field.as_str()], value.clone());
+        } else {
+            errors.push(FieldError::forbidden(
+                format!("{at}.metadata.{field}"),
+                "cannot be set",
+            ));
+        }
+    }
+    for mut error in crate::kinds::metadata::validate(&named, |_| Ok(())) {
+        error.field = format!("{at}.{}", error.field);
+        errors.push(error);
     }
 }
 
@@ -145,15 +174,6 @@ fn validate_empty_dir(source: &Value, at: &str, errors: &mut Errors) {
             let detail = "SizeLimit field must be a valid resource quantity";
             errors.push(FieldError::forbidden(format!("{at}.sizeLimit"), detail));
         }
-    }
-    let medium = text(source, "/medium");
-    if !matches!(medium, "" | "Memory") && !medium.starts_with("HugePages") {
-        let supported = ["", "HugePages", "HugePages-<size>", "Memory"];
-        errors.push(FieldError::not_supported(
-            format!("{at}.medium"),
-            medium,
-            &supported,
-        ));
     }
     if present(source, "/mode") {
         let mode = source["mode"].as_i64();
@@ -222,7 +242,7 @@ mod tests {
             ),
             (
                 json!({"name": "a", "emptyDir": {"medium": "Tape", "sizeLimit": "-1", "mode": 0o2000}}),
-                "spec.volumes[0].emptyDir.sizeLimit spec.volumes[0].emptyDir.medium spec.volumes[0].emptyDir.mode",
+                "spec.volumes[0].emptyDir.sizeLimit spec.volumes[0].emptyDir.mode",
             ),
             (
                 json!({"name": "a", "image": {"reference": "x", "pullPolicy": "Often"}}),

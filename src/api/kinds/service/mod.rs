@@ -1,17 +1,16 @@
 //! Services: defaults and validation. The API handlers allocate cluster IPs and node ports.
 
+mod type_fields;
 mod update;
 
 use super::errors::{Errors, IMMUTABLE};
 use super::fields::{keep_status, set_default, set_default_text, set_or_remove};
 use super::pod::check_port_name;
-use super::{FieldError, Strategy, Subresource, common_warnings, load_balancer, metadata};
+use super::{FieldError, Strategy, addresses, common_warnings, load_balancer, metadata};
 use coracle_object::json_fields::{Fields, FieldsMut, list, map, present, text};
 use coracle_object::names;
-use ipnet::IpNet;
 use serde_json::{Value, json};
 use std::collections::HashSet;
-use std::net::IpAddr;
 
 /// Default timeout of session affinity in seconds: three hours.
 const AFFINITY_TIMEOUT_SECONDS: i64 = 10800;
@@ -24,6 +23,17 @@ pub struct Service;
 fn default_families(spec: &mut Value) {
     if text(spec, "/type") == "ExternalName" {
         return;
+    }
+    // Its endpoints come from its user, and may be of any family.
+    if text(spec, "/clusterIP") == "None" && map(spec, "/selector").is_empty() {
+        set_default(spec, "ipFamilyPolicy", "RequireDualStack");
+        if spec["ipFamilyPolicy"] != "SingleStack" && list(spec, "/ipFamilies").len() < 2 {
+            match text(spec, "/ipFamilies/0") {
+                "" | "IPv4" => spec.set("ipFamilies", json!(["IPv4", "IPv6"])),
+                "IPv6" => spec.set("ipFamilies", json!(["IPv6", "IPv4"])),
+                _ => {}
+            }
+        }
     }
     set_default(spec, "ipFamilies", json!(["IPv4"]));
     let policy = match list(spec, "/ipFamilies").len() {
@@ -41,18 +51,23 @@ impl Strategy for Service {
         set_default_text(spec, "sessionAffinity", "None");
         let kind = text(spec, "/type").to_owned();
         if text(spec, "/sessionAffinity") == "ClientIP" {
+            set_default(spec, "sessionAffinityConfig", json!({}));
+            let config = spec.field_mut("sessionAffinityConfig");
+            set_default(config, "clientIP", json!({}));
             set_default(
-                spec,
-                "sessionAffinityConfig",
-                json!({"clientIP": {"timeoutSeconds": AFFINITY_TIMEOUT_SECONDS}}),
+                config.field_mut("clientIP"),
+                "timeoutSeconds",
+                AFFINITY_TIMEOUT_SECONDS,
             );
         } else {
             set_or_remove(spec, "sessionAffinityConfig", Value::Null);
         }
-        if kind != "ExternalName" {
+        if kind == "ExternalName" {
+            set_or_remove(spec, "internalTrafficPolicy", Value::Null);
+        } else {
             set_default(spec, "internalTrafficPolicy", "Cluster");
         }
-        if matches!(kind.as_str(), "NodePort" | "LoadBalancer") {
+        if update::is_externally_reachable(spec) {
             set_default_text(spec, "externalTrafficPolicy", "Cluster");
         } else if spec["externalTrafficPolicy"] == "" {
             set_or_remove(spec, "externalTrafficPolicy", Value::Null);
@@ -76,6 +91,16 @@ impl Strategy for Service {
                 }
             }
         }
+        let balancers = object
+            .pointer_mut("/status/loadBalancer/ingress")
+            .and_then(Value::as_array_mut);
+        for balancer in balancers
+            .into_iter()
+            .flatten()
+            .filter(|balancer| present(balancer, "/ip"))
+        {
+            set_default(balancer, "ipMode", "VIP");
+        }
     }
 
     fn prepare_create(&self, object: &mut Value) {
@@ -88,19 +113,27 @@ impl Strategy for Service {
 
     fn prepare_update(&self, old: &Value, object: &mut Value) {
         keep_status(old, object);
+        if text(old, "/spec/type") == "LoadBalancer" && text(object, "/spec/type") != "LoadBalancer"
+        {
+            object.set(["status", "loadBalancer"], json!({}));
+        }
         if let Some(spec) = object.get_mut("spec") {
             update::complete_update(&old["spec"], spec);
             default_families(spec);
         }
     }
 
-    fn validate_subresource_update(
-        &self,
-        _part: Subresource,
-        _old: &Value,
-        object: &Value,
-    ) -> Vec<FieldError> {
-        load_balancer::validate(object)
+    fn validate_status(&self, object: &Value) -> Vec<FieldError> {
+        let mut errors = load_balancer::validate(object);
+        if present(object, "/status/loadBalancer/ingress/0")
+            && text(object, "/spec/type") != "LoadBalancer"
+        {
+            errors.push(FieldError::forbidden(
+                "status.loadBalancer.ingress",
+                "may only be used when `spec.type` is 'LoadBalancer'",
+            ));
+        }
+        errors
     }
 
     fn validate(&self, object: &Value) -> Vec<FieldError> {
@@ -143,6 +176,7 @@ impl Strategy for Service {
                 names::check_label_value,
             );
         }
+        type_fields::validate(object, &mut errors);
         validate_cluster_ip(object, kind, &mut errors);
         validate_external_access(object, &mut errors);
         validate_ports(object, kind, &mut errors);
@@ -151,6 +185,18 @@ impl Strategy for Service {
 
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {
         let mut errors = metadata::validate_update(old, object);
+        let class = |service| coracle_object::json_fields::at(service, "/spec/loadBalancerClass");
+        if [old, object]
+            .iter()
+            .all(|service| text(service, "/spec/type") == "LoadBalancer")
+            && class(old) != class(object)
+        {
+            errors.push(FieldError::invalid(
+                "spec.loadBalancerClass",
+                object.field(["spec", "loadBalancerClass"]),
+                "may not change once set",
+            ));
+        }
         let addressed = |s: &Value| text(s, "/spec/type") != "ExternalName";
         let before = text(old, "/spec/clusterIP");
         if addressed(old)
@@ -237,18 +283,10 @@ impl Strategy for Service {
 fn validate_cluster_ip(object: &Value, kind: &str, errors: &mut Errors) {
     let address = text(object, "/spec/clusterIP");
     match kind {
-        "ExternalName" => {
-            if !address.is_empty() && address != "None" {
-                errors.push(FieldError::forbidden(
-                    "spec.clusterIPs[0]",
-                    "may not be set when `type` is 'ExternalName'",
-                ));
-            }
-            match text(object, "/spec/externalName").trim_end_matches('.') {
-                "" => errors.push(FieldError::required("spec.externalName", "")),
-                name => errors.check_rule("spec.externalName", name, names::check_subdomain),
-            }
-        }
+        "ExternalName" => match text(object, "/spec/externalName").trim_end_matches('.') {
+            "" => errors.push(FieldError::required("spec.externalName", "")),
+            name => errors.check_rule("spec.externalName", name, names::check_subdomain),
+        },
         "NodePort" | "LoadBalancer" if address == "None" => {
             let detail = format!("may not be set to 'None' for {kind} services");
             errors.push(FieldError::invalid(
@@ -258,44 +296,26 @@ fn validate_cluster_ip(object: &Value, kind: &str, errors: &mut Errors) {
             ));
         }
         _ if address.is_empty() || address == "None" => {}
-        _ if address.parse::<std::net::IpAddr>().is_err() => {
-            let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-            errors.push(FieldError::invalid(
-                "spec.clusterIPs[0]",
-                &address.into(),
-                detail,
-            ));
-        }
-        _ => {}
+        _ => errors.check_rule("spec.clusterIPs[0]", address, addresses::check_ip),
     }
 }
 
 /// Validates external addresses and allowed source ranges.
 fn validate_external_access(object: &Value, errors: &mut Errors) {
     for (n, address) in list(object, "/spec/externalIPs").iter().enumerate() {
-        let parsed = address.as_str().unwrap_or_default().parse::<IpAddr>();
-        if parsed.is_ok_and(|ip| !ip.is_loopback() && !ip.is_unspecified() && !ip.is_multicast()) {
-            continue;
+        for rule in [addresses::check_ip, addresses::check_not_special] {
+            errors.check_optional(format!("spec.externalIPs[{n}]"), address, rule);
         }
-        let detail = "must be a valid IP address, and neither unspecified, loopback nor multicast";
-        errors.push(FieldError::invalid(
-            format!("spec.externalIPs[{n}]"),
-            address,
-            detail,
-        ));
     }
     for (n, range) in list(object, "/spec/loadBalancerSourceRanges")
         .iter()
         .enumerate()
     {
-        let text = range.as_str().unwrap_or_default();
-        if text.trim().parse::<IpNet>().is_err() {
-            errors.push(FieldError::invalid(
-                format!("spec.loadBalancerSourceRanges[{n}]"),
-                range,
-                "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)",
-            ));
-        }
+        errors.check_rule(
+            format!("spec.loadBalancerSourceRanges[{n}]"),
+            text(range, "").trim(),
+            addresses::check_cidr,
+        );
     }
     let timeout = "/spec/sessionAffinityConfig/clientIP/timeoutSeconds";
     if let Some(seconds) = object.pointer(timeout) {
@@ -329,6 +349,11 @@ fn validate_ports(object: &Value, kind: &str, errors: &mut Errors) {
             format!("{at}.protocol"),
             text(port, "/protocol"),
             &["SCTP", "TCP", "UDP"],
+        );
+        errors.check_optional(
+            format!("{at}.appProtocol"),
+            &port["appProtocol"],
+            names::check_qualified,
         );
         match &port["targetPort"] {
             Value::String(name) => {

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 /// Whether a Service with this `spec` supports a field.
 type IsSupported = fn(&Value) -> bool;
 
-fn has_cluster_ip(spec: &Value) -> bool {
+pub fn has_cluster_ip(spec: &Value) -> bool {
     text(spec, "/type") != "ExternalName"
 }
 
-fn is_load_balancer(spec: &Value) -> bool {
+pub fn is_load_balancer(spec: &Value) -> bool {
     text(spec, "/type") == "LoadBalancer"
 }
 
@@ -21,11 +21,11 @@ fn has_node_ports(spec: &Value) -> bool {
     matches!(text(spec, "/type"), "NodePort" | "LoadBalancer")
 }
 
-fn is_externally_reachable(spec: &Value) -> bool {
-    has_node_ports(spec) || !list(spec, "/externalIPs").is_empty()
+pub fn is_externally_reachable(spec: &Value) -> bool {
+    has_node_ports(spec) || has_cluster_ip(spec) && !list(spec, "/externalIPs").is_empty()
 }
 
-fn has_health_check_port(spec: &Value) -> bool {
+pub fn has_health_check_port(spec: &Value) -> bool {
     is_load_balancer(spec) && text(spec, "/externalTrafficPolicy") == "Local"
 }
 

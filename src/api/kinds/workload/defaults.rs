@@ -2,7 +2,7 @@
 
 use super::Workload;
 use crate::kinds::fields::{set_default, set_default_text, set_or_remove};
-use coracle_object::json_fields::{Fields, FieldsMut, boolean, map, text};
+use coracle_object::json_fields::{Fields, FieldsMut, boolean, map, present, text};
 use serde_json::{Value, json};
 
 pub fn apply(kind: Workload, object: &mut Value) {
@@ -10,7 +10,9 @@ pub fn apply(kind: Workload, object: &mut Value) {
         .pointer("/spec/template/metadata/labels")
         .cloned()
         .unwrap_or(Value::Null);
-    if matches!(kind, Workload::ReplicationController | Workload::Job)
+    // A Job whose selector is still to be generated gets its labels then.
+    let has_selector = present(object, "/spec/selector");
+    if (kind == Workload::ReplicationController || kind == Workload::Job && has_selector)
         && map(object, "/metadata/labels").is_empty()
         && labels.as_object().is_some_and(|labels| !labels.is_empty())
         && let Some(metadata) = object.get_mut("metadata")

@@ -6,7 +6,7 @@ mod defaults;
 mod validate;
 
 use super::fields::{keep_all_but_status, keep_metadata, keep_status, set_or_remove};
-use super::{FieldError, Strategy, common_warnings, metadata, pod};
+use super::{FieldError, Strategy, Subresource, common_warnings, metadata, pod, status};
 use coracle_object::json_fields::{Fields, integer, list, text};
 use serde_json::{Value, json};
 
@@ -119,6 +119,27 @@ impl Strategy for Workload {
             }
         }
         errors
+    }
+
+    fn validate_status(&self, object: &Value) -> Vec<FieldError> {
+        match self {
+            Workload::Job => validate::job_status::validate(object),
+            _ => status::replicas(object).list,
+        }
+    }
+
+    fn validate_subresource_update(
+        &self,
+        part: Subresource,
+        old: &Value,
+        object: &Value,
+    ) -> Vec<FieldError> {
+        match (self, part) {
+            (Workload::Job, Subresource::Status) => {
+                validate::job_status::validate_change(old, object)
+            }
+            _ => Vec::new(),
+        }
     }
 
     fn validate_create(&self, object: &Value) -> Vec<FieldError> {

@@ -189,7 +189,11 @@ async fn agents_change_their_own_node_and_pods() {
             200,
         ),
         patch("n", json!({"spec": {"podCIDR": "10.42.3.0/24"}}), 422),
-        patch("n", json!({"spec": {"podCIDRs": ["10.42.3.0/24"]}}), 422),
+        patch(
+            "n",
+            json!({"spec": {"podCIDR": "10.42.3.0/24", "podCIDRs": ["10.42.3.0/24"]}}),
+            422,
+        ),
         (format!("DELETE {NODES}/n"), Value::Null, 403),
         (format!("PATCH {PODS}/a/status"), running.clone(), 200),
         (format!("PATCH {PODS}/b/status"), running, 403),

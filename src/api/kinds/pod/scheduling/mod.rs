@@ -40,7 +40,7 @@ fn validate_node_affinity(affinity: &Value, at: &str, errors: &mut Errors) {
             errors.push(FieldError::required(&at, detail));
         }
         for (index, term) in terms.iter().enumerate() {
-            validate_node_term(term, &format!("{at}[{index}]"), errors);
+            validate_node_term(term, &format!("{at}[{index}]"), true, errors);
         }
     }
     for (index, preferred) in list(affinity, &format!("/{PREFERRED}")).iter().enumerate() {
@@ -49,6 +49,7 @@ fn validate_node_affinity(affinity: &Value, at: &str, errors: &mut Errors) {
         validate_node_term(
             &preferred["preference"],
             &format!("{at}.preference"),
+            false,
             errors,
         );
     }
@@ -66,7 +67,8 @@ fn validate_weight(preferred: &Value, at: &str, errors: &mut Errors) {
 }
 
 /// Upstream's `ValidateNodeSelectorTerm`.
-fn validate_node_term(term: &Value, at: &str, errors: &mut Errors) {
+/// Upstream checks the values of labels only if the term `is_required`.
+pub fn validate_node_term(term: &Value, at: &str, is_required: bool, errors: &mut Errors) {
     for (index, requirement) in list(term, "/matchExpressions").iter().enumerate() {
         let at = format!("{at}.matchExpressions[{index}]");
         let values = list(requirement, "/values");
@@ -94,6 +96,13 @@ fn validate_node_term(term: &Value, at: &str, errors: &mut Errors) {
                     detail,
                 ));
             }
+        }
+        for (number, value) in values.iter().enumerate().filter(|_| is_required) {
+            errors.check_optional(
+                format!("{at}.values[{number}]"),
+                value,
+                names::check_label_value,
+            );
         }
         let key = text(requirement, "/key");
         errors.check_rule(format!("{at}.key"), key, names::check_qualified);
@@ -243,7 +252,9 @@ fn validate_spread_constraints(constraints: &[Value], errors: &mut Errors) {
             let detail = "must be greater than zero";
             errors.push(FieldError::invalid(format!("{at}.maxSkew"), value, detail));
         }
-        validate_topology_key(constraint, &at, errors);
+        if text(constraint, "/topologyKey").is_empty() {
+            validate_topology_key(constraint, &at, errors);
+        }
         let policy = text(constraint, "/whenUnsatisfiable");
         errors.check_supported(
             format!("{at}.whenUnsatisfiable"),

@@ -80,6 +80,13 @@ fn validate_time_zone(spec: &Value, errors: &mut Errors) {
             .to_owned()
     } else {
         match Cron::parse("* * * * *", Some(zone)) {
+            // Go finds a zone only by its exact spelling.
+            Ok(_)
+                if jiff::tz::TimeZone::get(zone)
+                    .is_ok_and(|found| found.iana_name().is_some_and(|name| name != zone)) =>
+            {
+                format!("unknown time zone {zone}")
+            }
             Ok(_) => return,
             Err(problem) => problem.to_string(),
         }

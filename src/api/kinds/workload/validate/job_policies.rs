@@ -194,7 +194,7 @@ fn validate_success_policy(spec: &Value, at: &str, errors: &mut Errors) {
 }
 
 /// Counts the indexes in `text` (`0,3-5`), or returns why it is invalid.
-fn count_indexes(text: &str, completions: i64) -> Result<i64, String> {
+pub fn count_indexes(text: &str, completions: i64) -> Result<i64, String> {
     let index = |text: &str| -> Result<i64, String> {
         let number = text
             .parse::<i64>()

@@ -3,6 +3,7 @@
 mod cron_job;
 mod job;
 mod job_policies;
+pub mod job_status;
 mod rollout;
 mod stateful_set;
 mod update;
@@ -52,13 +53,16 @@ pub fn validate_create(kind: Workload, object: &Value) -> Vec<FieldError> {
 
 /// Validates kinds that keep a number of pods running.
 fn validate_replicated(kind: Workload, spec: &Value, errors: &mut Errors) {
-    let counts = [
-        "replicas",
-        "minReadySeconds",
-        "revisionHistoryLimit",
-        "progressDeadlineSeconds",
-    ];
-    not_negative(spec, "spec.", &counts, errors);
+    not_negative(
+        spec,
+        "spec.",
+        &["replicas", "minReadySeconds", "progressDeadlineSeconds"],
+        errors,
+    );
+    // A StatefulSet with a negative limit keeps all revisions.
+    if kind != Workload::StatefulSet {
+        not_negative(spec, "spec.", &["revisionHistoryLimit"], errors);
+    }
     validate_selector(kind, spec, errors);
     match kind {
         Workload::Deployment => rollout::deployment(spec, errors),

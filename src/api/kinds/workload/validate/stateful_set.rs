@@ -88,6 +88,10 @@ fn validate_claims(spec: &Value, errors: &mut Errors) {
 /// The pod template with volumes for the claims. A claim replaces a volume with the same name.
 pub fn template_with_claims(spec: &Value) -> Value {
     let mut template = spec["template"].clone();
+    // The controller replaces these.
+    if let Some(pod) = template.get_mut("spec").and_then(Value::as_object_mut) {
+        pod.retain(|field, _| field != "hostname" && field != "subdomain");
+    }
     let claims = list(spec, "/volumeClaimTemplates");
     if claims.is_empty() || !template.field("spec").is_object() {
         return template;

@@ -112,6 +112,16 @@ fn remove_scheduling_directives(template: &mut Value) {
             set_or_remove(part, field, Value::Null);
         }
     }
+    for group in ["/spec/containers", "/spec/initContainers"] {
+        for container in template
+            .pointer_mut(group)
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+        {
+            set_or_remove(container, "resources", Value::Null);
+        }
+    }
     if let Some(affinity) = template.pointer_mut("/spec/affinity") {
         set_or_remove(affinity, "nodeAffinity", Value::Null);
     }
