@@ -165,7 +165,7 @@ pub fn delete_old(
     limit: Option<i32>,
     is_live: impl Fn(&ControllerRevision) -> bool,
 ) -> Vec<Action> {
-    let limit = usize::try_from(limit.unwrap_or(HISTORY_LIMIT_DEFAULT)).unwrap_or(0);
+    let limit = usize::try_from(limit.unwrap_or(HISTORY_LIMIT_DEFAULT)).unwrap_or(usize::MAX);
     let too_many = counted.len().saturating_sub(limit);
     let dead = counted
         .iter()

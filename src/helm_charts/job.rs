@@ -269,13 +269,13 @@ fn job(chart: &HelmChart, inputs: Vec<(&'static str, &'static str, Value)>) -> V
         ("DOCKER_CONFIG", "/registry"),
         ("HELM_REGISTRY_CONFIG", "/registry/config.json"),
     ];
-    let environment: Vec<Value> = environment
+    let mut environment: Vec<Value> = environment
         .iter()
         .filter(|(name, _)| spec.docker_registry_secret.is_some() || !name.contains("CONFIG"))
         .map(|(name, value)| json!({"name": name, "value": value}))
         .collect();
-    let mut pod = json!({
-        "restartPolicy": "OnFailure",
+    environment.extend(proxy_variables(|name| std::env::var(name).ok()));
+    let mut pod = json!({ "restartPolicy": "OnFailure",
         "serviceAccountName": format!("helm-{}", chart.metadata.name),
         "nodeSelector": {"kubernetes.io/os": "linux"},
         "securityContext": or(&spec.pod_security_context, json!({
@@ -308,6 +308,28 @@ fn job(chart: &HelmChart, inputs: Vec<(&'static str, &'static str, Value)>) -> V
             "template": {"metadata": {"labels": {LABEL: chart.metadata.name}}, "spec": pod},
         },
     })
+}
+
+/// The server's proxy settings, with the cluster's own addresses exempt.
+fn proxy_variables(variable: impl Fn(&str) -> Option<String>) -> Vec<Value> {
+    let read = |name: &str| {
+        variable(name)
+            .or_else(|| variable(&name.to_lowercase()))
+            .filter(|value| !value.is_empty())
+    };
+    let set = |name: &str| Some(json!({"name": name, "value": read(name)?.replace('$', "$$")}));
+    let mut all: Vec<Value> = ["HTTP_PROXY", "HTTPS_PROXY"]
+        .into_iter()
+        .filter_map(set)
+        .collect();
+    if !all.is_empty() {
+        let exempt = format!(
+            "$(KUBERNETES_SERVICE_HOST),.svc,.cluster.local,{}",
+            read("NO_PROXY").unwrap_or_default()
+        );
+        all.push(json!({"name": "NO_PROXY", "value": exempt}));
+    }
+    all
 }
 
 fn or(given: &Value, default: Value) -> Value {

@@ -64,7 +64,17 @@ pub(super) fn prepare(layers: &Layers, image: &Image, dir: &Path) -> Result<Root
 
 fn check_options(rootfs: &RootFs) -> Result<(), ImageError> {
     let paths = || rootfs.lower.iter().chain([&rootfs.upper, &rootfs.work]);
-    let bytes: usize = paths().map(|path| path.as_os_str().len() + 1).sum();
+    // The shim names the layers of a deep image within their directory.
+    let base = rootfs.lower.last().and_then(|layer| layer.parent());
+    let bytes: usize = paths()
+        .map(|path| {
+            base.and_then(|base| path.strip_prefix(base).ok())
+                .unwrap_or(path)
+                .as_os_str()
+                .len()
+                + 1
+        })
+        .sum();
     if bytes + OTHER_OPTION_BYTES > OPTION_BYTES_MAX {
         return Err(ImageError::Limit {
             what: "bytes of overlay mount options (too many layers, or a data directory with a long path)"

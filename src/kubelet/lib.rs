@@ -99,6 +99,8 @@ pub struct KubeletConfig {
     pub seccomp_dir: PathBuf,
     /// Use the seccomp profile `RuntimeDefault` for containers that set none, if the kernel supports seccomp.
     pub seccomp_default: bool,
+    /// The handler for pods without a RuntimeClass; `None`: the built-in runtime.
+    pub default_runtime: Option<String>,
     /// Sysctls pods may set in addition to the safe ones; a trailing `*` matches any suffix.
     pub allowed_unsafe_sysctls: Vec<String>,
     /// Reservations and eviction thresholds.
@@ -158,6 +160,7 @@ struct Context {
     /// Wakes the node status loop.
     node_changed: Arc<Notify>,
     policy: spec::security::SecurityPolicy,
+    default_runtime: Option<String>,
     services: services::Services,
     resolver: ResolverConfig,
     /// Watches the ConfigMaps and Secrets used in volumes.
@@ -300,6 +303,7 @@ impl Kubelet {
             pods_max: config.profile.pods_max,
             logs: config.profile.logs.clone(),
             node_changed,
+            default_runtime: config.default_runtime.clone(),
             policy: spec::security::SecurityPolicy {
                 seccomp_dir: config.seccomp_dir,
                 seccomp_default: config.seccomp_default && coracle_runtime::seccomp::is_supported(),

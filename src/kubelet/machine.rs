@@ -144,6 +144,8 @@ impl NodeProperties {
             ("kubernetes.io/hostname", self.name.as_str()),
             ("kubernetes.io/os", "linux"),
             ("kubernetes.io/arch", &self.info.architecture),
+            ("beta.kubernetes.io/os", "linux"),
+            ("beta.kubernetes.io/arch", &self.info.architecture),
         ]
         .into_iter()
         .chain(role.then_some(("node-role.kubernetes.io/control-plane", "true")))

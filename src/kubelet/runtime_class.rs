@@ -32,26 +32,31 @@ const FILE: &str = "oci-runtime";
 
 /// Finds the program for a pod and stores it for the starts of its containers. The error says why the pod cannot run
 /// here, in the words of kubelet and containerd.
-pub async fn choose(client: &Client, dirs: &Dirs, pod: &Pod) -> Result<(), String> {
+pub async fn choose(
+    client: &Client,
+    dirs: &Dirs,
+    pod: &Pod,
+    default: Option<&str>,
+) -> Result<(), String> {
     let spec = pod.spec.as_ref();
     let name = spec.and_then(|spec| spec.runtime_class_name.as_deref());
-    let Some(name) = name.filter(|name| !name.is_empty()) else {
-        return Ok(());
-    };
-    let class = match client.get::<RuntimeClass>(None, name).await {
-        Ok(class) => class,
-        Err(ClientError::Status { code: 404, .. }) => {
-            return Err(format!("RuntimeClass {name:?} not found"));
-        }
-        Err(error) => return Err(format!("RuntimeClass {name:?} cannot be read: {error}")),
+    let handler = match (name.filter(|name| !name.is_empty()), default) {
+        (None, None) => return Ok(()),
+        (None, Some(default)) => default.to_owned(),
+        (Some(name), _) => match client.get::<RuntimeClass>(None, name).await {
+            Ok(class) => class.handler,
+            Err(ClientError::Status { code: 404, .. }) => {
+                return Err(format!("RuntimeClass {name:?} not found"));
+            }
+            Err(error) => return Err(format!("RuntimeClass {name:?} cannot be read: {error}")),
+        },
     };
     let path = std::env::var_os("PATH").unwrap_or_default();
     let directories = std::env::split_paths(&path).chain(DIRECTORIES.map(PathBuf::from));
-    let program = find_program(&class.handler, directories)?;
+    let program = find_program(&handler, directories)?;
     if program.is_some() && spec.and_then(|spec| spec.host_users) == Some(false) {
         return Err(format!(
-            "the runtime handler {:?} cannot run pods with hostUsers: false; use {BUILT_IN:?}",
-            class.handler
+            "the runtime handler {handler:?} cannot run pods with hostUsers: false; use {BUILT_IN:?}"
         ));
     }
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
@@ -97,7 +102,6 @@ fn store(dirs: &Dirs, uid: &str, program: Option<&Path>) -> io::Result<()> {
 
 /// The program that was stored for a pod.
 pub fn stored(dirs: &Dirs, pod: &Pod) -> Option<PathBuf> {
-    pod.spec.as_ref()?.runtime_class_name.as_ref()?;
     let uid = pod.metadata.uid.as_deref()?;
     let path = fs::read(dirs.pod(uid).join(FILE)).ok()?;
     Some(PathBuf::from(OsStr::from_bytes(&path)))

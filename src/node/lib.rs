@@ -137,6 +137,8 @@ pub struct NodeConfig {
     pub profile: Profile,
     /// Whether `RuntimeDefault` is the seccomp profile of containers without one.
     pub seccomp_default: bool,
+    /// The handler for pods without a RuntimeClass; `None`: the built-in runtime.
+    pub default_runtime: Option<String>,
     /// Sysctls allowed for pods besides the safe ones.
     pub allowed_unsafe_sysctls: Vec<String>,
     /// Labels set when the Node object is created.

@@ -182,6 +182,7 @@ impl Node {
             profile: config.profile,
             seccomp_dir: config.data_dir.join("seccomp"),
             seccomp_default: config.seccomp_default,
+            default_runtime: config.default_runtime.clone(),
             allowed_unsafe_sysctls: config.allowed_unsafe_sysctls,
             labels: config.node_labels,
             devices: config.devices,

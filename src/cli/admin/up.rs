@@ -113,6 +113,9 @@ pub struct NodeFlags {
     /// Apply the runtime's default seccomp profile to containers that name none.
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     seccomp_default: bool,
+    /// The runtime for pods without a RuntimeClass, such as nvidia or crun [default: the built-in one].
+    #[arg(long, value_name = "HANDLER")]
+    default_runtime: Option<String>,
     /// Unsafe sysctls that pods may set, separated by commas; `kernel.msg*` allows all with that prefix.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_sysctl)]
     allowed_unsafe_sysctls: Vec<String>,
@@ -322,6 +325,7 @@ fn start(
         cgroup_root: names.cgroup_root,
         profile,
         seccomp_default: args.seccomp_default,
+        default_runtime: args.default_runtime.clone(),
         allowed_unsafe_sysctls: args.allowed_unsafe_sysctls,
         node_labels: args.node_label.into_iter().collect(),
         devices: args.device.into_iter().collect(),

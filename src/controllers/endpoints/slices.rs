@@ -156,10 +156,20 @@ fn endpoint(state: &ClusterState, service: &Service, pod: &PodView, address: &st
     }
 }
 
-/// Topology hints from the Service's `trafficDistribution` (upstream's `trafficdist`).
+/// Topology hints from the Service's `trafficDistribution` (upstream's `trafficdist`), or its older annotations.
 fn hints(service: &Service, node: Option<&String>, zone: Option<&String>) -> Option<EndpointHints> {
     let spec = service.spec.as_ref()?;
-    let by_node = match spec.traffic_distribution.as_deref()? {
+    let annotations = [
+        "service.kubernetes.io/topology-aware-hints",
+        "service.kubernetes.io/topology-mode",
+    ];
+    let mode = annotations
+        .iter()
+        .find_map(|name| service.metadata.annotations.as_ref()?.get(*name));
+    let by_annotation = mode
+        .filter(|mode| mode.eq_ignore_ascii_case("auto"))
+        .map(|_| "PreferSameZone");
+    let by_node = match by_annotation.or(spec.traffic_distribution.as_deref())? {
         "PreferSameNode" => true,
         "PreferClose" | "PreferSameZone" => false,
         _ => return None,

@@ -167,7 +167,7 @@ fn success_policy_can_end_a_job_early() {
             count.clone(),
             json!({"succeeded": 2, "completedIndexes": "3,4", "terminating": 1, "conditions": met, "failed": 0}),
             &["a R i0 d"],
-            "status terminating=1 succeeded=2 completedIndexes=3,4 +failed:a SuccessCriteriaMet:SuccessPolicy; free a",
+            "status terminating=1 succeeded=2 completedIndexes=3,4 SuccessCriteriaMet:SuccessPolicy; free a",
         ),
         (
             "these indexes",

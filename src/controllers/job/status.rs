@@ -96,6 +96,8 @@ fn record_ended<'a>(
     next: &mut NextStatus<'a>,
 ) -> bool {
     let spec = &view.spec;
+    // The pods that the Job stops then have not failed.
+    let is_policy_met = over.is_some_and(|c| c.reason.as_deref() == Some("SuccessPolicy"));
     let fails_all = over.is_some_and(|c| c.type_ != SUCCESS_CRITERIA_MET);
     let waiting = next
         .status
@@ -130,6 +132,7 @@ fn record_ended<'a>(
                 _ => {}
             }
         } else if (has_failed || fails_all)
+            && !(is_policy_met && pod.is_terminating())
             && !view.uncounted_failed.contains(uid)
             && (!spec.is_indexed || index.is_some())
             && failure_policy::evaluate(spec, pod).counts()

@@ -5,8 +5,10 @@ use crate::events::Kind;
 use crate::now_ms;
 use crate::pod::decide::{grace_s, is_complete};
 use crate::pod::resize::{
-    ResizeProblem, check_fit, granted, replace_pod, wants_restart, with_resources,
+    POD, ResizeProblem, check_fit, granted, replace_pod, wants_restart, with_resources,
 };
+use crate::pod::state::{Volumes, containers};
+use crate::spec::volumes::used_volumes;
 use crate::worker::Worker;
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
@@ -18,6 +20,10 @@ impl Worker {
     /// Takes a new version of the pod object.
     pub(crate) fn update_pod(&mut self, pod: Arc<Pod>) {
         replace_pod(&self.pod, &pod, &mut self.state);
+        // A debug container may mount a volume that was unused.
+        if self.state.volumes == Volumes::Ready && used_volumes(&pod) != used_volumes(&self.pod) {
+            self.state.volumes = Volumes::Absent;
+        }
         self.is_relabelled |= self.pod.metadata.labels != pod.metadata.labels;
         self.pod = pod;
     }
@@ -82,8 +88,17 @@ impl Worker {
         check_fit(&self.pod, &self.state, others, &ctx.facts)?;
         for (name, had) in std::mem::take(&mut self.state.granted) {
             let runs = self.state.record(&name).is_some_and(|r| r.is_running());
-            if runs {
+            if runs || name == POD {
                 self.state.applied.entry(name).or_insert(had);
+            }
+        }
+        // Containers without limits of their own have the pod's.
+        if self.state.applied.contains_key(POD) {
+            for (_, container) in containers(&self.pod) {
+                self.state
+                    .applied
+                    .entry(container.name.clone())
+                    .or_insert_with(|| container.resources.clone().unwrap_or_default());
             }
         }
         self.publish();
@@ -101,7 +116,9 @@ impl Worker {
             .filter(|(_, r)| r.is_running())
             .map(|(n, _)| n.clone())
             .collect();
-        state.applied.retain(|name, _| running.contains(name));
+        state
+            .applied
+            .retain(|name, _| name == POD || running.contains(name));
         let new = ctx.cgroups.limits_of(&pod);
         let old = ctx
             .cgroups

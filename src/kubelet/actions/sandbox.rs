@@ -47,7 +47,7 @@ impl Worker {
     async fn setup_sandbox(&mut self) -> Result<String, String> {
         let ctx = self.ctx.clone();
         let pod = self.pod.clone();
-        runtime_class::choose(&ctx.client, &ctx.dirs, &pod).await?;
+        runtime_class::choose(&ctx.client, &ctx.dirs, &pod, ctx.default_runtime.as_deref()).await?;
         let host = resolvers::text(&ctx.resolver.file);
         let resolver = resolv_conf(&pod, &host, ctx.resolver.cluster_dns);
         for message in &resolver.omitted {

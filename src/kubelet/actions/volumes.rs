@@ -7,13 +7,14 @@ use crate::images::{PullDecision, pull_decision};
 use crate::now_ms;
 use crate::pod::record::Blocked;
 use crate::pod::state::{Volumes, containers};
-use crate::spec::volumes::Plan;
+use crate::spec::volumes::{Plan, used_volumes};
 use crate::volumes::{self, Ownership, VolumePath};
 use crate::worker::Worker;
 use coracle_image::{Image, ImageConfig};
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::sync::Arc;
 
 /// Why a volume was not set up.
 pub struct Failure {
@@ -92,7 +93,7 @@ impl Worker {
     }
 
     async fn create_volumes(&mut self) -> Result<(), Failure> {
-        let pod = self.pod.clone();
+        let pod = without_unused_volumes(&self.pod);
         if pod_volumes(&pod).is_empty() {
             return Ok(());
         }
@@ -150,7 +151,7 @@ impl Worker {
         let places = creating.await.unwrap_or_else(|e| Err(Failure::of_all(e)))?;
         let watched = self.ctx.watched.clone();
         self.volume_updates
-            .volumes_created(&pod, places, &versions, &watched);
+            .volumes_created(&self.pod, places, &versions, &watched);
         Ok(())
     }
 
@@ -262,7 +263,10 @@ impl Worker {
 
     async fn refresh_files(&mut self) {
         let pod = self.pod.clone();
-        match self.write_volume_files(&pod, Wanted::Files).await {
+        match self
+            .write_volume_files(&without_unused_volumes(&pod), Wanted::Files)
+            .await
+        {
             Ok(written) => self.volume_updates.files_written(&pod, &written.versions),
             Err(failure) => {
                 self.volume_updates.retry_ms = Some(now_ms() + volumes::REFRESH_RETRY_MS);
@@ -307,4 +311,19 @@ pub fn pod_volumes(pod: &Pod) -> &[Volume] {
         .as_ref()
         .and_then(|s| s.volumes.as_deref())
         .unwrap_or_default()
+}
+
+/// As upstream, a volume that no container uses is not created, so its source need not exist.
+fn without_unused_volumes(pod: &Arc<Pod>) -> Arc<Pod> {
+    let (used, mut result) = (used_volumes(pod), pod.clone());
+    if used.len() < pod_volumes(pod).len() {
+        let volumes = Arc::make_mut(&mut result)
+            .spec
+            .as_mut()
+            .and_then(|spec| spec.volumes.as_mut());
+        if let Some(volumes) = volumes {
+            volumes.retain(|volume| used.contains(volume.name.as_str()));
+        }
+    }
+    result
 }

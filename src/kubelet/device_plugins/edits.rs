@@ -42,7 +42,15 @@ impl ContainerEdits {
             });
         }
         let names = response.cdi_devices.iter();
-        let names: Vec<&str> = names.map(|device| device.name.as_str()).collect();
+        let mut names: Vec<&str> = names.map(|device| device.name.as_str()).collect();
+        // The older way to name them.
+        let annotated = response
+            .annotations
+            .iter()
+            .filter(|(key, _)| key.starts_with("cdi.k8s.io/"));
+        names.extend(annotated.flat_map(|(_, list)| list.split(',')));
+        names.sort_unstable();
+        names.dedup();
         if !names.is_empty() {
             cdi::add(self, &names, &cdi::DIRECTORIES.map(Path::new))?;
         }

@@ -151,7 +151,7 @@ fn value<'a>(query: &'a [(String, String)], name: &str) -> Option<&'a str> {
         .map(|(_, v)| v.as_str())
 }
 
-/// Parses a boolean parameter like the API server: true if present and neither `false` nor `0`.
+/// Parses a boolean parameter like the API server: false if absent.
 fn flag(query: &[(String, String)], name: &str) -> bool {
-    value(query, name).is_some_and(|v| !matches!(v, "false" | "0"))
+    value(query, name).is_some_and(coracle_object::url::is_true)
 }

@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 
 /// Resources that can be resized.
 const RESOURCES: [&str; 2] = ["cpu", "memory"];
+/// Stands for the pod's own resources among those of its containers.
+pub const POD: &str = "";
 
 /// Resources by container name.
 pub type ContainerResources = BTreeMap<String, ResourceRequirements>;
@@ -30,6 +32,19 @@ pub enum ResizeProblem {
 }
 
 /// The container's entry in `held`, or its spec.
+fn own(pod: &Pod) -> Option<&ResourceRequirements> {
+    pod.spec.as_ref()?.resources.as_ref()
+}
+
+/// The pod's own resources, as its cgroup has them.
+pub fn applied_to_pod<'a>(pod: &'a Pod, state: &'a PodState) -> Option<&'a ResourceRequirements> {
+    state
+        .applied
+        .get(POD)
+        .or(state.granted.get(POD))
+        .or(own(pod))
+}
+
 fn resources_of(container: &Container, held: &ContainerResources) -> ResourceRequirements {
     held.get(&container.name)
         .or(container.resources.as_ref())
@@ -62,6 +77,7 @@ pub fn with_resources<'a>(pod: &'a Pod, held: &ContainerResources) -> Cow<'a, Po
     }
     let mut pod = pod.clone();
     if let Some(spec) = &mut pod.spec {
+        spec.resources = held.get(POD).cloned().or(spec.resources.take());
         let all = spec.init_containers.iter_mut().flatten();
         for container in all.chain(&mut spec.containers) {
             container.resources = Some(resources_of(container, held));
@@ -85,6 +101,11 @@ fn same(one: Option<&ResourceRequirements>, other: Option<&ResourceRequirements>
 
 /// Replaces the pod object `old` by `new`. Granted resources stay until the resize is decided.
 pub fn replace_pod(old: &Pod, new: &Pod, state: &mut PodState) {
+    if let Some(granted) = state.granted.remove(POD).or_else(|| own(old).cloned())
+        && !same(Some(&granted), own(new))
+    {
+        state.granted.insert(POD.to_owned(), granted);
+    }
     for (_, container) in containers(new) {
         let Some((_, before)) = containers(old).find(|(_, c)| c.name == container.name) else {
             continue;
@@ -101,6 +122,13 @@ pub fn replace_pod(old: &Pod, new: &Pod, state: &mut PodState) {
 /// Restores granted and applied resources from the status reported by an earlier process.
 pub fn restore_from_status(pod: &Pod, state: &mut PodState) {
     let Some(status) = &pod.status else { return };
+    if let Some(had) = status
+        .resources
+        .as_ref()
+        .filter(|had| !same(Some(had), own(pod)))
+    {
+        state.granted.insert(POD.to_owned(), had.clone());
+    }
     let reported = status
         .init_container_statuses
         .iter()

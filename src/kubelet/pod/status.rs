@@ -16,7 +16,7 @@ use coracle_object::pod::ContainerSpec;
 use k8s_openapi::api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated,
     ContainerStateWaiting, ContainerStatus, ContainerUser, HostIP, LinuxContainerUser, Pod, PodIP,
-    PodStatus,
+    PodStatus, VolumeMount, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -66,6 +66,7 @@ pub fn pod_status(pod: &Pod, state: &PodState, node: &NodeInfo, now_ms: i64) -> 
     if status.qos_class.is_none() {
         status.qos_class = Some(crate::spec::resources::qos_class(pod).to_string());
     }
+    status.resources = resize::applied_to_pod(pod, state).cloned();
     let has_init = containers(pod).any(|(init, _)| init);
     let of = |want_init: bool| -> Vec<ContainerStatus> {
         containers(pod)
@@ -230,7 +231,27 @@ fn report(
         state: Some(current),
         last_state: Some(last.unwrap_or_default()),
         user: record.user.as_ref().map(user),
+        volume_mounts: container
+            .volume_mounts
+            .as_ref()
+            .map(|mounts| mounts.iter().map(mount_status).collect()),
         ..ContainerStatus::default()
+    }
+}
+
+fn mount_status(mount: &VolumeMount) -> VolumeMountStatus {
+    let read_only = mount.read_only.filter(|read_only| *read_only);
+    let is_recursive = matches!(
+        mount.recursive_read_only.as_deref(),
+        Some("Enabled" | "IfPossible")
+    );
+    VolumeMountStatus {
+        name: mount.name.clone(),
+        mount_path: mount.mount_path.clone(),
+        read_only,
+        recursive_read_only: read_only
+            .map(|_| if is_recursive { "Enabled" } else { "Disabled" }.to_owned()),
+        ..VolumeMountStatus::default()
     }
 }
 

@@ -26,7 +26,7 @@ pub fn field(pod: &Pod, path: &str, node: &NodeInfo, pod_ip: &str) -> Result<Str
         "metadata.uid" => text(meta.uid.as_ref()),
         "metadata.labels" => map_lines(meta.labels.as_ref()),
         "metadata.annotations" => map_lines(meta.annotations.as_ref()),
-        "spec.nodeName" => node.name.clone(),
+        "spec.nodeName" | "spec.host" => node.name.clone(),
         "spec.serviceAccountName" => text(spec.and_then(|s| s.service_account_name.as_ref())),
         "status.hostIP" => node.ip.to_string(),
         "status.hostIPs" => node.ip.joined(),
@@ -86,7 +86,17 @@ pub fn resource(
         }
     };
     let is_cpu = name == "cpu";
-    let amount_nano = match set.and_then(|s| s.get(name)) {
+    let of_pod = || {
+        pod.spec
+            .as_ref()?
+            .resources
+            .as_ref()?
+            .limits
+            .as_ref()?
+            .get(name)
+            .filter(|_| kind == "limits")
+    };
+    let amount_nano = match set.and_then(|s| s.get(name)).or_else(of_pod) {
         Some(quantity) => Quantity::parse(&quantity.0).map_err(ConfigError)?.nano,
         None if kind == "requests" => 0,
         None => match name {

@@ -15,4 +15,4 @@ mod tail;
 mod writer;
 
 pub use reader::{LogOptions, exists, read};
-pub use writer::{LogWriter, Stream};
+pub use writer::{LogWriter, Stream, create};

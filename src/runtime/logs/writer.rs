@@ -4,8 +4,9 @@ use super::format::{TEXT_BYTES_MAX, timestamp};
 use super::memory;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stream {
@@ -15,6 +16,8 @@ pub enum Stream {
 
 /// Maximum bytes of lines written at once; the prefixes make very short lines twenty times longer.
 const BATCH_BYTES: usize = 64 * 1024;
+/// How often a writer looks whether its file was deleted, as people do to free a card.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes a container's log file. It never syncs and never waits; lines that cannot be written are counted and dropped.
 #[derive(Debug)]
@@ -27,6 +30,7 @@ pub struct LogWriter {
     /// Text since the last newline, per stream.
     pending: [Vec<u8>; 2],
     dropped: u64,
+    checked: Instant,
 }
 
 impl Stream {
@@ -41,10 +45,7 @@ impl Stream {
 
 impl LogWriter {
     pub fn open(path: &Path, bytes_max: u64, files_max: u32) -> io::Result<LogWriter> {
-        if let Some(parent) = path.parent() {
-            fs::create_dir_all(parent)?;
-        }
-        let file = open_for_append(path)?;
+        let file = create(path)?;
         let bytes = file.metadata()?.len();
         Ok(LogWriter {
             path: path.to_owned(),
@@ -54,12 +55,17 @@ impl LogWriter {
             files_max,
             pending: [Vec::new(), Vec::new()],
             dropped: 0,
+            checked: Instant::now(),
         })
     }
 
     /// Appends output of a stream, in chunks of any size. Lines of one chunk get the same time and are written
     /// together.
     pub fn write(&mut self, stream: Stream, mut data: &[u8]) {
+        if self.checked.elapsed() >= CHECK_INTERVAL {
+            self.checked = Instant::now();
+            self.reopen_if_deleted();
+        }
         let time = timestamp(jiff::Timestamp::now());
         let mut pending = std::mem::take(stream.of(&mut self.pending));
         let mut batch = Vec::new();
@@ -98,6 +104,18 @@ impl LogWriter {
         if memory::is_in_memory(&self.path) && memory::move_to_disk(&self.path, &self.path).is_ok()
         {
             self.file = None;
+        }
+    }
+
+    fn reopen_if_deleted(&mut self) {
+        let Some(Ok(open)) = self.file.as_ref().map(File::metadata) else {
+            return;
+        };
+        if !fs::metadata(&self.path)
+            .is_ok_and(|named| (named.dev(), named.ino()) == (open.dev(), open.ino()))
+        {
+            self.file = create(&self.path).ok();
+            self.bytes = fs::metadata(&self.path).map_or(0, |new| new.len());
         }
     }
 
@@ -245,6 +263,14 @@ fn next_suffix(last: Option<&str>, stamp: &str) -> String {
 /// Counts complete lines.
 fn count_lines(bytes: &[u8]) -> u64 {
     bytes.split(|b| *b == b'\n').skip(1).count() as u64
+}
+
+/// Opens a log for appending, and creates it with its directory if needed.
+pub fn create(path: &Path) -> io::Result<File> {
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    open_for_append(path)
 }
 
 fn open_for_append(path: &Path) -> io::Result<File> {

@@ -191,6 +191,21 @@ pub fn start_container(
         None => None,
     };
     let mut bind_mounts = bind_mounts::build(context, &container)?;
+    // Init programs write to the console (OCI runtime specification, "Default Devices").
+    if container.tty
+        && host_runtime.is_none()
+        && context.first_user.is_none()
+        && let Ok(source) = fs::read_link(format!(
+            "/proc/self/fd/{}",
+            std::os::fd::AsRawFd::as_raw_fd(&streams[0])
+        ))
+    {
+        bind_mounts.push(crate::Mount {
+            source,
+            target: "/dev/console".into(),
+            ..crate::Mount::default()
+        });
+    }
     let device_mounts = match host_runtime {
         // It changes nothing in a volume at /dev.
         Some(_) => Vec::new(),

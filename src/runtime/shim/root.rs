@@ -8,6 +8,8 @@ use nix::sys::statfs::{
 use std::fs;
 use std::path::{Path, PathBuf};
 
+const ABSOLUTE_BYTES_MAX: usize = 1024;
+
 /// Mounts the root file system, with `nodev` if nothing else restricts the container's devices.
 pub fn mount(container: &ContainerSpec, devices_guarded: bool) -> Result<(), String> {
     let root = &container.root_fs;
@@ -19,7 +21,28 @@ pub fn mount(container: &ContainerSpec, devices_guarded: bool) -> Result<(), Str
             .replace(':', "\\:")
             .replace(',', "\\,")
     };
-    let lower: Vec<String> = root.lower.iter().map(|path| escape(path)).collect();
+    // mount(2) takes one page of options. The layers of a deep image only fit as names within their directory.
+    let is_deep = root
+        .lower
+        .iter()
+        .map(|path| path.as_os_str().len())
+        .sum::<usize>()
+        > ABSOLUTE_BYTES_MAX;
+    let base = root
+        .lower
+        .last()
+        .and_then(|layer| layer.parent())
+        .filter(|_| is_deep);
+    if let Some(base) = base {
+        std::env::set_current_dir(base).map_err(|e| format!("entering {}: {e}", base.display()))?;
+    }
+    let relative = |path: &PathBuf| {
+        escape(
+            base.and_then(|base| path.strip_prefix(base).ok())
+                .unwrap_or(path),
+        )
+    };
+    let lower: Vec<String> = root.lower.iter().map(relative).collect();
     let options = format!(
         "lowerdir={},upperdir={},workdir={}",
         lower.join(":"),

@@ -83,7 +83,8 @@ pub fn build_config(container: &ContainerSpec, user: &User, pod: &PodContext<'_>
             namespaces.push(json!({"type": "pid", "path": format!("/proc/{with}/ns/pid")}));
         }
     }
-    if pod.unified.is_some() {
+    // As with containerd, privileged containers see the host's cgroups.
+    if pod.unified.is_some() && !security.privileged {
         namespaces.push(json!({"type": "cgroup"}));
     }
     let others = json!({"allow": security.privileged, "access": "rwm"});

@@ -71,6 +71,7 @@ pub fn run(args: &DemoArgs) -> Outcome {
         settings: pressure_args::without_eviction(&profile)?,
         profile,
         seccomp_default: true,
+        default_runtime: None,
         allowed_unsafe_sysctls: Vec::new(),
         node_labels: BTreeMap::new(),
         devices: Devices::default(),

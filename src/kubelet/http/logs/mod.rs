@@ -33,9 +33,17 @@ pub async fn container_logs(
     let path = server.ctx.dirs.log(&uid, &container, attempt);
     if !logs::exists(&path) {
         // The container did not start, or its log was deleted.
-        let state = view.borrow().containers.get(&container).cloned();
-        let what = NoLog::of_missing(&state.unwrap_or_default(), query.previous);
-        return Err(HttpError::bad_request(what.message(&container, &pod)));
+        let state = view
+            .borrow()
+            .containers
+            .get(&container)
+            .cloned()
+            .unwrap_or_default();
+        // Somebody has deleted it. The shim continues in the new file.
+        if !state.running || query.previous || logs::create(&path).is_err() {
+            let what = NoLog::of_missing(&state, query.previous);
+            return Err(HttpError::bad_request(what.message(&container, &pod)));
+        }
     }
     let stream = logs::read(path, query.options, ended(view, container, attempt));
     if request.headers().contains_key(header::UPGRADE) {

@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/storage/volumes/#emptydir>
 
 use super::Plan;
+use crate::spec::pod_resources::limits_of;
 use crate::spec::{ConfigError, NodeInfo};
 use coracle_object::pod::ContainerSpec;
 use coracle_object::quantity::Quantity;
@@ -21,7 +22,12 @@ pub fn plan(
         "" => Ok(Plan::EmptyDir { mode }),
         "Memory" => Ok(Plan::Memory {
             size_bytes: memory_bytes(pod, source, node)?,
-            mode,
+            // As upstream, a tmpfs keeps its sticky bit.
+            mode: if source.mode.is_none() {
+                mode | 0o1000
+            } else {
+                mode
+            },
         }),
         medium if medium.starts_with(HUGE_PAGES) => Ok(Plan::HugePages {
             page_bytes: page_bytes(pod, medium)?,
@@ -56,6 +62,12 @@ fn memory_bytes(
 /// The containers' memory limits together; `None` if one has no limit.
 fn pod_memory_limit(pod: &Pod) -> Option<i64> {
     let spec = pod.spec.as_ref()?;
+    if let Some(bytes) = limits_of(spec.resources.as_ref())
+        .get("memory")
+        .filter(|bytes| **bytes > 0)
+    {
+        return Some(*bytes);
+    }
     let limit = |c: &Container| {
         let limits = c.resources.as_ref()?.limits.as_ref()?;
         let bytes = Quantity::parse(&limits.get("memory")?.0).ok()?.value();
@@ -139,7 +151,7 @@ mod tests {
         let open = json!({"spec": {"containers": [{"name": "a"}]}});
         let memory = |bytes| Plan::Memory {
             size_bytes: bytes,
-            mode: 0o777,
+            mode: 0o1777,
         };
         for (pod, source, want) in [
             (&open, json!({}), Some(Plan::EmptyDir { mode: 0o777 })),

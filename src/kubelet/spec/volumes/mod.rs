@@ -13,7 +13,9 @@ mod trust_bundles;
 pub use csi::{AccessMode, CsiVolume, SecretName, hexadecimal_hash};
 pub use files::{SourceKey, TokenRequirement, projected_sources, required_tokens};
 pub use nfs::NfsShare;
-pub use references::{referenced, referenced_by_container, referenced_by_volumes, volume_images};
+pub use references::{
+    referenced, referenced_by_container, referenced_by_volumes, used_volumes, volume_images,
+};
 pub use trust_bundles::{BundleQuery, trust_bundles};
 
 use super::{ConfigError, NodeInfo, Sources};

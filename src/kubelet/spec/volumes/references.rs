@@ -1,6 +1,26 @@
 //! Finds the objects and images a pod refers to.
 
 use k8s_openapi::api::core::v1::{Container, EnvFromSource, EnvVar, Pod};
+use std::collections::BTreeSet;
+
+/// The volumes that some container mounts, uses as a device or reads variables from.
+pub fn used_volumes(pod: &Pod) -> BTreeSet<&str> {
+    let debug =
+        crate::pod::ephemeral::list(pod).map(|e| (&e.volume_mounts, &e.volume_devices, &e.env));
+    let others = crate::pod::state::containers(pod)
+        .map(|(_, c)| (&c.volume_mounts, &c.volume_devices, &c.env));
+    let mut used = BTreeSet::new();
+    for (mounts, devices, env) in others.chain(debug) {
+        used.extend(mounts.iter().flatten().map(|mount| mount.name.as_str()));
+        used.extend(devices.iter().flatten().map(|device| device.name.as_str()));
+        let files = env
+            .iter()
+            .flatten()
+            .filter_map(|variable| variable.value_from.as_ref()?.file_key_ref.as_ref());
+        used.extend(files.map(|file| file.volume_name.as_str()));
+    }
+    used
+}
 
 /// ConfigMaps and Secrets used by a pod's volumes, each list sorted.
 pub fn referenced_by_volumes(pod: &Pod) -> (Vec<String>, Vec<String>) {
