@@ -1,6 +1,7 @@
 //! The schema of one definition, by the rules of upstream's generator.
 //! <https://github.com/kubernetes/kube-openapi/blob/master/pkg/generators/openapi.go>
 
+use super::descriptions::Descriptions;
 use super::{Definition, META, Version, scalar_definition};
 use crate::model::{Field, ListKind, Merge, Scalar, Shape, Type};
 use coracle_object::json_fields::FieldsMut;
@@ -93,16 +94,17 @@ fn object(version: Version, of: Type<'static>) -> Value {
     if of.is_atomic() {
         schema.set("x-kubernetes-map-type", "atomic");
     }
-    let mut required = Vec::new();
+    let (mut required, descriptions) = (Vec::new(), Descriptions::of(of.name()));
     if let Shape::Struct(fields) = of.shape() {
         for field in fields.fields() {
             if field.is_required() {
                 required.push(field.name());
             }
-            properties.insert(
-                field.name().to_owned(),
-                property(version, of.name(), field).into(),
-            );
+            let mut property = property(version, of.name(), field);
+            if let Some(text) = descriptions.get(field.name()) {
+                property.insert("description".to_owned(), text.into());
+            }
+            properties.insert(field.name().to_owned(), property.into());
         }
     }
     if !required.is_empty() {
@@ -125,9 +127,6 @@ fn property(version: Version, owner: &str, field: Field<'_>) -> Map<String, Valu
         if let Some(default) = default(owner, field) {
             schema.insert("default".to_owned(), default);
         }
-    }
-    if let Some(text) = super::description(field.name()).filter(|_| owner == "ObjectMeta") {
-        schema.insert("description".to_owned(), text.into());
     }
     let mut extend =
         |name: &str, value: Value| schema.insert(format!("x-kubernetes-{name}"), value);

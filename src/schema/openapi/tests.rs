@@ -1,13 +1,21 @@
 use super::protobuf::encode;
 use super::*;
 
-/// The schema of one type.
+/// The schema of one type. Only metadata keeps its descriptions.
 fn schema(version: Version, api_version: &str, name: &str) -> Value {
     let mut definitions = Definitions::new(version);
     definitions.reference(api_version, name);
     let wanted = definition_name(api_version, name);
     let mut schemas = definitions.schemas();
-    schemas.find(|(name, _)| *name == wanted).unwrap().1
+    let mut schema = schemas.find(|(name, _)| *name == wanted).unwrap().1;
+    let properties = schema
+        .get_mut("properties")
+        .and_then(Value::as_object_mut)
+        .filter(|_| name != "ObjectMeta");
+    for property in properties.into_iter().flat_map(|all| all.values_mut()) {
+        property.as_object_mut().unwrap().remove("description");
+    }
+    schema
 }
 
 /// A definition with everything that it refers to.
