@@ -113,7 +113,7 @@ impl Kubelet {
                 let found = VolumeSources {
                     sources,
                     tokens: &texts,
-                    trust_bundles: &texts,
+                    bundles: &texts,
                     claims: &BTreeMap::from([(volume.name.clone(), Ok(bound.clone()))]),
                     node: &self.node,
                 };

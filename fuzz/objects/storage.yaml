@@ -86,3 +86,63 @@ kind: VolumeAttachment
 metadata: {name: disk-on-board}
 spec: {attacher: disk.example.com, nodeName: board, source: {persistentVolumeName: disk}}
 status: {attached: true}
+---
+apiVersion: storage.k8s.io/v1
+kind: VolumeAttributesClass
+metadata: {name: quick}
+driverName: disk.example.com
+parameters: {iops: "500"}
+---
+apiVersion: storagemigration.k8s.io/v1
+kind: StorageVersionMigration
+metadata: {name: maps}
+spec: {resource: {group: "", resource: configmaps}}
+---
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+metadata: {name: camera}
+spec:
+  selectors: [{cel: {expression: "device.driver == 'cameras.example.com'"}}]
+  config: [{opaque: {driver: cameras.example.com, parameters: {rate: 30}}}]
+---
+apiVersion: resource.k8s.io/v1
+kind: DeviceTaintRule
+metadata: {name: dusty}
+spec: {deviceSelector: {device: back}, taint: {key: dust, effect: NoExecute}}
+---
+apiVersion: resource.k8s.io/v1
+kind: ResourceSlice
+metadata: {name: cameras}
+spec:
+  driver: cameras.example.com
+  allNodes: true
+  pool: {name: all, generation: 1, resourceSliceCount: 1}
+  devices:
+  - {name: front, attributes: {bus: {int: 1}, firmware: {version: 1.2.0}}, capacity: {memory: {value: 1Gi}}}
+  - {name: back, attributes: {bus: {int: 1}}}
+---
+apiVersion: resource.k8s.io/v1
+kind: ResourceClaim
+metadata: {name: camera, namespace: demo}
+spec:
+  devices:
+    requests: [{name: one, exactly: {deviceClassName: camera, count: 1}}]
+    constraints: [{matchAttribute: cameras.example.com/bus}]
+---
+apiVersion: resource.k8s.io/v1
+kind: ResourceClaimTemplate
+metadata: {name: camera, namespace: demo}
+spec: {spec: {devices: {requests: [{name: one, firstAvailable: [{name: any, deviceClassName: camera}]}]}}}
+---
+apiVersion: certificates.k8s.io/v1
+kind: PodCertificateRequest
+metadata: {name: web, namespace: demo}
+spec:
+  signerName: example.com/pods
+  podName: web
+  podUID: a
+  serviceAccountName: default
+  serviceAccountUID: b
+  nodeName: one
+  nodeUID: c
+  stubPKCS10Request: MH8wMwIBADAAMCowBQYDK2VwAyEADDwQujjAFrNYkPtsvEDE3z+ORApkf/ANKj7zwrFRQ9SgADAFBgMrZXADQQDpnTMLaIQS+Kg6uE1ZOht6mVjHlGZmWAS3A8fpwt2vMLvbbDTQRGdn1pPtd0yS7z/7GWwm06jsj6AcM2MkJgwK

@@ -44,7 +44,7 @@ const NAMESPACE_VERBS: &[&str] = &[
 impl Kind {
     /// The verbs that the kind supports.
     pub(super) fn verbs(&self) -> &'static [&'static str] {
-        if self.group == super::kinds::metrics::GROUP {
+        if self.group == super::kinds::metrics::GROUP || self.is_component_status() {
             &["get", "list"]
         } else if self.is_review() || self.is_bindings() {
             REVIEW_VERBS

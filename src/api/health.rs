@@ -1,12 +1,14 @@
 //! `/healthz`, `/livez` and `/readyz`: whether this server can serve the API.
 //! <https://kubernetes.io/docs/reference/using-api/health-checks/>
 
-use super::Api;
 use super::status::{ApiError, ApiResult};
+use super::{Api, Call};
 use axum::body::Body;
 use coracle_containment::storage;
 use coracle_raft::ReadError;
+use coracle_store::{Key, Page, Revision, Stored};
 use http::{HeaderValue, Response, StatusCode, Uri, header};
+use serde_json::json;
 use std::fmt::Write;
 
 /// The checks behind each path, by upstream's names. `etcd` stands for the cluster's store. It fails if no quorum
@@ -19,6 +21,35 @@ const READY_CHECKS: &[&str] = &["ping", "etcd", "storage"];
 const CLUSTER_CHECK: &str = "cluster";
 
 impl Api {
+    /// The deprecated ComponentStatuses. Scheduler and controllers run on the leader, so all three need a quorum.
+    pub(super) async fn component_statuses(&self, call: &Call<'_>) -> ApiResult<Response<Body>> {
+        let condition = match self.check("etcd").await {
+            Ok(()) => json!({"type": "Healthy", "status": "True", "message": "ok"}),
+            Err(error) => json!({"type": "Healthy", "status": "False", "error": error}),
+        };
+        let names = ["controller-manager", "etcd-0", "scheduler"].into_iter();
+        let mut items: Vec<_> = names.filter(|name| call.path.name.as_deref().is_none_or(|wanted| wanted == *name)).map(|name| Stored {
+            key: Key(name.to_owned()),
+            revision: Revision(0),
+            json: json!({"kind": "ComponentStatus", "apiVersion": "v1", "metadata": {"name": name}, "conditions": [condition]}).to_string().into(),
+        }).collect();
+        if let Some(name) = &call.path.name {
+            let found = items
+                .pop()
+                .ok_or_else(|| ApiError::not_found(call.kind, name))?;
+            return self.object_response(call, 200, found.json).await;
+        }
+        self.answer_list(
+            call,
+            Page {
+                items,
+                revision: self.inner.store.revision(),
+                more: false,
+                remaining: None,
+            },
+        )
+    }
+
     /// Runs all checks, or the one in the path (`/readyz/etcd`).
     pub(super) async fn health(&self, uri: &Uri) -> ApiResult<Response<Body>> {
         let path = uri.path().trim_matches('/');

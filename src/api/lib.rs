@@ -62,6 +62,7 @@ mod standalone_server;
 #[cfg(test)]
 mod tests;
 
+pub use authn::oidc::AuthenticationConfig;
 pub use budgets::share_with_servers;
 pub use discovery::{GIT_VERSION, SOURCE, Source, architecture};
 pub use identity::{Identity, SignCertificate, has_signed};
@@ -138,6 +139,7 @@ struct Inner {
     admission_policies: admission::Policies,
     identity: Identity,
     tokens: Verifier,
+    oidc: OnceLock<Arc<AuthenticationConfig>>,
     policy: PolicyCache,
     pod_index: node_limits::PodIndex,
     flow_control: flow_control::FlowControl,
@@ -249,6 +251,7 @@ impl Api {
                 witnesses: OnceLock::new(),
                 agent_networks: OnceLock::new(),
                 more_metrics: OnceLock::new(),
+                oidc: OnceLock::new(),
             }),
         }
     }
@@ -502,6 +505,7 @@ impl Api {
                 self.inner.request_metrics.write_to(&mut page);
                 self.inner.flow_control.write_metrics(&mut page);
                 self.write_capacity_metrics(&mut page);
+                self.inner.aggregated_apis.write_metrics(&mut page);
                 if let Some(admin_api) = self.inner.admin_api.get() {
                     admin_api.write_metrics(&mut page);
                 }

@@ -49,7 +49,12 @@ impl Api {
         }
         let part = match path.subresource.as_deref() {
             None => None,
-            Some(name) => Some(parse_subresource(kind, name).ok_or_else(ApiError::no_resource)?),
+            Some(name) => Some(
+                parse_subresource(kind, name).ok_or_else(|| match &path.name {
+                    Some(name) if is_custom => ApiError::not_found(kind, name),
+                    _ => ApiError::no_resource(),
+                })?,
+            ),
         };
         if !path.rest.is_empty() && part != Some(Subresource::Proxy) {
             return Err(ApiError::no_resource());
@@ -120,15 +125,20 @@ impl Api {
         body: Bytes,
     ) -> ApiResult<Response<Body>> {
         let (kind, path) = (call.kind, call.path);
-        if kind.group == kinds::metrics::GROUP {
-            return if method == Method::GET && !call.query.flag("watch") {
-                Box::pin(self.metrics(call)).await
-            } else {
+        if kind.group == kinds::metrics::GROUP || kind.is_component_status() {
+            return if method != Method::GET || call.query.flag("watch") {
                 Err(ApiError::method_not_allowed())
+            } else if kind.is_component_status() {
+                Box::pin(self.component_statuses(call)).await
+            } else {
+                Box::pin(self.metrics(call)).await
             };
         }
         if kind.is_review() {
             return if method == Method::POST && path.name.is_none() {
+                if kind.kind == "TokenReview" {
+                    Box::pin(self.load_oidc_keys(None)).await;
+                }
                 self.review(call, body)
             } else {
                 Err(ApiError::method_not_allowed())

@@ -253,6 +253,7 @@ impl Client {
         if let Origin::Socket(source) = self.origin {
             request.extensions_mut().insert(source);
         }
+        api.load_oidc_keys_for(request.headers()).await;
         let user = api.authenticate_connection(&self.certificate, &mut request);
         if matches!(user, Ok(Some(_))) {
             self.set_authenticated();
@@ -320,7 +321,14 @@ impl Client {
         let api = self.api.clone();
         let revoked = async move {
             tokio::time::sleep(SHORT_RESPONSE).await;
-            api.inner.tokens.wait_for_revocation(&token.0).await;
+            match token {
+                BearerToken::ServiceAccount(token) => {
+                    api.inner.tokens.wait_for_revocation(&token).await;
+                }
+                BearerToken::Oidc { expires_at } => {
+                    crate::tokens::sleep_until(Some(expires_at)).await;
+                }
+            }
             "the request's token was revoked"
         };
         response.map(|content| body::until(content, revoked))
@@ -330,7 +338,10 @@ impl Client {
     async fn upgrade_credentials_end(&self) {
         let tokens = &self.api.inner.tokens;
         match self.upgrade_token.get() {
-            Some(BearerToken(token)) => tokio::select! {
+            Some(BearerToken::Oidc { expires_at }) => {
+                crate::tokens::sleep_until(Some(*expires_at)).await;
+            }
+            Some(BearerToken::ServiceAccount(token)) => tokio::select! {
                 () = tokens.wait_for_revocation(token) => {}
                 () = tokens.wait_for_expiry(token) => {}
             },

@@ -24,6 +24,7 @@ pub mod pattern;
 mod program;
 mod schema_type;
 mod syntax;
+mod unary;
 
 pub use budget::{CompileBudget, OBJECT_COST_MAX, RULE_COST_MAX, SCHEMA_COST_MAX, over_budget};
 pub use library::authorization::{
@@ -31,6 +32,7 @@ pub use library::authorization::{
 };
 pub use program::{CALL_COST_MAX, Evaluation, Fault, OldSelf, Program};
 pub use schema_type::Type;
+pub use unary::{UnaryProgram, is_semver};
 
 #[cfg(test)]
 mod tests;

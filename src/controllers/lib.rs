@@ -43,6 +43,7 @@ mod root_ca;
 mod service_account;
 mod stateful_set;
 mod storage;
+mod storage_migration;
 mod token_secret;
 mod ttl_after_finished;
 mod work_queue;
@@ -134,5 +135,8 @@ pub fn all(settings: Settings) -> Vec<Box<dyn Controller>> {
 /// Runs all controllers until `stop`.
 pub async fn run(client: Client, settings: Settings, stop: CancellationToken) {
     let metrics = settings.queue_metrics.clone();
-    runner::run(client, all(settings), metrics, stop).await;
+    tokio::select! {
+        () = runner::run(client.clone(), all(settings), metrics, stop) => {}
+        () = storage_migration::run(&client) => {}
+    }
 }

@@ -42,6 +42,7 @@ mod pod_memory;
 mod power_status;
 pub mod probes;
 mod provisioner;
+mod resource_claims;
 mod runtime_class;
 mod services;
 mod shutdown;
@@ -174,6 +175,7 @@ struct Context {
     cgroups: Arc<cgroups::Cgroups>,
     /// Volumes of storage drivers.
     csi: Arc<csi::Csi>,
+    resource_claims: Arc<resource_claims::ResourceClaims>,
     /// The memory that pods make the node hold.
     memory: pod_memory::PodMemory,
     /// Held while checking and granting node resources to a pod.
@@ -288,6 +290,11 @@ impl Kubelet {
             parts.client.clone(),
             node_changed.clone(),
         ));
+        let resource_claims = Arc::new(resource_claims::ResourceClaims::new(
+            parts.client.clone(),
+            config.node_name.clone(),
+            dirs.clone(),
+        ));
         let ctx = Arc::new(Context {
             node_name: config.node_name.clone(),
             client: parts.client.clone(),
@@ -320,6 +327,7 @@ impl Kubelet {
             device_plugins: device_plugins.clone(),
             cgroups,
             csi: csi.clone(),
+            resource_claims: resource_claims.clone(),
             resource_lock: tokio::sync::Mutex::default(),
         });
         // Outside the pods' directories, because volumes outlive pods.
@@ -339,7 +347,7 @@ impl Kubelet {
             csi.clone(),
             stop.clone(),
         );
-        let registering = csi::run(csi, stop.clone());
+        let registering = csi::run(csi, resource_claims, stop.clone());
         let living = lease::run(parts_client, config.node_name, stop.clone());
         let provisioning = provisioner::run(ctx.clone(), storage, stop.clone());
         let evicting = evictions.run(stop.clone());

@@ -139,6 +139,8 @@ pub struct NodeConfig {
     pub seccomp_default: bool,
     /// The handler for pods without a RuntimeClass; `None`: the built-in runtime.
     pub default_runtime: Option<String>,
+    /// The providers through which people sign in.
+    pub authentication: Option<std::sync::Arc<coracle_api::AuthenticationConfig>>,
     /// Sysctls allowed for pods besides the safe ones.
     pub allowed_unsafe_sysctls: Vec<String>,
     /// Labels set when the Node object is created.

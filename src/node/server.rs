@@ -100,6 +100,9 @@ impl Node {
         );
         api.set_service_network(services.range());
         api.set_budgets(config.profile.budgets);
+        if let Some(authentication) = &config.authentication {
+            api.set_authentication_config(authentication.clone());
+        }
         api.set_removed_nodes(membership.mesh.banned());
         api.set_witnesses(membership.mesh.witnesses());
         let control = raft.control();

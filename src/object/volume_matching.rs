@@ -29,6 +29,9 @@ pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Opt
     if class(&has.storage_class_name) != class(&wants.storage_class_name) {
         return Some("storageClassName does not match");
     }
+    if class(&has.volume_attributes_class_name) != class(&wants.volume_attributes_class_name) {
+        return Some("volumeAttributesClassName does not match");
+    }
     let modes = has.access_modes.as_deref().unwrap_or_default();
     if wants
         .access_modes

@@ -2,6 +2,7 @@
 //! <https://docs.kernel.org/admin-guide/cgroup-v1/memory.html>, <https://docs.kernel.org/admin-guide/cgroup-v2.html>
 
 use super::cgroups::Layout;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
@@ -51,6 +52,9 @@ impl CgroupUsage {
     }
 }
 
+/// Reads, writes, bytes read and bytes written.
+pub type DiskTraffic = [u64; 4];
+
 /// Reads usage; its buffers are reused for all cgroups.
 #[derive(Debug)]
 pub struct CgroupReader {
@@ -76,6 +80,35 @@ impl CgroupReader {
             Layout::Legacy(_) => self.read_legacy(cgroup, &mut usage)?,
         }
         Some(usage)
+    }
+
+    /// The traffic of `cgroup` and its descendants, by the block device's `MAJOR:MINOR`.
+    pub fn read_disk_traffic(&mut self, cgroup: &str) -> BTreeMap<String, DiskTraffic> {
+        let mut traffic = BTreeMap::new();
+        let files: &[(&str, &[(&str, usize)])] = match self.layout {
+            Layout::Unified => &[(
+                "io.stat",
+                &[("rios", 0), ("wios", 1), ("rbytes", 2), ("wbytes", 3)],
+            )],
+            Layout::Legacy(_) => &[
+                (
+                    "blkio.throttle.io_serviced_recursive",
+                    &[("Read", 0), ("Write", 1)],
+                ),
+                (
+                    "blkio.throttle.io_service_bytes_recursive",
+                    &[("Read", 2), ("Write", 3)],
+                ),
+            ],
+        };
+        for (name, keys) in files {
+            add_traffic(
+                self.file("blkio", cgroup, name).unwrap_or_default(),
+                keys,
+                &mut traffic,
+            );
+        }
+        traffic
     }
 
     fn read_unified(&mut self, cgroup: &str, usage: &mut CgroupUsage) -> Option<()> {
@@ -170,6 +203,27 @@ fn field(text: &str, name: &str) -> u64 {
         .map_or(0, |(_, value)| value)
 }
 
+/// Each line has a device, and then `key=number` or `key number`. `keys` have their places in [`DiskTraffic`].
+fn add_traffic(text: &str, keys: &[(&str, usize)], traffic: &mut BTreeMap<String, DiskTraffic>) {
+    for (device, rest) in text.lines().filter_map(|line| line.split_once(' ')) {
+        for (key, place) in keys {
+            let count = rest
+                .split([' ', '='])
+                .skip_while(|word| word != key)
+                .nth(1)
+                .and_then(number);
+            if let Some(count) = count.filter(|count| *count > 0)
+                && let Some(sum) = traffic
+                    .entry(device.to_owned())
+                    .or_default()
+                    .get_mut(*place)
+            {
+                *sum = count;
+            }
+        }
+    }
+}
+
 fn pairs(text: &str) -> impl Iterator<Item = (&str, u64)> {
     text.lines().filter_map(|line| {
         let (key, value) = line.split_once(' ')?;
@@ -238,6 +292,29 @@ mod tests {
         pgfault 5081\npgmajfault 33\n";
     const V2_CPU: &str = "usage_usec 1845034\nuser_usec 1202003\nsystem_usec 643031\nnice_usec 0\n\
         nr_periods 120\nnr_throttled 7\nthrottled_usec 310055\nnr_bursts 0\nburst_usec 0\n";
+
+    #[test]
+    fn reads_the_traffic_of_both_versions() {
+        let mut traffic = BTreeMap::new();
+        add_traffic(
+            "8:0 rbytes=1 wbytes=20 rios=3\n8:16 rbytes=0\n",
+            &[("rios", 0), ("wbytes", 3)],
+            &mut traffic,
+        );
+        add_traffic(
+            "179:0 Read 4\n179:0 Write 50\nTotal 54\n",
+            &[("Write", 1)],
+            &mut traffic,
+        );
+        assert_eq!(
+            traffic,
+            [
+                ("8:0".to_owned(), [3, 0, 0, 20]),
+                ("179:0".to_owned(), [0, 50, 0, 0])
+            ]
+            .into()
+        );
+    }
 
     #[test]
     fn memory_is_read_from_both_versions() {

@@ -12,6 +12,7 @@ pub mod bench;
 
 mod cache;
 mod cluster;
+mod devices;
 mod disruption_budgets;
 mod filter_set;
 mod filters;
@@ -40,6 +41,7 @@ use cache::Cache;
 use coracle_client::informer::{Event, Scope, informer, informer_at};
 use coracle_client::recorder::unique_time_ns;
 use coracle_client::{Client, ClientError, object_path};
+use devices::ClaimWrite;
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{BoxStream, FuturesUnordered};
@@ -57,6 +59,8 @@ use tokio_util::sync::CancellationToken;
 const WRITES_MAX: usize = 32;
 /// Delay before listing PodDisruptionBudgets again after an error.
 const LIST_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Tolerations end by the wall clock, which may jump.
+const CLAIMS_WAIT_SECONDS_MAX: u64 = 60;
 
 /// The result of a write.
 enum WriteResult {
@@ -65,6 +69,8 @@ enum WriteResult {
     BindingFailed(Arc<PodInfo>, ClientError),
     Preempted(Arc<PodInfo>),
     PreemptionFailed(Arc<PodInfo>, ClientError),
+    /// Each write, and whether it has succeeded.
+    Claims(Vec<(ClaimWrite, bool)>),
 }
 
 /// Runs the scheduler until `stop`.
@@ -80,6 +86,7 @@ pub async fn run(client: Client, stop: CancellationToken) {
     let mut csi_drivers = informer::<CSIDriver>(&client, Scope::default());
     let mut capacities = informer::<CSIStorageCapacity>(&client, Scope::default());
     let mut budgets = watch_budgets(&client);
+    let mut device_objects = devices::watch(&client);
     let mut cache = Cache::default();
     let mut writes: FuturesUnordered<BoxFuture<'static, WriteResult>> = FuturesUnordered::new();
     let began = Instant::now();
@@ -88,13 +95,26 @@ pub async fn run(client: Client, stop: CancellationToken) {
     let mut synced = [false; 9];
     loop {
         cache.tick(began.elapsed());
-        while synced == [true; 9] && writes.len() < WRITES_MAX {
+        cache.devices.now = jiff::Timestamp::now().as_second();
+        let is_synced = synced == [true; 9] && cache.devices.is_synced();
+        if is_synced {
+            writes.extend(write_claims(&client, cache.devices.take_writes()));
+        }
+        while is_synced && writes.len() < WRITES_MAX {
             match cache.schedule_next() {
                 Some((pod, decision)) => writes.extend(write(&client, pod, decision)),
                 None => break,
             }
         }
-        let wake = cache.wake_at().map(|at| began + at);
+        let claims_due = cache.devices.due_in().filter(|_| is_synced).map(|seconds| {
+            Instant::now() + Duration::from_secs(seconds.min(CLAIMS_WAIT_SECONDS_MAX))
+        });
+        let wake = cache
+            .wake_at()
+            .map(|at| began + at)
+            .into_iter()
+            .chain(claims_due)
+            .min();
         tokio::select! {
             () = stop.cancelled() => return,
             Some(event) = nodes.next() => {
@@ -102,7 +122,7 @@ pub async fn run(client: Client, stop: CancellationToken) {
                 synced[0] = true;
             }
             Some(event) = pods.next() => {
-                cache.on_pod(event);
+                cache.devices.on_pod(&event); cache.on_pod(event);
                 synced[1] = true;
             }
             Some(event) = namespaces.next() => {
@@ -134,8 +154,17 @@ pub async fn run(client: Client, stop: CancellationToken) {
                 synced[8] = true;
             }
             Some(event) = budgets.next() => cache.on_budget(event),
+            Some((kind, event)) = device_objects.next() => cache.on_device_object(kind, event),
             Some(written) = writes.next() => match written {
                 WriteResult::Reported | WriteResult::Bound => {}
+                WriteResult::Claims(ended) => {
+                    for (write, has_succeeded) in &ended {
+                        cache.devices.end(write, *has_succeeded);
+                    }
+                    if ended.iter().any(|(_, has_succeeded)| !has_succeeded) {
+                        cache.on_storage(|_| ());
+                    }
+                }
                 WriteResult::BindingFailed(pod, error) => {
                     tracing::warn!(pod = %format!("{}/{}", pod.namespace, pod.name), %error, "Binding the pod failed; retrying");
                     cache.binding_failed(&pod.key(), &pod.uid);
@@ -170,6 +199,22 @@ fn watch_budgets(client: &Client) -> BoxStream<'static, Event<PodDisruptionBudge
     futures::stream::once(watch).flatten().boxed()
 }
 
+fn write_claims(
+    client: &Client,
+    writes: Vec<ClaimWrite>,
+) -> Option<BoxFuture<'static, WriteResult>> {
+    let client = (!writes.is_empty()).then(|| client.clone())?;
+    let sending = async move {
+        let mut ended = Vec::new();
+        for write in writes {
+            let has_succeeded = write.send(&client).await;
+            ended.push((write, has_succeeded));
+        }
+        WriteResult::Claims(ended)
+    };
+    Some(sending.boxed())
+}
+
 /// The write for a decision. `None`: the API already has this state.
 fn write(
     client: &Client,
@@ -193,6 +238,7 @@ fn write(
             Some(report.boxed())
         }
         Decision::Wait(_) => None,
+        Decision::WriteClaims(writes) => write_claims(&client, writes),
         Decision::BindVolumes { node, steps } => {
             let claim = async move {
                 match volumes::write_binding_steps(&client, &pod.namespace, &node, &steps).await {

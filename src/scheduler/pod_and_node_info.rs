@@ -1,5 +1,6 @@
 //! The fields of pods and nodes that matter for scheduling.
 
+use super::devices::PodClaim;
 use super::pod_constraints::{Labels, PodConstraints};
 use super::resources::{RequestKind, Resources, pod_requests};
 use coracle_object::host_port::{self, HostPort};
@@ -98,6 +99,7 @@ pub struct PodInfo {
     pub reported_message: Option<String>,
     /// Its PersistentVolumeClaims, in its own namespace.
     pub claims: Box<[ClaimName]>,
+    pub device_claims: Box<[PodClaim]>,
 }
 
 /// Requirements of a pod, mostly equal for all pods from one template.
@@ -197,7 +199,7 @@ impl PodInfo {
     pub fn read(pod: Pod) -> PodInfo {
         let requests = pod_requests(&pod, RequestKind::Actual);
         let scored = pod_requests(&pod, RequestKind::ForScoring);
-        let claims = claims(&pod);
+        let (claims, device_claims) = (claims(&pod), PodClaim::all_of(&pod));
         let rules = PodConstraints::read(&pod);
         let owners = pod.metadata.owner_references.into_iter().flatten();
         let owner = owners
@@ -246,6 +248,7 @@ impl PodInfo {
             shape: INTERNED_TEMPLATES.intern(shape),
             reported_message,
             claims,
+            device_claims,
             owner,
             terminating,
             finished: status

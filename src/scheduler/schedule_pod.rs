@@ -1,6 +1,7 @@
 //! Selects a node for a pod. A pure function: no clock, no randomness, no I/O.
 
 use super::cluster::{Cluster, TrackedPod};
+use super::devices::{ClaimWrite, DeviceCache, PodDevices};
 use super::disruption_budgets::Budgets;
 use super::filter_set::FilterSet;
 use super::filters::{NodeFilter, Rejection};
@@ -22,6 +23,8 @@ const NODES_PER_PERCENT: usize = 125;
 #[derive(Debug, Clone, PartialEq)]
 pub enum Decision {
     Bind(String),
+    /// Allocate, reserve or release devices first. The pod is tried again when the watch shows that.
+    WriteClaims(Vec<ClaimWrite>),
     /// Its claims must be bound for this node first.
     BindVolumes {
         node: String,
@@ -51,6 +54,7 @@ pub enum Decision {
 pub struct SchedulingContext<'a> {
     pub cluster: &'a mut Cluster,
     pub storage: &'a VolumeCache,
+    pub devices: &'a DeviceCache,
     pub budgets: &'a Budgets,
     /// Other nominated pods and their nodes.
     pub nominated: &'a [(Arc<TrackedPod>, usize)],
@@ -101,8 +105,13 @@ pub fn schedule_pod(scene: &mut SchedulingContext, tracked: &TrackedPod) -> Deci
     let storage = scene.storage;
     let cluster = &*scene.cluster;
     let in_use = |claim: &str| cluster.is_claim_used(&pod.namespace, claim);
-    let needs = match storage.requirements(pod, in_use) {
-        Ok(needs) => needs,
+    let devices = PodDevices::of(scene.devices, pod);
+    let (needs, devices) = match storage
+        .requirements(pod, in_use)
+        .and_then(|needs| Ok((needs, devices?)))
+    {
+        Ok((_, devices)) if devices.must_wait => return Decision::Wait(FilterSet::VOLUMES),
+        Ok(both) => both,
         // This does not depend on the node, so no nodes are counted.
         Err(why) => {
             let reasons = RejectionCounts {
@@ -113,12 +122,40 @@ pub fn schedule_pod(scene: &mut SchedulingContext, tracked: &TrackedPod) -> Deci
             return preemption::plan_preemption(scene, tracked, message, &reasons);
         }
     };
-    let (nodes, reasons) = find_feasible_nodes(scene, tracked, &needs);
+    let (nodes, mut reasons) = find_feasible_nodes(scene, tracked, &needs, &devices);
     if nodes.is_empty() {
+        let released = devices.release(pod);
+        if !released.is_empty() {
+            return Decision::WriteClaims(released);
+        }
+        // Preemption frees no devices.
+        reasons
+            .preemptible
+            .retain(|number| check_devices(scene.cluster, &devices, *number).is_ok());
         let message = fit_error(count, &reasons.messages);
         return preemption::plan_preemption(scene, tracked, message, &reasons);
     }
-    select_node(scene, tracked, &needs, nodes)
+    let decision = select_node(scene, tracked, &needs, nodes);
+    let Decision::Bind(node) = &decision else {
+        return decision;
+    };
+    let node = scene
+        .cluster
+        .node_index(node)
+        .and_then(|number| scene.cluster.node(number)?.info.as_deref());
+    match node.map(|node| devices.reserve(pod, node)) {
+        Some(Ok(writes)) if writes.is_empty() => decision,
+        Some(Ok(writes)) => Decision::WriteClaims(writes),
+        _ => Decision::Wait(FilterSet::VOLUMES),
+    }
+}
+
+/// Claims for devices count as volumes here: the same events may help them.
+fn check_devices(cluster: &Cluster, devices: &PodDevices, number: usize) -> Result<(), Rejection> {
+    let node = cluster.node(number).and_then(|state| state.info.as_deref());
+    node.map_or(Ok(()), |node| {
+        devices.fit(node).map(drop).map_err(Rejection::Volumes)
+    })
 }
 
 /// Finds enough feasible nodes for a good choice.
@@ -126,6 +163,7 @@ fn find_feasible_nodes(
     scene: &mut SchedulingContext,
     tracked: &TrackedPod,
     needs: &[ClaimRequirement],
+    devices: &PodDevices,
 ) -> (Vec<usize>, RejectionCounts) {
     let order = scene.cluster.ordered();
     let (count, limit) = (order.len(), nodes_to_find(order.len()));
@@ -143,15 +181,20 @@ fn find_feasible_nodes(
         let cluster = &*scene.cluster;
         let filter = NodeFilter::new(cluster, tracked, scene.storage, needs);
         // If the nominated node is feasible, use it without checking others.
+        let check = |number| {
+            filter
+                .check(number)
+                .and_then(|()| check_devices(cluster, devices, number))
+        };
         if let Some(node) = ours
-            && filter.check(node).is_ok()
+            && check(node).is_ok()
         {
             nodes.push(node);
         } else {
             let mut against = Vec::new();
             for number in rotated {
                 checked += 1;
-                match filter.check(number) {
+                match check(number) {
                     Ok(()) => nodes.push(number),
                     Err(why) => against.push((number, why)),
                 }

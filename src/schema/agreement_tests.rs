@@ -188,6 +188,14 @@ fn every_literal_pointer_names_a_field() {
     let others = [
         ("apiextensions.k8s.io/v1", "CustomResourceDefinition"),
         ("apiregistration.k8s.io/v1", "APIService"),
+        ("certificates.k8s.io/v1", "PodCertificateRequest"),
+        ("resource.k8s.io/v1", "DeviceClass"),
+        ("resource.k8s.io/v1", "DeviceTaintRule"),
+        ("resource.k8s.io/v1", "ResourceClaim"),
+        ("resource.k8s.io/v1", "ResourceClaimTemplate"),
+        ("resource.k8s.io/v1", "ResourceSlice"),
+        ("storage.k8s.io/v1", "VolumeAttributesClass"),
+        ("storagemigration.k8s.io/v1", "StorageVersionMigration"),
         ("admissionregistration.k8s.io/v1", "MutatingAdmissionPolicy"),
     ];
     let others = others.map(|(version, kind)| built_in::kind(version, kind).expect(kind));

@@ -28,8 +28,10 @@ const TEXT: &str = concat!(
     include_str!("types/node_v1.txt"),
     include_str!("types/policy_v1.txt"),
     include_str!("types/rbac_v1.txt"),
+    include_str!("types/resource_v1.txt"),
     include_str!("types/scheduling_v1.txt"),
     include_str!("types/storage_v1.txt"),
+    include_str!("types/storagemigration_v1.txt"),
 );
 
 static BUILT_IN: LazyLock<Schema> = LazyLock::new(|| match text::parse(TEXT) {

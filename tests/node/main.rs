@@ -33,6 +33,7 @@ mod endpoints;
 mod endurance;
 mod ephemeral;
 mod eviction;
+mod expectations;
 mod full_disk;
 mod garbage;
 mod health;
@@ -54,6 +55,7 @@ mod network_policies;
 mod networking;
 mod node_lifecycle;
 mod outcomes;
+mod pod_certificates;
 mod pod_limits;
 mod pod_namespaces;
 mod port_forward;
@@ -63,12 +65,14 @@ mod read_only_root;
 mod reboot;
 mod refusals;
 mod reset;
+mod resource_claims;
 mod resources;
 mod runtime_classes;
 mod scheduling;
 mod security;
 mod service_accounts;
 mod sidecars;
+mod sign_in;
 mod snapshots;
 mod stateful_sets;
 mod static_pods;
@@ -171,6 +175,10 @@ fn main() -> ExitCode {
         upgrade,
         board,
         device_plugins,
+        resource_claims,
+        pod_certificates,
+        sign_in,
+        expectations,
         runtime_classes,
         board_image,
     ])

@@ -1,7 +1,7 @@
 //! A storage driver that follows the CSI specification: its volumes are directories, which it bind-mounts.
 #[allow(dead_code)]
 #[path = "../../src/kubelet/csi/messages.rs"]
-mod messages;
+pub mod messages;
 
 use coracle_grpc::{Code, Reply, Request, Status};
 use messages::{

@@ -14,6 +14,7 @@ mod pod_security;
 mod policies;
 mod priority;
 mod quota;
+mod references;
 mod request;
 mod runtime_class;
 mod service_account;
@@ -51,8 +52,14 @@ impl Api {
             },
             ("", "persistentvolumeclaims") => {
                 default_class::complete(&self.inner.store, &default_class::STORAGE, object)?;
-                Ok(Ok(()))
+                references::volume_attributes(&self.inner.store, object)
             }
+            ("resource.k8s.io", "resourceclaims" | "resourceclaimtemplates") => {
+                references::admin_access(&self.inner.store, object)
+            }
+            ("certificates.k8s.io", "podcertificaterequests") => node.map_or(Ok(Ok(())), |node| {
+                references::pod_certificate(&self.inner.store, node, object)
+            }),
             ("", "pods") => self.admit_pod(kind, node, object),
             ("certificates.k8s.io", "certificatesigningrequests") => {
                 Ok(certificate_requests::set_requester(call.user, object))
@@ -118,7 +125,9 @@ impl Api {
             }
             ("", "pods", Some(Subresource::Resize)) => self.check_limits(kind, object),
             ("", "persistentvolumeclaims", None) => {
-                match volume_expansion::admit(&self.inner.store, before, object)? {
+                match volume_expansion::admit(&self.inner.store, before, object)?
+                    .and(references::volume_attributes(&self.inner.store, object)?)
+                {
                     Ok(()) => self.check_limits(kind, object),
                     refused => Ok(refused),
                 }

@@ -103,6 +103,18 @@ impl AggregatedApis {
         })
     }
 
+    pub fn write_metrics(&self, page: &mut coracle_exposition::TextEncoder) {
+        let help = "1 while the extension server of an APIService does not answer";
+        page.family(
+            "aggregator_unavailable_apiservice",
+            coracle_exposition::MetricType::Gauge,
+            help,
+        );
+        for api in self.all().iter() {
+            page.sample(&[("name", &api.name)], u8::from(!api.is_available));
+        }
+    }
+
     /// The server of a group version; `None`: this API serves it itself, or nobody does.
     pub fn find(&self, group: &str, version: &str) -> Option<AggregatedApi> {
         // Most requests are for built-in kinds.

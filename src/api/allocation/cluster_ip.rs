@@ -103,7 +103,9 @@ fn assign(
     let requested = text(object, "/spec/clusterIP").to_owned();
     let is_kept = !requested.is_empty() && text(before, "/spec/clusterIP") == requested;
     // Without a selector it gets no address and no endpoints from this cluster, so any family will do.
-    if requested == "None" && (is_kept || map(object, "/spec/selector").is_empty()) {
+    let is_same =
+        is_kept && text(before, "/spec/ipFamilyPolicy") == text(object, "/spec/ipFamilyPolicy");
+    if requested == "None" && (is_same || map(object, "/spec/selector").is_empty()) {
         return Ok(None);
     }
     let families = select_families(&object["spec"], networks.is_dual, !is_kept)

@@ -23,7 +23,10 @@ pub(crate) const NODE_KEY: &str = "coracle.dev/key";
 
 /// The token that authenticated a request, as an extension of the request.
 #[derive(Clone)]
-pub(crate) struct BearerToken(pub String);
+pub(crate) enum BearerToken {
+    ServiceAccount(String),
+    Oidc { expires_at: i64 },
+}
 
 /// The identity in a connection's client certificate.
 #[derive(Debug, Clone, Default)]
@@ -162,6 +165,16 @@ impl Api {
             .filter(|token| !token.is_empty())
             .ok_or_else(ApiError::unauthorized)?;
         let now = Timestamp::now().as_second();
+        if let Some(verified) = self.verify_oidc(token, now) {
+            let (user, expires_at) = verified.map_err(|why| {
+                tracing::debug!("rejected an ID token: {why}");
+                ApiError::unauthorized()
+            })?;
+            request
+                .extensions_mut()
+                .insert(BearerToken::Oidc { expires_at });
+            return Ok(Some(user));
+        }
         match self.inner.tokens.verify(token, &api_audiences(), now) {
             Ok((claims, _)) => {
                 if claims.warn_after.is_some_and(|at| at < now) {
@@ -170,7 +183,7 @@ impl Api {
                         "a client uses a token that it should have renewed"
                     );
                 }
-                let token = BearerToken(token.to_owned());
+                let token = BearerToken::ServiceAccount(token.to_owned());
                 request.extensions_mut().insert(token);
                 Ok(Some(claims.user()))
             }

@@ -79,7 +79,7 @@ impl Api {
             let verb = if approves { "approve" } else { "sign" };
             self.check_signer(kind, call.user, verb, &object)?;
         }
-        if !is_changed {
+        if !is_changed || kind.plural != "certificatesigningrequests" {
             return Ok(object);
         }
         let now = Timestamp::now();

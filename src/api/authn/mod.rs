@@ -3,5 +3,6 @@
 pub mod authenticate;
 pub mod certificate_requests;
 pub mod impersonate;
+pub mod oidc;
 pub mod reviews;
 pub mod token_request;

@@ -70,6 +70,18 @@ impl Api {
             audiences = api_audiences();
         }
         let now = Timestamp::now().as_second();
+        // An ID token counts only for the API itself.
+        if let Some(verified) = self
+            .verify_oidc(token, now)
+            .filter(|_| audiences.contains(&crate::tokens::ISSUER.to_owned()))
+        {
+            return Ok(match verified {
+                Ok((user, _)) => {
+                    json!({"authenticated": true, "user": user_info(&user), "audiences": api_audiences()})
+                }
+                Err(why) => json!({"user": {}, "error": format!("[invalid bearer token, {why}]")}),
+            });
+        }
         Ok(match self.inner.tokens.verify(token, &audiences, now) {
             Ok((claims, audiences)) => json!({
                 "authenticated": true, "user": user_info(&claims.user()), "audiences": audiences,

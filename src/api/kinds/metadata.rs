@@ -119,6 +119,15 @@ pub fn validate_finalizers(object: &Value, pointer: &str) -> Vec<FieldError> {
     errors.list
 }
 
+/// For kinds whose `spec` cannot change.
+pub fn validate_fixed_spec(old: &Value, object: &Value) -> Vec<FieldError> {
+    let mut errors = validate_update(old, object);
+    if old["spec"] != object["spec"] {
+        errors.push(FieldError::invalid("spec", &object["spec"], IMMUTABLE));
+    }
+    errors
+}
+
 /// Fields that identify an object are immutable.
 pub fn validate_update(old: &Value, object: &Value) -> Vec<FieldError> {
     ["name", "namespace", "uid", "creationTimestamp"]

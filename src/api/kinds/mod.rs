@@ -15,6 +15,7 @@ mod config_map;
 mod csi;
 mod custom_resource_definition;
 mod deprecated_labels;
+mod devices;
 mod endpoints;
 mod event;
 mod events_k8s_io;
@@ -36,6 +37,7 @@ mod node;
 mod persistent_volume;
 mod persistent_volume_claim;
 mod pod;
+mod pod_certificate_request;
 mod pod_disruption_budget;
 mod priority_class;
 mod priority_level;
@@ -52,6 +54,8 @@ mod service_account;
 pub mod service_cidr;
 mod status;
 mod storage_class;
+mod storage_version_migration;
+mod volume_attributes_class;
 mod webhook_configuration;
 mod workload;
 
@@ -219,7 +223,11 @@ impl Kind {
         if let Some(custom) = self.strategy.custom() {
             return custom.stored_version();
         }
-        if self.is_review() || self.is_bindings() || self.group == metrics::GROUP {
+        if self.is_review()
+            || self.is_bindings()
+            || self.is_component_status()
+            || self.group == metrics::GROUP
+        {
             return None;
         }
         let view = self.strategy.alternate_of();

@@ -70,6 +70,12 @@ impl Strategy for PersistentVolume {
         if !list(spec, "/mountOptions").is_empty() && !has_driver && !present(spec, "/nfs") {
             errors.push(FieldError::forbidden("spec.mountOptions", UNSUPPORTED));
         }
+        if present(spec, "/volumeAttributesClassName") && !has_driver {
+            errors.push(FieldError::required(
+                "spec.csi",
+                "has to be specified when using volumeAttributesClassName",
+            ));
+        }
         if text(spec, "/volumeMode") == "Block" && !has_driver {
             errors.push(FieldError::forbidden("spec.volumeMode", UNSUPPORTED));
         }
@@ -169,9 +175,13 @@ pub fn validate_common(spec: &Value, at: &str, errors: &mut Errors) {
     }
     let mode = text(spec, "/volumeMode");
     errors.check_supported(format!("{at}.volumeMode"), mode, &["Block", "Filesystem"]);
-    if !text(spec, "/volumeAttributesClassName").is_empty() {
-        let field = format!("{at}.volumeAttributesClassName");
-        errors.push(FieldError::forbidden(field, UNSUPPORTED));
+    let class = text(spec, "/volumeAttributesClassName");
+    if !class.is_empty() {
+        errors.check_rule(
+            format!("{at}.volumeAttributesClassName"),
+            class,
+            names::check_subdomain,
+        );
     }
 }
 

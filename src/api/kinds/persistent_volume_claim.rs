@@ -68,6 +68,13 @@ impl Strategy for PersistentVolumeClaim {
             set_or_remove(&mut allowed, "volumeName", before["volumeName"].clone());
         }
         let is_bound = text(old, "/status/phase") == "Bound";
+        if is_bound {
+            set_or_remove(
+                &mut allowed,
+                "volumeAttributesClassName",
+                before["volumeAttributesClassName"].clone(),
+            );
+        }
         if is_bound && present(&allowed, STORAGE_REQUEST) {
             allowed.set(
                 ["resources", "requests", "storage"],
@@ -117,7 +124,7 @@ fn complete_data_source(spec: &mut Value) {
         (text(older, "/apiGroup"), text(older, "/kind")),
         ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot")
     );
-    if !is_known {
+    if !is_known && spec["dataSourceRef"].is_null() {
         set_or_remove(spec, "dataSource", Value::Null);
     }
     let (older, newer) = (spec["dataSource"].clone(), spec["dataSourceRef"].clone());
@@ -158,6 +165,20 @@ pub fn validate_spec(spec: &Value, at: &str, errors: &mut Errors) {
     for field in ["dataSource", "dataSourceRef"] {
         if present(spec, &format!("/{field}")) {
             validate_data_source(&spec[field], &format!("{at}.{field}"), errors);
+        }
+    }
+    let (older, newer) = (&spec["dataSource"], &spec["dataSourceRef"]);
+    if !older.is_null() && !newer.is_null() {
+        if !text(newer, "/namespace").is_empty() {
+            errors.push(FieldError::invalid_hidden(
+                at,
+                "may not be specified when dataSourceRef.namespace is specified",
+            ));
+        } else if ["/apiGroup", "/kind", "/name"]
+            .iter()
+            .any(|part| text(older, part) != text(newer, part))
+        {
+            errors.push(FieldError::invalid_hidden(at, "must match dataSourceRef"));
         }
     }
 }

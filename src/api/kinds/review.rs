@@ -7,6 +7,11 @@ pub struct Review;
 impl Strategy for Review {}
 
 impl Kind {
+    /// Whether this is core's `componentstatuses`, which are computed.
+    pub fn is_component_status(&self) -> bool {
+        self.group.is_empty() && self.plural == "componentstatuses"
+    }
+
     /// Whether a create is answered instead of stored.
     pub fn is_review(&self) -> bool {
         matches!(self.group, "authentication.k8s.io" | "authorization.k8s.io")

@@ -89,6 +89,17 @@ pub fn conditions(conditions: &[Value], at: &str, errors: &mut Errors) {
     }
 }
 
+/// For a status that has nothing else to check.
+pub fn only_conditions(object: &Value) -> Vec<FieldError> {
+    let mut errors = Errors::default();
+    conditions(
+        list(object, "/status/conditions"),
+        "status.conditions",
+        &mut errors,
+    );
+    errors.list
+}
+
 fn check_reason(reason: &str) -> Result<(), String> {
     let is_valid = reason.starts_with(|c: char| c.is_ascii_alphabetic())
         && !reason.ends_with([',', ':'])

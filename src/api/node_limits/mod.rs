@@ -76,6 +76,31 @@ fn check_resource(
         let why = "it may only change its own CSINode";
         return only_if(resource.name == node, why);
     }
+    if matches!(
+        &*resource.resource,
+        "resourceslices" | "podcertificaterequests"
+    ) && changes
+    {
+        let why = "it may only delete its own objects";
+        return only_if(
+            read(store, resource)?.is_none_or(|object| text(&object, "/spec/nodeName") == node),
+            why,
+        );
+    }
+    if resource.resource == "resourceclaims" {
+        let claim = read(store, resource)?.unwrap_or_default();
+        for consumer in list(&claim, "/status/reservedFor") {
+            let pod = store.get(&Key(format!(
+                "pods/{}/{}",
+                resource.namespace,
+                text(consumer, "/name")
+            )))?;
+            if pod.is_some_and(|pod| bound_node(&pod.json).is_some_and(|bound| bound == node)) {
+                return Ok(Ok(()));
+            }
+        }
+        return Ok(Err("the claim is not reserved for one of its pods"));
+    }
     if !resource.group.is_empty() {
         return Ok(Ok(()));
     }
@@ -121,6 +146,22 @@ fn check_resource(
     let is_needed = is_referenced(pods, node, resource, mention)?
         || mention == Reference::Secret && volume_secrets::is_needed(pods, node, resource)?;
     only_if(is_needed, why)
+}
+
+/// The object that a request names, in a group other than core.
+fn read(store: &Store, resource: &Resource) -> ApiResult<Option<Value>> {
+    let Resource {
+        resource,
+        group,
+        namespace,
+        name,
+        ..
+    } = resource;
+    let slash = if namespace.is_empty() { "" } else { "/" };
+    let stored = store.get(&Key(format!("{resource}.{group}/{namespace}{slash}{name}")))?;
+    stored
+        .map(|stored| super::decode_stored(&stored.json))
+        .transpose()
 }
 
 /// The namespace of the nodes' heartbeats.

@@ -13,6 +13,7 @@ mod flow_control;
 mod metrics;
 mod pod;
 mod policies;
+mod requests;
 mod storage;
 mod workloads;
 
@@ -31,6 +32,7 @@ pub use policies::{
     HORIZONTAL_POD_AUTOSCALER, INGRESS, INGRESS_CLASS, LEASE, NETWORK_POLICY,
     POD_DISRUPTION_BUDGET, PRIORITY_CLASS, RESOURCE_QUOTA, RUNTIME_CLASS, WEBHOOK_CONFIGURATION,
 };
+pub use requests::{COMPONENT_STATUS, POD_CERTIFICATE_REQUEST, RESOURCE_CLAIM, RESOURCE_SLICE};
 pub use storage::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS};
 
 pub use metrics::METRICS;

@@ -14,6 +14,7 @@ mod errors;
 mod flow_control;
 mod kinds;
 mod kubelet_port;
+mod lifecycles;
 mod metrics;
 mod nodes;
 mod policies;
@@ -24,6 +25,7 @@ mod rights;
 mod services;
 mod storage;
 mod token_streams;
+mod validation;
 mod verbs;
 mod webhooks;
 

@@ -211,16 +211,13 @@ async fn agents_claim_only_their_own_key_and_addresses() {
         (pod_status, address("10.42.1.2"), 403),
         (create, node("n", "0a", outside.clone()), 403),
         (create, node("n", "0b", inside.clone()), 403),
-        (create, node("n", "0a", inside), 201),
-        (
-            patch,
-            json!({"spec": {"podCIDRs": ["10.42.1.0/24", "fd00::/64"]}}),
-            403,
-        ),
+        (create, node("n", "0a", json!({})), 201),
+        (patch, json!({"spec": {"podCIDRs": ["fd00::/64"]}}), 403),
+        (patch, json!({"spec": inside}), 200),
         (patch, node("n", "0b", json!({})), 403),
         (status, node("n", "0b", json!({})), 403),
         (pod_status, address("10.42.2.2"), 403),
-        (pod_status, address("no address"), 403),
+        (pod_status, address("no address"), 422),
         (pod_status, address("10.42.1.2"), 200),
     ] {
         let (found, answer) = server.as_user(Some(own.clone()), request, body).await;

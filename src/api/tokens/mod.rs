@@ -10,5 +10,6 @@ pub mod jwt;
 pub mod verify;
 
 pub use claims::{Claims, ISSUER};
+pub use clock::FLOOR_SECONDS;
 pub(crate) use clock::sleep_until;
 pub use verify::{TokenError, Verifier};

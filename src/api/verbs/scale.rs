@@ -28,9 +28,10 @@ impl Api {
             call.kind,
             &decode_stored(&self.converted(call.kind, stored.json.clone()).await?)?,
         ) {
-            return Err(ApiError::internal(format!(
-                "the spec replicas field {path:?} does not exist"
-            )));
+            let why = format!("the spec replicas field {path:?} does not exist");
+            let mut error = ApiError::internal(&why);
+            *error.details = json!({"causes": [{"message": why}]});
+            return Err(error);
         }
         self.scale_response(call, stored.json).await
     }

@@ -63,7 +63,7 @@ fn number(text: &str) -> Option<u64> {
     is_plain.then(|| text.parse().ok())?
 }
 
-fn parse(text: &str) -> Option<Semver> {
+pub fn parse(text: &str) -> Option<Semver> {
     let (text, build) = text
         .split_once('+')
         .map_or((text, None), |(text, build)| (text, Some(build)));

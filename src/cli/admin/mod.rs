@@ -24,6 +24,7 @@ pub mod recover;
 pub mod reset;
 pub mod secrets_key;
 pub mod service_file;
+mod sign_in_args;
 pub mod snapshot;
 pub mod status;
 pub mod token;

@@ -167,6 +167,8 @@ pub struct NodeFlags {
     /// Also write the events of `coracle audit` to this file, one per line. At 4 MiB it is rotated to FILE.1.
     #[arg(long, value_name = "FILE")]
     audit_log: Option<PathBuf>,
+    #[command(flatten)]
+    sign_in: super::sign_in_args::SignInArgs,
 }
 
 /// Folders of a node are in it, unless others are requested.
@@ -326,6 +328,7 @@ fn start(
         profile,
         seccomp_default: args.seccomp_default,
         default_runtime: args.default_runtime.clone(),
+        authentication: args.sign_in.config()?.map(std::sync::Arc::new),
         allowed_unsafe_sysctls: args.allowed_unsafe_sysctls,
         node_labels: args.node_label.into_iter().collect(),
         devices: args.device.into_iter().collect(),

@@ -1,6 +1,8 @@
 //! Reads kubeconfig files: the server, its CA and the user's credentials.
 //! <https://kubernetes.io/docs/concepts/configuration/organize-cluster-access-kubeconfig/>
 
+mod exec_plugin;
+
 use base64::Engine;
 use coracle_object::{decode, documents, text};
 use serde::Deserialize;
@@ -23,6 +25,8 @@ pub enum KubeconfigError {
     /// `what` is `context`, `cluster` or `user`.
     #[error("the kubeconfig has no {what} named {name:?}")]
     Missing { what: &'static str, name: String },
+    #[error("the credential plugin {command} has failed: {cause}")]
+    Plugin { command: String, cause: String },
     #[error("{0} in the kubeconfig is not base64")]
     Base64(&'static str),
     #[error("the kubeconfig's {0} is not supported by coracle: {1}")]
@@ -116,7 +120,7 @@ struct User {
     #[serde(rename = "tokenFile")]
     token_file: Option<PathBuf>,
     username: Option<String>,
-    exec: Option<serde_json::Value>,
+    exec: Option<exec_plugin::Plugin>,
     auth_provider: Option<serde_json::Value>,
 }
 
@@ -266,6 +270,13 @@ fn with_absolute_paths(mut file: File, base: &Path) -> File {
         fix(&mut user.client_certificate);
         fix(&mut user.client_key);
         fix(&mut user.token_file);
+        if let Some(plugin) = user
+            .exec
+            .as_mut()
+            .filter(|plugin| plugin.command.components().count() > 1)
+        {
+            plugin.command = base.join(&plugin.command);
+        }
     }
     file
 }
@@ -326,7 +337,7 @@ fn resolve(file: File, context: Option<&str>) -> Result<Endpoint, KubeconfigErro
         (None, Some(path)) => Some(read_line(&path)?),
         (None, None) => None,
     };
-    Ok(Endpoint {
+    let mut endpoint = Endpoint {
         server: cluster.server.trim_end_matches('/').to_owned(),
         tls_server_name: cluster.tls_server_name,
         certificate_authority: data_or_file(
@@ -337,7 +348,19 @@ fn resolve(file: File, context: Option<&str>) -> Result<Endpoint, KubeconfigErro
         client_certificate: certificate.zip(key),
         token,
         namespace: context.namespace.filter(|namespace| !namespace.is_empty()),
-    })
+    };
+    if let Some(plugin) = user
+        .exec
+        .filter(|_| endpoint.token.is_none() && endpoint.client_certificate.is_none())
+    {
+        plugin
+            .sign_in(&mut endpoint)
+            .map_err(|cause| KubeconfigError::Plugin {
+                command: plugin.command.display().to_string(),
+                cause,
+            })?;
+    }
+    Ok(endpoint)
 }
 
 fn refuse_unsupported(cluster: &Cluster, user: &User) -> Result<(), KubeconfigError> {
@@ -351,11 +374,6 @@ fn refuse_unsupported(cluster: &Cluster, user: &User) -> Result<(), KubeconfigEr
             cluster.proxy_url.is_some(),
             "proxy-url",
             "name a server that can be reached directly",
-        ),
-        (
-            user.exec.is_some(),
-            "exec credential plugin",
-            "use a client certificate or a token",
         ),
         (
             user.auth_provider.is_some(),

@@ -177,6 +177,10 @@ fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim, now: Timestamp
     if text(&now, "/phase") != "Bound" || now.get("capacity").is_none() {
         // Later the size changes only when a driver has grown the volume's file system too.
         desired.set("capacity", json!(spec.capacity));
+        // From then on the driver's resizer reports it.
+        if let Some(class) = &spec.volume_attributes_class_name {
+            desired.set("currentVolumeAttributesClassName", class.as_str());
+        }
     }
     let mut fields = desired.as_object().into_iter().flatten();
     if fields.any(|(field, value)| now.get(field).unwrap_or(&Value::Null) != value) {

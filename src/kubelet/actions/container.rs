@@ -119,6 +119,20 @@ impl Worker {
                 let message = |action| format!("Container {action}");
                 self.event(about, Kind::Normal, "Created", message("created"));
                 self.event(about, Kind::Normal, "Started", message("started"));
+                let last = self
+                    .pod
+                    .spec
+                    .as_ref()
+                    .and_then(|spec| spec.containers.last());
+                if let Some(arrived_ms) = self
+                    .state
+                    .started_ms
+                    .filter(|_| attempt == 0 && last.is_some_and(|last| last.name == name))
+                {
+                    self.ctx
+                        .counters
+                        .count_pod_start((crate::now_ms() - arrived_ms).max(0) as f64 / 1000.0);
+                }
                 if hook {
                     self.start_hook(&container, attempt, Stage::PostStart);
                 }
@@ -189,7 +203,14 @@ impl Worker {
             _ => String::new(),
         };
         let devices = ctx.device_plugins.prepare(&pod, container).await;
-        let devices = devices.map_err(config)?;
+        let mut devices = devices.map_err(config)?;
+        let claimed = ctx
+            .resource_claims
+            .devices_of(&self.uid, container)
+            .map_err(config)?;
+        devices
+            .add_cdi(&claimed.iter().map(String::as_str).collect::<Vec<_>>())
+            .map_err(config)?;
         let services = ctx.services.variables(&pod, &allowance.inputs).await;
         let services = services.map_err(|e| config(e.0))?;
         let inputs = ContainerInputs {

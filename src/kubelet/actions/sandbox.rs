@@ -48,6 +48,7 @@ impl Worker {
         let ctx = self.ctx.clone();
         let pod = self.pod.clone();
         runtime_class::choose(&ctx.client, &ctx.dirs, &pod, ctx.default_runtime.as_deref()).await?;
+        Box::pin(ctx.resource_claims.prepare(&pod)).await?;
         let host = resolvers::text(&ctx.resolver.file);
         let resolver = resolv_conf(&pod, &host, ctx.resolver.cluster_dns);
         for message in &resolver.omitted {

@@ -133,13 +133,15 @@ impl Worker {
         let bundles = updates
             .trust_bundles
             .obtain(&ctx, pod, now_ms(), &allowance.inputs);
-        let bundles = bundles
+        let mut bundles = bundles
             .await
             .map_err(|(name, why)| Failure::new(&name, why))?;
+        let certificates = updates.certificates.obtain(&ctx, pod, now_ms()).await;
+        bundles.extend(certificates.map_err(|(name, why)| Failure::new(&name, why))?);
         let found = VolumeSources {
             sources: &sources,
             tokens,
-            trust_bundles: &bundles,
+            bundles: &bundles,
             claims: &claims,
             node: &ctx.facts,
         };

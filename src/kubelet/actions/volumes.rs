@@ -199,12 +199,21 @@ impl Worker {
     /// Has storage drivers unmount their volumes. False: not all did, and the next attempt is due later.
     pub(super) async fn unmount_drivers_volumes(&mut self) -> bool {
         let unmounting = Box::pin(self.ctx.csi.unmount_pod(&self.uid));
-        let Err((volume, message)) = unmounting.await else {
-            self.unmount_failures = 0;
-            return true;
+        let (reason, message) = match (
+            unmounting.await,
+            Box::pin(self.ctx.resource_claims.unprepare(&self.uid)).await,
+        ) {
+            (Err((volume, message)), _) => (
+                "FailedUnmount",
+                format!("UnmountVolume.TearDown failed for volume \"{volume}\" : {message}"),
+            ),
+            (_, Err(message)) => ("FailedUnprepareDynamicResources", message),
+            _ => {
+                self.unmount_failures = 0;
+                return true;
+            }
         };
-        let message = format!("UnmountVolume.TearDown failed for volume \"{volume}\" : {message}");
-        self.event(None, Kind::Warning, "FailedUnmount", message);
+        self.event(None, Kind::Warning, reason, message);
         self.pause_until_ms = Some(now_ms() + retry_ms(self.unmount_failures));
         self.unmount_failures += 1;
         false

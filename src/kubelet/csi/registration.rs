@@ -1,9 +1,10 @@
-//! Registers drivers: each has a socket in `plugins_registry` while it runs.
+//! Registers drivers of storage and of dynamic resources: each has a socket in `plugins_registry` while it runs.
 //! <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/pluginregistration/v1/api.proto>
 
 use super::driver::Driver;
 use super::messages::{Empty, PluginInfo, RegistrationStatus};
 use super::{Csi, node_info};
+use crate::resource_claims::ResourceClaims;
 use crate::static_pods::DirectoryWatch;
 use coracle_grpc::{Client, Status};
 use std::collections::BTreeMap;
@@ -16,7 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 const SERVICE: &str = "/pluginregistration.Registration/";
 /// The type of storage drivers. Others, such as device plugins, are not for this module.
-const TYPE: &str = "CSIPlugin";
+const STORAGE: &str = "CSIPlugin";
+const RESOURCES: &str = "DRAPlugin";
 /// Registrars answer at once, and a hanging one must not delay others for long.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Sockets that do not answer: drivers that are starting, or were killed. Doubles with each attempt.
@@ -26,14 +28,14 @@ const RETRY_MAX: Duration = Duration::from_mins(2);
 /// Tells a socket from a later one with the same name.
 type Identity = (u64, i64, i64);
 /// By path; `None`: a plugin of another type.
-type Registered = BTreeMap<PathBuf, (Identity, Option<String>)>;
+type Registered = BTreeMap<PathBuf, (Identity, Option<PluginInfo>)>;
 
 /// Follows the registry's directory until `stop`.
-pub async fn run(csi: Arc<Csi>, stop: CancellationToken) {
-    stop.run_until_cancelled(follow(&csi)).await;
+pub async fn run(csi: Arc<Csi>, claims: Arc<ResourceClaims>, stop: CancellationToken) {
+    stop.run_until_cancelled(follow(&csi, &claims)).await;
 }
 
-async fn follow(csi: &Csi) {
+async fn follow(csi: &Csi, claims: &Arc<ResourceClaims>) {
     if let Err(error) = csi.paths.create() {
         tracing::warn!(%error, "directories for storage drivers not created: none can register");
         return;
@@ -45,18 +47,18 @@ async fn follow(csi: &Csi) {
     loop {
         let is_watched = watch.attach(&directory);
         let sockets = sockets(&directory);
-        remove_gone(csi, &mut registered, &sockets).await;
+        remove_gone(csi, claims, &mut registered, &sockets).await;
         let mut is_complete = is_watched;
         for (socket, identity) in sockets {
             if registered.contains_key(&socket) {
                 continue;
             }
-            match register(csi, &socket).await {
+            match register(csi, claims, &socket).await {
                 Ok(driver) => {
                     registered.insert(socket, (identity, driver));
                 }
                 Err(error) => {
-                    tracing::warn!(socket = %socket.display(), error, "storage driver not registered; retrying");
+                    tracing::warn!(socket = %socket.display(), error, "driver not registered; retrying");
                     is_complete = false;
                 }
             }
@@ -89,6 +91,7 @@ fn sockets(directory: &Path) -> BTreeMap<PathBuf, Identity> {
 /// Forgets drivers whose socket is gone or belongs to a new process.
 async fn remove_gone(
     csi: &Csi,
+    claims: &Arc<ResourceClaims>,
     registered: &mut Registered,
     sockets: &BTreeMap<PathBuf, Identity>,
 ) {
@@ -96,9 +99,29 @@ async fn remove_gone(
         sockets.get(path) != Some(&*identity)
     });
     for (path, (_, driver)) in gone.collect::<Vec<_>>() {
-        let Some(driver) = driver else {
+        let Some(PluginInfo {
+            name: driver, kind, ..
+        }) = driver
+        else {
             continue;
         };
+        if kind == RESOURCES {
+            // During an upgrade the old and the new one run side by side.
+            let mut others = registered
+                .iter()
+                .filter_map(|(socket, (_, info))| Some((socket, info.as_ref()?)));
+            match others.find(|(_, info)| info.kind == kind && info.name == driver) {
+                Some((socket, info)) => {
+                    drop(claims.register(
+                        &driver,
+                        endpoint(info, socket),
+                        &info.supported_versions,
+                    ));
+                }
+                None => claims.unregister(driver),
+            }
+            continue;
+        }
         csi.drivers.lock().remove(&driver);
         if sockets.contains_key(&path) {
             // It was restarted and registers again.
@@ -113,7 +136,11 @@ async fn remove_gone(
 }
 
 /// Returns the driver's name. Both sides must agree, so the plugin learns the result.
-async fn register(csi: &Csi, socket: &Path) -> Result<Option<String>, String> {
+async fn register(
+    csi: &Csi,
+    claims: &ResourceClaims,
+    socket: &Path,
+) -> Result<Option<PluginInfo>, String> {
     let client = Client::connect(socket).await;
     let client = client.map_err(|error: Status| error.to_string())?;
     let get_info = format!("{SERVICE}GetInfo");
@@ -121,11 +148,12 @@ async fn register(csi: &Csi, socket: &Path) -> Result<Option<String>, String> {
         .call(&get_info, &Empty {}, TIMEOUT)
         .await
         .map_err(|error| error.to_string())?;
-    if info.kind != TYPE {
-        return Ok(None);
-    }
-    let endpoint = Path::new(&info.endpoint);
-    let installed = install(csi, &info.name, endpoint, &info.supported_versions).await;
+    let endpoint = endpoint(&info, socket);
+    let installed = match info.kind.as_str() {
+        STORAGE => install(csi, &info.name, endpoint, &info.supported_versions).await,
+        RESOURCES => claims.register(&info.name, endpoint, &info.supported_versions),
+        _ => return Ok(None),
+    };
     let status = RegistrationStatus {
         plugin_registered: installed.is_ok(),
         error: installed.as_ref().err().cloned().unwrap_or_default(),
@@ -135,7 +163,16 @@ async fn register(csi: &Csi, socket: &Path) -> Result<Option<String>, String> {
         .call(&notify, &status, TIMEOUT)
         .await
         .map_err(|error| error.to_string())?;
-    installed.map(|()| Some(info.name))
+    installed.map(|()| Some(info))
+}
+
+/// A driver that names no other socket serves on that of its registration.
+fn endpoint<'a>(info: &'a PluginInfo, socket: &'a Path) -> &'a Path {
+    if info.endpoint.is_empty() {
+        socket
+    } else {
+        Path::new(&info.endpoint)
+    }
 }
 
 async fn install(

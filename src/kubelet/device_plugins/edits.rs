@@ -51,8 +51,12 @@ impl ContainerEdits {
         names.extend(annotated.flat_map(|(_, list)| list.split(',')));
         names.sort_unstable();
         names.dedup();
+        self.add_cdi(&names)
+    }
+
+    pub fn add_cdi(&mut self, names: &[&str]) -> Result<(), String> {
         if !names.is_empty() {
-            cdi::add(self, &names, &cdi::DIRECTORIES.map(Path::new))?;
+            cdi::add(self, names, &cdi::DIRECTORIES.map(Path::new))?;
         }
         self.check_paths()
     }

@@ -89,7 +89,8 @@ pub async fn cadvisor(State(server): State<Server>) -> Response<Body> {
     let sample = server.stats.counters().await;
     let disks = pod_disks(&server).await;
     let cpus = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
-    page(cadvisor::cadvisor(&sample, cpus, &disks))
+    let traffic = crate::stats::disk_traffic::page(&sample, &mut server.ctx.runtime.usage_reader());
+    page(cadvisor::cadvisor(&sample, cpus, &disks) + &traffic)
 }
 
 pub async fn resource(State(server): State<Server>) -> Response<Body> {
@@ -146,6 +147,7 @@ pub async fn metrics(State(server): State<Server>) -> Response<Body> {
         "Total number of images garbage collected by the kubelet, whether through disk usage or image age.",
     )
     .sample(&[("reason", "space")], server.ctx.counters.images_removed());
+    server.ctx.counters.write_pod_starts(&mut text);
     let report = coracle_containment::report();
     text.family(
         "coracle_caught_panics_total",

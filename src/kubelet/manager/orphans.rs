@@ -146,6 +146,7 @@ pub async fn remove(ctx: &Context, uid: &str) -> Result<(), String> {
         .unmount_pod(uid)
         .await
         .map_err(|(volume, error)| format!("volume {volume}: {error}"))?;
+    Box::pin(ctx.resource_claims.unprepare(uid)).await?;
     let (dirs, uid) = (ctx.dirs.clone(), uid.to_owned());
     let removing = spawn_blocking(move || {
         unreported::delete(&unreported::directory(&dirs.pods), &uid);

@@ -192,7 +192,7 @@ fn pod_labels(pod: &PodUsage) -> Labels<'_> {
     ]
 }
 
-fn container_labels<'a>(
+pub(super) fn container_labels<'a>(
     pod: &'a PodUsage,
     container: &'a ContainerUsage,
     cgroup: &'a str,

@@ -9,6 +9,7 @@
 pub mod cadvisor;
 pub mod claims;
 mod disk;
+pub mod disk_traffic;
 pub mod history;
 mod network;
 mod node;

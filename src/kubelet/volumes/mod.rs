@@ -9,6 +9,7 @@
 //! mounts sub paths and image layers, in namespaces that end with it.
 
 mod atomic_writer;
+mod certificates;
 mod claims;
 mod empty_dir;
 mod helper;

@@ -52,6 +52,7 @@ pub struct VolumeUpdates {
     pub places: BTreeMap<String, VolumePath>,
     pub tokens: Tokens,
     pub trust_bundles: TrustBundles,
+    pub certificates: super::certificates::Certificates,
     followers: Vec<ObjectFollower>,
     shown: Option<PodMetadata>,
     /// Set after a failure.
@@ -148,7 +149,11 @@ impl VolumeUpdates {
     /// When the first token or trust bundle must be requested again.
     fn renew_ms(&self) -> Option<i64> {
         let (token, bundle) = (self.tokens.renew_ms(), self.trust_bundles.refresh_ms());
-        token.into_iter().chain(bundle).min()
+        token
+            .into_iter()
+            .chain(bundle)
+            .chain(self.certificates.refresh_ms())
+            .min()
     }
 
     /// Waits until an object changes. Never returns if the volumes use none.

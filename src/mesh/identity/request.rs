@@ -35,8 +35,24 @@ impl CertificateRequest {
             Ok((SectionKind::Csr, der)) => CertificateSigningRequestDer::from(der),
             _ => return Err("PEM block type must be CERTIFICATE REQUEST".to_owned()),
         };
+        CertificateRequest::from_der(&der)
+    }
+
+    /// The start and end of a certificate's validity in Unix seconds, if it is for this request's key.
+    pub fn validity_of(&self, certificate: &[u8]) -> Option<(i64, i64)> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+        let validity = certificate.validity();
+        (certificate.public_key().raw == self.key).then(|| {
+            (
+                validity.not_before.timestamp(),
+                validity.not_after.timestamp(),
+            )
+        })
+    }
+
+    pub fn from_der(der: &[u8]) -> Result<CertificateRequest, String> {
         let (rest, request) =
-            X509CertificationRequest::from_der(&der).map_err(|error| error.to_string())?;
+            X509CertificationRequest::from_der(der).map_err(|error| error.to_string())?;
         if !rest.is_empty() {
             return Err("unexpected data after the request".to_owned());
         }

@@ -4,6 +4,7 @@
 //! resources before the watch reports the binding. Pods that neither wait nor use resources are not kept.
 
 use super::cluster::{Cluster, TrackedPod, seeded_hash};
+use super::devices::{DeviceCache, Watched};
 use super::disruption_budgets::Budgets;
 use super::filter_set::FilterSet;
 use super::pod_and_node_info::{NodeInfo, PodInfo, PodKey};
@@ -34,6 +35,7 @@ pub struct Cache {
     /// Preemption victims (key, uid), and the pod they are evicted for. Their deletion may not be in the watch yet.
     victims: BTreeMap<(PodKey, String), PodKey>,
     storage: VolumeCache,
+    pub devices: DeviceCache,
     budgets: Budgets,
     namespaces: BTreeSet<String>,
     next_start_node: usize,
@@ -284,6 +286,11 @@ impl Cache {
         self.budgets.apply(event);
     }
 
+    pub fn on_device_object(&mut self, kind: Watched, event: Event<serde_json::Value>) {
+        self.devices.on_object(kind, event);
+        self.requeue_pods(&ClusterEvent::Storage);
+    }
+
     /// Applies an event about claims, volumes or storage classes, which may let waiting pods be scheduled.
     pub fn on_storage(&mut self, take_in: impl FnOnce(&mut VolumeCache)) {
         take_in(&mut self.storage);
@@ -303,6 +310,7 @@ impl Cache {
             let mut scene = SchedulingContext {
                 cluster: &mut self.cluster,
                 storage: &self.storage,
+                devices: &self.devices,
                 budgets: &self.budgets,
                 nominated: &nominated,
                 start: &mut self.next_start_node,
@@ -370,6 +378,13 @@ impl Cache {
                 }
             }
             // An event about its claims requeues the pod.
+            Decision::WriteClaims(writes) => {
+                for write in writes {
+                    self.devices.begin(write);
+                }
+                self.queue
+                    .add_unschedulable(key, FilterSet::VOLUMES, true, self.now);
+            }
             Decision::BindVolumes { .. } => {
                 self.queue
                     .add_unschedulable(key, FilterSet::VOLUMES, true, self.now);

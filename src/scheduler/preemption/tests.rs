@@ -25,6 +25,7 @@ fn sized(name: &str, priority: i32, memory: u32, on: Option<&str>) -> Pod {
 fn decided(cluster: &mut Cluster, budgets: &Budgets, pod: Pod) -> Decision {
     let tracked = track(cluster, pod);
     let mut scene = SchedulingContext {
+        devices: &crate::devices::DeviceCache::default(),
         cluster,
         storage: &VolumeCache::default(),
         budgets,

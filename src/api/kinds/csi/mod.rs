@@ -23,7 +23,7 @@ use coracle_object::names;
 const DRIVER_NAME_BYTES_MAX: usize = 63;
 
 /// Validates a reference to a driver (upstream's `ValidateCSIDriverName`).
-fn validate_driver_name(name: &str, field: String, errors: &mut Errors) {
+pub fn validate_driver_name(name: &str, field: String, errors: &mut Errors) {
     if name.is_empty() {
         return errors.push(FieldError::required(field, ""));
     }

@@ -1,7 +1,7 @@
 //! VolumeAttachments: requests to attach a volume to a node. The driver reports the result in the status.
 
 use super::validate_driver_name;
-use crate::kinds::errors::{Errors, IMMUTABLE};
+use crate::kinds::errors::Errors;
 use crate::kinds::fields::{keep_all_but_status, keep_metadata, set_or_remove};
 use crate::kinds::{FieldError, Strategy, metadata};
 use coracle_object::json_fields::{present, text};
@@ -55,11 +55,7 @@ impl Strategy for VolumeAttachment {
     }
 
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {
-        let mut errors = metadata::validate_update(old, object);
-        if old["spec"] != object["spec"] {
-            errors.push(FieldError::invalid("spec", &object["spec"], IMMUTABLE));
-        }
-        errors
+        metadata::validate_fixed_spec(old, object)
     }
 }
 

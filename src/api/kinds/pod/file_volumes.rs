@@ -132,16 +132,53 @@ pub fn validate_projected(source: &Value, at: &str, errors: &mut Errors) {
             "downwardAPI" => validate_downward_api(value, &at, errors),
             "serviceAccountToken" => validate_token(value, &at, errors),
             "clusterTrustBundle" => validate_trust_bundle(value, &at, errors),
+            "podCertificate" => validate_certificate(value, &at, errors),
             _ => {}
         }
-        let own = text(value, "/path");
+        let own = CERTIFICATE_PATHS
+            .into_iter()
+            .chain(["path"])
+            .map(|field| text(&value[field], ""));
         let paths = list(value, "/items").iter().map(|item| text(item, "/path"));
-        for path in paths.chain([own]).filter(|path| !path.is_empty()) {
+        // Upstream lets a token replace another file.
+        for path in paths
+            .chain(own)
+            .filter(|path| !path.is_empty() && kind != "serviceAccountToken")
+        {
             if !seen.insert(path) {
                 let detail = "conflicting duplicate paths";
                 errors.push(FieldError::invalid(&at, &path.into(), detail));
             }
         }
+    }
+}
+
+const CERTIFICATE_PATHS: [&str; 3] = ["credentialBundlePath", "keyPath", "certificateChainPath"];
+
+fn validate_certificate(value: &Value, at: &str, errors: &mut Errors) {
+    crate::kinds::pod_certificate_request::validate_wishes(value, "userAnnotations", at, errors);
+    let types = [
+        "RSA3072",
+        "RSA4096",
+        "ECDSAP256",
+        "ECDSAP384",
+        "ECDSAP521",
+        "ED25519",
+    ];
+    errors.check_supported(format!("{at}.keyType"), text(value, "/keyType"), &types);
+    validate_user(format!("{at}.user"), &value["user"], errors);
+    let mut paths = CERTIFICATE_PATHS
+        .iter()
+        .filter(|field| !value[**field].is_null())
+        .peekable();
+    if paths.peek().is_none() {
+        errors.push(FieldError::required(
+            at,
+            "specify at least one of credentialBundlePath, keyPath, and certificateChainPath",
+        ));
+    }
+    for field in paths {
+        check_path(format!("{at}.{field}"), text(&value[*field], ""), errors);
     }
 }
 
@@ -204,8 +241,10 @@ fn validate_trust_bundle(value: &Value, at: &str, errors: &mut Errors) {
 
 /// Validates a path in the volume. Names that start with `..` are reserved for the kubelet.
 fn validate_path(item: &Value, at: &str, errors: &mut Errors) {
-    let field = format!("{at}.path");
-    let path = text(item, "/path");
+    check_path(format!("{at}.path"), text(item, "/path"), errors);
+}
+
+fn check_path(field: String, path: &str, errors: &mut Errors) {
     if path.is_empty() {
         errors.push(FieldError::required(field, ""));
     } else if path.starts_with('/') {
@@ -280,7 +319,7 @@ mod tests {
                 "v.sources[0].serviceAccountToken.path",
             ),
             (
-                json!([{"serviceAccountToken": {"path": "t"}}, {"secret": {"name": "b", "items": [{"key": "k", "path": "t"}]}}]),
+                json!([{"configMap": {"name": "a", "items": [{"key": "k", "path": "t"}]}}, {"secret": {"name": "b", "items": [{"key": "k", "path": "t"}]}}]),
                 "v.sources[1].secret",
             ),
             (

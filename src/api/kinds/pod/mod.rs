@@ -3,6 +3,7 @@
 //! Fields that this version does not implement are rejected (`unsupported.rs`) instead of silently ignored.
 
 mod app_armor;
+mod claims;
 mod containers;
 mod defaults;
 mod dns;
@@ -30,7 +31,7 @@ pub use resources::{
 };
 pub use scheduling::validate_node_term;
 pub use tolerations::{merge as merge_tolerations, validate as validate_tolerations};
-pub use volumes::{HOST_PATH_TYPES, validate_nfs};
+pub use volumes::{HOST_PATH_TYPES, validate_claim_metadata, validate_nfs};
 pub use warnings::of_template as template_warnings;
 
 use super::fields::{keep_all_but_status, keep_metadata, keep_status, set_or_remove};
@@ -125,7 +126,7 @@ impl Strategy for Pod {
         }
         let class = old.field(["status", "qosClass"]).clone();
         if let Some(status) = object.get_mut("status").filter(|_| !class.is_null()) {
-            set_or_remove(status, "qosClass", class);
+            super::fields::set_default(status, "qosClass", class);
         }
     }
 
@@ -145,9 +146,16 @@ impl Strategy for Pod {
         object: &Value,
     ) -> Vec<FieldError> {
         match part {
-            Subresource::Status => validate_mirror_annotation(old, object)
-                .into_iter()
-                .collect(),
+            Subresource::Status => {
+                let [before, after] = [old, object].map(|pod| pod.field(["status", "qosClass"]));
+                let class = (!before.is_null() && before != after).then(|| {
+                    FieldError::invalid("status.qosClass", after, super::errors::IMMUTABLE)
+                });
+                validate_mirror_annotation(old, object)
+                    .into_iter()
+                    .chain(class)
+                    .collect()
+            }
             Subresource::Resize => resize::validate(old, object),
             _ => ephemeral::validate_update(old, object),
         }

@@ -22,6 +22,11 @@ fn is_non_empty(value: &Value) -> bool {
 fn is_present(value: &Value) -> bool {
     !value.is_null()
 }
+
+fn is_key_that_nodes_cannot_make(value: &Value) -> bool {
+    matches!(value.as_str(), Some("RSA3072" | "RSA4096" | "ECDSAP521"))
+}
+
 fn not_http_1(value: &Value) -> bool {
     is_non_empty(value) && value != "HTTP1"
 }
@@ -37,7 +42,6 @@ fn not_linux(value: &Value) -> bool {
 /// Path (`[]`: every item; `a|b`: either field), and whether its value has an effect.
 const FIELDS: &[(&str, HasEffect)] = &[
     ("spec.os.name", not_linux),
-    ("spec.resourceClaims", is_non_empty),
     (
         "spec.initContainers|containers[].livenessProbe|readinessProbe|startupProbe.httpGet.protocol",
         not_http_1,
@@ -50,12 +54,9 @@ const FIELDS: &[(&str, HasEffect)] = &[
         "spec.initContainers|containers[].livenessProbe|readinessProbe|startupProbe.grpc.mode",
         not_plain_text,
     ),
+    ("spec.evictionResponders", is_non_empty),
     ("spec.schedulingGroup", is_non_empty),
     ("spec.workloadRef", is_non_empty),
-    (
-        "spec.initContainers|containers[].resources.claims",
-        is_non_empty,
-    ),
     ("spec.volumes[].awsElasticBlockStore", is_present),
     ("spec.volumes[].azureDisk", is_present),
     ("spec.volumes[].azureFile", is_present),
@@ -71,8 +72,8 @@ const FIELDS: &[(&str, HasEffect)] = &[
     ("spec.volumes[].photonPersistentDisk", is_present),
     ("spec.volumes[].portworxVolume", is_present),
     (
-        "spec.volumes[].projected.sources[].podCertificate",
-        is_present,
+        "spec.volumes[].projected.sources[].podCertificate.keyType",
+        is_key_that_nodes_cannot_make,
     ),
     ("spec.volumes[].quobyte", is_present),
     ("spec.volumes[].rbd", is_present),
@@ -137,16 +138,107 @@ fn walk(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use coracle_schema::Shape;
     use serde_json::json;
+
+    /// Fields that nothing here reads, with the reason why upstream ignores them on such a node too.
+    const IGNORED: [(&str, &str); 2] = [
+        ("windowsOptions", "they are for Windows nodes"),
+        (
+            "seLinuxChangePolicy",
+            "it only chooses between two ways to give volumes the same label",
+        ),
+    ];
+    /// The parts that act on pods. Validation does not count.
+    const ACTORS: [&str; 8] = [
+        "api/admission",
+        "api/kinds/pod/defaults.rs",
+        "api/kinds/pod/scheduling/mod.rs",
+        "controllers",
+        "kubelet",
+        "network",
+        "object",
+        "scheduler",
+    ];
+
+    fn product_code(path: &std::path::Path) -> String {
+        if path.file_name().unwrap().to_string_lossy().contains("test") {
+            String::new()
+        } else if path.is_dir() {
+            path.read_dir()
+                .unwrap()
+                .map(|entry| product_code(&entry.unwrap().path()))
+                .collect()
+        } else {
+            let text = String::from_utf8_lossy(&std::fs::read(path).unwrap()).into_owned();
+            text.split("\nmod tests {")
+                .next()
+                .unwrap()
+                .lines()
+                .filter(|line| !line.trim_start().starts_with("//"))
+                .collect()
+        }
+    }
+
+    fn find_unread(
+        of: coracle_schema::Type<'static>,
+        read: &std::collections::HashSet<String>,
+        unread: &mut Vec<String>,
+    ) {
+        match of.shape() {
+            Shape::List(item, _) | Shape::Map(item) => find_unread(item, read, unread),
+            // That template is copied whole into a claim.
+            Shape::Struct(fields) if of.name() != "PersistentVolumeClaimTemplate" => {
+                for field in fields.fields() {
+                    let is_refused = FIELDS.iter().any(|(path, _)| {
+                        path.rsplit('.').next() == Some(field.name())
+                            && path.starts_with(if of.name() == "Volume" {
+                                "spec.volumes"
+                            } else {
+                                "spec."
+                            })
+                    });
+                    if read.contains(&field.name().to_lowercase()) && !is_refused {
+                        find_unread(field.value_type(), read, unread);
+                    } else if !is_refused && !IGNORED.iter().any(|(name, _)| *name == field.name())
+                    {
+                        unread.push(format!("{}.{}", of.name(), field.name()));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A field counts as acted on if the code of an actor names it. What it then does is for the node tests to show.
+    #[test]
+    fn each_field_of_a_pod_is_acted_on_refused_or_listed() {
+        let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let code: String = ACTORS
+            .iter()
+            .map(|actor| product_code(&sources.join(actor)))
+            .collect();
+        let words = code.split(|character: char| !character.is_alphanumeric() && character != '_');
+        let mut read: std::collections::HashSet<String> = words
+            .map(|word| word.replace('_', "").to_lowercase())
+            .collect();
+        read.retain(|word| !IGNORED.iter().any(|(name, _)| name.to_lowercase() == *word));
+        let mut unread = Vec::new();
+        let Shape::Struct(pod) = coracle_schema::kind("v1", "Pod").unwrap().shape() else {
+            panic!("a pod has fields")
+        };
+        find_unread(pod.type_of("spec").unwrap(), &read, &mut unread);
+        assert_eq!(unread, [""; 0]);
+    }
 
     #[test]
     fn finds_each_use() {
         let pod = json!({"spec": {
             "affinity": {}, "hostUsers": true, "shareProcessNamespace": false,
-            "resourceClaims": [{}],
+            "workloadRef": {"name": "a"},
             "securityContext": {"seLinuxOptions": {"level": "x"}, "windowsOptions": {"runAsUserName": "a"}},
-            "initContainers": [{"resources": {"claims": [1]}}],
-            "containers": [{}, {"resources": {"claims": [{}]}}],
+            "initContainers": [{"startupProbe": {"grpc": {"mode": "TLS"}}}],
+            "containers": [{}, {"livenessProbe": {"grpc": {"mode": "TLS"}}}],
             "volumes": [{"emptyDir": {}}, {"rbd": {}}],
         }});
         let errors = validate(&pod);
@@ -154,9 +246,9 @@ mod tests {
         assert_eq!(
             fields,
             [
-                "spec.resourceClaims",
-                "spec.initContainers[0].resources.claims",
-                "spec.containers[1].resources.claims",
+                "spec.initContainers[0].startupProbe.grpc.mode",
+                "spec.containers[1].livenessProbe.grpc.mode",
+                "spec.workloadRef",
                 "spec.volumes[1].rbd",
             ]
         );

@@ -63,6 +63,7 @@ pub fn validate(pod: &Value) -> Vec<FieldError> {
     }
     let overhead = pod.field(["spec", "overhead"]);
     resources::validate_overhead(overhead, "spec.overhead", &mut errors);
+    super::claims::validate(pod, &mut errors);
     lifecycle::validate(pod, &mut errors);
     ephemeral::validate(pod, &volume_names, &mut errors);
     dns::validate(pod, &mut errors);

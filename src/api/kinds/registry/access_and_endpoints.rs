@@ -1,7 +1,8 @@
 //! Kinds for RBAC, reviews, certificates and endpoints.
 
 use crate::kinds::{
-    Kind, Subresource, certificate_signing_request, cluster_trust_bundle, endpoints, rbac, review,
+    Kind, Subresource, certificate_signing_request, cluster_trust_bundle, endpoints,
+    pod_certificate_request, rbac, review,
 };
 use crate::table;
 
@@ -76,6 +77,19 @@ pub static KINDS: &[Kind] = &[
     .cluster_wide()
     .selectable(&[("spec.signerName", "/spec/signerName", "")])
     .columns(table::CLUSTER_TRUST_BUNDLE),
+    Kind::new(
+        "certificates.k8s.io",
+        "PodCertificateRequest",
+        ["podcertificaterequests", "podcertificaterequest"],
+        &pod_certificate_request::PodCertificateRequest,
+    )
+    .subresources(&[Subresource::Status])
+    .selectable(&[
+        ("spec.signerName", "/spec/signerName", ""),
+        ("spec.podName", "/spec/podName", ""),
+        ("spec.nodeName", "/spec/nodeName", ""),
+    ])
+    .columns(table::POD_CERTIFICATE_REQUEST),
     Kind::new(
         "discovery.k8s.io",
         "EndpointSlice",

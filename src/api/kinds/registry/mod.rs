@@ -2,6 +2,7 @@
 
 mod access_and_endpoints;
 mod admission;
+mod devices;
 mod policies;
 mod storage;
 mod workloads;
@@ -157,6 +158,16 @@ static KINDS: &[Kind] = &[
         ])
         .tells_deleted()
         .columns(table::SERVICE),
+    Kind::new(
+        "",
+        "ComponentStatus",
+        ["componentstatuses", "componentstatus"],
+        &super::review::Review,
+    )
+    .cluster_wide()
+    .short_names(&["cs"])
+    .deprecated("v1 ComponentStatus is deprecated in v1.19+")
+    .columns(table::COMPONENT_STATUS),
     metrics::NODE_METRICS,
     metrics::POD_METRICS,
 ];
@@ -168,6 +179,7 @@ pub fn all() -> &'static [Kind] {
             KINDS,
             access_and_endpoints::KINDS,
             admission::KINDS,
+            devices::KINDS,
             policies::KINDS,
             storage::KINDS,
             workloads::KINDS,

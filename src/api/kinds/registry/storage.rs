@@ -1,6 +1,8 @@
 //! Storage classes and CSI kinds.
 
-use crate::kinds::{Kind, Subresource, csi, storage_class};
+use crate::kinds::{
+    Kind, Subresource, csi, storage_class, storage_version_migration, volume_attributes_class,
+};
 use crate::table;
 
 pub static KINDS: &[Kind] = &[
@@ -49,4 +51,21 @@ pub static KINDS: &[Kind] = &[
     .subresources(&[Subresource::Status])
     .tells_deleted()
     .columns(table::VOLUME_ATTACHMENT),
+    Kind::new(
+        "storage.k8s.io",
+        "VolumeAttributesClass",
+        ["volumeattributesclasses", "volumeattributesclass"],
+        &volume_attributes_class::VolumeAttributesClass,
+    )
+    .cluster_wide()
+    .short_names(&["vac"])
+    .tells_deleted(),
+    Kind::new(
+        "storagemigration.k8s.io",
+        "StorageVersionMigration",
+        ["storageversionmigrations", "storageversionmigration"],
+        &storage_version_migration::StorageVersionMigration,
+    )
+    .cluster_wide()
+    .subresources(&[Subresource::Status]),
 ];

@@ -63,7 +63,9 @@ impl Strategy for Service {
             set_or_remove(spec, "sessionAffinityConfig", Value::Null);
         }
         if kind == "ExternalName" {
-            set_or_remove(spec, "internalTrafficPolicy", Value::Null);
+            if matches!(text(spec, "/internalTrafficPolicy"), "Cluster" | "Local") {
+                set_or_remove(spec, "internalTrafficPolicy", Value::Null);
+            }
         } else {
             set_default(spec, "internalTrafficPolicy", "Cluster");
         }

@@ -57,6 +57,16 @@ pub fn validate(service: &Value, errors: &mut Errors) {
             ));
         }
     }
+    if spec["healthCheckNodePort"]
+        .as_i64()
+        .is_some_and(|port| port != 0)
+    {
+        errors.check_range(
+            "spec.healthCheckNodePort",
+            &spec["healthCheckNodePort"],
+            1..=65535,
+        );
+    }
     errors.check_optional(
         "spec.loadBalancerClass",
         &spec["loadBalancerClass"],

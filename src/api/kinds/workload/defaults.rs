@@ -2,7 +2,7 @@
 
 use super::Workload;
 use crate::kinds::fields::{set_default, set_default_text, set_or_remove};
-use coracle_object::json_fields::{Fields, FieldsMut, boolean, map, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, boolean, map, text};
 use serde_json::{Value, json};
 
 pub fn apply(kind: Workload, object: &mut Value) {
@@ -11,7 +11,8 @@ pub fn apply(kind: Workload, object: &mut Value) {
         .cloned()
         .unwrap_or(Value::Null);
     // A Job whose selector is still to be generated gets its labels then.
-    let has_selector = present(object, "/spec/selector");
+    let has_selector = boolean(object, "/spec/manualSelector")
+        || !map(object, "/spec/selector/matchLabels").is_empty();
     if (kind == Workload::ReplicationController || kind == Workload::Job && has_selector)
         && map(object, "/metadata/labels").is_empty()
         && labels.as_object().is_some_and(|labels| !labels.is_empty())

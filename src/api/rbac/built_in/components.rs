@@ -52,6 +52,13 @@ pub(super) const ROLES: &[Role] = &[
             Grant("get patch update", "core", "persistentvolumeclaims/status"),
             Grant(READ, "node.k8s.io", "runtimeclasses"),
             Grant(READ, "certificates.k8s.io", "clustertrustbundles"),
+            Grant(
+                "create delete get",
+                "certificates.k8s.io",
+                "podcertificaterequests",
+            ),
+            Grant("get", "resource.k8s.io", "resourceclaims"),
+            Grant("delete list", "resource.k8s.io", "resourceslices"),
             Grant("get", URLS, "/coracle/object-versions"),
         ],
     ),
@@ -77,6 +84,16 @@ pub(super) const ROLES: &[Role] = &[
             Grant(READ, "core", "replicationcontrollers services"),
             Grant(READ, "apps", "replicasets statefulsets"),
             Grant(READ, "policy", "poddisruptionbudgets"),
+            Grant(
+                READ,
+                "resource.k8s.io",
+                "deviceclasses devicetaintrules resourceclaimtemplates resourceslices",
+            ),
+            Grant(
+                "create delete get list patch update watch",
+                "resource.k8s.io",
+                "resourceclaims resourceclaims/status",
+            ),
             Grant(
                 "get list patch update watch",
                 "core",

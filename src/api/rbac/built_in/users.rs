@@ -17,6 +17,11 @@ pub(super) const ROLES: &[Role] = &[
             Grant(READ, "events.k8s.io", "events"),
             Grant(
                 READ,
+                "resource.k8s.io",
+                "resourceclaims resourceclaims/status resourceclaimtemplates",
+            ),
+            Grant(
+                READ,
                 "apps",
                 "controllerrevisions daemonsets daemonsets/status deployments deployments/scale deployments/status replicasets replicasets/scale replicasets/status statefulsets statefulsets/scale statefulsets/status",
             ),
@@ -66,6 +71,11 @@ pub(super) const ROLES: &[Role] = &[
             ),
             Grant(WRITE, "autoscaling", "horizontalpodautoscalers"),
             Grant(WRITE, "batch", "cronjobs jobs"),
+            Grant(
+                WRITE,
+                "resource.k8s.io",
+                "resourceclaims resourceclaimtemplates",
+            ),
             Grant(WRITE, "policy", "poddisruptionbudgets"),
             Grant(WRITE, "networking.k8s.io", "ingresses networkpolicies"),
             Grant(

@@ -72,6 +72,7 @@ pub fn run(args: &DemoArgs) -> Outcome {
         profile,
         seccomp_default: true,
         default_runtime: None,
+        authentication: None,
         allowed_unsafe_sysctls: Vec::new(),
         node_labels: BTreeMap::new(),
         devices: Devices::default(),

@@ -160,14 +160,27 @@ pub fn plan(
                 files.add_own(pod, &source.path, token, source.user, usual)?;
             } else if let Some(source) = &part.cluster_trust_bundle {
                 let key = (volume.name.clone(), number);
-                let bundle = found.trust_bundles.get(&key);
+                let bundle = found.bundles.get(&key);
                 let bundle = bundle.ok_or_else(|| ConfigError("its bundle was not read".into()))?;
                 files.add_own(pod, &source.path, bundle, source.user, usual)?;
-            } else {
-                return Err(ConfigError(format!(
-                    "volume {:?} projects a source this node does not support; use configMap, secret, downwardAPI, serviceAccountToken or clusterTrustBundle",
-                    volume.name
-                )));
+            } else if let Some(source) = &part.pod_certificate {
+                let bundle = found.bundles.get(&(volume.name.clone(), number));
+                let bundle = bundle
+                    .ok_or_else(|| ConfigError("its certificate is not issued yet".into()))?;
+                let (key, chain) = bundle.split_at(
+                    bundle
+                        .find("-----BEGIN CERTIFICATE")
+                        .unwrap_or(bundle.len()),
+                );
+                for (path, text) in [
+                    (&source.credential_bundle_path, bundle.as_str()),
+                    (&source.key_path, key),
+                    (&source.certificate_chain_path, chain),
+                ] {
+                    if let Some(path) = path {
+                        files.add_own(pod, path, text, source.user, usual)?;
+                    }
+                }
             }
         }
     } else {

@@ -74,7 +74,7 @@ pub enum Plan {
 pub struct VolumeSources<'a> {
     pub sources: &'a Sources,
     pub tokens: &'a BTreeMap<SourceKey, String>,
-    pub trust_bundles: &'a BTreeMap<SourceKey, String>,
+    pub bundles: &'a BTreeMap<SourceKey, String>,
     /// By volume: the persistent volume, or why it is not available yet.
     pub claims: &'a BTreeMap<String, Result<PersistentVolume, String>>,
     pub node: &'a NodeInfo,

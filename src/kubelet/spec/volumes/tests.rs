@@ -47,7 +47,7 @@ fn made(volume: serde_json::Value) -> Result<Plan, ConfigError> {
     let found = VolumeSources {
         sources: &sources,
         tokens: &tokens,
-        trust_bundles: &trust_bundles,
+        bundles: &trust_bundles,
         claims: &claims,
         node: &node,
     };

@@ -74,7 +74,7 @@ fn valid_objects_pass_unchanged() {
 #[test]
 fn a_template_has_the_errors_of_its_pod() {
     let template = json!({"spec": {"containers": [{"name": "c", "image": "i", "ports": [{"containerPort": 0}]}],
-        "resourceClaims": [{"name": "gpu"}]}});
+        "evictionResponders": [{"name": "a"}]}});
     for (kind, change, at) in [
         (
             Workload::Deployment,
@@ -98,7 +98,7 @@ fn a_template_has_the_errors_of_its_pod() {
         ),
     ] {
         let expected = [
-            format!("{at}.spec.resourceClaims"),
+            format!("{at}.spec.evictionResponders"),
             format!("{at}.spec.containers[0].ports[0].containerPort"),
         ];
         assert_eq!(invalid_fields(kind, change), expected, "{kind:?}");

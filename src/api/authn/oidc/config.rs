@@ -1,0 +1,310 @@
+//! Upstream's `AuthenticationConfiguration`: which providers count, and how their claims become users.
+//! <https://kubernetes.io/docs/reference/config-api/apiserver-config.v1/#apiserver-config-k8s-io-v1-AuthenticationConfiguration>
+
+use super::Keys;
+use super::signature::ALGORITHMS;
+use crate::User;
+use crate::authn::authenticate::authenticated_user;
+use coracle_cel::UnaryProgram;
+use coracle_object::json_fields::{Fields, list, map, text};
+use serde_json::{Value, json};
+
+#[derive(Debug)]
+pub struct AuthenticationConfig {
+    pub(super) providers: Vec<Provider>,
+}
+
+#[derive(Debug)]
+pub(super) struct Provider {
+    pub issuer: String,
+    pub discovery_url: String,
+    pub certificate_authority: String,
+    /// Empty: all.
+    pub algorithms: Vec<String>,
+    pub keys: Keys,
+    audiences: Vec<String>,
+    /// Each must give this value, or the token is refused with this message.
+    claim_rules: Vec<(Source, Value, String)>,
+    user_rules: Vec<(UnaryProgram, String)>,
+    username: Source,
+    groups: Option<Source>,
+    uid: Option<Source>,
+    extra: Vec<(String, Source)>,
+}
+
+#[derive(Debug)]
+enum Source {
+    Claim { name: String, prefix: String },
+    Expression(UnaryProgram),
+}
+
+/// Refuses the fields of `value` that are not known, so that a typing mistake does not drop a rule.
+fn only<'a>(value: &'a Value, known: &[&str]) -> Result<&'a Value, String> {
+    let is_list =
+        |field: &str| field.ends_with("Rules") || matches!(field, "jwt" | "audiences" | "extra");
+    if !value.is_object() && !value.is_null() {
+        return Err(format!("{value} is not an object"));
+    }
+    for (field, inner) in map(value, "") {
+        if !known.contains(&field.as_str()) {
+            return Err(format!(
+                "the field {field} is not supported; here are: {}",
+                known.join(", ")
+            ));
+        }
+        if is_list(field) && !inner.is_array() && !inner.is_null() {
+            return Err(format!("{field} must be a list"));
+        }
+    }
+    Ok(value)
+}
+
+/// A string, or the strings of a list.
+fn texts(value: &Value) -> Result<Vec<String>, String> {
+    let all = value
+        .as_array()
+        .map_or(std::slice::from_ref(value), Vec::as_slice);
+    all.iter()
+        .filter(|one| !one.is_null() && *one != "")
+        .map(|one| {
+            one.as_str()
+                .map(str::to_owned)
+                .ok_or_else(|| format!("{one} is not a string"))
+        })
+        .collect()
+}
+
+impl AuthenticationConfig {
+    /// `algorithms`: those with which tokens may be signed; empty: all that are supported.
+    pub fn new(file: &Value, algorithms: &[String]) -> Result<AuthenticationConfig, String> {
+        if text(only(file, &["apiVersion", "kind", "jwt"])?, "/kind")
+            != "AuthenticationConfiguration"
+        {
+            return Err("its kind must be AuthenticationConfiguration".to_owned());
+        }
+        if let Some(other) = algorithms
+            .iter()
+            .find(|name| !ALGORITHMS.contains(&name.as_str()))
+        {
+            return Err(format!(
+                "the algorithm {other} is not one of {}",
+                ALGORITHMS.join(", ")
+            ));
+        }
+        let mut providers: Vec<Provider> = Vec::new();
+        for (index, entry) in list(file, "/jwt").iter().enumerate() {
+            let provider =
+                Provider::new(entry, algorithms).map_err(|why| format!("jwt[{index}]: {why}"))?;
+            if providers
+                .iter()
+                .any(|other| other.issuer == provider.issuer)
+            {
+                return Err(format!("jwt[{index}]: its issuer is named twice"));
+            }
+            providers.push(provider);
+        }
+        Ok(AuthenticationConfig { providers })
+    }
+}
+
+impl Source {
+    fn new(entry: &Value) -> Result<Option<Source>, String> {
+        match (text(entry, "/claim"), text(entry, "/expression")) {
+            ("", "") => Ok(None),
+            ("", expression) => UnaryProgram::compile("claims", expression)
+                .map(|program| Some(Source::Expression(program))),
+            (name, "") => Ok(Some(Source::Claim {
+                name: name.to_owned(),
+                prefix: text(entry, "/prefix").to_owned(),
+            })),
+            _ => Err("claim and expression exclude each other".to_owned()),
+        }
+    }
+
+    fn value(&self, claims: &Value) -> Result<Value, String> {
+        match self {
+            Source::Claim { name, .. } => Ok(claims.field(name).clone()),
+            Source::Expression(program) => program.evaluate(claims),
+        }
+    }
+
+    fn texts(&self, claims: &Value) -> Result<Vec<String>, String> {
+        let prefix = if let Source::Claim { prefix, .. } = self {
+            prefix
+        } else {
+            ""
+        };
+        Ok(texts(&self.value(claims)?)?
+            .iter()
+            .map(|text| format!("{prefix}{text}"))
+            .collect())
+    }
+}
+
+impl Provider {
+    fn new(entry: &Value, algorithms: &[String]) -> Result<Provider, String> {
+        only(
+            entry,
+            &[
+                "issuer",
+                "claimValidationRules",
+                "claimMappings",
+                "userValidationRules",
+            ],
+        )?;
+        let issuer = only(
+            &entry["issuer"],
+            &[
+                "url",
+                "discoveryURL",
+                "certificateAuthority",
+                "audiences",
+                "audienceMatchPolicy",
+            ],
+        )?;
+        let (url, audiences) = (text(issuer, "/url"), texts(&issuer["audiences"])?);
+        if !url.starts_with("https://") || url == crate::tokens::ISSUER || audiences.is_empty() {
+            return Err("the issuer needs an https URL of its own, and an audience".to_owned());
+        }
+        let authority = text(issuer, "/certificateAuthority");
+        if !authority.is_empty() {
+            coracle_client::verified_tls::certificates(authority.as_bytes())
+                .map_err(|why| format!("certificateAuthority: {why}"))?;
+        }
+        let mappings = only(
+            &entry["claimMappings"],
+            &["username", "groups", "uid", "extra"],
+        )?;
+        let mapping = |name: &str| {
+            Source::new(only(&mappings[name], &["claim", "prefix", "expression"])?)
+                .map_err(|why| format!("{name}: {why}"))
+        };
+        let message = |rule: &Value| {
+            rule["message"]
+                .as_str()
+                .map_or_else(|| format!("it fails the rule {rule}"), str::to_owned)
+        };
+        let claim_rule = |rule: &Value| -> Result<_, String> {
+            let source = Source::new(only(
+                rule,
+                &["claim", "requiredValue", "expression", "message"],
+            )?)?
+            .ok_or("a rule needs a claim or an expression")?;
+            let wanted = if matches!(source, Source::Claim { .. }) {
+                text(rule, "/requiredValue").into()
+            } else {
+                true.into()
+            };
+            Ok((source, wanted, message(rule)))
+        };
+        let user_rule = |rule: &Value| -> Result<_, String> {
+            Ok((
+                UnaryProgram::condition(
+                    "user",
+                    text(only(rule, &["expression", "message"])?, "/expression"),
+                )?,
+                message(rule),
+            ))
+        };
+        let extra = |entry: &Value| -> Result<_, String> {
+            let key = text(only(entry, &["key", "valueExpression"])?, "/key");
+            let is_reserved = |domain: &str| {
+                ["kubernetes.io", "k8s.io", "coracle.dev"]
+                    .iter()
+                    .any(|own| domain == *own || domain.ends_with(&format!(".{own}")))
+            };
+            if key
+                .split_once('/')
+                .is_none_or(|(domain, _)| is_reserved(domain))
+            {
+                return Err(format!(
+                    "the key {key:?} needs a domain of your own, as in example.com/team"
+                ));
+            }
+            Ok((
+                key.to_owned(),
+                Source::Expression(UnaryProgram::compile(
+                    "claims",
+                    text(&entry["valueExpression"], ""),
+                )?),
+            ))
+        };
+        Ok(Provider {
+            issuer: url.to_owned(),
+            discovery_url: issuer["discoveryURL"].as_str().map_or_else(
+                || {
+                    format!(
+                        "{}/.well-known/openid-configuration",
+                        url.trim_end_matches('/')
+                    )
+                },
+                str::to_owned,
+            ),
+            certificate_authority: authority.to_owned(),
+            algorithms: algorithms.to_vec(),
+            keys: Keys::default(),
+            audiences,
+            claim_rules: list(entry, "/claimValidationRules")
+                .iter()
+                .map(claim_rule)
+                .collect::<Result<_, _>>()?,
+            user_rules: list(entry, "/userValidationRules")
+                .iter()
+                .map(user_rule)
+                .collect::<Result<_, _>>()?,
+            username: mapping("username")?
+                .ok_or("claimMappings.username needs a claim or an expression")?,
+            groups: mapping("groups")?,
+            uid: mapping("uid")?,
+            extra: list(mappings, "/extra")
+                .iter()
+                .map(extra)
+                .collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// The user that verified claims describe.
+    pub fn user(&self, claims: &Value) -> Result<User, String> {
+        if !texts(&claims["aud"])?
+            .iter()
+            .any(|audience| self.audiences.contains(audience))
+        {
+            return Err("it is for another audience".to_owned());
+        }
+        for (source, wanted, message) in &self.claim_rules {
+            if source.value(claims)? != *wanted {
+                return Err(message.clone());
+            }
+        }
+        let is_by_email = matches!(&self.username, Source::Claim { name, .. } if name == "email");
+        if is_by_email
+            && claims
+                .get("email_verified")
+                .is_some_and(|verified| *verified != true)
+        {
+            return Err("its email is not verified".to_owned());
+        }
+        let optional = |source: &Option<Source>| {
+            source
+                .as_ref()
+                .map_or(Ok(Vec::new()), |source| source.texts(claims))
+        };
+        let [name] = <[String; 1]>::try_from(self.username.texts(claims)?)
+            .map_err(|_| "it has no user name")?;
+        let mut user = authenticated_user(name, optional(&self.groups)?);
+        user.uid = optional(&self.uid)?.concat();
+        for (key, source) in &self.extra {
+            user.extra.insert(key.clone(), source.texts(claims)?);
+        }
+        user.extra.retain(|_, values| !values.is_empty());
+        let groups = user.groups.split_last().map(|(_, own)| own);
+        let info =
+            json!({"username": user.name, "uid": user.uid, "groups": groups, "extra": user.extra});
+        for (program, message) in &self.user_rules {
+            if program.evaluate(&info)? != true {
+                return Err(message.clone());
+            }
+        }
+        Ok(user)
+    }
+}

@@ -1,0 +1,100 @@
+//! Objects that were stored under laxer rules, and the rules for statuses.
+
+use super::{PODS, pod, server};
+use coracle_store::{Expect, Key, Op, Txn};
+use serde_json::{Value, json};
+
+#[tokio::test]
+async fn what_laxer_rules_have_stored_can_be_updated_and_deleted() {
+    let server = server().await;
+    let all = "/api/v1/namespaces/default/endpoints";
+    let loopback = |name: &str, ip: &str| json!({"metadata": {"name": name}, "subsets": [{"addresses": [{"ip": ip}]}]});
+    server
+        .request_error(&format!("POST {all}"), loopback("new", "127.0.0.1"), 422)
+        .await;
+    let mut stored = server
+        .request_ok(&format!("POST {all}"), loopback("old", "192.0.2.1"))
+        .await;
+    stored["subsets"] = loopback("old", "127.0.0.1")["subsets"].take();
+    stored["metadata"]["finalizers"] = json!(["bare"]);
+    let revision = server
+        .api
+        .inner
+        .store
+        .get(&Key("endpoints/default/old".to_owned()))
+        .unwrap()
+        .unwrap()
+        .revision;
+    let put = Op::Put {
+        key: Key("endpoints/default/old".to_owned()),
+        body: crate::encoding::encode::encode(&stored).unwrap(),
+        expect: Expect::Revision(revision),
+    };
+    server
+        .api
+        .inner
+        .writer
+        .commit(Txn { ops: vec![put] })
+        .await
+        .unwrap();
+
+    let patch = format!("PATCH {all}/old");
+    let labelled = server
+        .request_ok(&patch, json!({"metadata": {"labels": {"a": "b"}}}))
+        .await;
+    assert_eq!(labelled["subsets"][0]["addresses"][0]["ip"], "127.0.0.1");
+    server
+        .request_error(&patch, loopback("old", "127.0.0.2"), 422)
+        .await;
+    server
+        .request_ok(&format!("DELETE {all}/old"), Value::Null)
+        .await;
+    server
+        .request_ok(&patch, json!({"metadata": {"finalizers": null}}))
+        .await;
+    assert_eq!(server.get(&format!("{all}/old")).await.0, 404);
+    server.raft.close().await;
+}
+
+#[tokio::test]
+async fn statuses_are_validated() {
+    let server = server().await;
+    let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": pod("")["spec"]});
+    let set = json!({"metadata": {"name": "a"}, "spec": {"selector": {"matchLabels": {"a": "b"}}, "template": template}});
+    let service = json!({"metadata": {"name": "a"}, "spec": {"ports": [{"port": 80}]}});
+    for (all, object, status, field) in [
+        (PODS, pod("a"), json!({"podIP": "nowhere"}), "status.podIP"),
+        (
+            PODS,
+            pod("a"),
+            json!({"qosClass": "Guaranteed"}),
+            "status.qosClass",
+        ),
+        (
+            "/apis/apps/v1/namespaces/default/replicasets",
+            set,
+            json!({"replicas": 1, "readyReplicas": 2}),
+            "status.readyReplicas",
+        ),
+        (
+            "/api/v1/namespaces/default/services",
+            service,
+            json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}),
+            "status.loadBalancer.ingress",
+        ),
+    ] {
+        server.request_ok(&format!("POST {all}"), object).await;
+        let message = server
+            .request_error(
+                &format!("PATCH {all}/a/status"),
+                json!({"status": status}),
+                422,
+            )
+            .await;
+        assert!(message.contains(field), "{message}");
+        server
+            .request_ok(&format!("DELETE {all}/a"), Value::Null)
+            .await;
+    }
+    server.raft.close().await;
+}

@@ -1,0 +1,97 @@
+//! Runs a kubeconfig's credential plugin, such as kubelogin. It runs once for each command.
+//! <https://kubernetes.io/docs/reference/access-authn-authz/authentication/#client-go-credential-plugins>
+
+use super::Endpoint;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use coracle_object::documents::or_default;
+use coracle_object::json_fields::{FieldsMut, text};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::io::{ErrorKind, IsTerminal};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Plugin {
+    pub command: PathBuf,
+    api_version: String,
+    #[serde(deserialize_with = "or_default")]
+    args: Vec<String>,
+    #[serde(deserialize_with = "or_default")]
+    env: Vec<Variable>,
+    install_hint: String,
+    interactive_mode: String,
+    provide_cluster_info: bool,
+}
+
+#[derive(Debug, Deserialize)]
+struct Variable {
+    name: String,
+    value: String,
+}
+
+impl Plugin {
+    /// Gives `endpoint` the token or the certificate that the plugin prints.
+    pub fn sign_in(&self, endpoint: &mut Endpoint) -> Result<(), String> {
+        let is_interactive = self.interactive_mode != "Never" && std::io::stdin().is_terminal();
+        if self.interactive_mode == "Always" && !is_interactive {
+            return Err("it needs a terminal".to_owned());
+        }
+        let mut info = json!({"apiVersion": self.api_version, "kind": "ExecCredential", "spec": {"interactive": is_interactive}});
+        if self.provide_cluster_info {
+            let authority = endpoint
+                .certificate_authority
+                .as_ref()
+                .map(|pem| STANDARD.encode(pem));
+            info.set(
+                ["spec", "cluster"],
+                json!({"server": endpoint.server, "certificate-authority-data": authority}),
+            );
+        }
+        let output = Command::new(&self.command)
+            .args(&self.args)
+            .envs(
+                self.env
+                    .iter()
+                    .map(|variable| (&variable.name, &variable.value)),
+            )
+            .env("KUBERNETES_EXEC_INFO", info.to_string())
+            .stdin(if is_interactive {
+                Stdio::inherit()
+            } else {
+                Stdio::null()
+            })
+            .stderr(Stdio::inherit())
+            .output();
+        let output = output.map_err(|error| match error.kind() {
+            ErrorKind::NotFound => format!("it is not installed. {}", self.install_hint)
+                .trim_end()
+                .to_owned(),
+            _ => error.to_string(),
+        })?;
+        if !output.status.success() {
+            return Err(output.status.to_string());
+        }
+        let credential: Value = serde_json::from_slice(&output.stdout)
+            .map_err(|error| format!("its output is not JSON: {error}"))?;
+        let field = |name: &str| {
+            Some(text(&credential, &format!("/status/{name}")).to_owned())
+                .filter(|text| !text.is_empty())
+        };
+        endpoint.token = field("token");
+        endpoint.client_certificate = field("clientCertificateData")
+            .map(String::into_bytes)
+            .zip(field("clientKeyData").map(String::into_bytes));
+        if text(&credential, "/apiVersion") != self.api_version
+            || endpoint.token.is_none() && endpoint.client_certificate.is_none()
+        {
+            return Err(format!(
+                "it printed no ExecCredential of {} with a token or a certificate",
+                self.api_version
+            ));
+        }
+        Ok(())
+    }
+}
