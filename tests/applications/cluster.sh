@@ -1,0 +1,68 @@
+# shellcheck shell=bash
+# Nodes on a switch, for scripts that run in a network and mount namespace of their own. Needs $coracle. Everything is
+# removed when the script ends; after a failure its function `diagnose` is called first.
+# shellcheck disable=SC2154
+
+NET=10.98.230
+work=$(mktemp -d /var/tmp/coracle-cluster.XXXX)
+export KUBECONFIG=$work/1/data/admin.kubeconfig
+
+fail() { echo "FAILED: $*" >&2; exit 1; }
+
+# eventually SECONDS COMMAND...
+eventually() {
+  local end=$((SECONDS + $1))
+  shift
+  until "$@" > "$work/said" 2>&1; do
+    [ "$SECONDS" -lt "$end" ] || fail "$*: $(cat "$work/said")"
+    sleep 0.5
+  done
+}
+
+# in_node NUMBER COMMAND...
+in_node() { nsenter "--net=/run/netns/node$1" "${@:2}"; }
+token() { "$coracle" token create --role "$1" 2> /dev/null | tail -1; }
+
+wire() {
+  ip netns add "node$1"
+  ip link add "link$1" up master switch type veth peer name eth0 netns "node$1"
+  ip -n "node$1" -batch - <<< "link set lo up
+    link set eth0 up
+    address add $NET.$1/24 dev eth0
+    route add default via $NET.254"
+}
+
+# start_node NUMBER OPTION...
+start_node() {
+  local node=$1
+  shift
+  [ -e "/run/netns/node$node" ] || wire "$node"
+  nsenter "--net=/run/netns/node$node" "$coracle" up --data-dir "$work/$node/data" --run-dir "$work/$node/run" \
+    --node-name "node$node" --cgroup-root "cluster$$-$node" --image-gc-high-threshold 100 \
+    '--eviction-hard=memory.available<10Mi' "$@" >> "$work/$node.log" 2>&1 &
+  nodes[node]=$!
+  eventually 120 kubectl wait --for=condition=Ready "node/node$node"
+}
+
+# join_node NUMBER ROLE OPTION...
+join_node() { start_node "$1" --join "$NET.1" --role "$2" --token "$(token "$2")" "${@:3}"; }
+
+finish() {
+  local code=$? node
+  [ "$code" = 0 ] || diagnose >&2 || true
+  # shellcheck disable=SC2046 # One word for each process.
+  kill $(jobs -p) 2> /dev/null || true
+  wait
+  for node in "${!nodes[@]}"; do
+    in_node "$node" "$coracle" reset --yes --data-dir "$work/$node/data" --run-dir "$work/$node/run" > /dev/null
+  done
+  rm -rf --one-file-system "$work"
+}
+
+nodes=()
+trap finish EXIT
+mkdir -p /run/netns
+mount -t tmpfs none /run/netns
+ip -batch - <<< "link set lo up
+  link add switch up address 02:00:00:00:00:fe type bridge
+  address add $NET.254/24 dev switch"
