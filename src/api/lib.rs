@@ -139,6 +139,7 @@ struct Inner {
     admission_policies: admission::Policies,
     identity: Identity,
     tokens: Verifier,
+    toleration_seconds: OnceLock<[i64; 2]>,
     oidc: OnceLock<Arc<AuthenticationConfig>>,
     policy: PolicyCache,
     pod_index: node_limits::PodIndex,
@@ -252,6 +253,7 @@ impl Api {
                 agent_networks: OnceLock::new(),
                 more_metrics: OnceLock::new(),
                 oidc: OnceLock::new(),
+                toleration_seconds: OnceLock::new(),
             }),
         }
     }
@@ -312,6 +314,11 @@ impl Api {
     /// Rejects the certificates of these nodes. Only the first call has an effect.
     pub fn set_removed_nodes(&self, removed: Receiver<BTreeSet<PeerId>>) {
         let _ = self.inner.removed_nodes.set(removed);
+    }
+
+    /// How long new pods tolerate a node that is not ready, and one that is unreachable, unless they say so themselves.
+    pub fn set_toleration_seconds(&self, seconds: [i64; 2]) {
+        let _ = self.inner.toleration_seconds.set(seconds);
     }
 
     /// Adds metrics to those of `/metrics`. Only the first call has an effect.

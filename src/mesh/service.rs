@@ -29,10 +29,12 @@ pub enum Service {
     Node = 10,
     /// Connections to the kubelet's port of the calling node, which a server answers.
     KubeletPort = 11,
+    /// Whether a node is alive, asked of itself or of a third.
+    Reachability = 12,
 }
 
 impl Service {
-    pub const ALL: [Service; 11] = [
+    pub const ALL: [Service; 12] = [
         Service::Raft,
         Service::Write,
         Service::Read,
@@ -44,13 +46,16 @@ impl Service {
         Service::Image,
         Service::Node,
         Service::KubeletPort,
+        Service::Reachability,
     ];
 
     /// Whether a node with this role may use the service. Any member may relay and be relayed, because relayed
     /// connections are encrypted from end to end.
     pub fn is_open_to(self, role: Role) -> bool {
         let roles: &[Role] = match self {
-            Service::Identity => &[Role::Server, Role::Agent, Role::Witness],
+            Service::Identity | Service::Reachability => {
+                &[Role::Server, Role::Agent, Role::Witness]
+            }
             // Raft refuses a witness's writes, snapshots and changes of the membership.
             Service::Raft => &[Role::Server, Role::Witness],
             Service::Api | Service::KubeletPort | Service::Image | Service::Node => {
@@ -91,6 +96,7 @@ impl fmt::Display for Service {
             Service::Image => "image",
             Service::Node => "node",
             Service::KubeletPort => "kubelet port",
+            Service::Reachability => "reachability",
         })
     }
 }
@@ -106,6 +112,6 @@ mod tests {
             assert_eq!(Service::from_number(service.number()), Some(service));
         }
         assert_eq!(Service::from_number(0), None);
-        assert_eq!(Service::from_number(12), None);
+        assert_eq!(Service::from_number(13), None);
     }
 }

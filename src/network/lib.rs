@@ -35,6 +35,7 @@ pub mod overlay;
 pub mod ping;
 pub mod policy;
 mod probe;
+pub mod reachability;
 mod routing_rules;
 pub mod services;
 mod sysctl;

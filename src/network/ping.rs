@@ -165,7 +165,7 @@ fn rejection(errno: Errno) -> Echo {
 }
 
 /// An echo request with `mark` as identifier and sequence number, padded to a packet of `bytes`.
-fn request(to: IpAddr, mark: u32, bytes: usize) -> Vec<u8> {
+pub(crate) fn request(to: IpAddr, mark: u32, bytes: usize) -> Vec<u8> {
     let (kind, header) = match to {
         IpAddr::V4(_) => (8, IPV4_HEADER_BYTES),
         IpAddr::V6(_) => (128, IPV6_HEADER_BYTES),
@@ -182,7 +182,7 @@ fn request(to: IpAddr, mark: u32, bytes: usize) -> Vec<u8> {
 }
 
 // Raw sockets deliver the IPv4 header, but not the IPv6 header.
-fn is_answer(to: IpAddr, mark: u32, packet: &[u8]) -> bool {
+pub(crate) fn is_answer(to: IpAddr, mark: u32, packet: &[u8]) -> bool {
     let (kind, message) = match to {
         IpAddr::V4(_) => {
             let header = packet

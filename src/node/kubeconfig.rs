@@ -13,6 +13,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 const ADMIN: &str = "admin";
+/// The file names this server, which answers whatever happens to the others. Its last line may name the API's address.
+const PORTABLE: &str = "# From other machines: ";
 /// The certificate is sent in every handshake.
 const HOST_ADDRESSES_MAX: usize = 16;
 
@@ -35,7 +37,13 @@ pub fn write(
         "https://{}",
         SocketAddr::new(address.unwrap_or(own.ip()), own.port())
     );
-    let text = text(&server, &authority.trusted_pem(), &admin);
+    let mut text = text(&server, &authority.trusted_pem(), &admin);
+    if let Some(address) = config.failover.api_address {
+        text.extend([
+            PORTABLE,
+            &format!("https://{}\n", SocketAddr::new(address, own.port())),
+        ]);
+    }
     if std::fs::read(path).is_ok_and(|present| present == text.as_bytes()) {
         return Ok(());
     }
@@ -55,6 +63,21 @@ fn text(server: &str, authority_pem: &str, admin: &Credential) -> String {
     )
 }
 
+/// The kubeconfig for other machines: with the API's address, if it has one.
+pub fn portable(text: &str) -> String {
+    let Some((text, server)) = text.split_once(PORTABLE) else {
+        return text.to_owned();
+    };
+    let line = |line: &str| {
+        if line.starts_with("    server: ") {
+            format!("    server: {}\n", server.trim())
+        } else {
+            line.to_owned()
+        }
+    };
+    text.split_inclusive('\n').map(line).collect()
+}
+
 /// All names and addresses of the API, inside and outside the cluster.
 pub fn server_names(config: &NodeConfig, own: &Addresses, services: PodCidr) -> ServerNames {
     let mut names = ServerNames {
@@ -69,6 +92,7 @@ pub fn server_names(config: &NodeConfig, own: &Addresses, services: PodCidr) -> 
         own.primary,
         config.listen.ip(),
     ];
+    addresses.extend(config.failover.api_address);
     if config.listen.ip().is_unspecified() {
         let host = nix::unistd::gethostname()
             .unwrap_or_default()

@@ -17,6 +17,7 @@ pub mod cluster_seed;
 pub mod cluster_upgrade;
 pub mod data_dir;
 mod dns;
+mod failover;
 mod health;
 pub mod host_record;
 mod http_message;
@@ -66,6 +67,7 @@ use coracle_kubelet::{Devices, Kubelet, Settings};
 use coracle_mesh::Limits;
 use coracle_mesh::join::Role;
 use coracle_network::overlay::Mode;
+use coracle_network::reachability;
 use coracle_network::{ClusterCidr, Network, NetworkConfig, PodCidr};
 use coracle_object::address_pool::AddressPool;
 use coracle_profile::Profile;
@@ -84,8 +86,10 @@ use tokio_util::sync::CancellationToken;
 
 pub use cluster_config::ClusterConfig;
 pub use cluster_membership::JoinPlan;
+pub use failover::FailoverSettings;
 pub use ingress::IngressListeners;
 pub use join_policy::KEY_ANNOTATION;
+pub use kubeconfig::portable as portable_kubeconfig;
 pub use lost_identity::replace_if_lost as replace_lost_identity;
 pub use ranges::{ClusterRanges, RequestedRanges};
 pub use removal::{Revocations, SnapshotAccess};
@@ -139,6 +143,7 @@ pub struct NodeConfig {
     pub seccomp_default: bool,
     /// The handler for pods without a RuntimeClass; `None`: the built-in runtime.
     pub default_runtime: Option<String>,
+    pub failover: FailoverSettings,
     /// The providers through which people sign in.
     pub authentication: Option<std::sync::Arc<coracle_api::AuthenticationConfig>>,
     /// Sysctls allowed for pods besides the safe ones.
@@ -223,6 +228,10 @@ pub struct Node {
     mesh: coracle_mesh::Mesh,
     addresses: watch::Receiver<Addresses>,
     kubelet: Option<Kubelet>,
+    outages: watch::Sender<reachability::Outages>,
+    is_failover_fast: watch::Sender<bool>,
+    /// Whether it forwards packets for Services, as it tells other nodes.
+    is_serving: std::sync::Arc<std::sync::atomic::AtomicBool>,
     /// The kubelet's API client and the node's name.
     kubelet_client: Option<(Client, String)>,
     /// Cancelled first: no new requests, no new pods.
@@ -279,6 +288,9 @@ impl Node {
             mesh: membership.mesh.clone(),
             addresses,
             kubelet: None,
+            outages: watch::Sender::default(),
+            is_failover_fast: watch::Sender::default(),
+            is_serving: reachability::serve(&membership.mesh),
             kubelet_client: None,
             stop: CancellationToken::new(),
             tasks: Vec::new(),

@@ -111,8 +111,9 @@ impl Node {
             services,
         };
         self.run_until_stop("colliding networks", cluster.watch(self.addresses.clone()));
+        let (others, other_nodes) = tokio::sync::watch::channel(Vec::new());
         let overlay = self
-            .start_overlay(&config, &network, &role.client, cluster)
+            .start_overlay(&config, &network, &role.client, cluster, others)
             .await?;
         let (directory, profile) = (
             config.data_dir.join("images"),
@@ -144,7 +145,7 @@ impl Node {
         );
         self.kubelet_client = Some((role.client.clone(), config.node_name.clone()));
         // Shared by the proxy, DNS and ingress of this node.
-        let catalog = self.start_catalog(&role.client);
+        let catalog = self.start_catalog(&role.client, &config.node_name, other_nodes);
         self.start_services(
             &catalog,
             &network,

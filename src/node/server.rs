@@ -100,6 +100,7 @@ impl Node {
         );
         api.set_service_network(services.range());
         api.set_budgets(config.profile.budgets);
+        api.set_toleration_seconds(config.failover.toleration_seconds);
         if let Some(authentication) = &config.authentication {
             api.set_authentication_config(authentication.clone());
         }
@@ -187,7 +188,17 @@ impl Node {
         };
         // Also when disabled: it may have been enabled before.
         let takes_ingress = config.ingress.is_some().to_string();
-        let annotations = BTreeMap::from([(coracle_ingress::ANNOTATION.to_owned(), takes_ingress)]);
+        let api_address = config
+            .failover
+            .api_address
+            .map(|address| address.to_string());
+        let annotations = BTreeMap::from([
+            (coracle_ingress::ANNOTATION.to_owned(), takes_ingress),
+            (
+                coracle_object::annotations::API_ADDRESS.to_owned(),
+                api_address.unwrap_or_default(),
+            ),
+        ]);
         // The kubelet reads this server's own state, so pods start without a quorum.
         let own_state = Client::new(api.in_process_transport(node)).with_cached_reads();
         let own_state = own_state.with_agent("kubelet");
@@ -255,6 +266,7 @@ impl Node {
         if let Some(pool) = &config.load_balancer_addresses {
             self.store_address_pool(masters.clone(), pool);
         }
+        self.start_failover(&config.failover, port, &masters, control.clone());
         let grace = config.node_monitor_grace_period;
         let leads = self.start_leader_tasks(control, &api, &client, (authority, grace));
         self.run_leading("token key rotation", &leads, move |term| {

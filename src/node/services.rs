@@ -5,6 +5,8 @@ use coracle_api::bootstrap::SERVICE_NETWORK_V6;
 use coracle_client::{Client, PatchType};
 use coracle_controllers::load_balancer::{POOL, POOL_KEY};
 use coracle_network::catalog::Catalog;
+use coracle_network::overlay::RemoteNode;
+use coracle_network::reachability::Monitor;
 use coracle_network::services::{Proxy, ProxyConfig};
 use coracle_network::{Network, NetworkError, PodCidr};
 use coracle_object::address_pool::AddressPool;
@@ -21,10 +23,28 @@ use tokio_util::sync::CancellationToken;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// Starts the catalog for this node's proxy, DNS and ingress.
-    pub(super) fn start_catalog(&mut self, client: &Client) -> Catalog {
-        let (catalog, keeping) = Catalog::new(client.clone(), self.stop.child_token());
+    /// Starts the catalog for this node's proxy, DNS and ingress, and the monitor of the nodes that it names.
+    pub(super) fn start_catalog(
+        &mut self,
+        client: &Client,
+        node: &str,
+        nodes: watch::Receiver<Vec<RemoteNode>>,
+    ) -> Catalog {
+        let (catalog, keeping) = Catalog::new(
+            client.clone(),
+            self.outages.subscribe(),
+            self.stop.child_token(),
+        );
         self.run_unpaused("Service catalog", keeping);
+        let monitor = Monitor {
+            mesh: self.mesh.clone(),
+            node: node.to_owned(),
+            catalog: catalog.clone(),
+            nodes,
+            watches_all: self.is_failover_fast.subscribe(),
+            outages: self.outages.clone(),
+        };
+        self.run_until_stop("reachability of nodes", monitor.run());
         catalog
     }
 
@@ -72,6 +92,7 @@ impl Node {
             catalog.clone(),
             proxy_config,
             zone_updates,
+            self.is_serving.clone(),
             self.stop.child_token(),
         );
         self.run("Service proxy", serving);

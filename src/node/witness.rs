@@ -149,6 +149,7 @@ impl Witness {
         let disk = Arc::new(SmallDisk::new(StdDisk));
         let raft = Raft::open_on(disk, &data_dir.join("store"), &STORE_PROFILE, me, peers).await?;
         mesh.serve(Service::Raft, Arc::new(RaftHandler(raft.message_handler())));
+        coracle_network::reachability::serve(&mesh);
         let stop = CancellationToken::new();
         let mut witness = Witness {
             mesh: mesh.clone(),

@@ -66,7 +66,10 @@ impl Lab {
         let process = std::process::id();
         let net = ((process % 60) as u8) * 4 + number % 4;
         let name = format!("cl{process}w{number}");
-        ip(&format!("link add {name} type bridge"));
+        // Without an address of its own, a bridge takes that of a port, and changes it when the port leaves.
+        ip(&format!(
+            "link add {name} address 02:00:00:00:{net:02x}:fe type bridge"
+        ));
         ip(&format!("addr add 10.98.{net}.254/24 dev {name}"));
         ip(&format!("link set {name} up"));
         Lab {
@@ -279,6 +282,16 @@ impl Lab {
         for node in other {
             self.block(*node, one);
         }
+    }
+
+    /// Pulls a node's cable out of the switch, so that its own link stays up, or puts it back.
+    pub fn plug(&self, node: usize, is_plugged: bool) {
+        let master = if is_plugged {
+            format!("master {}", self.name)
+        } else {
+            "nomaster".to_owned()
+        };
+        ip(&format!("link set {}e{node} {master}", self.name));
     }
 
     /// Removes all packet filters.

@@ -190,7 +190,13 @@ fn neighbours_find_a_balancers_ipv6_address_as_root() {
         };
         let stop = CancellationToken::new();
         let (_, zones) = watch::channel(None);
-        let (_proxy, serving) = Proxy::new(Catalog::fixed(view), config, zones, stop.clone());
+        let (_proxy, serving) = Proxy::new(
+            Catalog::fixed(view),
+            config,
+            zones,
+            std::sync::Arc::default(),
+            stop.clone(),
+        );
         let serving = tokio::spawn(serving);
         let start = Instant::now();
         while cached().contains("02:00:00:00:00:bd") {

@@ -4,7 +4,19 @@ use crate::common::{program, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-tests![demo_runs_with_each_installed_program];
+tests![demo_runs_with_each_installed_program, the_demo_pulls_a_plug];
+
+fn the_demo_pulls_a_plug() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let demo = run(Command::new(program())
+        .args(["demo", "--nodes=3"])
+        .env("TMPDIR", directory.path()));
+    demo.must()
+        .must_say("requests failed, the last one")
+        .must_say("3 pods ran on the other boards")
+        .must_say("removed everything");
+    assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+}
 
 /// As a user does who has no checkout.
 fn demo_runs_with_each_installed_program() {

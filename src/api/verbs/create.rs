@@ -85,6 +85,15 @@ impl Api {
         let generated = metadata::generate_name(&mut object);
         let given = object.field_mut(["metadata", "managedFields"]).take();
         metadata::prepare_create(&mut object, Timestamp::now());
+        if let Some(seconds) = self
+            .inner
+            .toleration_seconds
+            .get()
+            .filter(|_| kind.group.is_empty() && kind.plural == "pods")
+            && let Some(spec) = object.get_mut("spec").filter(|spec| spec.is_object())
+        {
+            crate::kinds::default_tolerations(spec, *seconds);
+        }
         kind.strategy.default(&mut object);
         charge_object(&object)?;
         let managers = if let Some(managers) = managers {

@@ -15,12 +15,12 @@ pub fn run(data_dir: &Path) -> Outcome {
         path.exists() || config.is_none_or(|known| known.role == Role::Server),
         "this node is not a server and has no administrator's kubeconfig: run `coracle kubeconfig` on a server"
     );
-    let text = std::fs::read(&path).with_context(|| {
+    let text = std::fs::read_to_string(&path).with_context(|| {
         format!(
             "cannot read {}: run this as root, after the node has started (`coracle up`)",
             path.display()
         )
     })?;
-    output::write_bytes(&text);
+    output::write_bytes(coracle_node::portable_kubeconfig(&text).as_bytes());
     Ok(ExitCode::SUCCESS)
 }

@@ -8,6 +8,7 @@ pub mod console;
 pub mod demo;
 pub mod doctor;
 pub mod encryption;
+mod failover_args;
 pub mod hello;
 pub mod host;
 pub mod image;

@@ -168,6 +168,8 @@ pub struct NodeFlags {
     #[arg(long, value_name = "FILE")]
     audit_log: Option<PathBuf>,
     #[command(flatten)]
+    failover: super::failover_args::FailoverArgs,
+    #[command(flatten)]
     sign_in: super::sign_in_args::SignInArgs,
 }
 
@@ -296,6 +298,11 @@ fn start(
         );
         coracle_api::audit::file::start(file)?;
     }
+    let authentication = args.sign_in.config()?.map(std::sync::Arc::new);
+    anyhow::ensure!(
+        !is_agent || authentication.is_none(),
+        "the options for sign-in work only on servers: an agent does not serve the API"
+    );
     let names = HostNames::choose(
         HostRecord::read(&data_dir).unwrap_or_else(|error| {
             tracing::warn!("{error:#}; the file will be replaced");
@@ -328,7 +335,8 @@ fn start(
         profile,
         seccomp_default: args.seccomp_default,
         default_runtime: args.default_runtime.clone(),
-        authentication: args.sign_in.config()?.map(std::sync::Arc::new),
+        failover: args.failover.settings(is_agent, args.listen)?,
+        authentication,
         allowed_unsafe_sysctls: args.allowed_unsafe_sysctls,
         node_labels: args.node_label.into_iter().collect(),
         devices: args.device.into_iter().collect(),

@@ -127,6 +127,8 @@ pub struct PodTemplateView {
     /// Pod-level resources.
     pub resources: ResourcesView,
     pub overhead: SmallMap,
+    /// Whether it mounts a server's or driver's volume without a claim.
+    pub has_remote_volume: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -161,6 +163,9 @@ struct SpecFields {
 impl From<SpecFields> for PodSpecView {
     fn from(fields: SpecFields) -> PodSpecView {
         let mut volumes = fields.volumes;
+        let has_remote_volume = volumes
+            .iter()
+            .any(|volume| volume.nfs.is_some() || volume.csi.is_some());
         volumes.retain(|volume| {
             volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
         });
@@ -182,6 +187,7 @@ impl From<SpecFields> for PodSpecView {
                 priority_class_name: fields.priority_class_name,
                 resources: fields.resources,
                 overhead: fields.overhead,
+                has_remote_volume,
             }),
         }
     }
@@ -224,6 +230,8 @@ pub struct VolumeView {
     pub name: String,
     pub persistent_volume_claim: Option<ClaimView>,
     pub ephemeral: Option<EphemeralView>,
+    pub nfs: Option<serde::de::IgnoredAny>,
+    pub csi: Option<serde::de::IgnoredAny>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]

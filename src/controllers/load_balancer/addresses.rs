@@ -1,6 +1,6 @@
 //! Selects the addresses of a Service: one from the pool, or the nodes' own. Pure functions.
 
-use super::{POOL, POOL_KEY, allocated_addresses, announcer, is_ours, sharing};
+use super::{POOL, POOL_KEY, allocated_addresses, announcer, is_api_address, is_ours, sharing};
 use crate::cluster_state::{ClusterState, key};
 use coracle_object::address_pool::{AddressPool, AddressPoolError};
 use coracle_object::annotations::RUNS_INGRESS;
@@ -45,6 +45,14 @@ pub fn are_left_to_others(state: &ClusterState) -> bool {
 }
 
 pub fn allocate(state: &ClusterState, service: &Service) -> Allocation {
+    if is_api_address(service) {
+        let addresses = sharing::requested(service).and_then(|address| address.parse().ok());
+        return Allocation {
+            addresses: addresses.into_iter().collect(),
+            needs_announcer: true,
+            failure: None,
+        };
+    }
     match pool(state) {
         None => from_nodes(state, service),
         Some(Ok(pool)) => from_pool(state, service, &pool),
@@ -144,8 +152,13 @@ pub fn first_holder<'a>(
         .unwrap_or(service)
 }
 
+/// The API's address counts as the oldest, so that no other Service keeps it.
 fn age(service: &Service) -> (Option<jiff::Timestamp>, Option<&String>) {
-    let created = service.metadata.creation_timestamp.as_ref();
+    let created = service
+        .metadata
+        .creation_timestamp
+        .as_ref()
+        .filter(|_| !is_api_address(service));
     (created.map(|time| time.0), service.metadata.uid.as_ref())
 }
 

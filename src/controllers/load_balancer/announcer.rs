@@ -1,10 +1,11 @@
-//! Selects the node that announces a Service's addresses. Pure functions.
+//! Selects the node that announces a Service's addresses, and its standbys. Pure functions.
 
 use crate::cluster_state::{ClusterState, key};
 use crate::endpoints::SERVICE_NAME;
-use coracle_object::annotations::ANNOUNCED_BY;
+use coracle_object::annotations::{ANNOUNCED_BY, API_ADDRESS};
 use k8s_openapi::api::core::v1::{Node, Service};
 use sha2::{Digest, Sha256};
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,19 +14,43 @@ use std::sync::Arc;
 /// <https://kubernetes.io/docs/reference/labels-annotations-taints/#node-kubernetes-io-exclude-from-external-load-balancers>
 const EXCLUDED_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
-/// Keeps the current node while it is able. Otherwise uses rendezvous hashing of node name and address: addresses are
-/// spread over the nodes, and the failure of a node moves no other addresses.
-pub fn choose(state: &ClusterState, service: &Service, addresses: &[IpAddr]) -> Option<String> {
+/// Each standby probes the others, so their number is limited.
+const STANDBYS_MAX: usize = 4;
+
+/// The announcer, and then its standbys. Keeps the current node while it is able. The others are in the order of
+/// rendezvous hashing of node name and address: addresses are spread over the nodes, the failure of a node moves no other
+/// addresses, and the standby that has taken an address stays its announcer.
+pub fn choose(state: &ClusterState, service: &Service, addresses: &[IpAddr]) -> Vec<String> {
     let annotations = service.metadata.annotations.as_ref();
     let present = annotations.and_then(|all| all.get(ANNOUNCED_BY));
-    let names: BTreeSet<String> = eligible_nodes(state, service)
-        .map(|node| key(&node.metadata).1)
-        .collect();
-    if let Some(present) = present.filter(|name| names.contains(*name)) {
-        return Some(present.clone());
-    }
-    let draw = |name: &String| Sha256::digest(format!("{:?}/{name}", addresses.first()));
-    names.into_iter().max_by_key(|name| draw(name))
+    let mut names: Vec<String> = if super::is_api_address(service) {
+        let wanted = addresses.first().map(ToString::to_string);
+        let servers = state.nodes.iter().filter(|node| {
+            is_ready(node) && api_address(node).is_some_and(|own| Some(own) == wanted.as_ref())
+        });
+        servers.map(|node| key(&node.metadata).1).collect()
+    } else {
+        eligible_nodes(state, service)
+            .map(|node| key(&node.metadata).1)
+            .collect()
+    };
+    names.sort_by_cached_key(|name| {
+        Reverse((
+            Some(name) == present,
+            Sha256::digest(format!("{:?}/{name}", addresses.first())),
+        ))
+    });
+    names.truncate(1 + STANDBYS_MAX);
+    names
+}
+
+/// The address that a server was started with.
+pub fn api_address(node: &Node) -> Option<&String> {
+    node.metadata
+        .labels
+        .as_ref()?
+        .get("node-role.kubernetes.io/control-plane")?;
+    node.metadata.annotations.as_ref()?.get(API_ADDRESS)
 }
 
 /// Nodes that can forward external traffic to the Service.
@@ -42,16 +67,18 @@ pub fn eligible_nodes<'a>(
     })
 }
 
-pub fn is_eligible(node: &Node) -> bool {
-    let conditions = node
+pub fn is_ready(node: &Node) -> bool {
+    let mut conditions = node
         .status
         .iter()
         .flat_map(|s| s.conditions.iter().flatten());
-    let mut ready = conditions.filter(|condition| condition.type_ == "Ready");
-    let labels = node.metadata.labels.as_ref();
-    ready.any(|condition| condition.status == "True")
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
         && node.metadata.deletion_timestamp.is_none()
-        && !labels.is_some_and(|labels| labels.contains_key(EXCLUDED_LABEL))
+}
+
+pub fn is_eligible(node: &Node) -> bool {
+    let labels = node.metadata.labels.as_ref();
+    is_ready(node) && !labels.is_some_and(|labels| labels.contains_key(EXCLUDED_LABEL))
 }
 
 /// Names of nodes with endpoints that accept new connections.

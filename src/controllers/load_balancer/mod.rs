@@ -20,7 +20,7 @@ use super::endpoints::SERVICE_NAME;
 use super::runner::Controller;
 use addresses::Allocation;
 use coracle_client::recorder;
-use coracle_object::annotations::ANNOUNCED_BY;
+use coracle_object::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use serde_json::{Value, json};
@@ -79,11 +79,14 @@ impl Controller for LoadBalancers {
         if service.metadata.deletion_timestamp.is_some() {
             return Plan::default();
         }
-        if is_load_balancer(service) && addresses::are_left_to_others(state) {
-            return Plan::of(announcer_patch(service, None).into_iter().collect());
+        if is_load_balancer(service)
+            && !is_api_address(service)
+            && addresses::are_left_to_others(state)
+        {
+            return Plan::of(announcer_patch(service, &[]).into_iter().collect());
         }
         let mut actions = Vec::new();
-        let (addresses, node) = if is_ours(service) {
+        let (addresses, nodes) = if is_ours(service) {
             let allocation = addresses::allocate(state, service);
             let Allocation {
                 addresses,
@@ -94,21 +97,21 @@ impl Controller for LoadBalancers {
                 let target = Target::of::<Service>(&service.metadata);
                 actions.push(Action::event(&target, recorder::Kind::Warning, reason, why));
             }
-            let node = needs_announcer.then(|| {
+            let nodes = needs_announcer.then(|| {
                 announcer::choose(
                     state,
                     addresses::first_holder(state, service, &addresses),
                     &addresses,
                 )
             });
-            (addresses, node.flatten())
+            (addresses, nodes.unwrap_or_default())
         } else if is_load_balancer(service) {
             return Plan::default();
         } else {
             // The Service is no longer of this type: remove its addresses.
-            (Vec::new(), None)
+            (Vec::new(), Vec::new())
         };
-        actions.extend(announcer_patch(service, node));
+        actions.extend(announcer_patch(service, &nodes));
         actions.extend(status_patch(service, &addresses));
         Plan::of(actions)
     }
@@ -125,7 +128,17 @@ fn is_ours(service: &Service) -> bool {
         .spec
         .as_ref()
         .and_then(|s| s.load_balancer_class.as_deref());
-    is_load_balancer(service) && class.is_none_or(str::is_empty)
+    is_load_balancer(service)
+        && class.is_none_or(|class| class.is_empty() || class == API_ADDRESS_CLASS)
+}
+
+/// Whether the Service stands for the address of `--api-address`.
+fn is_api_address(service: &Service) -> bool {
+    service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.load_balancer_class.as_deref())
+        == Some(API_ADDRESS_CLASS)
 }
 
 fn all_services(state: &ClusterState) -> impl Iterator<Item = Key> {
@@ -148,6 +161,8 @@ fn has_changed(diff: &Diff<Node>) -> bool {
         node.as_ref().map(|node| {
             (
                 announcer::is_eligible(node),
+                announcer::is_ready(node),
+                announcer::api_address(node).cloned(),
                 addresses::node_addresses(node),
             )
         })
@@ -155,14 +170,17 @@ fn has_changed(diff: &Diff<Node>) -> bool {
     relevant(&diff.old) != relevant(&diff.new)
 }
 
-fn announcer_patch(service: &Service, node: Option<String>) -> Option<Action> {
-    let annotations = service.metadata.annotations.as_ref();
-    let has = annotations.and_then(|all| all.get(ANNOUNCED_BY));
-    (has != node.as_ref()).then(|| Action::Patch {
+fn announcer_patch(service: &Service, nodes: &[String]) -> Option<Action> {
+    let has = |key: &str| service.metadata.annotations.as_ref()?.get(key);
+    let standbys = nodes
+        .get(1..)
+        .filter(|rest| !rest.is_empty())
+        .map(|rest| rest.join(","));
+    (has(ANNOUNCED_BY) != nodes.first() || has(STANDBYS) != standbys.as_ref()).then(|| Action::Patch {
         target: Target::of::<Service>(&service.metadata),
         subresource: None,
         resource_version: None,
-        patch: json!({"metadata": {"annotations": {ANNOUNCED_BY: node}}}),
+        patch: json!({"metadata": {"annotations": {ANNOUNCED_BY: nodes.first(), STANDBYS: standbys}}}),
     })
 }
 

@@ -3,7 +3,7 @@ use super::{LoadBalancers, POOL, POOL_KEY};
 use crate::action::Action;
 use crate::cluster_state::ClusterState;
 use crate::runner::Controller;
-use coracle_object::annotations::ANNOUNCED_BY;
+use coracle_object::annotations::{ANNOUNCED_BY, STANDBYS};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -178,8 +178,15 @@ fn the_announcing_node_stays_while_it_is_able() {
             service("s", 1, change),
         ]
     };
-    assert_eq!(allocated(&objects(well, well, &by("a"))).1, None);
-    assert_eq!(allocated(&objects(well, well, &by("b"))).1, None);
+    for (node, standby) in [("a", "b"), ("b", "a")] {
+        let mut change = by(node);
+        assert_eq!(
+            allocated(&objects(well, well, &change)).1,
+            Some(node.into())
+        );
+        change["metadata"]["annotations"][STANDBYS] = standby.into();
+        assert_eq!(allocated(&objects(well, well, &change)).1, None);
+    }
     assert_eq!(allocated(&objects(ill, well, &by("a"))).1, Some("b".into()));
     assert_eq!(allocated(&objects(ill, ill, &by("a"))).1, Some(Value::Null));
     assert!(allocated(&objects(well, well, &json!({}))).1.is_some());

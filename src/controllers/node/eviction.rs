@@ -7,10 +7,14 @@ use crate::clock;
 use crate::cluster_state::{Change, ClusterState, Key, ObjectId, PodView};
 use crate::runner::Controller;
 use coracle_client::recorder::Kind;
+use coracle_object::annotations::FAILED_REASON;
 use coracle_object::taint::tolerates;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PodCondition, Taint};
 use serde_json::json;
+
+/// Upstream's default. A pod that asks for longer is exempt from fast failover.
+const FAST_TOLERATION_SECONDS_MAX: i64 = 300;
 
 pub struct TaintEviction;
 
@@ -83,10 +87,31 @@ pub fn evict_at(pod: &PodView, node: &Node) -> Option<Timestamp> {
             return Some(Timestamp::MIN);
         };
         let seconds = toleration.toleration_seconds?.max(0);
+        if taint.key == super::taints::UNREACHABLE
+            && seconds <= FAST_TOLERATION_SECONDS_MAX
+            && fails_over_fast(pod, node)
+        {
+            return Some(Timestamp::MIN);
+        }
         // A taint without `timeAdded` gets one shortly.
         Some(clock::after(taint.time_added.as_ref()?.0, seconds))
     };
     no_execute_taints(node).filter_map(until).min()
+}
+
+/// The node may still run the pod, so it must be one that may run twice: without an identity, and without a volume that
+/// its replacement would write too.
+fn fails_over_fast(pod: &PodView, node: &Node) -> bool {
+    let mut owners = pod.metadata.owner_references.iter().flatten();
+    super::condition(node, "Ready")
+        .is_some_and(|ready| ready.reason.as_deref() == Some(FAILED_REASON))
+        && owners.any(|owner| {
+            owner.controller == Some(true)
+                && matches!(&*owner.kind, "ReplicaSet" | "ReplicationController")
+        })
+        && pod.spec.volumes.is_empty()
+        && !pod.spec.has_remote_volume
+        && super::failover(&pod.metadata).is_empty()
 }
 
 fn evict(pod: &PodView, now: Timestamp) -> Vec<Action> {

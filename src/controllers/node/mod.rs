@@ -24,11 +24,20 @@ pub use taints::NodeTaints;
 
 use super::cluster_state::{ClusterState, Diff, Key, key};
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 /// The node's condition of this type, if it has one.
 fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
     let conditions = node.status.as_ref()?.conditions.as_ref()?;
     conditions.iter().find(|condition| condition.type_ == kind)
+}
+
+/// The annotation of a node or pod that exempts it from failover; empty if there is none.
+fn failover(metadata: &ObjectMeta) -> &str {
+    let annotations = metadata.annotations.as_ref();
+    annotations
+        .and_then(|all| all.get(coracle_object::annotations::FAILOVER))
+        .map_or("", String::as_str)
 }
 
 /// The status of the Ready condition: `True`, `False`, `Unknown`, or empty if the node never reported it.

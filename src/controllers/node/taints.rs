@@ -33,7 +33,7 @@ const NO_SCHEDULE: &str = "NoSchedule";
 
 /// The taints that also evict pods: the kubelet reports the node as not ready, or sends no heartbeats.
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
-const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const NO_EXECUTE: &str = "NoExecute";
 
 /// Whether this is one of our `NoExecute` taints.
@@ -100,7 +100,7 @@ fn no_execute_taint<'a>(
 ) -> Result<Option<&'a str>, Option<Timestamp>> {
     let key = match readiness(node) {
         "False" => NOT_READY,
-        "Unknown" => UNREACHABLE,
+        "Unknown" if super::failover(&node.metadata) != "never" => UNREACHABLE,
         _ => return Ok(None),
     };
     let taints = node

@@ -311,3 +311,50 @@ fn pods_of_lost_nodes_are_not_ready() {
         assert_eq!(status, expected.map(Value::from), "{ready}");
     }
 }
+
+#[test]
+fn fast_failover_takes_only_pods_that_may_run_twice() {
+    let node = |reason: &str| -> Node {
+        let taint = json!({"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "timeAdded": Timestamp::UNIX_EPOCH});
+        serde_json::from_value(json!({"spec": {"taints": [taint]}, "status": {"conditions": [{"type": "Ready", "status": "Unknown", "reason": reason}]}})).unwrap()
+    };
+    let owner = |kind: &str| json!({"ownerReferences": [{"apiVersion": "apps/v1", "kind": kind, "name": "a", "uid": "a", "controller": true}]});
+    let tolerating = |seconds: i64| json!({"tolerations": [{"operator": "Exists", "tolerationSeconds": seconds}]});
+    let volume = |volume: serde_json::Value| json!({"spec": {"volumes": [volume]}});
+    for (reason, change, is_fast) in [
+        (
+            "NodeFailed",
+            volume(json!({"name": "v", "emptyDir": {}})),
+            true,
+        ),
+        ("NodeStatusUnknown", json!({}), false),
+        (
+            "NodeFailed",
+            json!({"metadata": owner("StatefulSet")}),
+            false,
+        ),
+        ("NodeFailed", json!({"metadata": owner("Job")}), false),
+        (
+            "NodeFailed",
+            json!({"metadata": {"annotations": {"coracle.dev/failover": "slow"}}}),
+            false,
+        ),
+        ("NodeFailed", json!({"spec": tolerating(301)}), false),
+        (
+            "NodeFailed",
+            volume(json!({"name": "v", "persistentVolumeClaim": {"claimName": "c"}})),
+            false,
+        ),
+        (
+            "NodeFailed",
+            volume(json!({"name": "v", "nfs": {"server": "s", "path": "/"}})),
+            false,
+        ),
+    ] {
+        let mut pod = json!({"metadata": owner("ReplicaSet"), "spec": tolerating(300)});
+        json_patch::merge(&mut pod, &change);
+        let at = super::eviction::evict_at(&serde_json::from_value(pod).unwrap(), &node(reason))
+            .unwrap();
+        assert_eq!(at <= Timestamp::UNIX_EPOCH, is_fast, "{reason} {change}");
+    }
+}

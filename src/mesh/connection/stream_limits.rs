@@ -68,8 +68,8 @@ mod tests {
     /// Callers must never wait at the transport's limit, which all purposes share.
     #[test]
     fn all_rooms_together_fit_into_what_a_peer_allows() {
-        /// Raft, identity, image and node answer calls; the others only streams.
-        const CALLED: usize = 4;
+        /// Raft, identity, image, node and reachability answer calls; the others only streams.
+        const CALLED: usize = 5;
         let limits = Limits::default();
         let calls = CALLED * limits.calls_per_service_max;
         let streams = limits.requests_per_peer_max

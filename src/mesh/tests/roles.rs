@@ -32,7 +32,7 @@ fn is_allowed<T>(result: Result<T, CallError>) -> bool {
 
 #[tokio::test]
 async fn each_role_reaches_only_its_services() {
-    use Service::{Api, Identity, Image, KubeletPort, Node, Raft};
+    use Service::{Api, Identity, Image, KubeletPort, Node, Raft, Reachability};
     let cluster = Cluster::new();
     let server = cluster.start("server");
     for service in Service::ALL {
@@ -44,9 +44,12 @@ async fn each_role_reaches_only_its_services() {
     let old_id = old_witness.id();
     for (peer, expected) in [
         (cluster.start("other"), &Service::ALL[..]),
-        (agent, &[Api, Identity, Image, Node, KubeletPort]),
-        (witness(&cluster), &[Raft, Identity]),
-        (old_witness, &[Raft, Identity]),
+        (
+            agent,
+            &[Api, Identity, Image, Node, KubeletPort, Reachability],
+        ),
+        (witness(&cluster), &[Raft, Identity, Reachability]),
+        (old_witness, &[Raft, Identity, Reachability]),
     ] {
         connect(&peer, &server).await;
         server.add_witnesses([old_id]);

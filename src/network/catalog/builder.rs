@@ -1,6 +1,7 @@
 //! Collects Services and EndpointSlices from events, and builds views of them. Pure.
 
 use super::{Service, ServiceEndpoints, Slice, View};
+use crate::reachability::Outages;
 use coracle_client::cache::ObjectCache;
 use coracle_client::informer::Event;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ pub struct ViewBuilder {
     current: BTreeMap<Key, Arc<ServiceEndpoints>>,
     /// Services that changed since the last view.
     changed: BTreeSet<Key>,
+    outages: Outages,
     has_built: bool,
     has_warned: bool,
 }
@@ -64,6 +66,11 @@ impl ViewBuilder {
         self.warn_over_limit();
     }
 
+    pub fn set_outages(&mut self, outages: Outages) {
+        self.outages = outages;
+        self.changed.extend(self.current.keys().cloned());
+    }
+
     fn warn_over_limit(&mut self) {
         let is_over = self.services.is_over_limit() || self.slices.is_over_limit();
         if is_over && !std::mem::replace(&mut self.has_warned, true) {
@@ -87,10 +94,11 @@ impl ViewBuilder {
             };
             let names = self.slices_by_service.get(&key).into_iter().flatten();
             let of_it = |name: &str| slices.get(&(key.0.clone(), name.into())).cloned();
-            let now = ServiceEndpoints {
+            let mut now = ServiceEndpoints {
                 service: service.clone(),
                 slices: names.filter_map(|name| of_it(name)).collect(),
             };
+            super::outages::apply(&mut now, &self.outages);
             if self.current.get(&key).is_none_or(|old| **old != now) {
                 self.current.insert(key, Arc::new(now));
                 differs = true;

@@ -2,7 +2,7 @@
 //!
 //! Input: Services and EndpointSlices from the API through the node's transport; an agent's transport keeps answering
 //! without any server ([`sync`]). Output: an immutable [`View`], shared by the Service proxy, DNS and ingress, and
-//! replaced at each relevant change.
+//! replaced at each relevant change. Endpoints on nodes that this one cannot reach are not ready in it (`outages.rs`).
 //!
 //! Invariants: no view is published before both kinds were listed once. An unchanged Service is the same allocation in
 //! the next view, so readers find changes by comparing pointers. Changes in quick succession make one view. Only the
@@ -11,6 +11,7 @@
 //! This module does not know pods, firewall rules or DNS names.
 
 mod builder;
+mod outages;
 mod service;
 mod slice;
 mod sync;
@@ -22,6 +23,7 @@ pub use service::{Kind, Port, Protocol, Service};
 pub use slice::{Endpoint, Hints, Slice, SlicePort};
 pub use view::{ServiceEndpoints, View};
 
+use crate::reachability::Outages;
 use coracle_client::Client;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -31,26 +33,40 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug, Clone)]
 pub struct Catalog {
     views: watch::Receiver<Arc<View>>,
+    outages: watch::Receiver<Outages>,
 }
 
 impl Catalog {
     /// The catalog, and the future that keeps it up to date until `stop`.
     pub fn new(
         client: Client,
+        outages: watch::Receiver<Outages>,
         stop: CancellationToken,
     ) -> (Catalog, impl Future<Output = ()> + Send) {
         let (sender, views) = watch::channel(Arc::default());
+        let catalog = Catalog {
+            views,
+            outages: outages.clone(),
+        };
         let syncing = async move {
-            let start = || sync::sync(client.clone(), sender.clone(), stop.clone());
+            let start = || {
+                sync::sync(
+                    client.clone(),
+                    outages.clone(),
+                    sender.clone(),
+                    stop.clone(),
+                )
+            };
             coracle_containment::Work::restarting_part("Service catalog", &stop, start).await;
         };
-        (Catalog { views }, syncing)
+        (catalog, syncing)
     }
 
     /// A catalog that never changes, for tests.
     pub fn fixed(view: View) -> Catalog {
         Catalog {
             views: watch::channel(Arc::new(view)).1,
+            outages: watch::channel(Outages::default()).1,
         }
     }
 
@@ -62,6 +78,11 @@ impl Catalog {
     /// Receiver for new views: `changed().await`, then `borrow_and_update()`. Intermediate views are skipped.
     pub fn changes(&self) -> watch::Receiver<Arc<View>> {
         self.views.clone()
+    }
+
+    /// The outages that views take into account.
+    pub fn outages(&self) -> watch::Receiver<Outages> {
+        self.outages.clone()
     }
 
     /// Waits for the first complete view. `None`: the node stops.

@@ -22,8 +22,12 @@ pub struct Service {
     pub external_ips: Box<[IpAddr]>,
     /// Load balancer addresses that nodes have to announce.
     pub load_balancer_ips: Box<[IpAddr]>,
-    /// The node that announces them.
+    /// The node that is to announce them, and then its standbys.
+    pub announcers: Box<[Box<str>]>,
+    /// The first of those that works.
     pub announced_by: Option<Box<str>>,
+    /// Its address is not forwarded: the announcer's API answers there.
+    pub is_api_address: bool,
     /// Clients that may use `load_balancer_ips`; none: all.
     pub source_ranges: Box<[IpNet]>,
     pub ports: Box<[Port]>,
@@ -90,6 +94,14 @@ impl Protocol {
 }
 
 impl Service {
+    /// The API and DNS, which have rules of their own.
+    pub fn is_served_by_each_node(&self) -> bool {
+        matches!(
+            (&*self.namespace, &*self.name),
+            ("default", "kubernetes") | ("kube-system", "kube-dns")
+        )
+    }
+
     /// Whether it has no cluster address and is no alias: its DNS name resolves to the endpoints.
     pub fn is_headless(&self) -> bool {
         self.cluster_ips.is_empty() && !matches!(self.kind, Kind::ExternalName(_))
@@ -99,7 +111,7 @@ impl Service {
 /// JSON form. Invalid fields are ignored, so that one bad object does not hide the others.
 mod raw {
     use super::{AFFINITY_DEFAULT_S, Kind, OTHER_PROXY, Port, Protocol};
-    use coracle_object::annotations::ANNOUNCED_BY;
+    use coracle_object::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS};
     use serde::Deserialize;
     use std::collections::BTreeMap;
     use std::net::IpAddr;
@@ -127,6 +139,7 @@ mod raw {
         #[serde(rename = "type")]
         kind: Option<String>,
         external_name: Option<Box<str>>,
+        load_balancer_class: Option<String>,
         #[serde(rename = "clusterIP")]
         cluster_ip: Option<String>,
         #[serde(rename = "clusterIPs")]
@@ -196,7 +209,15 @@ mod raw {
         fn from(raw: Service) -> super::Service {
             let spec = raw.spec.unwrap_or_default();
             let labels = raw.metadata.labels.unwrap_or_default();
-            let mut annotations = raw.metadata.annotations.unwrap_or_default();
+            let annotations = raw.metadata.annotations.unwrap_or_default();
+            let announced_by: Option<Box<str>> = annotations
+                .get(ANNOUNCED_BY)
+                .map(|node| node.as_str().into());
+            let standbys = announced_by
+                .as_ref()
+                .and(annotations.get(STANDBYS))
+                .into_iter()
+                .flat_map(|all| all.split(','));
             let kind = match spec.kind.as_deref() {
                 Some("NodePort") => Kind::NodePort,
                 Some("LoadBalancer") => Kind::LoadBalancer,
@@ -237,7 +258,13 @@ mod raw {
                     _ => Box::default(),
                 },
                 cluster_ips,
-                announced_by: annotations.remove(ANNOUNCED_BY).map(Into::into),
+                announcers: announced_by
+                    .clone()
+                    .into_iter()
+                    .chain(standbys.map(Into::into))
+                    .collect(),
+                announced_by,
+                is_api_address: spec.load_balancer_class.as_deref() == Some(API_ADDRESS_CLASS),
                 external_ips: addresses(spec.external_ips.iter().flatten()),
                 source_ranges: ranges
                     .iter()

@@ -2,6 +2,7 @@
 
 use super::View;
 use super::builder::ViewBuilder;
+use crate::reachability::Outages;
 use coracle_client::Client;
 use coracle_client::informer::{Scope, informer_at};
 use futures::StreamExt;
@@ -21,10 +22,16 @@ const PAUSE_PER_SERVICE: Duration = Duration::from_micros(30);
 const SERVICES: &str = "/api/v1/services";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
 
-pub async fn sync(client: Client, views: watch::Sender<Arc<View>>, stop: CancellationToken) {
+pub async fn sync(
+    client: Client,
+    mut outages: watch::Receiver<Outages>,
+    views: watch::Sender<Arc<View>>,
+    stop: CancellationToken,
+) {
     let mut services = informer_at(&client, SERVICES.to_owned(), Scope::default());
     let mut slices = informer_at(&client, SLICES.to_owned(), Scope::default());
     let mut gathered = ViewBuilder::default();
+    outages.mark_changed();
     let mut due: Option<Instant> = None;
     let mut earliest = Instant::now();
     loop {
@@ -46,6 +53,7 @@ pub async fn sync(client: Client, views: watch::Sender<Arc<View>>, stop: Cancell
                 }
                 continue;
             }
+            Ok(()) = outages.changed() => gathered.set_outages(outages.borrow_and_update().clone()),
             Some(event) = services.next() => gathered.service(event),
             Some(event) = slices.next() => gathered.slice(event),
         }

@@ -27,7 +27,7 @@ pub const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Addresses that `node` has to announce.
 pub fn announced_addresses(view: &View, node: &str) -> BTreeSet<IpAddr> {
     let services = view.services().iter().filter(|service| {
-        is_proxied(service)
+        (is_proxied(service) || service.is_api_address)
             && service.kind == Kind::LoadBalancer
             && service.announced_by.as_deref() == Some(node)
     });
@@ -35,9 +35,11 @@ pub fn announced_addresses(view: &View, node: &str) -> BTreeSet<IpAddr> {
     addresses.copied().collect()
 }
 
-/// Adds and removes addresses to match the catalog.
-pub async fn sync_addresses(view: &View, config: &ProxyConfig) -> Result<(), NetworkError> {
-    let desired = announced_addresses(view, &config.node);
+/// Adds and removes addresses, so that the node has these.
+pub async fn sync_addresses(
+    desired: &BTreeSet<IpAddr>,
+    config: &ProxyConfig,
+) -> Result<(), NetworkError> {
     let netlink = Netlink::open()?;
     let Some(link) = netlink.index(&config.bridge).await? else {
         return Err(NetworkError::LinkGone(config.bridge.clone()));
@@ -119,6 +121,10 @@ pub async fn interfaces(
 
 async fn announce(station: Interface, address: Ipv4Addr) {
     for _ in 0..ANNOUNCEMENTS {
+        // Neighbours must not be called back to an address that has moved on.
+        if !super::proxy::own_addresses().contains(&address.into()) {
+            return;
+        }
         if let Err(error) = arp::announce(&station, address) {
             // Neighbours notice by themselves after half a minute.
             return tracing::debug!(%address, "cannot announce address to neighbours: {error}");

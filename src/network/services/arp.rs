@@ -1,11 +1,11 @@
-//! Announces IPv4 addresses to neighbours with gratuitous ARP (RFC 5227, section 3).
+//! ARP frames: announces IPv4 addresses to neighbours (RFC 5227, section 3), and reads what others claim.
 
 use nix::sys::socket::{
     AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, SockaddrLike, sendto, socket,
 };
 use std::io;
 use std::net::Ipv4Addr;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 
 /// A link and its MAC address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,12 +37,71 @@ fn frame(hardware: [u8; 6], address: Ipv4Addr, operation: [u8; 2]) -> Vec<u8> {
 
 /// Sends one announcement that `address` is at the link's MAC address.
 pub fn announce(station: &Interface, address: Ipv4Addr) -> io::Result<()> {
+    send(
+        station,
+        &OPERATIONS.map(|operation| frame(station.mac_address, address, operation)),
+    )
+}
+
+/// Asks who has `address`, without a sender's address, so that no neighbour learns anything (RFC 5227, section 2.1.1).
+pub fn probe(station: &Interface, address: Ipv4Addr) -> io::Result<()> {
+    let own = &station.mac_address[..];
+    send(
+        station,
+        &[[
+            &BROADCAST[..],
+            own,
+            &ARP,
+            &ETHERNET_IPV4,
+            &[0, 1],
+            own,
+            &[0; 10],
+            &address.octets(),
+        ]
+        .concat()],
+    )
+}
+
+/// What a frame says of its sender.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Claim {
+    pub mac_address: [u8; 6],
+    pub address: Ipv4Addr,
+    pub is_announcement: bool,
+}
+
+pub fn parse(frame: &[u8]) -> Option<Claim> {
+    let (_operation, rest) = frame
+        .get(14..)?
+        .strip_prefix(&ETHERNET_IPV4)?
+        .split_first_chunk::<2>()?;
+    let (mac_address, rest) = rest.split_first_chunk::<6>()?;
+    let (address, rest) = rest.split_first_chunk::<4>()?;
+    Some(Claim {
+        mac_address: *mac_address,
+        address: (*address).into(),
+        is_announcement: rest.get(6..10)? == address,
+    })
+}
+
+/// A socket for the ARP frames that arrive on a link.
+pub fn listen(station: &Interface) -> io::Result<OwnedFd> {
+    let socket = socket(
+        AddressFamily::Packet,
+        SockType::Raw,
+        SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK,
+        None,
+    )?;
+    nix::sys::socket::bind(socket.as_raw_fd(), &link(station.index)?)?;
+    Ok(socket)
+}
+
+fn send(station: &Interface, frames: &[Vec<u8>]) -> io::Result<()> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let socket = socket(AddressFamily::Packet, SockType::Raw, flags, None)?;
     let to = link(station.index)?;
-    for operation in OPERATIONS {
-        let frame = frame(station.mac_address, address, operation);
-        sendto(socket.as_raw_fd(), &frame, &to, MsgFlags::empty())?;
+    for frame in frames {
+        sendto(socket.as_raw_fd(), frame, &to, MsgFlags::empty())?;
     }
     Ok(())
 }
@@ -68,6 +127,15 @@ fn link(index: u32) -> io::Result<LinkAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn a_frame_is_read_whole_or_not_at_all(mac_address: [u8; 6], address: [u8; 4], length in 0..60_usize) {
+            let mut frame = frame(mac_address, address.into(), [0, 2]);
+            frame.resize(length, 0);
+            assert_eq!(parse(&frame), (length >= 42).then(|| Claim { mac_address, address: address.into(), is_announcement: true }));
+        }
+    }
 
     #[test]
     fn frames_match_the_rfc() {

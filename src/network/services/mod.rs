@@ -19,6 +19,7 @@ mod ndp;
 mod neighbours;
 mod pacing;
 mod proxy;
+mod rivals;
 mod route;
 mod script;
 mod stale_flows;
@@ -39,10 +40,6 @@ use std::net::IpAddr;
 /// packets avoid it.
 /// <https://kubernetes.io/docs/reference/networking/virtual-ips/>
 const MASQUERADE: u32 = 0x4000;
-
-/// Services with their own rules in other modules: the API and DNS.
-const HANDLED_ELSEWHERE: [(&str, &str); 2] =
-    [("default", "kubernetes"), ("kube-system", "kube-dns")];
 
 /// The node's data that the proxy needs.
 #[derive(Debug, Clone)]
@@ -83,6 +80,8 @@ impl ProxyConfig {
 
 /// Whether this proxy handles the Service.
 fn is_proxied(service: &ServiceEndpoints) -> bool {
-    let elsewhere = HANDLED_ELSEWHERE.contains(&(&*service.namespace, &*service.name));
-    !service.cluster_ips.is_empty() && !service.has_other_proxy && !elsewhere
+    !service.cluster_ips.is_empty()
+        && !service.has_other_proxy
+        && !service.is_api_address
+        && !service.is_served_by_each_node()
 }

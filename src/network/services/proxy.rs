@@ -1,6 +1,7 @@
 //! Follows the catalog and applies changes to the kernel's rules.
 
 use super::pacing::Pacing;
+use super::rivals;
 use super::script::{ExistingChains, replace_all, update};
 use super::stale_flows::UdpTargets;
 use super::{ProxyConfig, announce, base_chains, health, neighbours, route};
@@ -28,7 +29,9 @@ pub struct Proxy {
     /// The current zone, which replaces the one in `place`.
     zones: watch::Receiver<Zone>,
     /// Whether the resources have been created.
-    is_ready: AtomicBool,
+    is_ready: Arc<AtomicBool>,
+    /// Addresses that another machine has announced after this one.
+    yielded: watch::Sender<BTreeSet<IpAddr>>,
     restore_requests: mpsc::Sender<RestoreRequest>,
 }
 
@@ -37,11 +40,12 @@ type RestoreRequest = oneshot::Sender<()>;
 
 impl Proxy {
     /// Returns the proxy, and the future that keeps the rules up to date until `stop`. The rules stay in the kernel, so
-    /// connections continue while the node process restarts.
+    /// connections continue while the node process restarts. It sets `is_ready` when they are first in place.
     pub fn new(
         catalog: Catalog,
         config: ProxyConfig,
         zones: watch::Receiver<Zone>,
+        is_ready: Arc<AtomicBool>,
         stop: CancellationToken,
     ) -> (Arc<Proxy>, impl Future<Output = ()> + Send) {
         // One slot is enough: the restore loop sends one request at a time.
@@ -50,7 +54,8 @@ impl Proxy {
             catalog,
             place: Arc::new(config),
             zones,
-            is_ready: AtomicBool::new(false),
+            is_ready,
+            yielded: watch::Sender::default(),
             restore_requests: lost,
         });
         let serving = proxy.clone();
@@ -60,13 +65,37 @@ impl Proxy {
                 () = serving.run(losses) => {}
                 () = health::serve(serving.catalog.clone(), serving.place.node.clone()) => {}
                 () = neighbours::run(serving.catalog.clone(), &serving.place) => {}
+                () = rivals::run(serving.catalog.clone(), &serving.place, &serving.yielded) => {}
             }
+            serving.release_api_address().await;
         })
+    }
+
+    /// The addresses that this node has to have.
+    fn addresses(&self, view: &View) -> BTreeSet<IpAddr> {
+        &announce::announced_addresses(view, &self.place.node) - &self.yielded.borrow()
+    }
+
+    /// Unlike the others, that address leads nowhere without this process.
+    async fn release_api_address(&self) {
+        let view = self.catalog.view();
+        let of_api = view
+            .services()
+            .iter()
+            .filter(|service| service.is_api_address)
+            .flat_map(|service| service.load_balancer_ips.iter().copied());
+        let (held, of_api) = (self.addresses(&view), of_api.collect());
+        if !held.is_disjoint(&of_api) {
+            self.is_ready.store(false, Ordering::Relaxed);
+            if let Err(error) = announce::sync_addresses(&(&held - &of_api), &self.place).await {
+                tracing::warn!("cannot give up the API's address: {error}");
+            }
+        }
     }
 
     async fn run(&self, mut losses: mpsc::Receiver<RestoreRequest>) {
         let (mut views, mut zones) = (self.catalog.changes(), self.zones.clone());
-        let mut config = self.place.clone();
+        let (mut config, mut yielded) = (self.place.clone(), self.yielded.subscribe());
         let mut applied: Option<Arc<View>> = None;
         let mut request: Option<RestoreRequest> = None;
         let (mut back_off, mut pacing) = (BackOff::default(), Pacing::default());
@@ -83,7 +112,8 @@ impl Proxy {
                 applied = None;
             }
             let began = Instant::now();
-            if let Err(error) = apply(applied.take(), &view, &config).await {
+            if let Err(error) = apply(applied.take(), &view, &self.addresses(&view), &config).await
+            {
                 // The next attempt replaces all rules, whatever the state is.
                 let pause = back_off.next_pause();
                 tracing::warn!(
@@ -105,6 +135,7 @@ impl Proxy {
                     return std::future::pending().await;
                 },
                 Ok(()) = zones.changed() => {}
+                Ok(()) = yielded.changed() => {}
                 Some(restored) = losses.recv() => {
                     request = Some(restored);
                     applied = None;
@@ -118,6 +149,7 @@ impl Proxy {
 async fn apply(
     old: Option<Arc<View>>,
     new: &Arc<View>,
+    addresses: &BTreeSet<IpAddr>,
     config: &Arc<ProxyConfig>,
 ) -> Result<(), NetworkError> {
     let existing = if old.is_none() {
@@ -135,7 +167,7 @@ async fn apply(
     if let Some(script) = script.await? {
         nft::apply(script).await?;
     }
-    announce::sync_addresses(new, config).await?;
+    announce::sync_addresses(addresses, config).await?;
     let (old, new) = (old.unwrap_or_default(), new.clone());
     blocking(move || delete_stale_flows(&old, &new)).await
 }
@@ -164,7 +196,7 @@ fn delete_stale_flows(old: &View, new: &View) {
 }
 
 /// The addresses of this host. Without them, connections to node ports stay as they are.
-fn own_addresses() -> BTreeSet<IpAddr> {
+pub(super) fn own_addresses() -> BTreeSet<IpAddr> {
     let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
     let addresses = interfaces.filter_map(|interface| {
         let address = interface.address?;
@@ -206,7 +238,7 @@ impl HostStateOwner for Proxy {
             prefix: range.prefix_len(),
             link: config.bridge.clone(),
         });
-        let addresses = announce::announced_addresses(&self.catalog.view(), &config.node);
+        let addresses = self.addresses(&self.catalog.view());
         let addresses = addresses.into_iter().map(|address| HostResource::Address {
             link: config.bridge.clone(),
             address,

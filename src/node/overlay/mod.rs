@@ -11,11 +11,12 @@ use super::{ClusterRanges, Node, NodeConfig};
 use coracle_client::Client;
 use coracle_mesh::PeerId;
 use coracle_network::Network;
-use coracle_network::overlay::{Overlay, OverlayConfig, Range, device_name, pod_mtu};
+use coracle_network::overlay::{Overlay, OverlayConfig, Range, RemoteNode, device_name, pod_mtu};
 use nodes::MESH_ANNOTATION;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// The last known nodes, so that pods can reach other nodes after a reboot before any server answers.
 pub(crate) const FILE: &str = "places.json";
@@ -40,6 +41,7 @@ impl Node {
         network: &Network,
         client: &Client,
         cluster: ClusterRanges,
+        others: watch::Sender<Vec<RemoteNode>>,
     ) -> Result<Option<Overlay>, anyhow::Error> {
         let node_network = network.node_network();
         let mode = config.overlay.unwrap_or_default();
@@ -74,12 +76,17 @@ impl Node {
         };
         let file = config.data_dir.join(FILE);
         let saved = nodes::read(&file);
-        overlay.set_nodes(nodes::routable(&saved, cluster));
+        let routing = overlay.clone();
+        let set_nodes = move |nodes: Vec<RemoteNode>| {
+            routing.set_nodes(nodes.clone());
+            others.send_replace(nodes);
+        };
+        set_nodes(nodes::routable(&saved, cluster));
         let showing =
             status_socket::serve(&config.run_dir, overlay.clone(), self.stop.child_token());
         self.run("overlay status socket", showing?);
         let following = nodes::follow(
-            overlay.clone(),
+            set_nodes,
             client.clone(),
             (self.mesh.id(), cluster),
             (file, saved),

@@ -8,7 +8,7 @@ use coracle_client::cache::ObjectCache;
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_mesh::PeerId;
 use coracle_mesh::identity::write_private;
-use coracle_network::overlay::{Overlay, Range, RemoteNode};
+use coracle_network::overlay::{Range, RemoteNode};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1;
 use std::collections::BTreeMap;
@@ -25,9 +25,9 @@ const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// Other nodes by name.
 pub type Places = BTreeMap<String, RemoteNode>;
 
-/// Updates the overlay when the cluster's nodes change.
+/// Calls `set_nodes` when the cluster's nodes change.
 pub async fn follow(
-    overlay: Overlay,
+    set_nodes: impl Fn(Vec<RemoteNode>),
     client: Client,
     (own, cluster): (PeerId, ClusterRanges),
     (file, mut saved): (PathBuf, Places),
@@ -49,7 +49,7 @@ pub async fn follow(
             continue;
         }
         saved.clone_from(places);
-        overlay.set_nodes(routable(places, cluster));
+        set_nodes(routable(places, cluster));
         // Plain data always serializes.
         let (file, text) = (file.clone(), serde_json::to_vec(&saved).unwrap_or_default());
         let written = tokio::task::spawn_blocking(move || write_private(&file, &text)).await;

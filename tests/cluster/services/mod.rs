@@ -2,6 +2,7 @@
 //! (this process).
 
 mod clients;
+mod failover;
 
 use crate::common::seen;
 use crate::common::{WAIT_TIMEOUT, eventually, run};
@@ -27,6 +28,9 @@ tests![
     a_rollout_and_a_restart_lose_no_request,
     a_load_balancer_address_moves_when_its_node_is_lost,
     traffic_distribution_prefers_near_endpoints,
+    addresses_and_requests_go_on_without_any_server = failover::without_servers,
+    a_node_that_loses_only_the_cluster_yields_its_address = failover::rivals,
+    the_api_address_and_pods_follow_the_survivors = failover::fast,
 ];
 
 /// Like [`servers`], with one pod on each node.

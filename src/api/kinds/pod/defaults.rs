@@ -6,9 +6,8 @@ use crate::kinds::fields::{set_default, set_default_text, set_or_remove};
 use coracle_object::json_fields::{FieldsMut, boolean, map, present, text};
 use serde_json::{Value, json};
 
-/// Seconds until a pod is evicted from a node that is not ready or unreachable (upstream's DefaultTolerationSeconds
-/// plugin).
-const NOT_READY_TOLERATION_SECONDS: i64 = 300;
+/// How long pods tolerate a node that is not ready, and one that is unreachable, as upstream.
+pub const TOLERATION_SECONDS: [i64; 2] = [300; 2];
 
 pub fn apply(pod: &mut Value) {
     // Static pods cannot use API objects such as service accounts (upstream's ServiceAccount admission skips mirror
@@ -26,7 +25,7 @@ pub fn apply(pod: &mut Value) {
     } else {
         default_service_account(spec);
     }
-    default_tolerations(spec);
+    default_tolerations(spec, TOLERATION_SECONDS);
     apply_to_spec(spec);
     apply_to_containers(spec);
     super::resources::default_pod_requests(spec);
@@ -116,22 +115,25 @@ fn default_priority(spec: &mut Value) {
     set_default(spec, "preemptionPolicy", "PreemptLowerPriority");
 }
 
-fn default_tolerations(spec: &mut Value) {
+pub fn default_tolerations(spec: &mut Value, seconds: [i64; 2]) {
     set_default(spec, "tolerations", json!([]));
     let Some(Value::Array(tolerations)) = spec.get_mut("tolerations") else {
         return;
     };
-    for key in [
+    for (key, seconds) in [
         "node.kubernetes.io/not-ready",
         "node.kubernetes.io/unreachable",
-    ] {
+    ]
+    .into_iter()
+    .zip(seconds)
+    {
         let tolerated = tolerations.iter().any(|t| {
             let (own, effect) = (text(t, "/key"), text(t, "/effect"));
             (own == key || own.is_empty()) && (effect == "NoExecute" || effect.is_empty())
         });
         if !tolerated {
             tolerations.push(json!({
-                "key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": NOT_READY_TOLERATION_SECONDS,
+                "key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds,
             }));
         }
     }

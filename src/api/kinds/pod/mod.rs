@@ -26,6 +26,7 @@ mod warnings;
 mod windows;
 
 pub use containers::check_port_name;
+pub use defaults::{TOLERATION_SECONDS, default_tolerations};
 pub use resources::{
     is_extended_resource, validate_container_resource, validate_overhead, validate_resource,
 };

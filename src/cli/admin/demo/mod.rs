@@ -6,6 +6,7 @@
 
 mod cleanup;
 mod data;
+mod failover;
 mod http;
 mod job;
 mod objects;
@@ -39,6 +40,9 @@ pub struct DemoArgs {
     /// Hardware profile; default: detected from this board.
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
+    /// Run this many servers in a network of their own, and pull the plug of one while a client sends requests.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(3..=9))]
+    nodes: Option<u8>,
 }
 
 /// Third byte of the pod network 10.42.x.0/24: a cluster assigns these to its nodes last.
@@ -49,6 +53,10 @@ pub fn run(args: &DemoArgs) -> Outcome {
     let profile = node_args::profile(args.profile.as_deref())?;
     // The demo prints its errors itself; RUST_LOG shows more.
     log_to_stderr("error");
+    if let Some(count) = args.nodes {
+        let directory = writable_directory()?.join(format!("coracle-demo-{}", std::process::id()));
+        return failover::run(count, directory, &profile);
+    }
     let node = DemoNode::choose()?;
     let config = NodeConfig {
         data_dir: node.data_dir.clone(),
@@ -72,6 +80,7 @@ pub fn run(args: &DemoArgs) -> Outcome {
         profile,
         seccomp_default: true,
         default_runtime: None,
+        failover: coracle_node::FailoverSettings::default(),
         authentication: None,
         allowed_unsafe_sysctls: Vec::new(),
         node_labels: BTreeMap::new(),

@@ -1,0 +1,124 @@
+//! Takes what is on unreachable nodes out of a Service. Pure.
+
+use super::{Endpoint, ServiceEndpoints};
+use crate::reachability::Outages;
+use std::sync::Arc;
+
+pub fn apply(service: &mut ServiceEndpoints, outages: &Outages) {
+    let works = |node: &str| {
+        !(outages.gone.contains_key(node)
+            || service.is_api_address && outages.stopped.contains(node))
+    };
+    if let Some(node) = service
+        .announcers
+        .iter()
+        .find(|node| works(node))
+        .filter(|node| Some(*node) != service.announced_by.as_ref())
+        .cloned()
+    {
+        Arc::make_mut(&mut service.service).announced_by = Some(node);
+    }
+    if outages.avoided.is_empty() {
+        return;
+    }
+    let is_avoided = |endpoint: &Endpoint| {
+        endpoint
+            .node
+            .as_ref()
+            .is_some_and(|node| outages.avoided.contains(node))
+    };
+    // If all endpoints of a port seem gone, all are tried.
+    let is_replaceable = service.slices.iter().map(|slice| {
+        let family = slice
+            .endpoints
+            .first()
+            .map(|endpoint| endpoint.address.is_ipv4());
+        let has_others = |name: &str, protocol| {
+            service.endpoints().any(|(other, one)| {
+                one.ready
+                    && !is_avoided(one)
+                    && Some(one.address.is_ipv4()) == family
+                    && other.port(name, protocol).is_some()
+            })
+        };
+        slice.endpoints.iter().any(is_avoided)
+            && service
+                .endpoints()
+                .any(|(_, one)| one.ready && !is_avoided(one))
+            && slice
+                .ports
+                .iter()
+                .all(|port| has_others(&port.name, port.protocol))
+    });
+    let is_replaceable: Vec<bool> = is_replaceable.collect();
+    for (slice, _) in service
+        .slices
+        .iter_mut()
+        .zip(is_replaceable)
+        .filter(|(_, is_replaceable)| *is_replaceable)
+    {
+        for endpoint in Arc::make_mut(slice)
+            .endpoints
+            .iter_mut()
+            .filter(|endpoint| is_avoided(endpoint))
+        {
+            (endpoint.ready, endpoint.serving) = (false, false);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// The announcer, and the nodes of the ready endpoints.
+    fn outcome(class: &str, avoided: &str, gone: &str, stopped: &str) -> String {
+        let annotations = json!({"coracle.dev/announced-by": "a", "coracle.dev/standbys": "b,c"});
+        let service = json!({"metadata": {"name": "web", "annotations": annotations}, "spec": {"loadBalancerClass": class}});
+        let slice = |port: &str, nodes: &[&str]| {
+            let endpoints: Vec<_> = nodes
+                .iter()
+                .map(|node| json!({"addresses": ["10.42.0.2"], "nodeName": node}))
+                .collect();
+            Arc::new(serde_json::from_value(json!({"metadata": {"name": port}, "ports": [{"name": port, "port": 80}], "endpoints": endpoints})).unwrap())
+        };
+        let mut service = ServiceEndpoints {
+            service: Arc::new(serde_json::from_value(service).unwrap()),
+            slices: [slice("http", &["a", "b"]), slice("only", &["c"])].into(),
+        };
+        let names = |text: &str| text.split_whitespace().map(Box::from).collect();
+        let gone = gone
+            .split_whitespace()
+            .map(|node| (node.into(), tokio::time::Instant::now()))
+            .collect();
+        apply(
+            &mut service,
+            &Outages {
+                avoided: names(avoided),
+                gone,
+                stopped: names(stopped),
+            },
+        );
+        let ready: Vec<&str> = service
+            .endpoints()
+            .filter(|(_, one)| one.ready)
+            .filter_map(|(_, one)| one.node.as_deref())
+            .collect();
+        format!(
+            "{}: {}",
+            service.announced_by.as_deref().unwrap(),
+            ready.join(" ")
+        )
+    }
+
+    #[test]
+    fn outages_take_endpoints_and_move_addresses() {
+        assert_eq!(outcome("", "", "", "a"), "a: a b c");
+        assert_eq!(outcome("", "a", "", ""), "a: b c");
+        assert_eq!(outcome("", "a", "a", ""), "b: b c");
+        assert_eq!(outcome("", "a b", "a b", ""), "c: a b c");
+        assert_eq!(outcome("", "b c", "b c", ""), "a: a c");
+        assert_eq!(outcome("coracle.dev/api-address", "", "", "a"), "b: a b c");
+    }
+}

@@ -1,0 +1,330 @@
+//! Notices within two seconds that a node on the LAN has gone, without a server or a quorum.
+//!
+//! A node sends ICMP echo requests to the nodes that matter to it: those with endpoints of Services, and those with which
+//! it shares a load balancer's address. Their kernels answer, so a restart of the node process, a stalled card and busy
+//! cores are no outage. When the answers end, it asks the node itself and two others over the mesh.
+//!
+//! The result, [`Outages`], goes into the catalog. Nothing is sent while no node matters, nor to nodes behind a router.
+
+mod detector;
+mod echo;
+mod inquiry;
+#[cfg(test)]
+mod simulation;
+
+pub use inquiry::{is_reached_by, serve};
+
+use crate::catalog::{Catalog, View};
+use crate::overlay::RemoteNode;
+use coracle_mesh::{Mesh, PeerId};
+use detector::{Detector, Finding, Verdict};
+use echo::Echoes;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// With many nodes each is probed less often, so that a node sends at most 40 probes a second.
+const INTERVAL_PER_NODE: Duration = Duration::from_millis(25);
+/// The choice of nodes follows changes at most this often,
+const CHOICE_PAUSE: Duration = Duration::from_secs(1);
+/// and the host's links at least this often.
+const CHOICE_AGE_MAX: Duration = Duration::from_secs(30);
+/// A longer round trip means a tunnel that only looks like a LAN.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(150);
+/// How often a standby for the API's address asks the servers before it.
+const API_INTERVAL: Duration = Duration::from_millis(300);
+
+/// The nodes that do not work, as this node sees them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Outages {
+    /// Their endpoints get no new connections from this node.
+    pub avoided: BTreeSet<Box<str>>,
+    /// No other node reaches them either, since this time. Their addresses move.
+    pub gone: BTreeMap<Box<str>, Instant>,
+    /// Servers whose process does not answer. The API's address moves.
+    pub stopped: BTreeSet<Box<str>>,
+}
+
+pub struct Monitor {
+    pub mesh: Mesh,
+    pub node: String,
+    pub catalog: Catalog,
+    /// All other nodes.
+    pub nodes: watch::Receiver<Vec<RemoteNode>>,
+    /// Whether every node matters, as for fast failover.
+    pub watches_all: watch::Receiver<bool>,
+    pub outages: watch::Sender<Outages>,
+}
+
+struct Target {
+    name: Box<str>,
+    peer: PeerId,
+    detector: Detector,
+}
+
+type Targets = BTreeMap<IpAddr, Target>;
+
+/// The nodes whose outage would change what `own` does.
+fn relevant_nodes<'a>(view: &'a View, own: &str) -> BTreeSet<&'a str> {
+    let mut nodes = BTreeSet::new();
+    for service in view
+        .services()
+        .iter()
+        .filter(|service| !service.is_served_by_each_node())
+    {
+        nodes.extend(
+            service
+                .endpoints()
+                .filter_map(|(_, endpoint)| endpoint.node.as_deref()),
+        );
+        if service.announcers.iter().any(|node| **node == *own) {
+            nodes.extend(service.announcers.iter().map(|node| &**node));
+        }
+    }
+    nodes
+}
+
+impl Monitor {
+    pub async fn run(self) {
+        tokio::join!(self.watch_boards(), self.watch_servers());
+    }
+
+    /// Keeps what is known of the nodes that still matter.
+    fn choose(&self, mut known: Targets) -> Targets {
+        let (view, all) = (self.catalog.view(), *self.watches_all.borrow());
+        let relevant = relevant_nodes(&view, &self.node);
+        let nodes = self.nodes.borrow();
+        let mut nodes = nodes
+            .iter()
+            .filter(|node| all || relevant.contains(&*node.name))
+            .peekable();
+        if nodes.peek().is_none() {
+            return Targets::new();
+        }
+        let (lans, peers) = (echo::lans(), self.mesh.peers());
+        let target = |node: &RemoteNode| {
+            let addresses = || {
+                node.addresses
+                    .iter()
+                    .map(|address| address.ip().to_canonical())
+            };
+            // Also while our own link has lost its address, or is slow for a moment.
+            if let Some(known) = addresses()
+                .find_map(|address| known.remove_entry(&address))
+                .filter(|(_, known)| known.peer == node.peer)
+            {
+                return Some(known);
+            }
+            let is_far = peers
+                .iter()
+                .any(|peer| peer.id == node.peer && peer.rtt > Some(ROUND_TRIP_MAX));
+            let address = addresses().find(|address| {
+                !is_far
+                    && lans
+                        .iter()
+                        .any(|lan| lan.contains(address) && lan.addr() != *address)
+            })?;
+            Some((
+                address,
+                Target {
+                    name: node.name.as_str().into(),
+                    peer: node.peer,
+                    detector: Detector::new(Instant::now()),
+                },
+            ))
+        };
+        nodes.filter_map(target).collect()
+    }
+
+    async fn watch_boards(&self) {
+        let (mut views, mut nodes, mut all) = (
+            self.catalog.changes(),
+            self.nodes.clone(),
+            self.watches_all.clone(),
+        );
+        let (mut targets, mut echoes) = (Targets::new(), Echoes::default());
+        let mut inquiries: FuturesUnordered<BoxFuture<'static, (IpAddr, Finding)>> =
+            FuturesUnordered::new();
+        let mut choice_due = Some(Instant::now());
+        loop {
+            let now = Instant::now();
+            if choice_due.is_some_and(|due| due <= now) {
+                targets = self.choose(targets);
+                choice_due = (!self.nodes.borrow().is_empty()).then(|| now + CHOICE_AGE_MAX);
+            }
+            echoes.receive(|from| {
+                if let Some(target) = targets.get_mut(&from) {
+                    target.detector.answered(now);
+                }
+            });
+            let interval = detector::INTERVAL.max(INTERVAL_PER_NODE * targets.len() as u32);
+            let silent: Vec<PeerId> = targets
+                .values()
+                .filter(|target| target.detector.is_doubted())
+                .map(|target| target.peer)
+                .collect();
+            for (address, Target { peer, detector, .. }) in &mut targets {
+                if detector.begin_probe(now, interval) {
+                    echoes.send(*address);
+                }
+                if detector.begin_inquiry(now) {
+                    let (address, inquiry) = (
+                        *address,
+                        inquiry::inquire(self.mesh.clone(), *peer, self.helpers(*peer, &silent)),
+                    );
+                    inquiries.push(inquiry.map(move |finding| (address, finding)).boxed());
+                }
+            }
+            self.publish(&mut targets, now);
+            let wake = targets
+                .values()
+                .map(|target| target.detector.next_probe())
+                .chain(choice_due)
+                .min();
+            let has_changed = tokio::select! {
+                Some(()) = futures::future::OptionFuture::from(wake.map(sleep_until)) => false,
+                Some((address, finding)) = inquiries.next() => {
+                    if let Some(target) = targets.get_mut(&address) {
+                        target.detector.inquired(finding, Instant::now());
+                    }
+                    false
+                }
+                Ok(()) = views.changed() => !self.nodes.borrow().is_empty(),
+                Ok(()) = nodes.changed() => true,
+                Ok(()) = all.changed() => true,
+                else => return,
+            };
+            if has_changed {
+                choice_due = choice_due
+                    .into_iter()
+                    .chain([Instant::now() + CHOICE_PAUSE])
+                    .min();
+            }
+        }
+    }
+
+    /// Whom to ask about a node: others that answer, those with a connection first.
+    fn helpers(&self, about: PeerId, silent: &[PeerId]) -> Vec<PeerId> {
+        let connected = self
+            .mesh
+            .peers()
+            .into_iter()
+            .filter(coracle_mesh::PeerState::is_connected)
+            .map(|peer| peer.id);
+        let mut helpers: Vec<PeerId> = Vec::new();
+        for peer in connected.chain(self.nodes.borrow().iter().map(|node| node.peer)) {
+            if helpers.len() < inquiry::HELPERS
+                && peer != about
+                && !silent.contains(&peer)
+                && !helpers.contains(&peer)
+            {
+                helpers.push(peer);
+            }
+        }
+        helpers
+    }
+
+    fn publish(&self, targets: &mut Targets, now: Instant) {
+        let (mut avoided, mut gone) = (BTreeSet::new(), BTreeMap::new());
+        for Target { name, detector, .. } in targets.values_mut() {
+            match detector.verdict(now) {
+                Verdict::Reached => continue,
+                Verdict::Avoided => {}
+                Verdict::Gone { since } => drop(gone.insert(name.clone(), since)),
+            }
+            avoided.insert(name.clone());
+        }
+        self.outages.send_if_modified(|outages| {
+            for node in avoided.symmetric_difference(&outages.avoided) {
+                let news = if avoided.contains(node) {
+                    "a node does not answer; its endpoints get no new connections"
+                } else {
+                    "a node is no longer avoided"
+                };
+                tracing::info!(%node, "{news}");
+            }
+            let differs = outages.avoided != avoided || outages.gone != gone;
+            (outages.avoided, outages.gone) = (avoided, gone);
+            differs
+        });
+    }
+
+    /// The API's address needs a process, not only a kernel. So a standby asks the servers before it.
+    async fn watch_servers(&self) {
+        let mut views = self.catalog.changes();
+        let mut misses: BTreeMap<Box<str>, u32> = BTreeMap::new();
+        loop {
+            let view = views.borrow_and_update().clone();
+            let announcers = view
+                .services()
+                .iter()
+                .filter(|service| service.is_api_address)
+                .map(|service| &service.announcers);
+            let before = announcers
+                .filter_map(|all| all.get(..all.iter().position(|node| **node == *self.node)?))
+                .flatten();
+            let before: Vec<(Box<str>, PeerId)> = before
+                .filter_map(|name| {
+                    Some((
+                        name.clone(),
+                        self.nodes
+                            .borrow()
+                            .iter()
+                            .find(|node| *node.name == **name)?
+                            .peer,
+                    ))
+                })
+                .collect();
+            let stopped: Vec<PeerId> = before
+                .iter()
+                .filter(|(name, _)| self.outages.borrow().stopped.contains(name))
+                .map(|(_, peer)| *peer)
+                .collect();
+            let asked = before.iter().map(async |(name, peer)| {
+                let missed = misses.get(name).copied().unwrap_or(0);
+                // Others are asked only when it has missed an answer.
+                let helpers = if missed == 0 {
+                    Vec::new()
+                } else {
+                    self.helpers(*peer, &stopped)
+                };
+                let serves = matches!(
+                    inquiry::inquire(self.mesh.clone(), *peer, helpers).await,
+                    Finding::Serving | Finding::ReachedByOthers
+                );
+                (
+                    name.clone(),
+                    if serves { 0 } else { missed.saturating_add(1) },
+                )
+            });
+            let pause = sleep(API_INTERVAL);
+            misses = futures::future::join_all(asked).await.into_iter().collect();
+            let stopped: BTreeSet<Box<str>> = misses
+                .iter()
+                .filter(|(_, missed)| **missed >= inquiry::MISSES_OF_A_SERVER)
+                .map(|(name, _)| name.clone())
+                .collect();
+            self.outages.send_if_modified(|outages| {
+                std::mem::replace(&mut outages.stopped, stopped.clone()) != stopped
+            });
+            pause.await;
+            let is_standby = view.services().iter().any(|service| {
+                service.is_api_address
+                    && service
+                        .announcers
+                        .iter()
+                        .skip(1)
+                        .any(|node| **node == *self.node)
+            });
+            drop(view);
+            if !is_standby && views.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
