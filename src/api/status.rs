@@ -59,10 +59,11 @@ impl ApiError {
     }
 
     pub(super) fn with_details(mut self, kind: &Kind, name: &str) -> ApiError {
-        let mut details = json!({"name": name, "kind": kind.plural});
+        let mut details = json!({"name": name});
         if !kind.group.is_empty() {
             details.set("group", kind.group);
         }
+        details.set("kind", kind.plural);
         *self.details = details;
         self
     }
@@ -396,7 +397,8 @@ impl ApiError {
             response.headers_mut().insert(header::CONTENT_TYPE, text);
             return response;
         }
-        let mut response = json_response(self.code, self.to_value().to_string().into_bytes());
+        // Some clients compare the whole text, so it has upstream's order of fields and its line break.
+        let mut response = json_response(self.code, format!("{}\n", self.to_value()).into_bytes());
         // client-go retries automatically if the response says when.
         if let Some(seconds) = self.details.field("retryAfterSeconds").as_u64() {
             response

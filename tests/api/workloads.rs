@@ -290,10 +290,10 @@ fn validation_errors_match_upstream() {
         (
             deployment.replacen(
                 "nodeSelector",
-                "resourceClaims: [{name: gpu}], nodeSelector",
+                "evictionResponders: [{name: a}], nodeSelector",
                 1,
             ),
-            "spec.template.spec.resourceClaims: Forbidden",
+            "spec.template.spec.evictionResponders: Forbidden",
         ),
         (
             manifest("batch/v1", "Job", &format!("{{template: {POD}}}")),

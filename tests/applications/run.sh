@@ -99,7 +99,8 @@ prometheus() {
   query() {
     k exec deployment/prometheus -- curl --silent --data-urlencode "query=$1" localhost:9090/api/v1/query | grep -o '"[0-9.]*"]' | tr -d '"]'
   }
-  eventually 180 says 9 query 'sum(up)'
+  # Two pages of each node, and the leader's API.
+  eventually 180 says 7 query 'sum(up)'
   while read -r series; do
     eventually 60 query "count($series)" < /dev/null
   done < "$here/series.txt"

@@ -191,7 +191,13 @@ async fn a_full_disk_is_reported_before_or_during_the_transfer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transfer_waits_for_its_link_and_lets_others_pass() {
     provider();
-    let fake = FakeRegistry::start(&image(Form::Gzip), Authentication::Open).await;
+    // One layer: a transfer that has not begun does not wait.
+    let layer = Layer::new().file("large", &noise(700_000)).tar();
+    let fake = FakeRegistry::start(
+        &Oci::default().image(Some("a:1"), arch(), Form::Gzip, &[layer]),
+        Authentication::Open,
+    )
+    .await;
     let store = Store::new();
     let link = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = link.local_addr().unwrap();

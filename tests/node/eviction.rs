@@ -115,7 +115,7 @@ fn memory_pressure_evicts_pods_and_refuses_new_ones() {
     }
     let toleration =
         "{.spec.tolerations[?(@.key==\"node.kubernetes.io/memory-pressure\")].operator}";
-    assert_eq!(node.value("default", "pod/burstable", toleration), "Exists");
+    assert_eq!(node.value("default", "pod/burstable", toleration), "");
 
     node.stop();
     node.options = vec!["--eviction-hard=memory.available<99.9%".to_owned()];

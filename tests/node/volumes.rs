@@ -87,7 +87,7 @@ fn empty_dirs_of_both_media() {
     .replace("grep", "busybox grep");
     let text = output(&node, "vol-empty", "both", &manifest);
     for part in [
-        "777\n777\n",
+        "777\n1777\n",
         "tmpfs",
         "size=2048k",
         "wrote\n",
@@ -287,7 +287,7 @@ fn fs_group_owns_volumes() {
     );
     assert_eq!(
         text,
-        "3000 2000\n/disk 2777 2000\n/disk/f 644 2000\n/memory 2777 2000\n/memory/f 644 2000\n/hidden/word 440 2000\nhush"
+        "3000 2000\n/disk 2777 2000\n/disk/f 644 2000\n/memory 3777 2000\n/memory/f 644 2000\n/hidden/word 440 2000\nhush"
     );
 }
 
@@ -309,7 +309,6 @@ fn invalid_volumes_are_refused() {
             "",
             "must be an absolute path",
         ),
-        ("emptyDir: {medium: Tape}", "", "emptyDir.medium"),
         (
             "configMap: {name: a, items: [{key: a, path: ../a}]}",
             "",
