@@ -44,7 +44,7 @@ probe() {
 }
 get() { curl --silent --insecure --noproxy '*' --max-time 0.5 "$1"; }
 is_replaced() { get "http://$single/" && [ "$(kubectl get pods -l app=single -o name | wc -l)" = 2 ]; }
-after_cut() { sort -n "$work/$1.failed" | tail -1 | awk -v cut="$cut" '{printf "%.1f s", ($1 - cut) / 1000}'; }
+after_cut() { sort -n "$work/$1.failed" | awk -v cut="$cut" 'END {printf "%.1f s (%d failed)", ($1 - cut) / 1000, NR - 1}'; }
 
 start_node 1 "${options[@]}" --load-balancer-addresses "$NET.100-$NET.101"
 join_node 2 server "${options[@]}"

@@ -528,6 +528,19 @@ impl Mesh {
         }
     }
 
+    /// Closes the connection to a peer that is known to be dead, so that its streams end before the idle timeout.
+    pub fn disconnect(&self, id: PeerId) {
+        if let Some(link) = self
+            .shared
+            .table()
+            .members
+            .get(&id)
+            .and_then(PeerEntry::link)
+        {
+            link.close(CloseCode::Cancelled, "it does not answer");
+        }
+    }
+
     /// Dials a peer again, for a connection with the newest certificate; the current connection serves until then.
     pub fn reconnect(&self, id: PeerId) {
         self.shared.suspect_connection(id);

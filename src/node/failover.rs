@@ -6,7 +6,7 @@ use super::overlay::place;
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_client::{Client, ClientError, ListParams, PatchType, object_path};
 use coracle_mesh::{Mesh, PeerId};
-use coracle_network::reachability::{Outages, is_reached_by};
+use coracle_network::reachability::{Outages, is_reached_by, tell_agents_of_failure};
 use coracle_object::annotations::{API_ADDRESS_CLASS, FAILED_REASON, FAILOVER};
 use coracle_raft::MembershipControl;
 use futures::StreamExt;
@@ -239,5 +239,8 @@ async fn fail(
         node = node.name,
         "the node has failed; pods that may run twice start elsewhere"
     );
+    if node.is_server {
+        tell_agents_of_failure(mesh, node.peer).await;
+    }
     Ok(())
 }

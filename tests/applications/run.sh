@@ -101,10 +101,14 @@ prometheus() {
   }
   # Two pages of each node, and the leader's API.
   eventually 180 says 7 query 'sum(up)'
+  local uncounted='^$' note=
+  if grep -qsx 'Total 0' /sys/fs/cgroup/blkio/blkio.throttle.io_serviced_recursive; then
+    uncounted=^container_fs_ note="; NOT TRIED: container_fs_*, because this kernel's cgroup v1 counts no disk traffic"
+  fi
   while read -r series; do
     eventually 60 query "count($series)" < /dev/null
-  done < "$here/series.txt"
-  result="$(wc -l < "$here/series.txt") series"
+  done < <(grep -v "$uncounted" "$here/series.txt")
+  result="$(grep -cv "$uncounted" "$here/series.txt") series$note"
 }
 
 start_node 1 --load-balancer-addresses "$NET.100-$NET.109"

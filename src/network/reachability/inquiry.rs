@@ -38,6 +38,15 @@ impl Message for Reaches {
     type Answer = bool;
 }
 
+/// From the leader: a server has failed. Agents need to know, because their watches may wait on it.
+#[derive(Serialize, Deserialize)]
+struct HasFailed(PeerId);
+
+impl Message for HasFailed {
+    const NUMBER: u16 = 3;
+    type Answer = ();
+}
+
 /// Answers inquiries. Set the result once this node forwards packets for Services.
 pub fn serve(mesh: &Mesh) -> Arc<AtomicBool> {
     let is_serving = Arc::new(AtomicBool::new(false));
@@ -53,6 +62,16 @@ pub fn serve(mesh: &Mesh) -> Arc<AtomicBool> {
                 Ok(ask(&mesh, peer, HELPER_TIME).await == Finding::Serving)
             }
         });
+    let own = mesh.clone();
+    let router = router.on(move |from, HasFailed(peer)| {
+        let mesh = own.clone();
+        async move {
+            if from.server && ask(&mesh, peer, HELPER_TIME).await == Finding::Silent {
+                mesh.disconnect(peer);
+            }
+            Ok(())
+        }
+    });
     mesh.serve(Service::Reachability, Arc::new(router));
     is_serving
 }
@@ -85,6 +104,27 @@ pub async fn is_reached_by(
     )
     .await
     .ok()
+}
+
+/// An agent that misses this notices the end of its connection by the timeout.
+pub async fn tell_agents_of_failure(mesh: &Mesh, server: PeerId) {
+    let agents = mesh
+        .peers()
+        .into_iter()
+        .filter(|peer| peer.is_connected() && !peer.server && !peer.witness);
+    join_all(agents.map(async |agent| {
+        drop(
+            rpc::call(
+                mesh,
+                agent.id,
+                Service::Reachability,
+                &HasFailed(server),
+                INQUIRY_TIME * 2,
+            )
+            .await,
+        );
+    }))
+    .await;
 }
 
 pub async fn inquire(mesh: Mesh, peer: PeerId, helpers: Vec<PeerId>) -> Finding {
