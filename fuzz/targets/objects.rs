@@ -83,7 +83,8 @@ impl Cluster {
         let requests = seeds("requests");
         for kind in kinds::all()
             .iter()
-            .filter(|kind| kind.object_type().is_some())
+            // A ComponentStatus can only be read.
+            .filter(|kind| kind.object_type().is_some() && kind.kind != "ComponentStatus")
         {
             let has_seed = stored.iter().chain(&requests).any(|seed| is_of(kind, seed));
             assert!(

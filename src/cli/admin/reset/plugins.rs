@@ -40,6 +40,8 @@ pub fn remove(kubelet_dir: &Path, report: &mut Report) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nix::sys::socket::{Shutdown, shutdown};
+    use std::os::fd::AsRawFd;
     use std::os::unix::net::UnixListener;
 
     #[test]
@@ -51,7 +53,8 @@ mod tests {
         let other = UnixListener::bind(plugins.join("kubelet.sock")).unwrap();
         remove(&kubelet_dir, &mut Report::quiet());
         assert!(plugins.exists());
-        drop(other);
+        // Closing is not enough: a child that another test is starting may have a copy of the socket.
+        shutdown(other.as_raw_fd(), Shutdown::Both).unwrap();
         std::fs::write(kubelet_dir.join("config.yaml"), "").unwrap();
         remove(&kubelet_dir, &mut Report::quiet());
         assert!(!plugins.exists() && kubelet_dir.exists());
