@@ -88,6 +88,7 @@ Architecture: $debian
 Maintainer: $maintainer
 Installed-Size: $size
 Depends: nftables
+Recommends: e2fsprogs
 Section: admin
 Priority: optional
 Description: Kubernetes-compatible cluster for small boards

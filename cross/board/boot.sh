@@ -9,6 +9,7 @@
 #
 #   BOARD_ARCH       aarch64 (default: Cortex-A53), armv7 (Cortex-A7), or x86_64, to try a binary of this machine's own
 #   BOARD_DISK       disk image; created if it does not exist
+#   BOARD_DISK_SIZE  of a new disk; default 1G
 #   BOARD_FILES      directory with more files for a new disk
 #   BOARD_WORD       argument for SCRIPT, as $1
 #   BOARD_DEVICES    options for qemu instead of `-nic none`
@@ -76,9 +77,9 @@ make_disk() {
   echo 'root:x:0:0:root:/root:/bin/sh' > "$disk/etc/passwd"
   [ -z "${BOARD_FILES:-}" ] || cp -r "$BOARD_FILES/." "$disk/"
   copy_modules "$disk" virtio_net overlay veth bridge tun vxlan sch_ingress cls_bpf net/netfilter net/ipv4 net/ipv6 crc32c_generic i6300esb \
-    fs/nfs fs/nfsd
+    fs/nfs fs/nfsd fuse loop
   # A sparse file: only written blocks take space.
-  truncate --size 1G "$image"
+  truncate --size "${BOARD_DISK_SIZE:-1G}" "$image"
   with_tools mkfs.ext4 -q -L board -E root_owner=0:0 -d "$disk" "$image"
 }
 [ -s "$image" ] || make_disk

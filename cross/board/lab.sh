@@ -6,6 +6,7 @@
 #   cross/board/lab.sh on|off|plug|unplug NUMBER  switches one board's power, or its network cable
 #
 # Each has BOARD_MEMORY (default 512M), its own disk, and an SSH server on a port of 127.0.0.1. Needs dist/coracle-<arch> and ssh-keygen.
+# LAB_FILES is a directory with more files for the disks.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 lab=$PWD/target/emulated-lab
@@ -55,6 +56,7 @@ start() {
   stop
   rm -rf --one-file-system "$lab"
   mkdir -p "$lab/files/root/.ssh"
+  [ -z "${LAB_FILES:-}" ] || cp -a "$LAB_FILES/." "$lab/files"
   ssh-keygen -q -t ed25519 -N '' -C lab -f "$lab/key"
   cp "$lab/key.pub" "$lab/files/root/.ssh/authorized_keys"
   echo "${BOARD_MEMORY:-512M}" > "$lab/memory"

@@ -24,6 +24,7 @@ mod raft_messages;
 mod selectors;
 mod snapshot;
 mod spdy;
+mod volume_messages;
 
 /// Runs one input, and panics if it shows a fault.
 pub type Target = Box<dyn FnMut(&[u8])>;
@@ -59,4 +60,5 @@ pub const TARGETS: &[(&str, Prepare)] = &[
     ("selectors", || Box::new(selectors::run)),
     ("snapshot", || Box::new(snapshot::run)),
     ("spdy", || Box::new(spdy::run)),
+    ("volume_messages", || Box::new(volume_messages::run)),
 ];

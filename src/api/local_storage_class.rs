@@ -1,6 +1,6 @@
-//! Creates the storage class for local volumes on the nodes' disks.
+//! Creates the storage classes for local and replicated volumes on the nodes' disks.
 //!
-//! Every cluster has it from the start. It is not called `local-path`, because Rancher's local-path-provisioner
+//! Every cluster has them from the start. The local one is not called `local-path`, because Rancher's local-path-provisioner
 //! installs a class of that name, and `helm install` refuses to replace existing objects. Claims may still ask for
 //! `local-path`, as with k3s: if that class does not exist, it is created with the first such claim.
 
@@ -9,6 +9,7 @@ use super::status::ApiResult;
 use super::{Api, decode_stored, metadata};
 use crate::encoding::encode;
 use coracle_object::json_fields::{FieldsMut, map, text};
+use coracle_object::replication;
 use coracle_object::storage::{
     DEFAULT_CLASS, LOCAL_PATH_ALIAS, LOCAL_PATH_CLASS, LOCAL_PATH_PROVISIONER,
 };
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 const CLASSES: &str = "storageclasses.storage.k8s.io/";
 
 impl Api {
-    /// Creates the cluster's storage class if there is none. Clusters from earlier versions keep theirs, which is
+    /// Creates the cluster's storage classes if they are missing. Clusters from earlier versions keep theirs, which is
     /// called `local-path`.
     pub(super) async fn ensure_local_class(&self) -> ApiResult<()> {
         let classes = self.classes()?;
@@ -34,6 +35,13 @@ impl Api {
                 !classes.iter().any(is_default),
             )?];
             // A conflict means that another server has just created it.
+            self.inner.writer.commit(Txn { ops }).await?;
+        }
+        if !classes
+            .iter()
+            .any(|class| text(class, "/metadata/name") == replication::CLASS)
+        {
+            let ops = vec![put_class(replication::CLASS, false)?];
             self.inner.writer.commit(Txn { ops }).await?;
         }
         Ok(())
@@ -78,6 +86,10 @@ fn put_class(name: &str, is_default: bool) -> ApiResult<Op> {
         "provisioner": LOCAL_PATH_PROVISIONER,
         "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
     });
+    if name == replication::CLASS {
+        class.set("provisioner", replication::DRIVER);
+        class.set("allowVolumeExpansion", true);
+    }
     if is_default {
         class.set(["metadata", "annotations"], json!({DEFAULT_CLASS: "true"}));
     }

@@ -36,7 +36,7 @@ pub use coracle_node::process::allocator::CachingAllocator;
 use admin::{
     alerts, audit, certs, config_file, console, demo, doctor, encryption, hello, image, kubeconfig,
     net, node, profile, ps, recover, reset, secrets_key, snapshot, status, token, ui, up, upgrade,
-    why, witness,
+    volume, why, witness,
 };
 use clap::{Parser, Subcommand};
 use coracle_node::cluster_upgrade::STEP_VERB;
@@ -164,6 +164,8 @@ enum Verb {
     Kubeconfig,
     /// List the nodes of the cluster, and change which servers vote.
     Node(node::NodeArgs),
+    /// Replicate, back up and restore claims; list, verify and recover their copies.
+    Volume(volume::VolumeArgs),
     /// Show the pod network's routes to other nodes, and trace packets between pods.
     Net(net::NetArgs),
     /// Manage the tokens that nodes join the cluster with.
@@ -229,6 +231,8 @@ pub fn main(source: Source) -> ExitCode {
         match verb.as_deref().and_then(|verb| verb.to_str()) {
             Some("shim") => Some(coracle_runtime::shim_main),
             Some(coracle_kubelet::HELPER_VERB) => Some(coracle_kubelet::helper_main),
+            Some(coracle_volumes::PROCESS_VERB) => Some(coracle_volumes::process_main),
+            Some(coracle_volumes::HELPER_VERB) => Some(coracle_volumes::helper_main),
             _ => None,
         };
     if let Some(main) = internal {
@@ -344,6 +348,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
         Verb::Image(args) => client_verb(image::run(args, client)),
         Verb::Kubeconfig => kubeconfig::run(&client.data_dir),
         Verb::Node(args) => client_verb(node::run(args, client)),
+        Verb::Volume(args) => client_verb(volume::run(args, client)),
         Verb::Net(args) => client_verb(net::run(args, client)),
         Verb::Token(args) => client_verb(token::run(args, client)),
         Verb::Snapshot(args) => client_verb(snapshot::run(args, client)),

@@ -171,6 +171,9 @@ fn wanted<'a>(state: &'a ClusterState, node: &str) -> BTreeMap<String, Wanted<'a
 
 /// True unless the driver's CSIDriver says otherwise.
 fn needs_attachment(state: &ClusterState, driver: &str) -> bool {
+    if driver == coracle_object::replication::DRIVER {
+        return false;
+    }
     let driver = state.drivers.get(&(String::new(), driver.to_owned()));
     driver.is_none_or(|driver| driver.spec.attach_required != Some(false))
 }

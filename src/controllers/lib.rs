@@ -126,6 +126,8 @@ pub fn all(settings: Settings) -> Vec<Box<dyn Controller>> {
         Box::new(stateful_set::StatefulSets),
         Box::new(storage::Claims),
         Box::new(storage::EphemeralVolumes),
+        Box::new(storage::ReplicatedClaims),
+        Box::new(storage::ReplicatedVolumes),
         Box::new(storage::Volumes),
         Box::new(token_secret::TokenSecrets { certificate_pem }),
         Box::new(ttl_after_finished::TtlAfterFinished),

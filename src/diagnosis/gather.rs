@@ -96,6 +96,30 @@ pub async fn events(client: &Client, namespace: &str, selector: &str) -> Vec<Val
         .unwrap_or_default()
 }
 
+/// The volume of a claim, if it is replicated.
+pub async fn replicated_volume(
+    client: &Client,
+    claim: &Value,
+) -> Result<Option<Value>, ClientError> {
+    let provisioner = claim
+        .pointer("/metadata/annotations")
+        .and_then(|all| all.get(coracle_object::storage::STORAGE_PROVISIONER));
+    let is_replicated = provisioner.is_some_and(|name| name == coracle_object::replication::DRIVER)
+        || text(claim, "/spec/storageClassName") == coracle_object::replication::CLASS;
+    if !is_replicated || text(claim, "/status/phase") != "Bound" {
+        return Ok(None);
+    }
+    let path = object_path(
+        "",
+        "v1",
+        "persistentvolumes",
+        None,
+        Some(text(claim, "/spec/volumeName")),
+        None,
+    );
+    Ok(Some(fetch(client, &path, &[]).await?).filter(crate::replicated_volume::is_replicated))
+}
+
 /// Nodes that can reach a claim's volume; empty if any node can or if it is unknown.
 pub async fn volume_nodes(client: &Client, claim: &Value) -> Vec<String> {
     let name = text(claim, "/spec/volumeName");

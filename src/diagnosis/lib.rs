@@ -22,6 +22,7 @@ pub mod pod;
 pub mod pod_facts;
 mod pod_failure;
 mod readiness;
+pub mod replicated_volume;
 mod scheduling;
 mod storage;
 #[cfg(test)]

@@ -126,6 +126,13 @@ pub fn claim(case: &ObjectFacts) -> Vec<Cause> {
                 .command(case.command(&format!("delete pod {}", case.users.join(" "))))
         }];
     }
+    if let Some(volume) = &case.replicated_volume {
+        let problems = crate::replicated_volume::problems(volume, &case.nodes, case.now);
+        return problems
+            .into_iter()
+            .map(crate::cluster::Problem::into_cause)
+            .collect();
+    }
     match text(&case.object, "/status/phase") {
         "Bound" => volume_on_removed_node(name, &case.volume_nodes, &case.nodes)
             .map(|cause| cause.command(case.command(&format!("delete pvc {name}"))))
@@ -146,7 +153,8 @@ pub fn claim(case: &ObjectFacts) -> Vec<Cause> {
 /// Whether the claim is for several nodes, and its class for one.
 pub(crate) fn cannot_be_shared(claim: &Value, class: &Value) -> bool {
     let mut modes = list(claim, "/spec/accessModes").iter();
-    text(class, "/provisioner") == LOCAL_PATH_PROVISIONER
+    [LOCAL_PATH_PROVISIONER, coracle_object::replication::DRIVER]
+        .contains(&text(class, "/provisioner"))
         && modes.any(|mode| mode == "ReadWriteMany" || mode == "ReadOnlyMany")
 }
 

@@ -23,6 +23,8 @@ pub struct ObjectFacts {
     pub users: Vec<String>,
     /// Nodes that can reach the claim's volume (empty: any).
     pub volume_nodes: Vec<String>,
+    /// The claim's volume, if it is replicated.
+    pub replicated_volume: Option<Value>,
     pub nodes: Vec<Value>,
     /// The claim's StorageClass. `None`: it names none or the class is not readable. `Some(Null)`: it does not exist.
     pub class: Option<Value>,

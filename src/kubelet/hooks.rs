@@ -57,7 +57,7 @@ pub async fn run(
 }
 
 /// Runs a command in the container. The error holds its output.
-async fn run_exec(
+pub async fn run_exec(
     runtime: &Runtime,
     uid: &str,
     container: &str,

@@ -15,6 +15,7 @@ mod admit_ports;
 mod admit_security;
 pub mod board;
 mod cgroups;
+mod claim_pause;
 pub mod collected_logs;
 mod counters;
 mod crash;
@@ -142,6 +143,7 @@ pub struct KubeletDeps {
     pub policies: Policies,
     /// Services, for containers' environment variables.
     pub catalog: Catalog,
+    pub replicated_volumes: Arc<coracle_volumes::Volumes>,
 }
 
 /// Shared by all workers.
@@ -173,6 +175,7 @@ struct Context {
     pods: Arc<manager::Pods>,
     device_plugins: Arc<device_plugins::DevicePlugins>,
     cgroups: Arc<cgroups::Cgroups>,
+    pauses: claim_pause::Pauses,
     /// Volumes of storage drivers.
     csi: Arc<csi::Csi>,
     resource_claims: Arc<resource_claims::ResourceClaims>,
@@ -289,6 +292,7 @@ impl Kubelet {
             config.node_name.clone(),
             parts.client.clone(),
             node_changed.clone(),
+            Some(parts.replicated_volumes),
         ));
         let resource_claims = Arc::new(resource_claims::ResourceClaims::new(
             parts.client.clone(),
@@ -296,6 +300,7 @@ impl Kubelet {
             dirs.clone(),
         ));
         let ctx = Arc::new(Context {
+            pauses: claim_pause::Pauses::new(parts.runtime.limiter(), &dirs.run),
             node_name: config.node_name.clone(),
             client: parts.client.clone(),
             runtime: parts.runtime,
@@ -400,6 +405,9 @@ impl Kubelet {
         self.ctx.pods.begin_shutdown();
         self.ctx.node_changed.notify_one();
         shutdown::stop_pods(&self.ctx.pods, grace).await;
+        if let Some(replicated) = &self.ctx.csi.replicated {
+            replicated.unmount_all().await;
+        }
     }
 
     /// Serves the kubelet's HTTP interface: `/containerLogs/…`, `/exec/…`, `/images…`, `/healthz`.

@@ -9,7 +9,7 @@ use coracle_client::informer::{Event, Scope, informer};
 use coracle_client::recorder::{event_name, unique_time_ns};
 use coracle_client::{ClientError, DeleteParams, PatchType};
 use coracle_object::storage::{
-    LOCAL_PATH_PROVISIONER, PROVISIONED_BY, SELECTED_NODE, STORAGE_PROVISIONER,
+    LOCAL_PATH_PROVISIONER, PROVISIONED_BY, SELECTED_NODE, STORAGE_PROVISIONER, check_supported,
 };
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -42,7 +42,12 @@ enum Work {
 /// Runs until `stop`; `root` holds the volumes' directories.
 pub async fn run(ctx: Arc<Context>, root: PathBuf, stop: CancellationToken) {
     let mut claims = informer::<PersistentVolumeClaim>(&ctx.client, Scope::default());
-    let mut volumes = informer::<PersistentVolume>(&ctx.client, Scope::default());
+    let mut volumes =
+        informer::<PersistentVolume>(&ctx.client, Scope::default()).inspect(|event| {
+            if let Some(replicated) = &ctx.csi.replicated {
+                replicated.observe(event);
+            }
+        });
     let mut waiting: BTreeMap<String, Work> = BTreeMap::new();
     let mut retry: Option<Instant> = None;
     // Of drivers' volumes, by claim. Each has a task, because drivers may hang.
@@ -156,7 +161,7 @@ async fn act(ctx: &Context, root: &Path, work: &Work) -> Result<(), String> {
 async fn create(ctx: &Context, root: &Path, claim: &PersistentVolumeClaim) -> Result<(), String> {
     let spec = claim.spec.clone().unwrap_or_default();
     let class_name = spec.storage_class_name.clone().unwrap_or_default();
-    if let Err(why) = supported(claim) {
+    if let Err(why) = check_supported(claim) {
         // Retrying is useless until someone changes the claim, which triggers the watch.
         reject(ctx, claim, &why).await;
         return Ok(());
@@ -184,28 +189,6 @@ async fn create(ctx: &Context, root: &Path, claim: &PersistentVolumeClaim) -> Re
         Err(error) if error.code() == Some(409) => Ok(()),
         Err(error) => Err(error.to_string()),
     }
-}
-
-/// Rejects claims shared between nodes: a directory exists on one node only.
-fn supported(claim: &PersistentVolumeClaim) -> Result<(), String> {
-    let spec = claim.spec.clone().unwrap_or_default();
-    for mode in spec.access_modes.iter().flatten() {
-        if !matches!(mode.as_str(), "ReadWriteOnce" | "ReadWriteOncePod") {
-            return Err(format!(
-                "a volume on a node's disk supports ReadWriteOnce and ReadWriteOncePod only, not {mode}"
-            ));
-        }
-    }
-    if spec.volume_mode.as_deref() == Some("Block") {
-        return Err("a volume on a node's disk supports volumeMode Filesystem only".to_string());
-    }
-    if spec.data_source_ref.is_some() {
-        return Err("a volume on a node's disk starts empty: remove dataSource".to_string());
-    }
-    if spec.selector.is_some() {
-        return Err("claim.spec.selector is not supported for dynamic provisioning".to_string());
-    }
-    Ok(())
 }
 
 /// Records an event on the claim and clears its selected node, so that the scheduler decides again.
@@ -363,10 +346,12 @@ mod tests {
             &claim(&json!({"spec": {"volumeName": "v"}})),
             "here"
         ));
-        assert!(supported(&claim(&json!({}))).is_ok());
-        assert!(supported(&claim(&json!({"spec": {"accessModes": ["ReadWriteMany"]}}))).is_err());
-        assert!(supported(&claim(&json!({"spec": {"selector": {}}}))).is_err());
-        assert!(supported(&claim(&json!({"spec": {"volumeMode": "Block"}}))).is_err());
+        assert!(check_supported(&claim(&json!({}))).is_ok());
+        assert!(
+            check_supported(&claim(&json!({"spec": {"accessModes": ["ReadWriteMany"]}}))).is_err()
+        );
+        assert!(check_supported(&claim(&json!({"spec": {"selector": {}}}))).is_err());
+        assert!(check_supported(&claim(&json!({"spec": {"volumeMode": "Block"}}))).is_err());
     }
 
     #[test]

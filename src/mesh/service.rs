@@ -31,10 +31,12 @@ pub enum Service {
     KubeletPort = 11,
     /// Whether a node is alive, asked of itself or of a third.
     Reachability = 12,
+    /// Writes from the primary of a replicated volume to another copy.
+    Volume = 13,
 }
 
 impl Service {
-    pub const ALL: [Service; 12] = [
+    pub const ALL: [Service; 13] = [
         Service::Raft,
         Service::Write,
         Service::Read,
@@ -47,6 +49,7 @@ impl Service {
         Service::Node,
         Service::KubeletPort,
         Service::Reachability,
+        Service::Volume,
     ];
 
     /// Whether a node with this role may use the service. Any member may relay and be relayed, because relayed
@@ -58,9 +61,11 @@ impl Service {
             }
             // Raft refuses a witness's writes, snapshots and changes of the membership.
             Service::Raft => &[Role::Server, Role::Witness],
-            Service::Api | Service::KubeletPort | Service::Image | Service::Node => {
-                &[Role::Server, Role::Agent]
-            }
+            Service::Api
+            | Service::KubeletPort
+            | Service::Image
+            | Service::Node
+            | Service::Volume => &[Role::Server, Role::Agent],
             Service::Write
             | Service::Read
             | Service::Leases
@@ -97,6 +102,7 @@ impl fmt::Display for Service {
             Service::Node => "node",
             Service::KubeletPort => "kubelet port",
             Service::Reachability => "reachability",
+            Service::Volume => "volume",
         })
     }
 }
@@ -112,6 +118,6 @@ mod tests {
             assert_eq!(Service::from_number(service.number()), Some(service));
         }
         assert_eq!(Service::from_number(0), None);
-        assert_eq!(Service::from_number(13), None);
+        assert_eq!(Service::from_number(14), None);
     }
 }

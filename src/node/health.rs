@@ -3,7 +3,7 @@
 
 use coracle_client::{Client, ClientError};
 use coracle_containment::Work;
-use coracle_diagnosis::cluster::{Checks, ClusterStatus, Severity, collect};
+use coracle_diagnosis::cluster::{Checks, ClusterStatus, Severity, VolumeState, collect};
 use coracle_exposition::MetricType::Gauge;
 use coracle_exposition::TextEncoder;
 use parking_lot::Mutex;
@@ -40,6 +40,7 @@ struct Summary {
     verdict: Option<(i64, bool)>,
     /// The number of problems by code, severity, kind, namespace and name.
     counts: BTreeMap<[String; 5], usize>,
+    volumes: Vec<VolumeState>,
 }
 
 impl Health {
@@ -68,6 +69,7 @@ impl Health {
         let status = status.unwrap_or_else(|error| ClusterStatus::unknown(&error));
         let mut newest = self.newest.lock();
         newest.verdict = Some((jiff::Timestamp::now().as_second(), status.well));
+        newest.volumes.clone_from(&status.volumes);
         newest.counts.clear();
         for problem in &status.problems {
             let severity = if problem.severity == Severity::Act {
@@ -142,5 +144,57 @@ impl Health {
                 .zip(values.iter().map(String::as_str));
             page.sample(&labels.collect::<Vec<_>>(), count);
         }
+        write_volumes(page, &newest.volumes);
     }
+}
+
+fn write_volumes(page: &mut TextEncoder, volumes: &[VolumeState]) {
+    let mut family =
+        |name: &'static str, help: &str, value: &dyn Fn(&VolumeState) -> Option<i64>| {
+            let of_claims = volumes.iter().filter(|volume| !volume.claim.is_empty());
+            for (number, (volume, value)) in of_claims
+                .filter_map(|volume| Some((volume, value(volume)?)))
+                .enumerate()
+            {
+                if number == 0 {
+                    page.family(name, Gauge, help);
+                }
+                page.sample(
+                    &[
+                        ("namespace", &*volume.namespace),
+                        ("persistentvolumeclaim", &*volume.claim),
+                    ],
+                    value,
+                );
+            }
+        };
+    let replicated = |volume: &VolumeState, value: i64| (volume.wanted_copies > 0).then_some(value);
+    family(
+        "coracle_volume_wanted_copies",
+        "Copies that a replicated volume should have.",
+        &|volume| replicated(volume, volume.wanted_copies as i64),
+    );
+    family(
+        "coracle_volume_current_copies",
+        "Copies that have every acknowledged write.",
+        &|volume| replicated(volume, volume.current_copies as i64),
+    );
+    family(
+        "coracle_volume_lag_seconds",
+        "For how long a copy has been behind.",
+        &|volume| replicated(volume, volume.lag_seconds),
+    );
+    family(
+        "coracle_volume_last_backup_timestamp_seconds",
+        "When the last backup has succeeded; 0: never.",
+        &|volume| {
+            volume.has_backups.then(|| {
+                volume
+                    .last_backup
+                    .as_deref()
+                    .and_then(coracle_object::time::unix_seconds)
+                    .unwrap_or(0)
+            })
+        },
+    );
 }

@@ -115,6 +115,24 @@ impl Node {
         let overlay = self
             .start_overlay(&config, &network, &role.client, cluster, others)
             .await?;
+        let places = other_nodes.clone();
+        let replicated_volumes = coracle_volumes::Volumes::start(coracle_volumes::Config {
+            node: config.node_name.clone(),
+            data_dir: config.data_dir.clone(),
+            run_dir: config.run_dir.clone(),
+            executable: executable.clone(),
+            client: role.client.clone(),
+            mesh: self.mesh.clone(),
+            find_peer: Box::new(move |name| {
+                places
+                    .borrow()
+                    .iter()
+                    .find(|node| node.name == name)
+                    .map(|node| node.peer)
+            }),
+            stop: self.stop.child_token(),
+        })
+        .context("cannot list this node's replicated volumes")?;
         let (directory, profile) = (
             config.data_dir.join("images"),
             config.profile.images.clone(),
@@ -166,6 +184,7 @@ impl Node {
             images,
             network,
             catalog,
+            replicated_volumes,
         };
         let node_ip = self.follow_addresses(config.mesh_listen, ranges.cluster.v6.is_some());
         let kubelet_config = KubeletConfig {

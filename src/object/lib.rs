@@ -5,6 +5,7 @@
 
 pub mod address_pool;
 pub mod annotations;
+pub mod backup;
 pub mod cron;
 pub mod decode;
 pub mod documents;
@@ -24,6 +25,7 @@ pub mod node_selector;
 pub mod pod;
 pub mod quantity;
 pub mod quota;
+pub mod replication;
 pub mod selector;
 pub mod storage;
 pub mod storage_version;

@@ -1,5 +1,7 @@
 //! Names, annotations and finalizers of persistent volumes.
 
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+
 /// The built-in provisioner, which creates directories on the node's disk.
 pub const LOCAL_PATH_PROVISIONER: &str = "coracle.dev/local-path";
 /// The StorageClass that every cluster starts with.
@@ -25,3 +27,38 @@ pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 pub const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
 pub const VOLUME_FINALIZER: &str = "kubernetes.io/pv-protection";
+
+/// Whether the built-in provisioners can serve a claim. Their volumes are mounted on one node only.
+pub fn check_supported(claim: &PersistentVolumeClaim) -> Result<(), String> {
+    let spec = claim.spec.clone().unwrap_or_default();
+    for mode in spec.access_modes.iter().flatten() {
+        if !matches!(mode.as_str(), "ReadWriteOnce" | "ReadWriteOncePod") {
+            return Err(format!(
+                "a volume on a node's disk supports ReadWriteOnce and ReadWriteOncePod only, not {mode}"
+            ));
+        }
+    }
+    if spec.volume_mode.as_deref() == Some("Block") {
+        return Err("a volume on a node's disk supports volumeMode Filesystem only".to_string());
+    }
+    if spec.data_source_ref.is_some() {
+        return Err("a volume on a node's disk starts empty: remove dataSource".to_string());
+    }
+    if spec.selector.is_some() {
+        return Err("claim.spec.selector is not supported for dynamic provisioning".to_string());
+    }
+    Ok(())
+}
+
+/// The size that a claim asks for. The API has validated it.
+pub fn requested_bytes(claim: &PersistentVolumeClaim) -> i64 {
+    let size = claim
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
+    size.map_or(0, bytes_of)
+}
+
+pub fn bytes_of(size: &k8s_openapi::apimachinery::pkg::api::resource::Quantity) -> i64 {
+    crate::quantity::Quantity::parse(&size.0).map_or(0, crate::quantity::Quantity::value)
+}

@@ -8,7 +8,7 @@ use super::filters::{NodeFilter, Rejection};
 use super::pod_and_node_info::{PodInfo, PodKey};
 use super::preemption;
 use super::scores::score;
-use super::volumes::{BindingStep, ClaimRequirement, VolumeCache, is_selected_node};
+use super::volumes::{BindingStep, ClaimRequirement, VolumeCache, is_selected_node, keep_nearest};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -254,6 +254,9 @@ fn select_node(
     if !needs.is_empty() && nodes.iter().any(chosen) {
         nodes.retain(chosen);
     }
+    keep_nearest(needs, &mut nodes, |number| {
+        info(number).map_or("", |info| &info.name)
+    });
     let best = if nodes.len() == 1 {
         nodes.first().copied()
     } else {

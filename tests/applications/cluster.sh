@@ -25,15 +25,15 @@ token() { "$coracle" token create --role "$1" 2> /dev/null | tail -1; }
 
 wire() {
   ip netns add "node$1"
-  ip link add "link$1" up master switch type veth peer name eth0 netns "node$1"
+  ip link add "link$1" up master switch type veth peer name eth0 address "02:00:00:00:00:0$1" netns "node$1"
   ip -n "node$1" -batch - <<< "link set lo up
     link set eth0 up
     address add $NET.$1/24 dev eth0
     route add default via $NET.254"
 }
 
-# start_node NUMBER OPTION...
-start_node() {
+# launch_node NUMBER OPTION...
+launch_node() {
   local node=$1
   shift
   [ -e "/run/netns/node$node" ] || wire "$node"
@@ -41,11 +41,20 @@ start_node() {
     --node-name "node$node" --cgroup-root "cluster$$-$node" --image-gc-high-threshold 100 \
     '--eviction-hard=memory.available<10Mi' "$@" >> "$work/$node.log" 2>&1 &
   nodes[node]=$!
-  eventually 120 kubectl wait --for=condition=Ready "node/node$node"
+}
+
+await_node() { eventually 120 kubectl wait --for=condition=Ready "node/node$1"; }
+
+# start_node NUMBER OPTION...
+start_node() {
+  launch_node "$@"
+  await_node "$1"
 }
 
 # join_node NUMBER ROLE OPTION...
 join_node() { start_node "$1" --join "$NET.1" --role "$2" --token "$(token "$2")" "${@:3}"; }
+
+reset_node() { in_node "$1" "$coracle" reset --yes --destroy-volumes --data-dir "$work/$1/data" --run-dir "$work/$1/run" > /dev/null; }
 
 finish() {
   local code=$? node
@@ -53,9 +62,8 @@ finish() {
   # shellcheck disable=SC2046 # One word for each process.
   kill $(jobs -p) 2> /dev/null || true
   wait
-  for node in "${!nodes[@]}"; do
-    in_node "$node" "$coracle" reset --yes --data-dir "$work/$node/data" --run-dir "$work/$node/run" > /dev/null
-  done
+  for node in "${!nodes[@]}"; do reset_node "$node"; done
+  for node in "${!nodes[@]}"; do ! mountpoint -q "$work/$node" || umount --lazy "$work/$node"; done
   rm -rf --one-file-system "$work"
 }
 

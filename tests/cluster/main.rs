@@ -8,6 +8,7 @@ mod common;
 
 mod access;
 mod agents;
+mod backups;
 #[path = "../common/busybox.rs"]
 mod busybox;
 mod cards;
@@ -40,6 +41,7 @@ mod services;
 mod stranger;
 mod tokens;
 mod upgrades;
+mod volumes;
 mod watching;
 mod witness;
 
@@ -49,6 +51,7 @@ fn main() -> std::process::ExitCode {
         coracle_test_operator::main().unwrap();
     }
     let all = groups![
+        backups,
         access,
         agents,
         cards,
@@ -76,6 +79,7 @@ fn main() -> std::process::ExitCode {
         remote,
         console,
         images,
+        volumes,
     ];
     // Each test starts several nodes, and the usual machine has two cores.
     common::suite::run(&all, Some(1), |test| test())

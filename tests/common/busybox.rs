@@ -55,6 +55,7 @@ const APPLETS: &[&str] = &[
     "tee",
     "sed",
     "tty",
+    "sync",
 ];
 
 /// Writes the image to `path` as a docker archive (the format of `docker save`).
@@ -157,6 +158,12 @@ fn layer(
         let name = program.file_name().unwrap().to_str().unwrap();
         let content = std::fs::read(program).unwrap();
         append(&mut layer, &format!("bin/{name}"), 0o755, &content);
+        // Programs in Go from conda-forge need no library, but the loader.
+        for loader in ["lib64/ld-linux-x86-64.so.2", "lib/ld-linux-aarch64.so.1"] {
+            if let Ok(content) = std::fs::read(Path::new("/").join(loader)) {
+                append(&mut layer, loader, 0o755, &content);
+            }
+        }
     }
     let applets = APPLETS
         .iter()

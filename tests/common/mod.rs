@@ -397,7 +397,7 @@ impl TestNode {
         run(self
             .command_in_namespace(program())
             .env_remove("KUBECONFIG")
-            .args(["reset", "--force", "--data-dir"])
+            .args(["reset", "--force", "--destroy-volumes", "--data-dir"])
             .arg(self.data_dir())
             .arg("--run-dir")
             .arg(self.run_dir()))

@@ -6,6 +6,7 @@ use super::persistent_volume::UNSUPPORTED;
 use super::{FieldError, Strategy, deprecated_labels, metadata};
 use coracle_object::json_fields::{list, map, text};
 use coracle_object::names;
+use coracle_object::replication::{COPIES_PARAMETER, DRIVER};
 use coracle_object::storage::LOCAL_PATH_PROVISIONER;
 use serde_json::Value;
 
@@ -30,6 +31,14 @@ pub fn validate_parameters(object: &Value, errors: &mut Errors) {
         > PARAMETERS_BYTES_MAX
     {
         errors.push(FieldError::too_long("parameters", PARAMETERS_BYTES_MAX));
+    }
+}
+
+/// The only parameter of replicated volumes.
+fn validate_copies(class: &Value, errors: &mut Errors) {
+    for (key, value) in map(class, "/parameters") {
+        errors.check_supported("parameters", key, &[COPIES_PARAMETER]);
+        errors.check_supported(format!("parameters[{key}]"), text(value, ""), &["2", "3"]);
     }
 }
 
@@ -93,17 +102,22 @@ impl Strategy for StorageClass {
         validate_parameters(object, &mut errors);
         validate_topologies(list(object, "/allowedTopologies"), &mut errors);
         // Other provisioners may support these fields; the built-in one does not.
-        if provisioner == LOCAL_PATH_PROVISIONER {
+        if [LOCAL_PATH_PROVISIONER, DRIVER].contains(&provisioner) {
             if text(object, "/volumeBindingMode") == "Immediate" {
                 let detail = "local volumes are created on the node of the first pod that uses them: use WaitForFirstConsumer";
                 errors.push(FieldError::forbidden("volumeBindingMode", detail));
             }
-            for field in [
+            let mut unsupported = vec![
                 "parameters",
                 "mountOptions",
                 "allowedTopologies",
                 "allowVolumeExpansion",
-            ] {
+            ];
+            if provisioner == DRIVER {
+                unsupported = vec!["mountOptions", "allowedTopologies"];
+                validate_copies(object, &mut errors);
+            }
+            for field in unsupported {
                 let is_set = match &object[field] {
                     Value::Null | Value::Bool(false) => false,
                     Value::Array(items) => !items.is_empty(),

@@ -14,7 +14,8 @@ pub(super) use references::{first_reference, referenced_objects};
 use super::User;
 use super::rbac::rules::{Attributes, Resource};
 use super::status::ApiResult;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::{Fields, list, text};
+use coracle_object::replication;
 use coracle_store::{Key, Store};
 use references::{Reference, is_referenced, uses_claim};
 use serde_json::{Value, json};
@@ -132,7 +133,10 @@ fn check_resource(
             }
             let stored = store.get(&Key(format!("persistentvolumes/{}", resource.name)))?;
             let on_it = match stored {
-                Some(stored) => volume_is_on(&super::decode_stored(&stored.json)?, node),
+                Some(stored) => {
+                    let volume = super::decode_stored(&stored.json)?;
+                    volume_is_on(&volume, node) || part == "status" && has_copy(&volume, node)
+                }
                 None => true,
             };
             return only_if(on_it, "it may only change volumes on itself");
@@ -185,6 +189,16 @@ fn is_own_pod(store: &Store, node: &str, resource: &Resource) -> ApiResult<bool>
         return Ok(true);
     };
     Ok(bound_node(&stored.json).is_some_and(|bound| bound == node))
+}
+
+/// Whether the node has a copy of a replicated volume. It then changes the volume's record, through the status.
+fn has_copy(volume: &Value, node: &str) -> bool {
+    let record = volume
+        .field(["metadata", "annotations", replication::ANNOTATION])
+        .as_str();
+    record
+        .and_then(|text| replication::Record::parse(text).ok())
+        .is_some_and(|record| record.copies.contains_key(node))
 }
 
 /// Whether a PersistentVolume is usable only on this node, as the local volumes are that a node creates and removes

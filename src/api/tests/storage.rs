@@ -77,3 +77,19 @@ async fn the_class_of_earlier_versions_stays() {
     );
     server.raft.close().await;
 }
+
+#[tokio::test]
+async fn replicated_classes_take_only_a_number_of_copies() {
+    let server = server().await;
+    let built_in = server.get(&format!("{CLASSES}/coracle-replicated")).await.1;
+    assert_eq!(built_in["allowVolumeExpansion"], true);
+    let (create, mut class) = (format!("POST {CLASSES}"), rancher());
+    class["provisioner"] = built_in["provisioner"].clone();
+    for parameters in [json!({"copies": "1"}), json!({"replicas": "3"})] {
+        class["parameters"] = parameters;
+        server.request_error(&create, class.clone(), 422).await;
+    }
+    class["parameters"] = json!({"copies": "3"});
+    server.request_ok(&create, class).await;
+    server.raft.close().await;
+}

@@ -32,6 +32,7 @@ pub mod token;
 pub mod ui;
 pub mod up;
 pub mod upgrade;
+pub mod volume;
 pub mod why;
 pub mod witness;
 pub mod witness_program;

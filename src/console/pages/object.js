@@ -41,7 +41,7 @@ export function object(page) {
       const text = found.error?.code === 403 ? `${t.forbidden} ${found.error.message}` : found.error?.message;
       return [title(target), h('p', { class: 'quiet', key: 'empty' }, text ?? (found.loaded ? t.notFound : t.loading))];
     }
-    const { actions = [], content = [] } = details(current);
+    const { actions = [], content = [] } = details(current, status?.status);
     const { metadata } = current;
     const owner = metadata.ownerReferences?.find((one) => one.controller);
     const removal = rights.delete && !metadata.deletionTimestamp && button(t.delete, async () => {
@@ -190,12 +190,16 @@ function service(page, { kind, namespace }) {
 }
 
 function volume() {
-  return ({ spec, status }) => ({
-    content: [facts([
-      [t.status, status?.phase], [t.size, status?.capacity?.storage ?? spec.capacity?.storage ?? spec.resources?.requests?.storage],
-      [t.class, spec.storageClassName], [t.kinds.PersistentVolume, spec.volumeName], [t.kinds.PersistentVolumeClaim, spec.claimRef?.name],
-    ])],
-  });
+  return ({ metadata, spec, status }, cluster) => {
+    const kept = cluster?.volumes?.find(({ namespace, claim }) => namespace === metadata.namespace && claim === metadata.name);
+    return {
+      content: [facts([
+        [t.status, status?.phase], [t.size, status?.capacity?.storage ?? spec.capacity?.storage ?? spec.resources?.requests?.storage],
+        [t.class, spec.storageClassName], [t.kinds.PersistentVolume, spec.volumeName], [t.kinds.PersistentVolumeClaim, spec.claimRef?.name],
+        [t.copies, kept?.copies.join(', ')], [t.lastBackup, kept?.hasBackups && (kept.lastBackup ? age(kept.lastBackup) : t.noBackup)],
+      ])],
+    };
+  };
 }
 
 /** A custom resource or another kind: the conditions, which most have. */

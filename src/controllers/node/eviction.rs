@@ -62,7 +62,7 @@ impl Controller for TaintEviction {
         if pod.is_terminating() || pod.is_mirror() {
             return plan;
         }
-        match evict_at(pod, node) {
+        match evict_at(state, pod, node) {
             Some(at) if at <= now => plan.actions = evict(pod, now),
             Some(at) => clock::requeue_at(&mut plan, at, now),
             None => {}
@@ -80,7 +80,7 @@ fn no_execute_taints(node: &Node) -> impl Iterator<Item = &Taint> {
 }
 
 /// When to evict the pod. `None`: it may stay.
-pub fn evict_at(pod: &PodView, node: &Node) -> Option<Timestamp> {
+pub fn evict_at(state: &ClusterState, pod: &PodView, node: &Node) -> Option<Timestamp> {
     let until = |taint: &Taint| {
         let tolerations = pod.spec.tolerations.iter();
         let Some(toleration) = tolerations.into_iter().find(|t| tolerates(t, taint)) else {
@@ -89,7 +89,7 @@ pub fn evict_at(pod: &PodView, node: &Node) -> Option<Timestamp> {
         let seconds = toleration.toleration_seconds?.max(0);
         if taint.key == super::taints::UNREACHABLE
             && seconds <= FAST_TOLERATION_SECONDS_MAX
-            && fails_over_fast(pod, node)
+            && fails_over_fast(state, pod, node)
         {
             return Some(Timestamp::MIN);
         }
@@ -99,18 +99,21 @@ pub fn evict_at(pod: &PodView, node: &Node) -> Option<Timestamp> {
     no_execute_taints(node).filter_map(until).min()
 }
 
-/// The node may still run the pod, so it must be one that may run twice: without an identity, and without a volume that
-/// its replacement would write too.
-fn fails_over_fast(pod: &PodView, node: &Node) -> bool {
-    let mut owners = pod.metadata.owner_references.iter().flatten();
+/// The node may still run the pod. So the pod must have no identity and no volume that its replacement would write too, or
+/// only volumes that will be fenced.
+fn fails_over_fast(state: &ClusterState, pod: &PodView, node: &Node) -> bool {
+    let can_be_fenced = || crate::storage::can_be_fenced(state, pod);
+    let may_move = |kind: &str| match kind {
+        "ReplicaSet" | "ReplicationController" => {
+            pod.spec.volumes.is_empty() && !pod.spec.has_remote_volume || can_be_fenced()
+        }
+        "StatefulSet" => can_be_fenced(),
+        _ => false,
+    };
     super::condition(node, "Ready")
         .is_some_and(|ready| ready.reason.as_deref() == Some(FAILED_REASON))
-        && owners.any(|owner| {
-            owner.controller == Some(true)
-                && matches!(&*owner.kind, "ReplicaSet" | "ReplicationController")
-        })
-        && pod.spec.volumes.is_empty()
-        && !pod.spec.has_remote_volume
+        && crate::cluster_state::controller(&pod.metadata)
+            .is_some_and(|owner| may_move(&owner.kind))
         && super::failover(&pod.metadata).is_empty()
 }
 

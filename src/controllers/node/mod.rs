@@ -27,7 +27,7 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 /// The node's condition of this type, if it has one.
-fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
+pub fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
     let conditions = node.status.as_ref()?.conditions.as_ref()?;
     conditions.iter().find(|condition| condition.type_ == kind)
 }
@@ -41,7 +41,7 @@ fn failover(metadata: &ObjectMeta) -> &str {
 }
 
 /// The status of the Ready condition: `True`, `False`, `Unknown`, or empty if the node never reported it.
-fn readiness(node: &Node) -> &str {
+pub fn readiness(node: &Node) -> &str {
     condition(node, "Ready").map_or("", |ready| ready.status.as_str())
 }
 

@@ -353,8 +353,12 @@ fn fast_failover_takes_only_pods_that_may_run_twice() {
     ] {
         let mut pod = json!({"metadata": owner("ReplicaSet"), "spec": tolerating(300)});
         json_patch::merge(&mut pod, &change);
-        let at = super::eviction::evict_at(&serde_json::from_value(pod).unwrap(), &node(reason))
-            .unwrap();
+        let at = super::eviction::evict_at(
+            &ClusterState::of(&[]),
+            &serde_json::from_value(pod).unwrap(),
+            &node(reason),
+        )
+        .unwrap();
         assert_eq!(at <= Timestamp::UNIX_EPOCH, is_fast, "{reason} {change}");
     }
 }

@@ -10,10 +10,12 @@
 
 mod ephemeral;
 mod plan;
+mod replicated;
 #[cfg(test)]
 mod tests;
 
 pub use ephemeral::EphemeralVolumes;
+pub use replicated::{ReplicatedClaims, ReplicatedVolumes, can_be_fenced};
 
 use super::action::Plan;
 use super::cluster_state::{Change, ClusterState, Diff, Key, ObjectId, PodView, key};

@@ -120,7 +120,7 @@ pub async fn collect(client: &Client, checks: Checks) -> Result<ClusterStatus, C
         NodeReports::ask(client, &nodes, checks, give_up.clone()).boxed(),
         fetch(client, "/coracle/members?probe=true", &[]),
         certificates,
-        reader.all(now.as_second()).boxed(),
+        reader.all(&nodes, now.as_second()).boxed(),
         quorum.clone(),
     );
     let has_quorum = has_quorum && !has_lost_quorum.load(Ordering::Relaxed);
@@ -207,6 +207,7 @@ pub async fn collect(client: &Client, checks: Checks) -> Result<ClusterStatus, C
             .all(|problem| problem.severity != Severity::Act),
         problems: most_urgent(problems),
         nodes: states,
+        volumes: reader.volumes.into_list(),
         pods,
         certificates_expire: certificates.as_ref().and_then(first_expiry),
         last_snapshot: snapshots

@@ -11,9 +11,11 @@ mod reader;
 mod routing;
 mod storage;
 mod unhealthy_pods;
+mod volumes;
 
 pub use collect::{Checks, ask, collect};
 pub use reader::routing_problems;
+pub use volumes::{VolumeState, volume_states};
 
 use crate::cause::{Cause, Fix, sentence};
 use coracle_client::ClientError;
@@ -34,6 +36,8 @@ pub struct ClusterStatus {
     pub problems: Vec<Problem>,
     pub nodes: Vec<NodeState>,
     pub pods: PodCounts,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<VolumeState>,
     /// When the first certificate of a node ends. Nodes renew them months before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates_expire: Option<String>,

@@ -1,11 +1,15 @@
 //! Reads the cluster's objects page by page, and collects their problems. A kind that cannot be read is a problem too.
 
-use super::objects::{claim_problem, helm_chart_problem, manifest_problem, workload_problem};
+use super::objects::{
+    claim_problem, helm_chart_problem, is_ignored, manifest_problem, workload_problem,
+};
 use super::routing::Routing;
 use super::unhealthy_pods::{Unhealthy, failed_jobs, pod_problem};
+use super::volumes::VolumeStates;
 use super::{PodCounts, Problem, Severity};
 use crate::cause::Cause;
 use crate::gather::{fetch, gather, items};
+use crate::replicated_volume;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_object::json_fields::text;
 use serde_json::Value;
@@ -47,6 +51,7 @@ pub struct Reader<'a> {
     /// `None`: all.
     namespace: Option<&'a str>,
     pub problems: Vec<Problem>,
+    pub volumes: VolumeStates,
 }
 
 impl<'a> Reader<'a> {
@@ -55,6 +60,7 @@ impl<'a> Reader<'a> {
             client,
             namespace,
             problems: Vec::new(),
+            volumes: VolumeStates::default(),
         }
     }
 
@@ -96,7 +102,7 @@ impl<'a> Reader<'a> {
 
     /// Judges Services, workloads and Ingresses, and passes each pod to `take`.
     async fn routing(&mut self, is_thorough: bool, take: &mut (dyn FnMut(&Value) + Send)) {
-        let mut routing = Routing::default();
+        let (mut routing, mut volumes) = (Routing::default(), VolumeStates::default());
         let has_services = self
             .read(&self.path("", "services"), |service| {
                 routing.add_service(&service);
@@ -111,10 +117,14 @@ impl<'a> Reader<'a> {
         for (group, resource, kind) in WORKLOADS {
             let mut judge = |workload| {
                 routing.add_workload(&workload);
+                if kind == "CronJob" {
+                    volumes.add_cron_job(&workload);
+                }
                 Vec::from_iter(workload_problem(kind, &workload))
             };
             has_pods &= self.judge(&self.path(group, resource), &mut judge).await;
         }
+        self.volumes = volumes;
         if !has_services || !has_pods {
             return;
         }
@@ -139,7 +149,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Judges all kinds but nodes.
-    pub async fn all(&mut self, now: i64) -> PodCounts {
+    pub async fn all(&mut self, nodes: &[Value], now: i64) -> PodCounts {
         let (mut counts, mut unhealthy) = (PodCounts::default(), Unhealthy::default());
         let mut count = |pod: &Value| {
             match text(pod, "/status/phase") {
@@ -167,6 +177,16 @@ impl<'a> Reader<'a> {
             })
             .await;
         }
+        let mut volumes = std::mem::take(&mut self.volumes);
+        self.judge("/api/v1/persistentvolumes", &mut |volume| {
+            volumes.add_volume(&volume, now);
+            if replicated_volume::is_replicated(&volume) && !is_ignored(&volume) {
+                return replicated_volume::problems(&volume, nodes, now);
+            }
+            Vec::new()
+        })
+        .await;
+        self.volumes = volumes;
         self.judge(coracle_manifests::manifest::COLLECTION, &mut |manifest| {
             Vec::from_iter(manifest_problem(manifest, now))
         })

@@ -31,6 +31,9 @@ impl Worker {
         };
         let about = Some((init, name));
         let now_ms = now_ms();
+        if !self.is_admitted_by_backups(name, attempt) {
+            return;
+        }
         let Some(image) = self.intact_image(name, attempt).await else {
             // The image is damaged, or the worker lost it between two steps: check it again.
             if let Some(record) = self.state.containers.get_mut(name) {
@@ -93,6 +96,13 @@ impl Worker {
             }
         };
         drop(spec);
+        if self.backup.has_failed() {
+            // Its pause has ended during the start.
+            self.ctx
+                .runtime
+                .limiter()
+                .kill(&crate::spec::resources::cgroup(&self.pod));
+        }
         let started = started.map_err(|error| match error {
             RuntimeError::Start(message) => RuntimeError::Start(self.status_message(&message)),
             other => other,
@@ -152,6 +162,20 @@ impl Worker {
                 self.event(about, Kind::Warning, "Failed", format!("Error: {message}"));
             }
         }
+    }
+
+    fn is_admitted_by_backups(&mut self, name: &str, attempt: u32) -> bool {
+        let admitted = self
+            .backup
+            .admit(&self.ctx, self.view.subscribe(), (name, attempt));
+        match (&admitted, self.state.containers.get_mut(name)) {
+            (Ok(false), _) => {
+                self.pause_until_ms = Some(now_ms() + crate::claim_pause::POLL.as_millis() as i64);
+            }
+            (Err(why), Some(record)) => record.start_failed(attempt, why, now_ms()),
+            _ => {}
+        }
+        admitted == Ok(true)
     }
 
     async fn intact_image(&mut self, name: &str, attempt: u32) -> Option<Image> {

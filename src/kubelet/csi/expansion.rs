@@ -91,9 +91,12 @@ impl Csi {
         };
         let bytes = Quantity::parse(&size.0)?.value();
         let wanted = CsiVolume::of_persistent(source, &volume, false);
-        let driver = self.driver(&wanted.driver)?;
-        let capabilities = driver.capabilities().await?;
-        if capabilities.expands {
+        if let Some(volumes) = self.built_in(&wanted.driver) {
+            volumes.grow(name, bytes.unsigned_abs()).await?;
+        } else if let driver = self.driver(&wanted.driver)?
+            && let capabilities = driver.capabilities().await?
+            && capabilities.expands
+        {
             let staging = if capabilities.stages {
                 self.paths.staging(&found.record)
             } else {

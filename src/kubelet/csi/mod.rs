@@ -18,6 +18,7 @@ mod mount;
 mod node_info;
 mod paths;
 mod registration;
+mod replicated;
 mod tokens;
 mod unmount;
 
@@ -51,6 +52,8 @@ pub struct Csi {
     reported: watch::Sender<BTreeSet<String>>,
     /// Wakes the node status loop.
     pub node_changed: Arc<tokio::sync::Notify>,
+    /// The built-in driver.
+    pub replicated: Option<Arc<coracle_volumes::Volumes>>,
 }
 
 impl Csi {
@@ -60,6 +63,7 @@ impl Csi {
         node_name: String,
         client: Client,
         node_changed: Arc<tokio::sync::Notify>,
+        replicated: Option<Arc<coracle_volumes::Volumes>>,
     ) -> Csi {
         let paths = Paths::new(directory);
         let in_use = paths.records(&node_name).unwrap_or_else(|error| {
@@ -79,6 +83,7 @@ impl Csi {
             locks: Mutex::default(),
             reported: watch::Sender::default(),
             node_changed,
+            replicated,
         }
     }
 
@@ -106,6 +111,12 @@ impl Csi {
     /// Free and used space, as the volume's driver says. `None`: it cannot tell.
     pub async fn stats(&self, volume: &FoundRecord) -> Result<Option<Filesystem>, String> {
         let FoundRecord { pod_uid, record } = volume;
+        if self.built_in(&record.driver_name).is_some() {
+            // ext4 answers this from memory.
+            return Ok(crate::stats::filesystem(
+                &self.paths.target(pod_uid, record),
+            ));
+        }
         let driver = self.driver(&record.driver_name)?;
         if !driver.capabilities().await?.has_stats {
             return Ok(None);

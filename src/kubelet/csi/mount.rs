@@ -15,7 +15,7 @@ use std::time::Duration;
 /// How long the Node object may take to list a volume as in use. It is written at once.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
-fn is_mounted(path: &Path) -> Result<bool, String> {
+pub fn is_mounted(path: &Path) -> Result<bool, String> {
     is_mount_point(path).map_err(|error| super::paths::cannot_read(path, &error))
 }
 
@@ -34,6 +34,9 @@ impl Csi {
             if is_mounted(&target)? {
                 return Ok((target, found.record.requires_republish));
             }
+        }
+        if let Some(volumes) = self.built_in(&volume.driver) {
+            return Ok((self.mount_replicated(volumes, pod, volume).await?, false));
         }
         let driver = self.driver(&volume.driver)?;
         let settings = self.settings(&volume.driver).await?;
@@ -183,7 +186,7 @@ impl Csi {
     }
 }
 
-fn create_directory(path: &Path) -> Result<(), String> {
+pub fn create_directory(path: &Path) -> Result<(), String> {
     fs::create_dir_all(path).map_err(|error| format!("cannot create {}: {error}", path.display()))
 }
 

@@ -38,9 +38,15 @@ impl Csi {
         let FoundRecord { pod_uid, record } = found;
         let lock = self.lock(&record.driver_name, &record.volume_handle);
         let _guard = lock.lock().await;
-        let driver = self.driver(&record.driver_name)?;
-        let target = self.paths.target(pod_uid, record);
-        driver.unpublish(&record.volume_handle, &target).await?;
+        let (built_in, target) = (
+            self.built_in(&record.driver_name),
+            self.paths.target(pod_uid, record),
+        );
+        if built_in.is_none() {
+            self.driver(&record.driver_name)?
+                .unpublish(&record.volume_handle, &target)
+                .await?;
+        }
         remove(target).await?;
         let is_same = |other: &Record| {
             other.driver_name == record.driver_name && other.volume_handle == record.volume_handle
@@ -50,8 +56,14 @@ impl Csi {
             .iter()
             .any(|other| other.pod_uid != *pod_uid && is_same(&other.record));
         let staging = self.paths.staging(record);
-        if !is_shared && is_present(&staging).map_err(|error| cannot_read(&staging, &error))? {
-            driver.unstage(&record.volume_handle, &staging).await?;
+        if let Some(volumes) = built_in.filter(|_| !is_shared) {
+            volumes.unmount(&record.name).await?;
+        } else if !is_shared
+            && is_present(&staging).map_err(|error| cannot_read(&staging, &error))?
+        {
+            self.driver(&record.driver_name)?
+                .unstage(&record.volume_handle, &staging)
+                .await?;
             remove(staging).await?;
         }
         remove(self.paths.volume(pod_uid, &record.name)).await?;

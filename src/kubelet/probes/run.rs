@@ -96,12 +96,16 @@ impl ProbeTask {
             let began = Instant::now();
             let mut outcome = Outcome::unknown("it was never tried");
             for _ in 0..TRIES_MAX {
+                // A pod cannot answer while it is paused for a backup.
+                let pauses = ctx.pauses.outlast(&uid).await;
                 let trying = std::pin::pin!(attempt(&ctx, &uid, &container, &what));
                 let tried = coracle_containment::Work::task("prober")
                     .contain(trying)
                     .await;
                 outcome = tried.unwrap_or_else(|_| Outcome::unknown("a bug ended the probe"));
-                if !matches!(outcome, Outcome::Error { .. }) {
+                if !matches!(outcome, Outcome::Error { .. })
+                    && !pauses.has_changed().unwrap_or(false)
+                {
                     break;
                 }
             }

@@ -175,7 +175,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let client = Client::new(NoServer);
         let path = directory.path().to_owned();
-        let csi = Arc::new(Csi::new(path, "n".into(), client, Arc::default()));
+        let csi = Arc::new(Csi::new(path, "n".into(), client, Arc::default(), None));
         let claim = |name: &str| ("shop".to_owned(), name.to_owned());
         let at = |path: &str| ClaimPath {
             pod_uid: "u".to_owned(),

@@ -1,6 +1,7 @@
 //! Mounts and unmounts in a child process, because these calls may wait for a server that never answers. The node
 //! process then stays responsive, and can end.
 
+use super::Ownership;
 use super::nfs::program as nfs;
 use nix::mount::{MntFlags, umount2};
 use std::ffi::OsStr;
@@ -13,6 +14,10 @@ use std::time::{Duration, Instant};
 pub const VERB: &str = "volume-helper";
 /// Removes a mount; after it comes the mount point.
 const UNMOUNT: &str = "unmount";
+/// Applies `fsGroup`; after it come the directory, the group, and whether only a mismatch of the root counts.
+const SET_GROUP: &str = "set-group";
+/// Enough for millions of files on an SD card.
+const SET_GROUP_DEADLINE: Duration = Duration::from_hours(1);
 const PROGRAM: &str = "/proc/self/exe";
 /// Pauses while waiting for the child, which usually takes a few milliseconds.
 const PAUSE_FIRST: Duration = Duration::from_millis(1);
@@ -40,6 +45,15 @@ pub fn main(arguments: &[String]) -> ExitCode {
         }
         [UNMOUNT, target] => umount2(Path::new(target), MntFlags::MNT_DETACH)
             .map_err(|error| format!("cannot unmount {target}: {}", error.desc())),
+        [SET_GROUP, root, group, on_root_mismatch] => {
+            let ownership = Ownership {
+                group: group.parse().ok(),
+                on_root_mismatch: *on_root_mismatch == "true",
+            };
+            ownership
+                .apply(Path::new(root), false)
+                .map_err(|error| error.to_string())
+        }
         _ => Err(
             "`coracle volume-helper` is an internal command; the node process runs it".to_owned(),
         ),
@@ -96,6 +110,28 @@ fn run_command(command: &mut Command, deadline: Duration) -> Ended {
                 pause = (pause * 2).min(PAUSE_MAX);
             }
         }
+    }
+}
+
+/// Applies `fsGroup` to a volume whose device may wait for the node process. Blocks.
+pub fn apply_in_child(ownership: Ownership, root: &Path) -> Result<(), String> {
+    let group = ownership
+        .group
+        .map(|group| group.to_string())
+        .unwrap_or_default();
+    let on_root_mismatch = ownership.on_root_mismatch.to_string();
+    match run(
+        &[
+            SET_GROUP.as_ref(),
+            root.as_os_str(),
+            group.as_ref(),
+            on_root_mismatch.as_ref(),
+        ],
+        SET_GROUP_DEADLINE,
+    ) {
+        Ended::Successfully => Ok(()),
+        Ended::WithError(message) => Err(message),
+        Ended::ByDeadline => Err("fsGroup was not applied within an hour".to_owned()),
     }
 }
 

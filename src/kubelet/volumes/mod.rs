@@ -25,7 +25,7 @@ mod trust_bundles;
 mod updates;
 
 pub use claims::{claim_name, paths as claim_paths, resolve as resolve_claims};
-pub use helper::{VERB as HELPER_VERB, main as helper_main, unmount};
+pub use helper::{VERB as HELPER_VERB, apply_in_child, main as helper_main, unmount};
 pub use mount_table::is_mount_point;
 pub use object_versions::ObjectVersionWatcher;
 pub use ownership::Ownership;

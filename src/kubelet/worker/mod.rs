@@ -48,7 +48,8 @@ pub struct Worker {
     pub(super) uid: String,
     pub(super) state: PodState,
     desired: watch::Receiver<DesiredState>,
-    view: watch::Sender<PodView>,
+    pub(super) view: watch::Sender<PodView>,
+    pub(super) backup: crate::claim_pause::Backup,
     /// Image pulls; aborted with the worker. At most one per container.
     pub(super) pulls: JoinSet<(String, PullResult)>,
     /// The image for each container's next run.
@@ -106,6 +107,7 @@ impl Worker {
             state: PodState::default(),
             desired,
             view,
+            backup: crate::claim_pause::Backup::default(),
             pulls: JoinSet::new(),
             images: BTreeMap::new(),
             reported_back_offs: BTreeMap::new(),

@@ -32,7 +32,7 @@ fn is_allowed<T>(result: Result<T, CallError>) -> bool {
 
 #[tokio::test]
 async fn each_role_reaches_only_its_services() {
-    use Service::{Api, Identity, Image, KubeletPort, Node, Raft, Reachability};
+    use Service::{Api, Identity, Image, KubeletPort, Node, Raft, Reachability, Volume};
     let cluster = Cluster::new();
     let server = cluster.start("server");
     for service in Service::ALL {
@@ -46,7 +46,15 @@ async fn each_role_reaches_only_its_services() {
         (cluster.start("other"), &Service::ALL[..]),
         (
             agent,
-            &[Api, Identity, Image, Node, KubeletPort, Reachability],
+            &[
+                Api,
+                Identity,
+                Image,
+                Node,
+                KubeletPort,
+                Reachability,
+                Volume,
+            ],
         ),
         (witness(&cluster), &[Raft, Identity, Reachability]),
         (old_witness, &[Raft, Identity, Reachability]),

@@ -147,7 +147,7 @@ fn limit_files(unified: bool, limits: &Limits) -> Vec<LimitFile> {
     list
 }
 
-/// Sets limits of the cgroups below `root`.
+/// Limits and freezes the cgroups below `root`.
 #[derive(Debug, Clone)]
 pub struct Limiter {
     layout: Layout,
@@ -206,6 +206,40 @@ impl Limiter {
             })?;
         }
         Ok(())
+    }
+
+    /// Begins to freeze a cgroup and all in it. Returns whether that is complete; one that does not exist is.
+    pub fn freeze(&self, below: &str) -> io::Result<bool> {
+        let (file, done) = match self.layout {
+            Layout::Unified => ("cgroup.events", "frozen 1"),
+            Layout::Legacy(_) => ("freezer.state", "FROZEN"),
+        };
+        let directory = self
+            .directory("freezer", below)
+            .ok_or_else(|| io::Error::other("the cgroup controller freezer is not mounted"))?;
+        match self
+            .layout
+            .set_frozen(&directory, true)
+            .and_then(|()| fs::read_to_string(directory.join(file)))
+        {
+            Err(_) if !directory.try_exists()? => Ok(true),
+            state => Ok(state?.contains(done)),
+        }
+    }
+
+    pub fn thaw(&self, below: &str) -> io::Result<()> {
+        let Some(directory) = self.directory("freezer", below) else {
+            return Ok(());
+        };
+        match self.layout.set_frozen(&directory, false) {
+            Err(_) if !directory.try_exists()? => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Sends SIGKILL to all processes in a cgroup.
+    pub fn kill(&self, below: &str) {
+        self.layout.kill_once(&format!("{}/{below}", self.root));
     }
 
     /// Memory charged to the cgroup `below` the root, in bytes; `None` if the kernel does not count it.

@@ -148,6 +148,14 @@ impl Layout {
         fs::read_to_string(file).map_or(0, |text| field(&text, "oom_kill"))
     }
 
+    fn set_frozen(&self, directory: &Path, is_frozen: bool) -> io::Result<()> {
+        let (file, value) = match self {
+            Layout::Unified => ("cgroup.freeze", if is_frozen { "1" } else { "0" }),
+            Layout::Legacy(_) => ("freezer.state", if is_frozen { "FROZEN" } else { "THAWED" }),
+        };
+        fs::write(directory.join(file), value)
+    }
+
     /// Kills every process in `cgroup` and its descendants; `reap` is called between rounds.
     pub fn kill_all(&self, cgroup: &str, reap: &mut dyn FnMut()) -> io::Result<()> {
         for _ in 0..KILL_ROUNDS_MAX {
@@ -168,6 +176,10 @@ impl Layout {
                                 nix::sys::signal::Signal::SIGKILL,
                             );
                         }
+                    }
+                    // In v1 a frozen process does not die.
+                    if d.join("freezer.state").exists() {
+                        let _ = self.set_frozen(d, false);
                     }
                 });
             }

@@ -4,6 +4,10 @@
 //! `WaitForFirstConsumer` takes two steps: the scheduler selects a node or an existing volume for the claim, and the
 //! pod waits. When the claim is bound, the pod is scheduled again like any other.
 
+mod replicated;
+
+pub use replicated::keep_nearest;
+
 use super::cluster::TrackedPod;
 use super::pod_and_node_info::{NodeInfo, PodInfo, PodKey, object_key};
 use super::provisioning::Provisioning;
@@ -130,6 +134,7 @@ impl VolumeCache {
         needs: &[ClaimRequirement],
         node: &NodeInfo,
     ) -> Result<Vec<BindingStep>, String> {
+        self.check_copies(needs, node)?;
         let mut steps = Vec::new();
         let mut chosen: Vec<&str> = Vec::new();
         for need in needs {

@@ -1,7 +1,7 @@
 //! Services of every type, as clients reach them from a pod, from the node, and from a machine outside the cluster
 //! (this process).
 
-mod clients;
+pub mod clients;
 mod failover;
 
 use crate::common::seen;

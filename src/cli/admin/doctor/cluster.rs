@@ -67,7 +67,16 @@ fn ask(data_dir: &Path) -> Option<Vec<Check>> {
 
 async fn status(client: &Client) -> Vec<Check> {
     const WHAT: &str = "cluster";
-    match coracle_diagnosis::cluster::ask(client, true).await {
+    let status = coracle_diagnosis::cluster::ask(client, true).await;
+    let (volumes, now) = (
+        status.iter().flat_map(|status| &status.volumes),
+        jiff::Timestamp::now().as_second(),
+    );
+    let volumes: Vec<Check> = volumes
+        .filter(|volume| !volume.claim.is_empty())
+        .map(|volume| Check::ok("volume", volume.summary(now)))
+        .collect();
+    let verdict = match status {
         Ok(status) if status.well => vec![Check::ok(WHAT, "nobody has to act")],
         Ok(status) => {
             let check = |problem: &Problem| {
@@ -86,7 +95,8 @@ async fn status(client: &Client) -> Vec<Check> {
             format!("cannot tell: {error}"),
             "start the node on this host",
         )],
-    }
+    };
+    [volumes, verdict].concat()
 }
 
 fn check_versions(old: &[&str]) -> Check {

@@ -46,12 +46,16 @@ pub struct PodIsolation {
     pub apparmor: bool,
     /// The client for NFS 4.
     pub nfs: Module,
+    /// What replicated volumes need and the host lacks.
+    pub replication_lacks: Vec<&'static str>,
 }
 
 /// Reads the tree at `root`; `mounts` is the text of `/proc/self/mounts`.
 pub fn gather(root: &Path, mounts: &str) -> PodIsolation {
     let read = |path: &str| fs::read_to_string(root.join(path)).ok();
     let number = |path: &str| read(path)?.trim().parse().ok();
+    let release = read("proc/sys/kernel/osrelease");
+    let module = |name, option| module(root, release.as_deref().map(str::trim), name, option);
     PodIsolation {
         // Exists since Linux 4.14 if the kernel has seccomp filters.
         seccomp: match read("proc/sys/kernel/seccomp/actions_avail") {
@@ -64,11 +68,26 @@ pub fn gather(root: &Path, mounts: &str) -> PodIsolation {
         inotify_watches_max: number("proc/sys/fs/inotify/max_user_watches"),
         apparmor: read("sys/module/apparmor/parameters/enabled")
             .is_some_and(|text| text.starts_with('Y')),
-        nfs: {
-            let release = read("proc/sys/kernel/osrelease");
-            let release = release.as_deref().map(str::trim);
-            module(root, release, "nfsv4", "CONFIG_NFS_V4")
-        },
+        nfs: module("nfsv4", "CONFIG_NFS_V4"),
+        replication_lacks: [
+            (
+                "the module fuse",
+                module("fuse", "CONFIG_FUSE_FS") == Module::Missing,
+            ),
+            (
+                "the module loop",
+                module("loop", "CONFIG_BLK_DEV_LOOP") == Module::Missing,
+            ),
+            (
+                "the package e2fsprogs",
+                !["sbin", "usr/sbin", "usr/local/sbin", "usr/bin"]
+                    .iter()
+                    .any(|directory| root.join(directory).join("mkfs.ext4").exists()),
+            ),
+        ]
+        .into_iter()
+        .filter_map(|(what, lacks)| lacks.then_some(what))
+        .collect(),
     }
 }
 
@@ -113,6 +132,7 @@ pub fn check(
         inotify(facts),
         apparmor(facts),
         nfs(facts),
+        replicated_volumes(facts, kernel),
     ]
 }
 
@@ -248,6 +268,28 @@ fn nfs(facts: &PodIsolation) -> Check {
     Check::ok("NFS", how)
 }
 
+/// Never a warning, because only claims of that class need it.
+fn replicated_volumes(facts: &PodIsolation, kernel: Option<(u32, u32)>) -> Check {
+    let old_kernel = kernel
+        .filter(|kernel| *kernel < (5, 8))
+        .map(|_| "Linux 5.8");
+    let lacks: Vec<&str> = facts
+        .replication_lacks
+        .iter()
+        .copied()
+        .chain(old_kernel)
+        .collect();
+    let how = if lacks.is_empty() {
+        "available".to_owned()
+    } else {
+        format!(
+            "cannot be mounted here; if you need them, install {}",
+            lacks.join(" and ")
+        )
+    };
+    Check::ok("replicated volumes", how)
+}
+
 /// Never a warning: few boards have AppArmor, and only pods that name a profile need it.
 fn apparmor(facts: &PodIsolation) -> Check {
     let how = if facts.apparmor {
@@ -271,6 +313,7 @@ mod tests {
             inotify_watches_max: Some(8192),
             apparmor: true,
             nfs: Module::Present,
+            replication_lacks: Vec::new(),
         }
     }
 
@@ -413,6 +456,7 @@ mod tests {
                 inotify_watches_max: None,
                 apparmor: true,
                 nfs: Module::Unknown,
+                replication_lacks: vec!["the package e2fsprogs"],
             }
         );
     }

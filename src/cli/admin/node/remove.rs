@@ -21,11 +21,31 @@ pub struct RemoveArgs {
     /// existing kubeconfigs and join tokens then stop working.
     #[arg(long)]
     stolen: bool,
+    /// Remove it although a replicated volume has no current copy elsewhere.
+    #[arg(long)]
+    destroy_volumes: bool,
 }
 
 pub async fn run(args: RemoveArgs, session: &Session) -> Outcome {
     let (client, typed) = (&session.client, args.node.as_str());
-    let key = match find(session, typed).await {
+    let member = find(session, typed).await;
+    // A stolen board must lose its access at once.
+    if !args.destroy_volumes && !args.stolen {
+        let name = member
+            .as_ref()
+            .map_or_else(|_| typed.to_owned(), |member| text(member, "name"));
+        let mut volumes = crate::admin::volume::replicated(&client.clone().with_cached_reads())
+            .await?
+            .into_iter();
+        if let Some((_, claim, _)) = volumes
+            .find(|(.., record)| record.as_ref().is_ok_and(|record| record.depends_on(&name)))
+        {
+            anyhow::bail!(
+                "claim {claim} has no current copy but that on {name}: wait until `coracle volume ls` shows another, or use --destroy-volumes"
+            );
+        }
+    }
+    let key = match member {
         Ok(member) => Some(text(&member, "key")),
         // An agent that is offline still has a Node object with its key.
         Err(unknown) => match client.get::<Node>(None, typed).await {

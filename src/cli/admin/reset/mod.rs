@@ -29,6 +29,9 @@ pub struct ResetArgs {
     /// Do not ask for confirmation, and stop the node if it runs.
     #[arg(short = 'f', long, visible_alias = "yes", visible_short_alias = 'y')]
     force: bool,
+    /// Also if a replicated volume has no current copy on another node.
+    #[arg(long)]
+    destroy_volumes: bool,
 }
 
 pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
@@ -58,6 +61,15 @@ pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
     }
     if let Some(record) = &record {
         directory::check(&record.run_dir)?;
+    }
+    if !args.destroy_volumes
+        && let Some(volume) = coracle_volumes::last_copies(&data_dir)
+            .context("cannot list the replicated volumes")?
+            .first()
+    {
+        anyhow::bail!(
+            "the volume {volume} may have no current copy but this node's: wait until `coracle volume ls` shows another, or use --destroy-volumes"
+        );
     }
     let running = processes::node_processes(&data_dir);
     if !args.force {
@@ -138,6 +150,12 @@ pub async fn clear_host(data_dir: &Path, record: &HostRecord) -> Outcome {
 }
 
 async fn clear(data_dir: &Path, record: &HostRecord, report: &mut Report) {
+    // Without the node process, a pod that waits for its volume could not end.
+    for process in processes::children(coracle_volumes::PROCESS_VERB, &record.run_dir) {
+        if let Err(cause) = processes::kill(process).await {
+            report.failed("process", &process.to_string(), &cause);
+        }
+    }
     match remove_pods(data_dir, record, report).await {
         Ok(()) => {}
         // The steps below remove what the runtime could not.

@@ -81,20 +81,25 @@ pub fn remaining(cgroup_root: &str, run_dir: &Path) -> Result<BTreeSet<i32>, any
                 .filter_map(|line| line.parse().ok())
                 .collect::<Vec<i32>>()
         });
-    let shims = all().filter(|process| {
-        let arguments = arguments(*process);
-        arguments.get(1).is_some_and(|verb| verb == "shim")
-            && arguments
-                .iter()
-                .any(|argument| Path::new(argument).starts_with(run_dir))
-            && !means_another(*process, run_dir)
-    });
+    let shims = children("shim", run_dir);
     // Process 0 stands for a process outside this PID namespace.
     let own = std::process::id() as i32;
     let found = in_cgroups.chain(shims);
     Ok(found
         .filter(|process| *process > 1 && *process != own)
         .collect())
+}
+
+/// The processes that the node with this run directory has started with an internal verb.
+pub fn children(verb: &str, run_dir: &Path) -> impl Iterator<Item = i32> {
+    all().filter(move |process| {
+        let arguments = arguments(*process);
+        arguments.get(1).is_some_and(|found| found == verb)
+            && arguments
+                .iter()
+                .any(|argument| Path::new(argument).starts_with(run_dir))
+            && !means_another(*process, run_dir)
+    })
 }
 
 /// The process that listens on a TCP port, in this network namespace.

@@ -5,7 +5,7 @@ use crate::discovery::{Discovery, Resource};
 use crate::object_ref::ObjectRef;
 use coracle_client::{ClientError, object_path};
 use coracle_diagnosis::cause::Cause;
-use coracle_diagnosis::gather::{events, fetch, gather, volume_nodes};
+use coracle_diagnosis::gather::{events, fetch, gather, replicated_volume, volume_nodes};
 use coracle_diagnosis::jobs::newest_job;
 use coracle_diagnosis::object_facts::ObjectFacts;
 use coracle_diagnosis::pod::diagnose;
@@ -50,7 +50,8 @@ pub async fn gather_object(
             case.users = pods_using_claim(session, name).await?;
             case.class = storage_class(session, &object).await;
             case.volume_nodes = volume_nodes(&session.client, &object).await;
-            if !case.volume_nodes.is_empty() {
+            case.replicated_volume = replicated_volume(&session.client, &object).await?;
+            if !case.volume_nodes.is_empty() || case.replicated_volume.is_some() {
                 let path = object_path("", "v1", "nodes", None, None, None);
                 case.nodes = items(fetch(&session.client, &path, &[]).await?);
             }

@@ -98,6 +98,15 @@ async fn explain_object(
     };
     let notes = match target.resource.kind.as_str() {
         "CronJob" => jobs::notes(&case),
+        // Users of one namespace may not read volumes.
+        "PersistentVolumeClaim" => match cluster::volume_states(&session.client, case.now).await {
+            Err(error) if error.code() == Some(403) => Vec::new(),
+            states => states?
+                .iter()
+                .filter(|state| state.namespace == session.namespace && state.claim == case.name())
+                .map(|state| state.summary(case.now))
+                .collect(),
+        },
         _ => Vec::new(),
     };
     Ok((report(&case.headline(&causes), &causes, notes), causes))

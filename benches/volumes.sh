@@ -1,0 +1,85 @@
+#!/usr/bin/env bash
+# A replicated claim beside a local one, on the same three nodes. Each has a card of its own: ext4 on a loop device. As root.
+#
+#   volumes.sh CORACLE [SECONDS]      of each timed load; default 15
+set -euo pipefail
+coracle=$(realpath "$1") seconds=${2:-15}
+# shellcheck source=tests/applications/databases.sh
+. "$(dirname "$0")/../tests/applications/databases.sh"
+
+for node in 1 2 3; do
+  truncate --size 6G "$work/card$node"
+  mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 "$work/card$node"
+  mkdir "$work/$node"
+  mount -o loop "$work/card$node" "$work/$node"
+  cards[node]=$(findmnt --noheadings --output SOURCE "$work/$node")
+done
+written() { awk '{print $7 * 512}' "/sys/block/${cards[$1]#/dev/}/stat"; }
+in_pod() { kubectl exec "$class" -- sh -ec "$1"; }
+
+# measure NAME UNIT SCRIPT: the script prints a count and its seconds.
+measure() {
+  local before count took
+  sync --file-system "$work/1"
+  before=$(written 1)
+  read -r count took < <(in_pod "$3")
+  sync --file-system "$work/1"
+  awk -v count="$count" -v took="$took" -v bytes=$(($(written 1) - before)) -v name="$class: $1" -v unit="$2" \
+    'BEGIN {printf "%-50s %8.0f %s/s %9.1f KiB each on the writer'"'"'s card\n", name, count / took, unit, bytes / count / 1024}'
+}
+
+commits() {
+  echo "python3 -c \"import sqlite3, time
+database = sqlite3.connect('/data/$1.db')
+database.executescript('pragma journal_mode = $1; pragma synchronous = full; create table rows (content)')
+count, began = 0, time.time()
+while time.time() < began + $seconds:
+    database.execute('insert into rows values (randomblob(100))')
+    database.commit()
+    count += 1
+print(count, time.time() - began)\""
+}
+timed_dd() { echo "dd $1 bs=1M count=256 2>&1 | sed -n 's/.*copied, \([0-9.]*\) s.*/256 \1/p'"; }
+
+start_cluster
+for class in coracle-local-path coracle-replicated; do
+  kubectl apply --filename - > /dev/null <<< "
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $class},
+ spec: {storageClassName: $class, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: $class}, spec: {nodeSelector: {kubernetes.io/hostname: node1}, terminationGracePeriodSeconds: 1,
+ securityContext: {runAsUser: $(chroot "$image/root" id -u postgres)}, volumes: [{name: data, persistentVolumeClaim: {claimName: $class}}],
+ containers: [{name: main, image: 'test.local/programs:1', command: [sleep, infinity], volumeMounts: [{name: data, mountPath: /data}]}]}}"
+  eventually 120 kubectl wait --for=condition=Ready "pod/$class"
+done
+is_whole() { "$coracle" volume ls | grep -q ' 2/2 '; }
+eventually 120 is_whole
+for class in coracle-local-path coracle-replicated; do
+  measure "SQLite, rollback journal" commits "$(commits delete)"
+  measure "SQLite, write-ahead log" commits "$(commits wal)"
+  pgbench="/usr/lib/postgresql/15/bin/pgbench -h /tmp"
+  in_pod "initdb /data/postgres; pg_ctl start -D /data/postgres -l /tmp/log -o '-k /tmp -c jit=off'; $pgbench -i -s 2 postgres" > /dev/null 2>&1
+  measure "pgbench, 2 clients" commits "$pgbench -c 2 -T $seconds postgres 2>&1 | sed -n 's/.*actually processed: \([0-9]*\).*/\1 $seconds/p'"
+  in_pod "pg_ctl stop -D /data/postgres" > /dev/null
+  measure "sequential write" MiB "$(timed_dd 'if=/dev/zero of=/data/large conv=fsync')"
+  measure "sequential read" MiB "$(timed_dd 'if=/data/large of=/dev/null iflag=direct')"
+done
+for pid in $(pgrep -f "volume-copy $work"); do echo "process of a copy: $(grep -E '^(Pss|Anonymous):' "/proc/$pid/smaps_rollup" | xargs)"; done
+
+kubectl cordon node1 > /dev/null
+start_database sqlite coracle-replicated
+kubectl uncordon node1 > /dev/null
+is_whole() { [ "$("$coracle" volume ls | grep -c ' 2/2 ')" = 2 ]; }
+eventually 120 is_whole
+longest_gap() { tail -n "+$from" "$notes/sqlite" | awk 'NR > 1 && $3 - last > gap {gap = $3 - last} {last = $3} END {printf "%.1f s\n", gap}'; }
+writer=$(tail -n 1 "$notes/sqlite" | sed 's/node\([0-9]*\).*/\1/') from=$(rows sqlite)
+kill "${nodes[writer]}"
+wait "${nodes[writer]}"
+start_node "$writer" --fast-failover
+await_rows sqlite
+echo "longest time without a commit when the node process restarts: $(longest_gap)"
+eventually 120 is_whole
+from=$(rows sqlite)
+ip link set "link$writer" down
+await_rows sqlite
+echo "longest time without a commit when the board dies: $(longest_gap)"

@@ -1,0 +1,229 @@
+//! `coracle volume`: replicated volumes, and backups of claims.
+
+mod backup;
+mod job;
+mod replace;
+
+use crate::Outcome;
+use crate::connect::{ClientArgs, Session};
+use crate::print::table::render;
+use anyhow::Context;
+use clap::Subcommand;
+use coracle_client::{Client, ListParams, PatchType};
+use coracle_diagnosis::cluster::volume_states;
+use coracle_node::host_record::HostRecord;
+use coracle_object::json_fields::FieldsMut;
+use coracle_object::replication::Record;
+use job::Objects;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use std::process::ExitCode;
+
+#[derive(Debug, clap::Args)]
+pub struct VolumeArgs {
+    #[command(subcommand)]
+    verb: VolumeVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum VolumeVerb {
+    /// List the claims of all namespaces that are replicated or have backups.
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Turn a claim into a replicated one. Its workloads are stopped while the files are copied.
+    Replicate(replace::ReplicateArgs),
+    /// Back up a claim now. With --repository, also from now on by a schedule.
+    Backup(backup::BackupArgs),
+    /// List the backups of a claim.
+    Backups(backup::SourceArgs),
+    /// Create a claim from a backup.
+    Restore(backup::RestoreArgs),
+    /// Make all copies verify their data now, and repair each other. `coracle status` shows what they find.
+    Scrub(Named),
+    /// Go on with one copy alone. Writes that only other copies have are lost.
+    Recover {
+        #[command(flatten)]
+        volume: Named,
+        /// The node with that copy. Without it: this node, which needs root and the volume's name, but no quorum.
+        #[arg(long)]
+        node: Option<String>,
+    },
+    /// End the warning about data that no copy had intact.
+    AcceptDamage(Named),
+}
+
+#[derive(Debug, clap::Args)]
+struct Named {
+    /// A claim, or its PersistentVolume.
+    #[arg(value_name = "VOLUME")]
+    name: String,
+}
+
+pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
+    match args.verb {
+        VolumeVerb::Ls => list(&client.connect()?.client).await?,
+        VolumeVerb::Replicate(args) => {
+            Box::pin(replace::replicate(Objects(&client.connect()?), args)).await?;
+        }
+        VolumeVerb::Backup(args) => {
+            Box::pin(backup::back_up(Objects(&client.connect()?), &args)).await?;
+        }
+        VolumeVerb::Backups(args) => {
+            Box::pin(backup::list_backups(Objects(&client.connect()?), &args)).await?;
+        }
+        VolumeVerb::Restore(args) => {
+            Box::pin(backup::restore(Objects(&client.connect()?), &args)).await?;
+        }
+        VolumeVerb::Scrub(Named { name }) => {
+            change(&client.connect()?, &name, |record| {
+                Ok(record.changed(|next| next.scrub_requests += 1))
+            })
+            .await?;
+            println!("The copies of {name} are being verified.");
+        }
+        VolumeVerb::AcceptDamage(Named { name }) => {
+            change(&client.connect()?, &name, |record| {
+                Ok(record.changed(|next| next.has_lost_data = false))
+            })
+            .await?;
+            println!("{name} no longer counts as damaged.");
+        }
+        VolumeVerb::Recover {
+            volume: Named { name },
+            node: Some(node),
+        } => {
+            let force = |record: &Record| {
+                anyhow::ensure!(
+                    record.is_held_by(&node),
+                    "node {node} has no copy of {name}; `coracle volume ls` lists them"
+                );
+                Ok(record.forced(&node))
+            };
+            change(&client.connect()?, &name, force).await?;
+            println!("{name} goes on with the copy on {node}.");
+        }
+        VolumeVerb::Recover {
+            volume: Named { name },
+            node: None,
+        } => {
+            super::host::require_root("volume recover")?;
+            let record = HostRecord::read(&client.data_dir)?
+                .context("no node runs here; name one with --node")?;
+            coracle_volumes::recover_here(&record.run_dir, &name)
+                .with_context(|| format!("no copy of the volume {name} runs on this node"))?;
+            println!("{name} goes on with this node's copy.");
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The replicated volumes, each with its claim as `namespace/name`.
+pub async fn replicated(
+    client: &Client,
+) -> Result<Vec<(String, String, Result<Record, String>)>, anyhow::Error> {
+    let (volumes, _) = client
+        .list::<PersistentVolume>(None, &ListParams::default())
+        .await?;
+    let describe = |volume: PersistentVolume| {
+        let record = Record::of(&volume)?;
+        let claim = volume
+            .spec?
+            .claim_ref
+            .and_then(|claim| Some(format!("{}/{}", claim.namespace?, claim.name?)));
+        Some((
+            volume.metadata.name?,
+            claim.unwrap_or_else(|| "<none>".to_owned()),
+            record,
+        ))
+    };
+    Ok(volumes.into_iter().filter_map(describe).collect())
+}
+
+async fn list(client: &Client) -> Result<(), anyhow::Error> {
+    let now = jiff::Timestamp::now().as_second();
+    let mut lines = vec![
+        [
+            "CLAIM",
+            "VOLUME",
+            "SIZE",
+            "MOUNTED",
+            "CURRENT",
+            "COPIES",
+            "LAST BACKUP",
+        ]
+        .map(str::to_owned)
+        .to_vec(),
+    ];
+    for state in volume_states(client, now).await? {
+        let claim = if state.claim.is_empty() {
+            "<none>".to_owned()
+        } else {
+            format!("{}/{}", state.namespace, state.claim)
+        };
+        let size = if state.bytes.is_multiple_of(1 << 30) {
+            format!("{}Gi", state.bytes >> 30)
+        } else {
+            format!("{}Mi", state.bytes >> 20)
+        };
+        let (backup, current) = (
+            state.backup_age(now),
+            format!("{}/{}", state.current_copies, state.wanted_copies),
+        );
+        let replication = match state.wanted_copies {
+            0 => ["-"; 5].map(str::to_owned),
+            _ => [
+                state.volume,
+                size,
+                state.mounted_on.unwrap_or_else(|| "<none>".to_owned()),
+                current,
+                state.copies.join(", "),
+            ],
+        };
+        lines.push(
+            [claim]
+                .into_iter()
+                .chain(replication)
+                .chain([backup])
+                .collect(),
+        );
+    }
+    print!("{}", render(&lines, &mut Vec::new()));
+    Ok(())
+}
+
+/// Changes the record of a volume, again after a conflict.
+async fn change(
+    session: &Session,
+    name: &str,
+    change: impl Fn(&Record) -> Result<Record, anyhow::Error>,
+) -> Result<(), anyhow::Error> {
+    let client = &session.client;
+    let volume_name = match client
+        .get::<PersistentVolumeClaim>(Some(&session.namespace), name)
+        .await
+    {
+        Ok(claim) => claim
+            .spec
+            .and_then(|spec| spec.volume_name)
+            .with_context(|| format!("claim {name} has no volume yet"))?,
+        Err(error) if error.is_not_found() => name.to_owned(),
+        Err(error) => return Err(error.into()),
+    };
+    loop {
+        let volume: PersistentVolume = client.get(None, &volume_name).await?;
+        let record = Record::of(&volume)
+            .with_context(|| format!("{name} is not replicated"))?
+            .map_err(anyhow::Error::msg)?;
+        let mut patch = change(&record)?.patch(jiff::Timestamp::now());
+        patch.set(
+            ["metadata", "resourceVersion"],
+            volume.metadata.resource_version,
+        );
+        match client
+            .patch::<PersistentVolume>(None, &volume_name, None, PatchType::Merge, &patch)
+            .await
+        {
+            Err(error) if error.is_conflict() => {}
+            result => return Ok(result.map(drop)?),
+        }
+    }
+}

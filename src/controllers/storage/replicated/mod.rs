@@ -1,0 +1,305 @@
+//! Creates, grows and deletes replicated volumes, places their copies, and replaces a primary that is lost.
+//!
+//! The nodes move the data, and say which copies are current. Invariants: a copy is removed only while enough others are
+//! current, and a pod of a silent node is removed only after its volumes have another primary.
+
+mod placement;
+mod provisioning;
+#[cfg(test)]
+mod tests;
+
+pub use provisioning::ReplicatedClaims;
+
+use super::{claim_of, uses_claim};
+use crate::action::{Action, Plan, Target};
+use crate::cluster_state::{Change, ClusterState, Key, ObjectId, PodView, controller, key};
+use crate::node::readiness;
+use crate::runner::Controller;
+use coracle_client::recorder::Kind;
+use coracle_object::json_fields::FieldsMut;
+use coracle_object::replication::{self, Record};
+use coracle_object::storage::{bytes_of, requested_bytes};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use serde_json::json;
+use std::sync::Arc;
+
+const NAME: &str = "persistentvolume-controller";
+/// The condition of a claim whose file system a node has to grow.
+const RESIZE_PENDING: &str = "FileSystemResizePending";
+
+pub struct ReplicatedVolumes;
+
+impl Controller for ReplicatedVolumes {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.volumes.identify(key)
+    }
+
+    fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
+        let volumes: Vec<&PersistentVolume> = match change {
+            Change::Volume(diff) => diff.new.as_deref().into_iter().collect(),
+            Change::Claim(diff) => diff
+                .latest()
+                .and_then(|claim| volume_of(state, claim))
+                .into_iter()
+                .collect(),
+            Change::Pod(diff) => diff
+                .latest()
+                .into_iter()
+                .flat_map(|pod| volumes_of(state, pod))
+                .flatten()
+                .collect(),
+            Change::Node(diff) => {
+                let facts = |node: &Option<Arc<Node>>| {
+                    node.as_ref()
+                        .map(|node| (readiness(node).to_owned(), placement::is_open(node)))
+                };
+                let has_changed = facts(&diff.old) != facts(&diff.new);
+                state
+                    .volumes
+                    .iter()
+                    .take_while(|_| has_changed)
+                    .map(AsRef::as_ref)
+                    .collect()
+            }
+            _ => Vec::new(),
+        };
+        volumes
+            .into_iter()
+            .filter(|volume| Record::of(volume).is_some())
+            .map(|volume| key(&volume.metadata))
+            .collect()
+    }
+
+    fn reconcile(&self, state: &ClusterState, key: &Key, now: Timestamp) -> Plan {
+        // `coracle status` names a record that cannot be read.
+        let Some((volume, Ok(record))) = state
+            .volumes
+            .get(key)
+            .and_then(|volume| Some((volume, Record::of(volume)?)))
+        else {
+            return Plan::default();
+        };
+        let is_released = volume
+            .status
+            .as_ref()
+            .and_then(|status| status.phase.as_deref())
+            == Some("Released");
+        let policy = volume
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
+        if record.is_deleted || is_released && policy == Some("Delete") {
+            return Plan::of(delete_volume(state, volume, &record, now));
+        }
+        let claim = claim_of(volume).and_then(|claim| state.claims.get(&claim));
+        let claim = claim.filter(|claim| {
+            volume_of(state, claim).is_some_and(|bound| bound.metadata.name == volume.metadata.name)
+        });
+        let mut pods: Vec<&PodView> = Vec::new();
+        if let Some(claim) = claim {
+            let (namespace, name) = crate::cluster_state::key(&claim.metadata);
+            pods.extend(
+                state
+                    .pods
+                    .iter()
+                    .map(AsRef::as_ref)
+                    .filter(|pod: &&PodView| {
+                        pod.metadata.namespace.as_ref() == Some(&namespace)
+                            && uses_claim(pod, &name)
+                    }),
+            );
+        }
+        let mut plan = Plan::default();
+        let mut next = record.clone();
+        placement::place(state, &mut next, &pods, (now, &mut plan));
+        if next != record {
+            plan.actions.push(store(volume, &next.changed(|_| {}), now));
+            return plan;
+        }
+        plan.actions.extend(
+            pods.iter()
+                .filter_map(|pod| release_pod(state, &record, pod)),
+        );
+        plan.actions
+            .extend(claim.and_then(|claim| grow(volume, &record, claim, now)));
+        plan
+    }
+}
+
+fn store(volume: &PersistentVolume, record: &Record, now: Timestamp) -> Action {
+    Action::Patch {
+        target: Target::of::<PersistentVolume>(&volume.metadata),
+        subresource: None,
+        resource_version: volume.metadata.resource_version.clone(),
+        patch: record.patch(now),
+    }
+}
+
+fn delete(target: Target, grace_period_seconds: Option<i64>) -> Action {
+    Action::Delete {
+        target,
+        resource_version: None,
+        grace_period_seconds,
+        propagation: None,
+    }
+}
+
+/// The object goes after the copies, so that a node that is away learns of the deletion.
+fn delete_volume(
+    state: &ClusterState,
+    volume: &PersistentVolume,
+    record: &Record,
+    now: Timestamp,
+) -> Vec<Action> {
+    if record.is_deleted && record.copies.is_empty() {
+        let deletion = delete(Target::of::<PersistentVolume>(&volume.metadata), None);
+        return Vec::from_iter(
+            volume
+                .metadata
+                .deletion_timestamp
+                .is_none()
+                .then_some(deletion),
+        );
+    }
+    let next = record.changed(|next| {
+        next.is_deleted = true;
+        next.copies.retain(|name, _| node(state, name).is_some());
+    });
+    Vec::from_iter(
+        (!record.is_deleted || next.copies != record.copies).then(|| store(volume, &next, now)),
+    )
+}
+
+/// Deletes a pod that waits in vain: for a silent node to confirm its end, or for a copy that has failed.
+fn release_pod(state: &ClusterState, record: &Record, pod: &PodView) -> Option<Action> {
+    let (name, target) = (
+        pod.spec.node_name.as_deref()?,
+        Target::of::<PodView>(&pod.metadata),
+    );
+    if !pod.is_terminating() {
+        return (record.failure(name).is_some() && controller(&pod.metadata).is_some())
+            .then(|| delete(target, None));
+    }
+    let is_fenced = has_only(state, pod, |record| record.primary != name);
+    (is_silent(state, name) && is_fenced && pod.metadata.deletion_grace_period_seconds != Some(0))
+        .then(|| delete(target, Some(0)))
+}
+
+/// Whether all claims of the pod are replicated, and could be taken from its node.
+pub fn can_be_fenced(state: &ClusterState, pod: &PodView) -> bool {
+    let name = pod.spec.node_name.as_deref().unwrap_or_default();
+    has_only(state, pod, |record| {
+        record
+            .current()
+            .any(|other| other != name && is_ready(state, other))
+    })
+}
+
+/// Whether the pod has replicated volumes that pass the test, and no other volumes that outlive it.
+fn has_only(state: &ClusterState, pod: &PodView, test: impl Fn(&Record) -> bool) -> bool {
+    let passes = |volume: Option<&PersistentVolume>| {
+        volume
+            .and_then(|volume| Record::of(volume)?.ok())
+            .is_some_and(|record| test(&record))
+    };
+    !pod.spec.volumes.is_empty()
+        && !pod.spec.has_remote_volume
+        && volumes_of(state, pod).all(passes)
+}
+
+/// Raises the size of the volume, and then asks for a node to grow its file system.
+fn grow(
+    volume: &PersistentVolume,
+    record: &Record,
+    claim: &PersistentVolumeClaim,
+    now: Timestamp,
+) -> Option<Action> {
+    let capacity = volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?;
+    let target = Target::of::<PersistentVolumeClaim>(&claim.metadata);
+    if requested_bytes(claim) > bytes_of(capacity) {
+        let Some(bytes) = replication::volume_bytes(requested_bytes(claim)) else {
+            return Some(Action::event(
+                &target,
+                Kind::Warning,
+                "VolumeResizeFailed",
+                provisioning::too_large(),
+            ));
+        };
+        let mut action = store(
+            volume,
+            &record.changed(|next| next.bytes = bytes.max(record.bytes)),
+            now,
+        );
+        if let Action::Patch { patch, .. } = &mut action {
+            patch.set(
+                ["spec", "capacity"],
+                json!(claim.spec.as_ref()?.resources.as_ref()?.requests),
+            );
+        }
+        return Some(action);
+    }
+    let status = claim.status.as_ref()?;
+    let mut conditions = status.conditions.clone().unwrap_or_default();
+    if bytes_of(status.capacity.as_ref()?.get("storage")?) >= bytes_of(capacity)
+        || conditions
+            .iter()
+            .any(|condition| condition.type_ == RESIZE_PENDING)
+    {
+        return None;
+    }
+    conditions.push(k8s_openapi::api::core::v1::PersistentVolumeClaimCondition {
+        type_: RESIZE_PENDING.to_owned(),
+        status: "True".to_owned(),
+        last_transition_time: Some(crate::clock::to_time(now)),
+        ..Default::default()
+    });
+    Some(Action::Patch {
+        target,
+        subresource: Some("status"),
+        resource_version: claim.metadata.resource_version.clone(),
+        patch: json!({"status": {"conditions": conditions}}),
+    })
+}
+
+fn volume_of<'a>(
+    state: &'a ClusterState,
+    claim: &PersistentVolumeClaim,
+) -> Option<&'a PersistentVolume> {
+    let name = claim.spec.as_ref()?.volume_name.clone()?;
+    state.volumes.get(&(String::new(), name)).map(AsRef::as_ref)
+}
+
+/// The volume of each claim of a pod; `None` for one that is not bound.
+fn volumes_of<'a>(
+    state: &'a ClusterState,
+    pod: &'a PodView,
+) -> impl Iterator<Item = Option<&'a PersistentVolume>> {
+    pod.spec.volumes.iter().map(|volume| {
+        let (namespace, own) = key(&pod.metadata);
+        let name = volume.persistent_volume_claim.as_ref().map_or_else(
+            || format!("{own}-{}", volume.name),
+            |claim| claim.claim_name.clone(),
+        );
+        volume_of(state, state.claims.get(&(namespace, name))?)
+    })
+}
+
+fn node<'a>(state: &'a ClusterState, name: &str) -> Option<&'a Node> {
+    state
+        .nodes
+        .get(&(String::new(), name.to_owned()))
+        .map(AsRef::as_ref)
+}
+
+fn is_ready(state: &ClusterState, name: &str) -> bool {
+    node(state, name).is_some_and(|node| readiness(node) == "True")
+}
+
+fn is_silent(state: &ClusterState, name: &str) -> bool {
+    node(state, name).is_none_or(|node| readiness(node) == "Unknown")
+}

@@ -1,0 +1,158 @@
+//! Replicated volumes that lack copies or have lost data. Pure.
+
+use crate::cause::Cause;
+use crate::cluster::{ObjectName, Problem, Severity};
+use crate::pod_facts::condition;
+use coracle_object::json_fields::{Fields, text};
+use coracle_object::replication::{ANNOTATION, CopyState, DRIVER, Record};
+use serde_json::Value;
+
+/// Time for a copy to catch up before somebody should look: about 30 GiB between SD cards.
+const CATCH_UP_SECONDS: i64 = 3600;
+
+pub fn is_replicated(volume: &Value) -> bool {
+    text(volume, "/spec/csi/driver") == DRIVER
+}
+
+pub fn problems(volume: &Value, nodes: &[Value], now: i64) -> Vec<Problem> {
+    let (namespace, claim) = (
+        text(volume, "/spec/claimRef/namespace"),
+        text(volume, "/spec/claimRef/name"),
+    );
+    let name = text(volume, "/metadata/name");
+    let (object, subject) = match claim {
+        "" => (
+            ObjectName::new("PersistentVolume", "", name),
+            format!("volume {name}"),
+        ),
+        _ => (
+            ObjectName::new("PersistentVolumeClaim", namespace, claim),
+            format!("claim {claim}"),
+        ),
+    };
+    let problem = |code, severity, cause| Problem::new(code, severity, object.clone(), cause);
+    let record = match Record::parse(text(
+        volume.field(["metadata", "annotations", ANNOTATION]),
+        "",
+    )) {
+        Ok(record) if record.is_deleted => return Vec::new(),
+        Ok(record) => record,
+        Err(why) => {
+            let cause = Cause::new(format!("the record of {subject} cannot be read")).said(&why);
+            let cause = cause.mend(format!("set the annotation to `record` of volumes/{name}/state.json, in the data directory of a node with a copy"));
+            return vec![problem("VolumeUnavailable", Severity::Act, cause)];
+        }
+    };
+    let is_ready = |node: &str| {
+        nodes.iter().any(|found| {
+            text(found, "/metadata/name") == node
+                && text(condition(found, "Ready"), "/status") == "True"
+        })
+    };
+    let reasons = record
+        .copies
+        .iter()
+        .filter_map(|(node, state)| match state {
+            CopyState::Failed(reason) => Some(format!("the copy on {node} has failed: {reason}")),
+            _ if !is_ready(node) => Some(format!("node {node} is not ready")),
+            CopyState::Stale(_) => Some(format!("the copy on {node} is behind")),
+            CopyState::Current => None,
+        });
+    let explained = |title: String| reasons.clone().fold(Cause::new(title), Cause::because);
+    let behind = record
+        .copies
+        .iter()
+        .filter_map(|(node, state)| match state {
+            CopyState::Stale(since) if is_ready(node) => Some((node, now.saturating_sub(*since))),
+            _ => None,
+        });
+    let current = record.current().filter(|node| is_ready(node)).count();
+    let mut problems = Vec::new();
+    if current == 0 {
+        let mut cause = explained(format!("{subject} has no current copy on a ready node"))
+            .mend("bring back a node with a current copy");
+        if let Some((node, _)) = behind.min_by_key(|(_, seconds)| *seconds) {
+            cause = cause.mend("only if none will return, go on with an older copy; the writes that it lacks are lost").command(format!("coracle volume recover {name} --node {node}"));
+        }
+        problems.push(problem("VolumeUnavailable", Severity::Act, cause));
+    } else if current < record.wanted_copies {
+        let cause = explained(format!(
+            "{subject} has {current} of {} copies",
+            record.wanted_copies
+        ));
+        problems.push(
+            if current
+                + behind
+                    .filter(|(_, seconds)| *seconds < CATCH_UP_SECONDS)
+                    .count()
+                >= record.wanted_copies
+            {
+                problem(
+                    "VolumeDegraded",
+                    Severity::Watch,
+                    cause.mend("wait: a copy is catching up"),
+                )
+            } else {
+                problem(
+                    "VolumeDegraded",
+                    Severity::Act,
+                    cause.mend(
+                        "bring the node back, or add one with enough free space and no taint",
+                    ),
+                )
+            },
+        );
+    }
+    if record.has_lost_data {
+        let cause = Cause::new(format!("{subject} has damaged data"))
+            .because("a region failed its checksum, and no copy had it intact");
+        let cause = cause
+            .mend("let the application check its data, or restore a backup; then end this warning")
+            .command(format!("coracle volume accept-damage {name}"));
+        problems.push(problem("VolumeDamaged", Severity::Act, cause));
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn copies_count_only_on_ready_nodes() {
+        let judge = |second: CopyState, ready: &[&str]| {
+            let mut record = Record::new("a", 1 << 30, 2);
+            record.copies.insert("b".to_owned(), second);
+            let volume = json!({"metadata": {"name": "v", "annotations": {ANNOTATION: json!(record).to_string()}}});
+            let node = |name: &&str| json!({"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+            let found = problems(&volume, &ready.iter().map(node).collect::<Vec<_>>(), 10_000);
+            found
+                .iter()
+                .map(|problem| {
+                    format!(
+                        "{} {:?} {}",
+                        problem.code,
+                        problem.severity,
+                        problem.fix.len()
+                    )
+                })
+                .collect::<String>()
+        };
+        assert_eq!(judge(CopyState::Current, &["a", "b"]), "");
+        assert_eq!(judge(CopyState::Current, &["a"]), "VolumeDegraded Act 1");
+        assert_eq!(
+            judge(CopyState::Stale(9000), &["a", "b"]),
+            "VolumeDegraded Watch 1"
+        );
+        assert_eq!(
+            judge(CopyState::Stale(1), &["a", "b"]),
+            "VolumeDegraded Act 1"
+        );
+        assert_eq!(
+            judge(CopyState::Stale(9000), &["b"]),
+            "VolumeUnavailable Act 3"
+        );
+        assert_eq!(problems(&json!({}), &[], 0)[0].code, "VolumeUnavailable");
+    }
+}

@@ -1,0 +1,343 @@
+//! Gives a backup's pod a consistent view of its claims: the other pods that use them are frozen while one of its containers runs.
+//!
+//! Their hooks run before its first container, and after the pause. Invariants: a pause ends, and a container that outlives its
+//! pause is killed before the others go on. A file on tmpfs lets the next node process do that. One pause runs at a time, because
+//! a pod may have several claims.
+
+use crate::Context;
+use crate::events::{Kind, RecordEvents};
+use crate::manager::PodView;
+use crate::spec::resources::cgroup;
+use coracle_object::backup::{
+    AFTER_HOOK, BEFORE_HOOK, PAUSE_SECONDS, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX,
+    PAUSING_CONTAINER,
+};
+use coracle_runtime::ContainerState;
+use coracle_runtime::cgroups::limits::Limiter;
+use k8s_openapi::api::core::v1::Pod;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+pub const POLL: Duration = Duration::from_millis(100);
+const HOOK_TIMEOUT: Duration = Duration::from_mins(30);
+const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
+
+/// The node's pause.
+pub struct Pauses {
+    limiter: Limiter,
+    /// The cgroup of the backup's pod, and then those that are frozen.
+    file: PathBuf,
+    turn: tokio::sync::Mutex<()>,
+    /// The backup's pod, during a pause.
+    holder: parking_lot::Mutex<Option<Arc<Pod>>>,
+    /// The UIDs of the pods that are frozen.
+    frozen: watch::Sender<Vec<String>>,
+}
+
+impl Pauses {
+    /// Ends the pause of an earlier process.
+    pub fn new(limiter: Limiter, run_dir: &Path) -> Pauses {
+        let pauses = Pauses {
+            limiter,
+            file: run_dir.join("paused"),
+            turn: tokio::sync::Mutex::default(),
+            holder: parking_lot::Mutex::default(),
+            frozen: watch::Sender::default(),
+        };
+        pauses.end(false);
+        pauses
+    }
+
+    fn is_paused(&self, pod: &Pod) -> bool {
+        self.holder
+            .lock()
+            .as_ref()
+            .is_some_and(|holder| is_paused_by(pod, holder))
+    }
+
+    /// Waits until the pod is not paused. The result changes with the next pause.
+    pub async fn outlast(&self, uid: &str) -> watch::Receiver<Vec<String>> {
+        let mut frozen = self.frozen.subscribe();
+        let _ = frozen
+            .wait_for(|uids| !uids.iter().any(|frozen| frozen == uid))
+            .await;
+        frozen
+    }
+
+    fn end(&self, is_complete: bool) {
+        let ended = fs::read_to_string(&self.file).and_then(|text| {
+            let mut cgroups = text.lines();
+            if let Some(holder) = cgroups.next().filter(|_| !is_complete) {
+                self.limiter.kill(holder);
+            }
+            let thawed: Vec<_> = cgroups.map(|cgroup| self.limiter.thaw(cgroup)).collect();
+            thawed
+                .into_iter()
+                .collect::<io::Result<()>>()
+                .and_then(|()| fs::remove_file(&self.file))
+        });
+        if let Some(error) = ended
+            .err()
+            .filter(|error| error.kind() != io::ErrorKind::NotFound)
+        {
+            tracing::error!(
+                "pods may still be paused for a backup; restart the node process: {error}"
+            );
+        }
+        *self.holder.lock() = None;
+        self.frozen.send_replace(Vec::new());
+    }
+}
+
+/// Ends the pause, also when its task is dropped.
+struct Pause<'a> {
+    pauses: &'a Pauses,
+    is_complete: bool,
+}
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        self.pauses.end(self.is_complete);
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Phase {
+    RunningHooks,
+    Prepared,
+    /// This run of the container waits for the pause.
+    Wanted(u32),
+    Paused,
+    Ended,
+    Failed(String),
+}
+
+/// A pod that pauses others, as its worker sees it.
+#[derive(Default)]
+pub struct Backup(Option<watch::Sender<Phase>>);
+
+impl Backup {
+    /// Whether this run of a container may start now. After an error it must not run, or run on.
+    pub fn admit(
+        &mut self,
+        ctx: &Arc<Context>,
+        view: watch::Receiver<PodView>,
+        (container, attempt): (&str, u32),
+    ) -> Result<bool, String> {
+        let pod = view.borrow().pod.clone();
+        let Some(pausing) = annotation(&pod, PAUSING_CONTAINER) else {
+            return Ok(!ctx.pauses.is_paused(&pod));
+        };
+        let phase = self.0.get_or_insert_with(|| {
+            let phase = watch::Sender::new(Phase::RunningHooks);
+            tokio::spawn(coracle_containment::task(
+                "backup",
+                Box::pin(run(ctx.clone(), view, phase.clone())),
+            ));
+            phase
+        });
+        let now = phase.borrow().clone();
+        match now {
+            Phase::Failed(why) => {
+                self.0 = None;
+                return Err(why);
+            }
+            Phase::Prepared if container == pausing => {
+                drop(phase.send_replace(Phase::Wanted(attempt)));
+            }
+            Phase::Ended if container == pausing => self.0 = None,
+            Phase::RunningHooks | Phase::Wanted(_) => {}
+            Phase::Prepared | Phase::Paused | Phase::Ended => return Ok(true),
+        }
+        Ok(false)
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|phase| matches!(*phase.borrow(), Phase::Failed(_)))
+    }
+}
+
+async fn run(ctx: Arc<Context>, mut view: watch::Receiver<PodView>, phase: watch::Sender<Phase>) {
+    let pod = view.borrow().pod.clone();
+    let working = async {
+        run_hooks(&ctx, &pod, BEFORE_HOOK).await?;
+        phase.send_replace(Phase::Prepared);
+        let wanted = phase
+            .subscribe()
+            .wait_for(|phase| matches!(phase, Phase::Wanted(_)))
+            .await
+            .map(|phase| phase.clone());
+        match wanted {
+            Ok(Phase::Wanted(attempt)) => pause(&ctx, &pod, attempt, &phase).await,
+            _ => Ok(()),
+        }
+    };
+    let result = tokio::select! {
+        biased;
+        result = working => result,
+        _ = view.wait_for(|view| view.is_finished) => Ok(()),
+    };
+    phase.send_replace(result.clone().map_or_else(Phase::Failed, |()| Phase::Ended));
+    for why in [result, run_hooks(&ctx, &pod, AFTER_HOOK).await]
+        .into_iter()
+        .filter_map(Result::err)
+    {
+        ctx.recorder
+            .pod(&pod, None, Kind::Warning, "FailedBackup", why);
+    }
+}
+
+async fn pause(
+    ctx: &Context,
+    pod: &Arc<Pod>,
+    attempt: u32,
+    phase: &watch::Sender<Phase>,
+) -> Result<(), String> {
+    let seconds = annotation(pod, PAUSE_SECONDS)
+        .map_or(Ok(PAUSE_SECONDS_DEFAULT), str::parse)
+        .ok();
+    let seconds = seconds.filter(|seconds| *seconds <= PAUSE_SECONDS_MAX);
+    let seconds = seconds.ok_or_else(|| {
+        format!("the annotation {PAUSE_SECONDS} must be a number up to {PAUSE_SECONDS_MAX}")
+    })?;
+    let pauses = &ctx.pauses;
+    let _turn = pauses.turn.lock().await;
+    // From now on none of their containers is admitted. One that has been is in a cgroup that exists.
+    *pauses.holder.lock() = Some(pod.clone());
+    let mut pause = Pause {
+        pauses,
+        is_complete: false,
+    };
+    let (others, uids): (Vec<String>, _) = users(ctx, pod)
+        .into_iter()
+        .map(|view| {
+            (
+                cgroup(&view.pod),
+                view.pod.metadata.uid.clone().unwrap_or_default(),
+            )
+        })
+        .unzip();
+    pauses.frozen.send_replace(uids);
+    let began = tokio::time::Instant::now();
+    let holding = async {
+        fs::write(
+            &pauses.file,
+            format!("{}\n{}", cgroup(pod), others.join("\n")),
+        )?;
+        // All at once: one pod may wait for another.
+        while others
+            .iter()
+            .map(|other| pauses.limiter.freeze(other))
+            .collect::<io::Result<Vec<bool>>>()?
+            .contains(&false)
+        {
+            sleep(POLL).await;
+        }
+        phase.send_replace(Phase::Paused);
+        while !has_exited(ctx, pod, attempt).await {
+            sleep(POLL).await;
+        }
+        Ok::<(), io::Error>(())
+    };
+    let held = timeout(Duration::from_secs(seconds), holding).await;
+    let held = held.map_err(|_| format!("the backup was ended, because it had paused the claim's pods for {seconds} s; see --pause-seconds"))?;
+    held.map_err(|error| format!("cannot pause the claim's pods: {error}"))?;
+    pause.is_complete = true;
+    if !others.is_empty() {
+        ctx.recorder.pod(
+            pod,
+            None,
+            Kind::Normal,
+            "Paused",
+            format!("Paused the claim's pods for {:.1?}", began.elapsed()),
+        );
+    }
+    Ok(())
+}
+
+async fn has_exited(ctx: &Context, pod: &Pod, attempt: u32) -> bool {
+    let sandbox = ctx
+        .runtime
+        .sandbox(pod.metadata.uid.as_deref().unwrap_or_default())
+        .await;
+    sandbox
+        .iter()
+        .flat_map(|sandbox| &sandbox.containers)
+        .any(|status| {
+            Some(&*status.run.container) == annotation(pod, PAUSING_CONTAINER)
+                && status.run.attempt == attempt
+                && matches!(status.state, ContainerState::Exited(_))
+        })
+}
+
+/// Runs all hooks, also after one has failed.
+async fn run_hooks(ctx: &Context, holder: &Pod, hook: &str) -> Result<(), String> {
+    let mut result = Ok(());
+    for view in users(ctx, holder) {
+        let (pod, meta) = (&view.pod, &view.pod.metadata);
+        let first = pod
+            .spec
+            .as_ref()
+            .and_then(|spec| Some(&*spec.containers.first()?.name));
+        let container = annotation(pod, DEFAULT_CONTAINER)
+            .or(first)
+            .unwrap_or_default();
+        // A pod that does not run has nothing to prepare, and its data still needs a backup.
+        let Some(text) = annotation(pod, hook).filter(|_| {
+            view.containers
+                .get(container)
+                .is_none_or(|container| container.running)
+        }) else {
+            continue;
+        };
+        let command = serde_json::from_str(text)
+            .unwrap_or_else(|_| ["sh", "-c", text].map(str::to_owned).to_vec());
+        let uid = meta.uid.as_deref().unwrap_or_default();
+        ctx.pauses.outlast(uid).await;
+        let running = crate::hooks::run_exec(&ctx.runtime, uid, container, command);
+        let ran = timeout(HOOK_TIMEOUT, running).await.map_or_else(
+            |_| Err("it does not end".to_owned()),
+            |ran| ran.map_err(|(why, _)| why),
+        );
+        result = result.and(ran.map_err(|why| {
+            format!(
+                "the hook {hook} of pod {} has failed: {why}",
+                meta.name.as_deref().unwrap_or_default()
+            )
+        }));
+    }
+    result
+}
+
+fn users(ctx: &Context, holder: &Pod) -> Vec<PodView> {
+    let mut views = ctx.pods.views();
+    views.retain(|view| !view.is_finished && is_paused_by(&view.pod, holder));
+    views
+}
+
+fn is_paused_by(pod: &Pod, holder: &Pod) -> bool {
+    pod.metadata.namespace == holder.metadata.namespace
+        && annotation(pod, PAUSING_CONTAINER).is_none()
+        && claims(pod).any(|claim| claims(holder).any(|held| held == claim))
+}
+
+fn claims(pod: &Pod) -> impl Iterator<Item = String> {
+    pod.spec
+        .iter()
+        .flat_map(|spec| spec.volumes.iter().flatten())
+        .filter_map(|volume| crate::volumes::claim_name(pod, volume))
+}
+
+fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
+    pod.metadata
+        .annotations
+        .as_ref()?
+        .get(name)
+        .map(String::as_str)
+}

@@ -1,0 +1,66 @@
+//! The built-in driver of replicated volumes. It has the records and paths of other drivers, but no socket.
+
+use super::Csi;
+use super::mount::{create_directory, is_mounted};
+use super::paths::Record;
+use crate::spec::volumes::CsiVolume;
+use crate::volumes::Ownership;
+use coracle_volumes::Volumes;
+use k8s_openapi::api::core::v1::Pod;
+use nix::mount::{MsFlags, mount};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+impl Csi {
+    pub(super) fn built_in(&self, driver: &str) -> Option<&Arc<Volumes>> {
+        self.replicated
+            .as_ref()
+            .filter(|_| driver == coracle_object::replication::DRIVER)
+    }
+
+    pub(super) async fn mount_replicated(
+        &self,
+        volumes: &Arc<Volumes>,
+        pod: &Pod,
+        volume: &CsiVolume,
+    ) -> Result<PathBuf, String> {
+        if volume.is_inline || volume.is_block {
+            return Err("a replicated volume needs a claim with volumeMode Filesystem".to_owned());
+        }
+        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+        let lock = self.lock(&volume.driver, &volume.handle);
+        let _guard = lock.lock().await;
+        let write = |record: &Record| {
+            self.paths
+                .write(uid, record)
+                .map_err(|error| format!("cannot record the volume: {error}"))
+        };
+        let mut record = Record::new(volume, &self.node_name, String::new());
+        write(&record)?;
+        let (source, target) = (
+            volumes.mount(&volume.name).await?,
+            self.paths.target(uid, &record),
+        );
+        if !is_mounted(&target)? {
+            create_directory(&target)?;
+            mount(
+                Some(&source),
+                &target,
+                None::<&str>,
+                MsFlags::MS_BIND,
+                None::<&str>,
+            )
+            .map_err(|error| format!("cannot mount {}: {error}", target.display()))?;
+        }
+        let ownership = Ownership::of(pod);
+        if ownership.group.is_some() && !volume.read_only {
+            let changing = coracle_containment::spawn_blocking(move || {
+                crate::volumes::apply_in_child(ownership, &source)
+            });
+            changing.await.map_err(|error| error.to_string())??;
+        }
+        record.is_ready = true;
+        write(&record)?;
+        Ok(target)
+    }
+}

@@ -1,0 +1,196 @@
+//! The node's part: one task for each copy on this node, and what the kubelet asks of them.
+
+mod copy;
+mod links;
+mod mounting;
+mod supervisor;
+
+use crate::process::frames::{self, Greeting, Status};
+use crate::process::{SOCKET, files};
+use copy::{LocalCopy, Stored};
+use coracle_client::Client;
+use coracle_client::informer::Event;
+use coracle_containment::host_problems::{self, HostProblem};
+use coracle_mesh::{Mesh, PeerId, Service};
+use k8s_openapi::api::core::v1::PersistentVolume;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// In the data directory and in the run directory, with a directory for each volume.
+const DIRECTORY: &str = "volumes";
+const ORPHANED: &str = "VolumeOrphaned";
+
+pub type FindPeer = Box<dyn Fn(&str) -> Option<PeerId> + Send + Sync>;
+
+pub struct Config {
+    pub node: String,
+    pub data_dir: PathBuf,
+    pub run_dir: PathBuf,
+    pub executable: PathBuf,
+    pub client: Client,
+    pub mesh: Mesh,
+    /// Finds another node by its name.
+    pub find_peer: FindPeer,
+    pub stop: CancellationToken,
+}
+
+pub struct Volumes {
+    config: Config,
+    /// By the name of the PersistentVolume.
+    copies: Mutex<BTreeMap<String, Arc<LocalCopy>>>,
+    /// By code and volume.
+    problems: Mutex<BTreeMap<(&'static str, String), HostProblem>>,
+}
+
+impl Volumes {
+    /// Takes up the copies on the disk, which needs no server. Their processes stay when `stop` ends the tasks.
+    pub fn start(config: Config) -> io::Result<Arc<Volumes>> {
+        let names = names(&config.data_dir)?;
+        let volumes = Arc::new(Volumes {
+            config,
+            copies: Mutex::default(),
+            problems: Mutex::default(),
+        });
+        volumes.config.mesh.serve(
+            Service::Volume,
+            Arc::new(links::Incoming(Arc::downgrade(&volumes))),
+        );
+        for name in names {
+            volumes.add(&name, None);
+        }
+        Ok(volumes)
+    }
+
+    /// Follows the kubelet's watch of PersistentVolumes.
+    pub fn observe(self: &Arc<Self>, event: &Event<PersistentVolume>) {
+        let mut gone: Vec<Arc<LocalCopy>> = Vec::new();
+        match event {
+            Event::Restarted(all) => {
+                for volume in all {
+                    self.observe_volume(volume);
+                }
+                let is_known = |name: &String| {
+                    all.iter()
+                        .any(|volume| volume.metadata.name.as_ref() == Some(name))
+                };
+                gone.extend(
+                    self.copies
+                        .lock()
+                        .values()
+                        .filter(|copy| !is_known(&copy.name))
+                        .cloned(),
+                );
+            }
+            Event::Applied(volume) => self.observe_volume(volume),
+            Event::Deleted(volume) => gone.extend(
+                volume
+                    .metadata
+                    .name
+                    .as_ref()
+                    .and_then(|name| self.copy(name)),
+            ),
+        }
+        for copy in gone {
+            let problem = HostProblem {
+                predicate: format!(
+                    "has a copy of the volume {}, which the cluster does not know",
+                    copy.name
+                ),
+                remedy: format!(
+                    "create the PersistentVolume again; or, if its data is not needed, delete {} and reboot",
+                    copy.directory.display()
+                ),
+                is_urgent: false,
+            };
+            self.set_problem(ORPHANED, &copy.name, Some(problem));
+        }
+    }
+
+    fn observe_volume(self: &Arc<Self>, volume: &PersistentVolume) {
+        let (Some(name), Some(stored)) = (&volume.metadata.name, Stored::of(volume)) else {
+            return;
+        };
+        self.set_problem(ORPHANED, name, None);
+        if stored.record.copies.contains_key(&self.config.node) || self.copy(name).is_some() {
+            self.add(name, Some(stored));
+        }
+    }
+
+    fn add(self: &Arc<Self>, name: &str, stored: Option<Stored>) {
+        let mut copies = self.copies.lock();
+        let copy = copies.entry(name.to_owned()).or_insert_with(|| {
+            let copy = Arc::new(LocalCopy::new(name, &self.config));
+            let supervising = self
+                .config
+                .stop
+                .clone()
+                .run_until_cancelled_owned(self.clone().supervise(copy.clone()));
+            tokio::spawn(coracle_containment::task(
+                "replicated volume",
+                Box::pin(supervising),
+            ));
+            copy
+        });
+        copy.stored.send_replace(stored);
+    }
+
+    fn copy(&self, name: &str) -> Option<Arc<LocalCopy>> {
+        self.copies.lock().get(name).cloned()
+    }
+
+    /// Of each code, `coracle status` shows the problem of the first volume.
+    fn set_problem(&self, code: &'static str, volume: &str, problem: Option<HostProblem>) {
+        let mut problems = self.problems.lock();
+        match problem {
+            Some(problem) => problems.insert((code, volume.to_owned()), problem),
+            None => problems.remove(&(code, volume.to_owned())),
+        };
+        match problems.iter().find(|((known, _), _)| *known == code) {
+            Some((_, problem)) => host_problems::set(code, problem.clone()),
+            None => host_problems::clear(code),
+        }
+    }
+}
+
+/// The volumes with a directory on this node.
+fn names(data_dir: &Path) -> io::Result<Vec<String>> {
+    let entries = match std::fs::read_dir(data_dir.join(DIRECTORY)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() && entry.file_name() != "lost+found" {
+            names.extend(entry.file_name().into_string().ok());
+        }
+    }
+    Ok(names)
+}
+
+/// The volumes that may have no current copy but this node's, as far as it knows.
+pub fn last_copies(data_dir: &Path) -> io::Result<Vec<String>> {
+    let mut names = names(data_dir)?;
+    names.retain(|name| {
+        files::read_state(&data_dir.join(DIRECTORY).join(name))
+            .map_or(true, |state| state.record.depends_on(&state.node))
+    });
+    Ok(names)
+}
+
+/// Makes this node's copy the only current one, without a quorum. Its node stores that when it can.
+pub fn recover_here(run_dir: &Path, name: &str) -> io::Result<()> {
+    let mut socket =
+        std::os::unix::net::UnixStream::connect(run_dir.join(DIRECTORY).join(name).join(SOCKET))?;
+    socket.set_read_timeout(Some(Duration::from_secs(30)))?;
+    frames::write_json(&mut socket, &Greeting::Force)?;
+    serde_json::from_slice::<Status>(
+        frames::read(&mut socket, &mut vec![0; frames::HEADER_BYTES_MAX])?.0,
+    )?;
+    Ok(())
+}

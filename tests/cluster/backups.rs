@@ -1,0 +1,201 @@
+//! Backups of claims by the real restic, and claims that get a new volume.
+
+use crate::common::suite::cannot_run;
+use crate::common::{CommandResult, TestNode, eventually, run, seen};
+use crate::lab::Lab;
+use crate::services::clients::import_busybox;
+use std::path::Path;
+use std::process::Command;
+
+tests![a_claim_is_saved_restored_and_replicated];
+
+const RESTIC: &str = "test.local/restic:1";
+
+/// `a` and `z` never differ by more than one, and restic needs long for what lies between them.
+const COUNTER: &str = r#"
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  selector: {matchLabels: {app: db}}
+  volumeClaimTemplates:
+  - metadata: {name: data}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}
+  template:
+    metadata:
+      labels: {app: db}
+      annotations:
+        coracle.dev/before-backup: "test ! -e /v/refuse && echo before >> /v/hooks"
+        coracle.dev/after-backup: '["sh", "-c", "echo after >> /v/hooks"]'
+    spec:
+      terminationGracePeriodSeconds: 1
+      securityContext: {runAsUser: 1000}
+      containers:
+      - name: main
+        image: test.local/busybox:1
+        volumeMounts: [{name: data, mountPath: /v}]
+        livenessProbe: {exec: {command: [sh, -c, ":"]}, periodSeconds: 1, timeoutSeconds: 2, failureThreshold: 1}
+        command:
+        - sh
+        - -c
+        - |
+          cd /v; head -c 20000000 /dev/urandom > m; cat a > z
+          while :; do echo >> a; echo >> m; echo >> z; sleep 0.002; done
+"#;
+
+fn a_claim_is_saved_restored_and_replicated() {
+    let restic = run(Command::new("sh").args([
+        "-c",
+        "restic forget --help | grep -q unsafe-allow && command -v restic",
+    ]));
+    if !restic.ok {
+        cannot_run("needs restic 0.17 or later from conda-forge");
+    }
+    let (mut lab, files) = (Lab::cluster(1, 1), tempfile::tempdir().unwrap());
+    let path = |name: &str| files.path().join(name).to_string_lossy().into_owned();
+    crate::busybox::write_archive_with_program(
+        Path::new(&path("image")),
+        RESTIC,
+        Path::new(restic.stdout.trim()),
+    );
+    import_busybox(&lab, &[0, 1]);
+    let names = [0, 1].map(|node| lab.nodes[node].name.clone());
+    lab.nodes[0]
+        .coracle(&["image", "import", &path("image"), "--node", &names[1]])
+        .must();
+    lab.nodes[0].kubectl(&["cordon", &names[0]]).must();
+    lab.nodes[0].apply(COUNTER);
+    let volume = |node: &TestNode, line: &str| {
+        node.coracle(&format!("volume {line}").split(' ').collect::<Vec<_>>())
+    };
+    let shell =
+        |node: &TestNode, line: &str| node.kubectl(&["exec", "db-0", "--", "sh", "-c", line]);
+    let counts = |node: &TestNode| {
+        let count = || {
+            shell(node, "wc -l < /v/z")
+                .stdout
+                .trim()
+                .parse()
+                .unwrap_or(0)
+        };
+        let before = count();
+        assert!(eventually(|| seen(count()) > before));
+    };
+    let (node, place) = (
+        &lab.nodes[0],
+        format!(
+            "--repository={} --password-file={} --image={RESTIC}",
+            path("saved"),
+            path("password")
+        ),
+    );
+    counts(node);
+
+    // As Notepad saves it.
+    std::fs::write(path("password"), "\u{feff}sesame\r\n").unwrap();
+    std::fs::create_dir(path("saved")).unwrap();
+    volume(node, "backup data-db-0").must_fail_with("has no schedule");
+    volume(
+        node,
+        &format!(
+            "backup data-db-0 {place} --keep-last=2 --keep-daily=0 --keep-weekly=0 --keep-monthly=0"
+        ),
+    )
+    .must();
+    let restic = |arguments: &[&str]| -> CommandResult {
+        run(Command::new("restic")
+            .args(["--no-cache", "-r", &path("saved/default/data-db-0")])
+            .args(arguments)
+            .env("RESTIC_PASSWORD", "sesame"))
+        .must()
+    };
+    restic(&["restore", "latest", "--target", &path("files")]);
+    let [a, z] = ["a", "z"].map(|name| {
+        std::fs::read(path(&format!("files/data/{name}")))
+            .unwrap()
+            .len()
+    });
+    assert!(z > 0 && (z..=z + 1).contains(&a), "{a} {z}");
+    assert_eq!(
+        std::fs::read_to_string(path("files/data/hooks")).unwrap(),
+        "before\n"
+    );
+    shell(node, "cat /v/hooks").must_say("before\nafter");
+    assert!(eventually(
+        || seen(volume(node, "ls").stdout).contains("s ago")
+    ));
+    node.coracle(&["why", "pvc/data-db-0"])
+        .must_say("not replicated; last backup: ");
+    assert!(eventually(|| {
+        node.kubectl(&["get", "--raw=/metrics"]).stdout.contains(r#"coracle_volume_last_backup_timestamp_seconds{namespace="default",persistentvolumeclaim="data-db-0"} 1"#)
+    }));
+
+    shell(node, "touch /v/refuse").must();
+    volume(node, "backup data-db-0")
+        .must_fail_with("the hook coracle.dev/before-backup of pod db-0 has failed");
+    node.coracle(&["status"]).must_fail_with("JobFailed");
+    shell(node, "rm /v/refuse; echo kept > /v/mark; chmod 600 /v/mark").must();
+    for _ in 0..2 {
+        volume(node, "backup data-db-0").must();
+    }
+    volume(node, "backups data-db-0").must_say("2 snapshots");
+
+    // A pause ends, although its container does not, and although the node process dies.
+    let holder = |name: &str, seconds: u32| {
+        format!(
+            "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, annotations: {{coracle.dev/pausing-container: main, coracle.dev/pause-seconds: '{seconds}'}}}}\n\
+             spec: {{restartPolicy: Never, volumes: [{{name: v, persistentVolumeClaim: {{claimName: data-db-0}}}}], \
+             containers: [{{name: main, image: 'test.local/busybox:1', command: [sleep, '999']}}]}}"
+        )
+    };
+    node.apply(&holder("slow", 5));
+    node.wait_for("default", "pod/slow", "{.status.phase}", "Failed");
+    counts(node);
+    node.apply(&holder("orphan", 999));
+    node.wait_for("default", "pod/orphan", "{.status.phase}", "Running");
+    lab.nodes[1].kill_hard();
+    lab.nodes[1].up_unready();
+    let node = &lab.nodes[0];
+    node.wait_for("default", "pod/orphan", "{.status.phase}", "Failed");
+    counts(node);
+    assert_eq!(
+        node.value(
+            "default",
+            "pod/db-0",
+            "{.status.containerStatuses[0].restartCount}"
+        ),
+        "0"
+    );
+
+    shell(node, "rm /v/mark").must();
+    volume(node, "restore data-db-0").must_fail_with("use --replace");
+    volume(node, "restore data-db-0 --replace --snapshot=abcd").must_fail_with("abcd");
+    volume(node, "restore data-db-0 --replace").must_say("The old volume is kept");
+    counts(node);
+    shell(node, "stat -c '%u %a' /v/mark").must_say("1000 600");
+
+    // A copy that fails changes nothing.
+    let replicate = format!("replicate data-db-0 --image={RESTIC}");
+    volume(node, &format!("{replicate} --size=16Mi")).must_fail_with("No space left");
+    counts(node);
+    volume(node, &replicate).must_say("of the class coracle-replicated");
+    counts(node);
+    shell(node, "stat -c '%u %a' /v/mark").must_say("1000 600");
+    node.kubectl(&["uncordon", &names[0]]).must();
+    assert!(eventually(
+        || seen(volume(node, "ls").stdout).contains("2/2")
+    ));
+    volume(node, "backup data-db-0").must();
+    assert_eq!(
+        node.kubectl(&["get", "pvc", "-o=name"]).stdout.trim(),
+        "persistentvolumeclaim/data-db-0"
+    );
+    assert_eq!(
+        node.value(
+            "default",
+            "pv",
+            "{.items[?(@.status.phase=='Released')].spec.persistentVolumeReclaimPolicy}"
+        ),
+        "Retain Retain"
+    );
+}
