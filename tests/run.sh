@@ -161,6 +161,8 @@ if grep -h '^test .* \.\.\. ignored' "$logs"/*.log && [ -n "${CORACLE_TESTS_STRI
   echo "the ignored tests above" >> "$logs/failed"
 fi
 if [ -e "$logs/failed" ]; then
+  grep -h -A 3 "^thread .* panicked at" "$logs/lib.log" | cut -c 1-300 | tail -n 20 || true
+  grep -h '^test .* \.\.\. FAILED' "$logs"/*.log || true
   sed 's/^/FAILED: /' "$logs/failed"
   exit 1
 fi

@@ -429,7 +429,13 @@ mod tests {
     fn facts_are_read_from_a_tree() {
         let dir = tempfile::tempdir().unwrap();
         let nothing = gather(dir.path(), "");
-        assert_eq!(nothing, PodIsolation::default());
+        assert_eq!(
+            nothing,
+            PodIsolation {
+                replication_lacks: vec!["the package e2fsprogs"],
+                ..PodIsolation::default()
+            }
+        );
         for (path, text) in [
             (
                 "proc/sys/kernel/seccomp/actions_avail",
