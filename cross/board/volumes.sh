@@ -7,7 +7,12 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 count=${1:-20} lab=target/emulated-lab programs=target/emulated-board/databases
-fail() { echo "FAILED: $*" >&2; on 1 'coracle volume ls; coracle status; coracle get events | tail -n 20'; tail -n 20 "$lab"/[23]/console; exit 1; }
+fail() {
+  echo "FAILED: $*" >&2
+  on 1 'coracle volume ls; coracle status; coracle get events | tail -n 20; coracle logs postgres-0 | tail' || true
+  for board in 1 2 3; do on "$board" tail /tmp/up.log || true; done
+  exit 1
+}
 on() {
   ssh -q -p $((22000 + $1)) -i "$lab/key" -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o ConnectTimeout=30 \
     -o ServerAliveInterval=30 root@127.0.0.1 "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin; ${*:2}"
@@ -34,9 +39,9 @@ start() {
   eventually on "$1" true
   on "$1" "mkdir -m 777 /run/notes; cd /run/notes; cp /etc/rows.py .; mkfifo console; touch sqlite postgres; chmod 666 *
     setsid cat <> console > /dev/console 2>&1 &
-    coracle doctor --fix > /dev/null; setsid coracle up --fast-failover ${*:2} >> /tmp/up.log 2>&1 < /dev/null &"
+    setsid coracle up ${*:2} >> /tmp/up.log 2>&1 < /dev/null &"
 }
-start_agent() { start "$1" --join 10.99.0.1 --token "$token"; }
+start_agent() { start "$1" --join 10.99.0.1 --role agent --token "$token"; }
 # cut NUMBER...
 cut() {
   for board in "$@"; do cross/board/lab.sh off "$board" & done
@@ -44,7 +49,7 @@ cut() {
 }
 restore() {
   for board in "$@"; do cross/board/lab.sh on "$board"; done
-  for board in "$@"; do if [ "$board" = 1 ]; then start 1; else start_agent "$board"; fi; done
+  for board in "$@"; do if [ "$board" = 1 ]; then start 1 --fast-failover; else start_agent "$board"; fi; done
 }
 # A cut may end a line.
 noted() { cat "$lab"/[23]/console | grep -aE "^$1 board-[23] [0-9]+ [0-9]+\.[0-9]{2}$" || true; }
@@ -65,7 +70,7 @@ LAB_FILES=$programs cross/board/lab.sh start armv7 armv7 armv7 > /dev/null
 for board in 2 3; do
   eventually on "$board" '. /etc/words.sh; mkdir -p /etc/coracle/images; busybox_archive /bin/busybox arm test.local/programs:1 /etc/coracle/images/a.tar; sync'
 done
-start 1
+start 1 --fast-failover
 eventually on 1 coracle cordon board-1
 token=$(on 1 'coracle token create --role agent 2> /dev/null' | tail -n 1)
 for board in 2 3; do start_agent "$board"; done

@@ -18,6 +18,7 @@ place=(--repository "$repository" --password-file "$work/password" --image test.
 mkdir "$work/s3"
 weed server -dir "$work/s3" -ip "$NET.254" -s3 -master.telemetry=false -master.volumeSizeLimitMB 64 -volume.max 100 > "$work/s3.txt" 2>&1 &
 
+eventually 120 curl --silent --noproxy '*' "http://$NET.254:8333/"
 start_cluster
 start_database sqlite coracle-local-path
 start_database postgres coracle-replicated

@@ -56,6 +56,7 @@ const APPLETS: &[&str] = &[
     "sed",
     "tty",
     "sync",
+    "timeout",
 ];
 
 /// Writes the image to `path` as a docker archive (the format of `docker save`).

@@ -6,7 +6,8 @@ use crate::jobs;
 use crate::object_facts::ObjectFacts;
 use crate::pod::diagnose;
 use crate::pod_facts::{PodFacts, condition};
-use coracle_object::json_fields::{boolean, integer, list, present, text};
+use coracle_object::backup::PAUSING_CONTAINER;
+use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object::time::unix_seconds;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -79,6 +80,17 @@ fn needs_attention(pod: &Value, now: i64) -> bool {
         "Succeeded" => false,
         // Controllers replace failed pods, and Jobs say themselves when they give up.
         "Failed" => controller(pod).is_none(),
+        // A backup does its work in init containers, and its Job has a deadline.
+        "Pending"
+            if pod
+                .field(["metadata", "annotations", PAUSING_CONTAINER])
+                .is_string()
+                && list(pod, "/status/initContainerStatuses")
+                    .iter()
+                    .any(|status| present(status, "/state/running")) =>
+        {
+            false
+        }
         "Running" if text(ready, "/status") == "True" => false,
         _ => {
             let since = unix_seconds(text(ready, "/lastTransitionTime"));
@@ -159,6 +171,16 @@ mod tests {
         });
         json_patch::merge(&mut pod["metadata"], &metadata);
         pod
+    }
+
+    #[test]
+    fn a_backup_may_take_long() {
+        let status = json!({"phase": "Pending", "initContainerStatuses": [{"state": {"running": {"startedAt": "1970-01-01T02:00:00Z"}}}]});
+        assert!(needs_attention(&pod(status.clone(), json!({})), NOW));
+        assert!(!needs_attention(
+            &pod(status, json!({"annotations": {PAUSING_CONTAINER: "save"}})),
+            NOW
+        ));
     }
 
     fn ready(status: &str, since: &str) -> Value {

@@ -15,8 +15,10 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 
 /// The first pass sends most of the data while the claim's pods run. Only a person creates a repository: later, one that is
-/// missing is a fault. 10 and 3 are restic's codes for that, and for files that have vanished meanwhile.
-const DRAFT: &str = r#"restic cat config > /dev/null || { [ $? = 10 ] && [ "$MAY_CREATE" ] && restic init; } || exit
+/// missing is a fault. restic would wait a quarter of an hour for a server that is away. Its code 3 means that files
+/// have vanished meanwhile.
+const DRAFT: &str = r#"[ -z "$MAY_CREATE" ] || restic init || true
+timeout 120 restic cat config > /dev/null
 restic unlock
 restic backup --host coracle --tag draft --no-scan /data || [ $? = 3 ]"#;
 const SAVE: &str = "exec restic backup --host coracle --tag consistent --no-scan /data";

@@ -218,8 +218,7 @@ impl World {
         }
     }
 
-    /// Whether another copy has everything, so that this one may be destroyed.
-    fn is_redundant(&self, node: usize) -> bool {
+    fn has_other_complete_copy(&self, node: usize) -> bool {
         let is_complete = |name: &str| {
             self.nodes[number_of(name)]
                 .disk
@@ -229,16 +228,19 @@ impl World {
                 .as_ref()
                 .is_some_and(|state| state.is_complete)
         };
+        self.record()
+            .current()
+            .any(|name| name != NAMES[node] && is_complete(name))
+    }
+
+    /// Whether another copy has everything, so that this one may be destroyed.
+    fn is_redundant(&self, node: usize) -> bool {
         // A proposal on its way could make the other one stale.
         let is_undisturbed = self
             .proposals
             .iter()
             .all(|proposal| proposal.version <= self.record().version);
-        is_undisturbed
-            && self
-                .record()
-                .current()
-                .any(|name| name != NAMES[node] && is_complete(name))
+        is_undisturbed && self.has_other_complete_copy(node)
     }
 
     fn cause_fault(&mut self) {
@@ -271,13 +273,15 @@ impl World {
             }
             12 if !self.record().is_held_by(name) => self
                 .commit(|record| drop(record.copies.insert(name.to_owned(), CopyState::Stale(0)))),
+            // Not after both other cards were lost before anybody has noticed: two copies do not promise that.
             12 if self.record().primary != name
                 && self
                     .record()
                     .current()
                     .filter(|current| *current != name)
                     .count()
-                    >= 2 =>
+                    >= 2
+                && self.has_other_complete_copy(node) =>
             {
                 self.commit(|record| drop(record.copies.remove(name)));
             }
