@@ -43,7 +43,7 @@ timed_dd() { echo "dd $1 bs=1M count=256 2>&1 | sed -n 's/.*copied, \([0-9.]*\) 
 
 start_cluster
 for class in coracle-local-path coracle-replicated; do
-  kubectl apply --filename - > /dev/null <<< "
+  kubectl apply --filename - > /dev/null <<< "---
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $class},
  spec: {storageClassName: $class, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
 ---
