@@ -8,7 +8,9 @@ mod column_path;
 mod cri_log_line;
 mod custom_objects;
 mod definition;
+mod delta;
 mod dns;
+mod frugal_watch;
 mod image_archive;
 mod image_documents;
 mod image_layer;
@@ -45,7 +47,9 @@ pub const TARGETS: &[(&str, Prepare)] = &[
     ("column_path", || Box::new(column_path::run)),
     ("cri_log_line", || Box::new(cri_log_line::run)),
     ("definition", || Box::new(definition::run)),
+    ("delta", || Box::new(delta::run)),
     ("dns", || Box::new(dns::run)),
+    ("frugal_watch", || Box::new(frugal_watch::run)),
     ("image_archive", || Box::new(image_archive::run)),
     ("image_documents", || Box::new(image_documents::run)),
     ("image_layer", || Box::new(image_layer::run)),

@@ -9,6 +9,7 @@ use super::status::{ApiError, ApiResult, json_response};
 use super::{Api, User, decode_stored};
 use axum::body::Body;
 use bytes::Bytes;
+use coracle_client::frugal::WATCH_SECONDS_MIN;
 use coracle_client::object_versions::ObjectVersion;
 use coracle_object::json_text;
 use coracle_store::{Change, Key, Revision, Store, StoreError, Watch};
@@ -19,16 +20,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A stream ends after this time, up to doubled at random, so that nodes spread over the servers again, but not all at
-/// once.
-const SECONDS_MIN: u64 = 1800;
-
 impl Api {
     pub(super) fn object_versions(&self, user: Option<&User>) -> ApiResult<Response<Body>> {
         let node = user
             .and_then(node_of)
             .ok_or_else(|| ApiError::forbidden("only node agents may read object versions"))?;
-        let seconds = rand::rng().random_range(SECONDS_MIN..SECONDS_MIN * 2);
+        let seconds = rand::rng().random_range(WATCH_SECONDS_MIN..WATCH_SECONDS_MIN * 2);
         let (mentioned, watches, first) = References::read(&self.inner.pod_index, node)?;
         let api = self.clone();
         let answer = VersionStream {

@@ -35,8 +35,8 @@ pub use coracle_node::process::allocator::CachingAllocator;
 
 use admin::{
     alerts, audit, certs, config_file, console, demo, doctor, encryption, hello, image, kubeconfig,
-    net, node, profile, ps, recover, reset, secrets_key, snapshot, status, token, ui, up, upgrade,
-    volume, why, witness,
+    net, node, profile, ps, recover, release, reset, secrets_key, snapshot, status, token, ui, up,
+    upgrade, volume, why, witness,
 };
 use clap::{Parser, Subcommand};
 use coracle_node::cluster_upgrade::STEP_VERB;
@@ -166,6 +166,8 @@ enum Verb {
     Node(node::NodeArgs),
     /// Replicate, back up and restore claims; list, verify and recover their copies.
     Volume(volume::VolumeArgs),
+    /// Build signed releases, which sites follow in waves and undo by themselves.
+    Release(release::ReleaseArgs),
     /// Show the pod network's routes to other nodes, and trace packets between pods.
     Net(net::NetArgs),
     /// Manage the tokens that nodes join the cluster with.
@@ -361,6 +363,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
         Verb::Reset(args) => client_verb(reset::run(args, client.data_dir)),
         Verb::Doctor(args) if args.verify => doctor::verify::run(&client.data_dir),
         Verb::Doctor(args) => Ok(doctor::run(args.fix, &client.data_dir)),
+        Verb::Release(args) => release::run(args),
         Verb::Profile(args) => profile::run(args),
         Verb::Explain(args) => client_verb(explain::run(args, client)),
         Verb::ApiResources(args) => client_verb(api_resources::run(args, client)),

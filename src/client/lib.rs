@@ -18,6 +18,7 @@ pub mod verified_tls;
 pub mod back_off;
 mod body;
 mod connection_error;
+pub mod frugal;
 mod json_position;
 mod lines;
 mod path;

@@ -296,6 +296,7 @@ mod tests {
         }
         for _ in 0..5 {
             state.apply(ObjectChange::Heartbeats(LeaseRound {
+                durations: std::collections::BTreeMap::new(),
                 elapsed: Duration::from_secs(10),
                 ..LeaseRound::default()
             }));

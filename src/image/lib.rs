@@ -16,6 +16,7 @@
 //! `records` and `image_offers`.
 
 mod archive;
+mod artifact;
 mod buffers;
 mod compat32;
 mod copy;
@@ -55,6 +56,7 @@ mod verify;
 mod xattr;
 mod zstd;
 
+pub use artifact::Artifact;
 pub use copy::copy_directory;
 pub use error::ImageError;
 pub use hello::built_in_image_id;

@@ -37,10 +37,10 @@ const PIECE_HEAD_BYTES: usize = 4 + 2 + 8 + 8;
 
 /// Content of a file in the layer's tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Content {
-    path: PathBuf,
-    offset: u64,
-    bytes: u64,
+pub struct Content {
+    pub path: PathBuf,
+    pub offset: u64,
+    pub bytes: u64,
 }
 
 /// Writes the record while a layer is unpacked.
@@ -361,6 +361,16 @@ impl TarReplay {
             bytes: number(bytes),
         });
         Ok(true)
+    }
+
+    /// The next piece, in place of its bytes: a literal, and the content after it.
+    pub fn take_piece(&mut self) -> io::Result<Option<(Vec<u8>, Option<Content>)>> {
+        Ok(self.next_piece()?.then(|| {
+            (
+                std::mem::take(&mut self.literal).into_inner(),
+                self.content.take(),
+            )
+        }))
     }
 
     /// Skips bytes without reading the files' content.

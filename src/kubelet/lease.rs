@@ -3,30 +3,50 @@
 
 use coracle_client::{Client, ClientError};
 use jiff::Timestamp;
-use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const NAMESPACE: &str = "kube-node-lease";
-/// Upstream's `nodeLeaseDurationSeconds`.
-const DURATION_SECONDS: i32 = 40;
-/// A quarter of the duration (upstream's `nodeLeaseRenewIntervalFraction`).
+/// Renewals within a Lease's duration (upstream's `nodeLeaseRenewIntervalFraction`).
+const RENEWALS: i32 = 4;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The first wait after a failed renewal. A new node's first attempt fails because its Node is still being created.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 /// Short enough for several retries before the node counts as lost.
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
+/// How a node renews its Lease.
+#[derive(Default)]
+pub struct Heartbeat {
+    /// `None`: ten seconds. The Lease lasts four times as long.
+    pub interval: Option<Duration>,
+    /// A cheaper way than the API, for a Lease that exists. It says whether it has worked.
+    pub renew: Option<Box<dyn Fn() -> futures::future::BoxFuture<'static, bool> + Send + Sync>>,
+}
+
 /// Renews the lease until `stop`.
-pub async fn run(client: Client, node: String, stop: CancellationToken) {
+pub async fn run(client: Client, node: String, heartbeat: Heartbeat, stop: CancellationToken) {
     let (mut held, mut retry) = (None, RETRY_MIN);
+    let interval = heartbeat.interval.unwrap_or(INTERVAL);
+    let seconds = interval.as_secs() as i32 * RENEWALS;
     loop {
-        let wait = match renew(&client, &node, held.take()).await {
+        let renewing = async {
+            match (held.take(), &heartbeat.renew) {
+                // If the API is needed later, the version held conflicts, and is read again.
+                (Some(lease), Some(renew)) if renew().await => Ok(lease),
+                (held, _) => renew(&client, &node, seconds, held).await,
+            }
+        };
+        let Some(renewed) = stop.run_until_cancelled(renewing).await else {
+            return;
+        };
+        let wait = match renewed {
             Ok(lease) => {
                 (held, retry) = (Some(lease), RETRY_MIN);
-                INTERVAL
+                interval
             }
             Err(error) => {
                 tracing::debug!(node, %error, "node lease not renewed; retrying");
@@ -42,9 +62,14 @@ pub async fn run(client: Client, node: String, stop: CancellationToken) {
 }
 
 /// Renews the lease, based on `held` if the server still has that version.
-async fn renew(client: &Client, node: &str, held: Option<Lease>) -> Result<Lease, ClientError> {
+async fn renew(
+    client: &Client,
+    node: &str,
+    seconds: i32,
+    held: Option<Lease>,
+) -> Result<Lease, ClientError> {
     if let Some(held) = held {
-        let renewed = with_renew_time(held, Timestamp::now());
+        let renewed = with_renew_time(held, seconds, Timestamp::now());
         match client.replace(Some(NAMESPACE), node, &renewed).await {
             Err(ClientError::Status {
                 code: 404 | 409, ..
@@ -58,11 +83,11 @@ async fn renew(client: &Client, node: &str, held: Option<Lease>) -> Result<Lease
     match client.get::<Lease>(Some(NAMESPACE), node).await {
         Ok(mut lease) => {
             lease.metadata.owner_references = Some(vec![owner_reference(node, uid)]);
-            let renewed = with_renew_time(lease, Timestamp::now());
+            let renewed = with_renew_time(lease, seconds, Timestamp::now());
             client.replace(Some(NAMESPACE), node, &renewed).await
         }
         Err(ClientError::Status { code: 404, .. }) => {
-            let lease = new_lease(node, uid, Timestamp::now());
+            let lease = with_renew_time(new_lease(node, uid), seconds, Timestamp::now());
             client.create(Some(NAMESPACE), &lease).await
         }
         Err(error) => Err(error),
@@ -79,7 +104,7 @@ fn owner_reference(node: &str, uid: String) -> OwnerReference {
     }
 }
 
-fn new_lease(node: &str, uid: String, now: Timestamp) -> Lease {
+fn new_lease(node: &str, uid: String) -> Lease {
     Lease {
         metadata: ObjectMeta {
             name: Some(node.into()),
@@ -87,20 +112,15 @@ fn new_lease(node: &str, uid: String, now: Timestamp) -> Lease {
             owner_references: Some(vec![owner_reference(node, uid)]),
             ..ObjectMeta::default()
         },
-        spec: Some(LeaseSpec {
-            holder_identity: Some(node.into()),
-            lease_duration_seconds: Some(DURATION_SECONDS),
-            renew_time: Some(MicroTime(now)),
-            ..LeaseSpec::default()
-        }),
+        spec: None,
     }
 }
 
-fn with_renew_time(mut lease: Lease, now: Timestamp) -> Lease {
+fn with_renew_time(mut lease: Lease, seconds: i32, now: Timestamp) -> Lease {
     let holder = lease.metadata.name.clone();
     let spec = lease.spec.get_or_insert_default();
     spec.holder_identity = holder;
-    spec.lease_duration_seconds = Some(DURATION_SECONDS);
+    spec.lease_duration_seconds = Some(seconds);
     spec.renew_time = Some(MicroTime(now));
     lease
 }
@@ -110,14 +130,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_renewal_changes_the_time_only() {
-        let (then, now) = (Timestamp::UNIX_EPOCH, Timestamp::MAX);
-        let lease = new_lease("n", "1".into(), then);
-        let mut renewed = with_renew_time(lease.clone(), now);
-        assert_ne!(renewed, lease);
-        if let Some(spec) = &mut renewed.spec {
-            spec.renew_time = Some(MicroTime(then));
-        }
-        assert_eq!(renewed, lease);
+    fn a_lease_belongs_to_its_node() {
+        let lease = with_renew_time(new_lease("pi", "1".to_owned()), 40, Timestamp::UNIX_EPOCH);
+        assert_eq!(
+            lease.metadata.owner_references,
+            Some(vec![owner_reference("pi", "1".to_owned())])
+        );
+        let expected = serde_json::json!({"holderIdentity": "pi", "leaseDurationSeconds": 40, "renewTime": MicroTime(Timestamp::UNIX_EPOCH)});
+        assert_eq!(serde_json::json!(lease.spec), expected);
     }
 }

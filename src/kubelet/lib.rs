@@ -128,6 +128,7 @@ pub struct ResolverConfig {
 
 pub use devices::{DeviceFlag, Devices};
 pub use eviction::{Flags as EvictionFlags, Settings};
+pub use lease::Heartbeat;
 pub use node_conditions::fault_conditions;
 pub use node_ips::NodeIps;
 pub use power_status::{FIRMWARE_FILE, PowerStatus, Sensors};
@@ -144,10 +145,13 @@ pub struct KubeletDeps {
     /// Services, for containers' environment variables.
     pub catalog: Catalog,
     pub replicated_volumes: Arc<coracle_volumes::Volumes>,
+    pub heartbeat: Heartbeat,
 }
 
 /// Shared by all workers.
 struct Context {
+    /// This node pays for its bytes.
+    is_metered: bool,
     node_name: String,
     client: Client,
     runtime: Arc<Runtime>,
@@ -300,6 +304,7 @@ impl Kubelet {
             dirs.clone(),
         ));
         let ctx = Arc::new(Context {
+            is_metered: parts.heartbeat.interval.is_some(),
             pauses: claim_pause::Pauses::new(parts.runtime.limiter(), &dirs.run),
             node_name: config.node_name.clone(),
             client: parts.client.clone(),
@@ -353,7 +358,12 @@ impl Kubelet {
             stop.clone(),
         );
         let registering = csi::run(csi, resource_claims, stop.clone());
-        let living = lease::run(parts_client, config.node_name, stop.clone());
+        let living = lease::run(
+            parts_client,
+            config.node_name,
+            parts.heartbeat,
+            stop.clone(),
+        );
         let provisioning = provisioner::run(ctx.clone(), storage, stop.clone());
         let evicting = evictions.run(stop.clone());
         let collecting = {

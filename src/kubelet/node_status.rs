@@ -10,10 +10,12 @@ use super::machine::NodeProperties;
 use super::manager::Pods;
 use super::node_conditions::{conditions, with_host_problem};
 use super::power_status::{PowerStatus, Sensors};
+use coracle_client::informer::{Scope, informer};
 use coracle_client::{Client, ClientError, PatchType};
 use coracle_containment::host_problems;
 use coracle_containment::storage::{self, Fault};
 use coracle_image::Images;
+use futures::StreamExt;
 use k8s_openapi::api::core::v1::{
     ContainerImage, DaemonEndpoint, Node, NodeAddress, NodeDaemonEndpoints, NodeFeatures, NodeSpec,
     NodeStatus,
@@ -177,8 +179,8 @@ fn image_list(images: &[coracle_image::Image]) -> Vec<ContainerImage> {
     list
 }
 
-/// Registers the node and keeps its object up to date until `stop`. Reads the object at every check, so that changes by
-/// others are noticed; reading does not touch the disk.
+/// Registers the node and keeps its object up to date until `stop`. A check reads the object only if a watch
+/// has shown a change: reading it every time would be most of an idle agent's traffic.
 pub async fn run(
     client: Client,
     fixed: Arc<NodeProperties>,
@@ -194,6 +196,14 @@ pub async fn run(
     let mut faults = storage::fault_changes();
     let mut addresses = fixed.ip.changes();
     let mut sensors = Sensors::find(Path::new("/"));
+    let mut changes = informer::<Node>(
+        &client,
+        Scope {
+            field_selector: Some(format!("metadata.name={}", fixed.name)),
+            ..Scope::default()
+        },
+    );
+    let mut known = None;
     loop {
         let sync = async {
             let state = MachineState {
@@ -208,7 +218,11 @@ pub async fn run(
             };
             let images = sources.images.list();
             let client = if is_periodic { &cached } else { &client };
-            let node = sync_node(client, &fixed, is_first, &state, &images).await?;
+            let node = match known.take().filter(|_| is_periodic) {
+                Some(node) => node,
+                None => register(client, &fixed, is_first).await?,
+            };
+            let node = sync_status(client, &fixed, node, &state, &images).await?;
             csi.in_use_reported(state.volumes_in_use);
             Ok::<Node, ClientError>(node)
         };
@@ -226,6 +240,7 @@ pub async fn run(
                         "Starting kubelet.".to_string(),
                     );
                 }
+                known = Some(node);
                 CHECK_INTERVAL
             }
             Err(error) => {
@@ -236,7 +251,13 @@ pub async fn run(
                 RETRY
             }
         };
+        let watching = async {
+            while changes.next().await.is_some() {
+                known = None;
+            }
+        };
         is_periodic = tokio::select! {
+            () = watching => false,
             () = stop.cancelled() => return,
             () = csi.node_changed.notified() => false,
             _ = faults.changed() => false,
@@ -246,14 +267,13 @@ pub async fn run(
     }
 }
 
-async fn sync_node(
+async fn sync_status(
     client: &Client,
     fixed: &NodeProperties,
-    is_first: bool,
+    node: Node,
     state: &MachineState,
     images: &[coracle_image::Image],
 ) -> Result<Node, ClientError> {
-    let node = register(client, fixed, is_first).await?;
     let old = node.status.clone().unwrap_or_default();
     let new = node_status(fixed, state, images, &old, super::now_ms());
     if new == old {
@@ -464,17 +484,26 @@ mod tests {
         let client = Client::new(server.clone());
         let fixed = fixed();
         let calm = MachineState::default();
+        let sync = async |is_first: bool, state: &MachineState| {
+            sync_status(
+                &client,
+                &fixed,
+                register(&client, &fixed, is_first).await.unwrap(),
+                state,
+                &[],
+            )
+            .await
+            .unwrap()
+        };
         for _ in 0..3 {
-            sync_node(&client, &fixed, true, &calm, &[]).await.unwrap();
+            sync(true, &calm).await;
         }
         let writes = std::mem::take(&mut *server.writes.lock());
         assert_eq!(
             writes,
             ["POST /api/v1/nodes", "PATCH /api/v1/nodes/n/status"]
         );
-        sync_node(&client, &fixed, false, &pressed("disk"), &[])
-            .await
-            .unwrap();
+        sync(false, &pressed("disk")).await;
         assert_eq!(server.writes.lock().len(), 1);
         let object = server.object.lock().clone().unwrap();
         assert_eq!(object["spec"]["podCIDR"], "10.42.0.0/24");

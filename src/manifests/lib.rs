@@ -19,7 +19,7 @@ pub mod watch;
 pub mod writers;
 
 use coracle_client::Client;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
 #[derive(Debug, Clone)]
@@ -33,4 +33,22 @@ pub struct Settings {
 pub async fn run(settings: Settings, client: Client, stop: CancellationToken) {
     let sync = sync::Sync::new(settings, client);
     stop.run_until_cancelled(sync.run()).await;
+}
+
+/// The objects of all entries of a folder.
+pub fn render(path: &Path) -> Result<Vec<serde_json::Value>, anyhow::Error> {
+    let (reader, mut objects) = (folder::Reader::default(), Vec::new());
+    for entry in reader
+        .read_folder(path)
+        .entries
+        .map_err(|why| anyhow::anyhow!("{}: {why}", path.display()))?
+    {
+        objects.extend(reader.objects(&entry.path)?);
+    }
+    Ok(objects)
+}
+
+/// What the Manifest of this entry says once it is applied.
+pub fn checksum_of(entry: &Path) -> Result<String, anyhow::Error> {
+    Ok(folder::checksum(&folder::Reader::default().objects(entry)?))
 }

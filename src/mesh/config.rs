@@ -12,6 +12,9 @@ use std::time::Duration;
 /// The default UDP port of the mesh.
 pub const PORT: u16 = 7443;
 
+/// The longest [`Limits::metered_keep_alive`].
+pub const KEEP_ALIVE_MAX: Duration = Duration::from_mins(5);
+
 /// Resource limits of a mesh. The defaults suit a board with 512 MiB.
 #[derive(Debug, Clone)]
 pub struct Limits {
@@ -53,11 +56,13 @@ pub struct Limits {
     pub keep_alive: Duration,
     /// Silence after which a connection is closed: three lost keep-alives in a row.
     pub idle_timeout: Duration,
+    /// On a metered link: the keep-alive interval of the direct connections that this node dials. It dials all that it keeps.
+    pub metered_keep_alive: Option<Duration>,
     /// A handshake and its hello take two round trips; this allows for links with seconds of delay and loss.
     pub handshake_timeout: Duration,
     /// Largest UDP payload that datagram connections probe for: what fits into Ethernet with IPv6.
     pub udp_payload_max: u16,
-    /// When a call is unanswered and nothing else arrived for this long, a second connection is dialled.
+    /// When a call is unanswered and nothing was acknowledged for this long, a second connection is dialled.
     pub suspect_after: Duration,
 }
 
@@ -82,6 +87,7 @@ impl Default for Limits {
             further_windows_max: 256,
             keep_alive: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(30),
+            metered_keep_alive: None,
             handshake_timeout: Duration::from_secs(10),
             udp_payload_max: 1452,
             suspect_after: Duration::from_secs(3),

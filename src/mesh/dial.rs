@@ -70,7 +70,7 @@ pub async fn run(shared: Arc<MeshState>, id: PeerId) {
         let pause = async {
             sleep(SPACING.saturating_sub(started.elapsed())).await;
             tokio::select! {
-                () = sleep(back_off(failures, UNANSWERED_MAX, rand::random())) => {}
+                () = sleep(back_off(failures, pause_max(&shared), rand::random())) => {}
                 () = wake.notified() => {}
                 () = connected(&shared, id, &goal) => {}
             }
@@ -80,6 +80,27 @@ pub async fn run(shared: Arc<MeshState>, id: PeerId) {
             () = shared.stop.cancelled() => return,
         }
     }
+}
+
+/// A dial without an answer costs 5 KB. A metered node that has another server is in no hurry.
+fn pause_max(shared: &MeshState) -> Duration {
+    let is_connected = || {
+        shared.table().members.values().any(|member| {
+            member
+                .link()
+                .is_some_and(|link| link.peer.server && !link.is_suspected())
+        })
+    };
+    shared
+        .limits
+        .metered_keep_alive
+        .map_or(UNANSWERED_MAX, |interval| {
+            if is_connected() {
+                interval * 10
+            } else {
+                interval
+            }
+        })
 }
 
 /// How many of the peer's connections in a row ended right after the hello, and the signal that ends a wait early.
@@ -220,7 +241,18 @@ pub async fn dial_address(
         via: None,
         replaces,
     };
-    connect_and_greet(shared, connecting, origin).await
+    // Only servers are kept connected, and only they accept tunnels.
+    let is_kept = shared
+        .table()
+        .members
+        .get(&id)
+        .is_some_and(|member| member.keep_connected);
+    let state = shared.clone();
+    let dial_again = move || state.suspect_connection(id);
+    tokio::select! {
+        outcome = connect_and_greet(shared, connecting, origin) => outcome,
+        never = Box::pin(super::tcp::fall_back(&shared.socket, address, &shared.stop, dial_again)), if is_kept => match never {},
+    }
 }
 
 /// Completes a handshake and the hello, within the timeout.

@@ -1,8 +1,9 @@
 //! The UDP socket and QUIC's transport parameters on it.
 
-use super::config::Limits;
+use super::config::{KEEP_ALIVE_MAX, Limits};
 use super::datagrams;
 use super::error::MeshError;
+use super::socket::MeshSocket;
 use super::state::MeshState;
 use super::thread::QuicThread;
 use super::tls::Credentials;
@@ -43,7 +44,13 @@ pub fn transport(
     dialling: bool,
 ) -> Arc<TransportConfig> {
     let mut transport = TransportConfig::default();
-    let idle = IdleTimeout::try_from(limits.idle_timeout).unwrap_or(IdleTimeout::from(VarInt::MAX));
+    // The shorter timeout of both sides counts, so the dialler decides.
+    let (keep_alive, idle) = match (mesh_transport, dialling, limits.metered_keep_alive) {
+        (MeshTransport::Udp, false, _) => (limits.keep_alive, KEEP_ALIVE_MAX * 3),
+        (MeshTransport::Udp, true, Some(metered)) => (metered, metered * 3),
+        _ => (limits.keep_alive, limits.idle_timeout),
+    };
+    let idle = IdleTimeout::try_from(idle).unwrap_or(IdleTimeout::from(VarInt::MAX));
     transport
         .max_concurrent_bidi_streams(VarInt::from_u32(limits.streams_per_peer_max))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
@@ -53,7 +60,7 @@ pub fn transport(
         .max_idle_timeout(Some(idle))
         // One side is enough: its keep-alive and the acknowledgement refresh both sides' timers and the routers'
         // mappings.
-        .keep_alive_interval(dialling.then_some(limits.keep_alive))
+        .keep_alive_interval(dialling.then_some(keep_alive))
         .datagram_receive_buffer_size(None)
         .allow_spin(false);
     if mesh_transport == MeshTransport::Relay {
@@ -126,13 +133,13 @@ impl ConnectionIdGenerator for RandomConnectionId {
     }
 }
 
-/// Returns the endpoint, and a socket for broadcasts if it listens on all addresses.
+/// Returns the endpoint, its socket, and a socket for broadcasts if it listens on all addresses.
 pub fn bind(
     listen: SocketAddr,
     credentials: &Credentials,
     limits: &Limits,
     thread: &QuicThread,
-) -> Result<(Endpoint, Option<UdpSocket>), MeshError> {
+) -> Result<(Endpoint, Arc<MeshSocket>, Option<UdpSocket>), MeshError> {
     let failed = |cause| MeshError::Listen {
         address: listen,
         cause,
@@ -145,13 +152,18 @@ pub fn bind(
         .ip()
         .is_unspecified()
         .then(|| super::lan::open(&socket).ok());
-    let endpoint = Endpoint::new(
+    let socket = thread
+        .runtime()
+        .wrap_udp_socket(socket)
+        .and_then(MeshSocket::new)
+        .map_err(failed)?;
+    let endpoint = Endpoint::new_with_abstract_socket(
         endpoint_config(credentials),
         Some(server_config(credentials, limits, MeshTransport::Udp)),
-        socket,
+        socket.clone(),
         thread.runtime(),
     );
-    Ok((endpoint.map_err(failed)?, broadcasts.flatten()))
+    Ok((endpoint.map_err(failed)?, socket, broadcasts.flatten()))
 }
 
 /// Enlarges the socket's buffers, beyond the system's limit where this process may. A smaller buffer is not an error.

@@ -1,4 +1,4 @@
-//! The mesh: authenticated, encrypted connections between the nodes of a cluster, over one UDP port.
+//! The mesh: authenticated, encrypted connections between the nodes of a cluster, over one UDP port, or else over TCP.
 //!
 //! It uses QUIC (RFC 9000) with TLS 1.3 and the cluster's own certificate authority. Nodes may change addresses, sit
 //! behind NAT, restart, and have no clock. Machines without a certificate can only ask to join.
@@ -19,6 +19,7 @@
 //! functions (`decide`, `wire`, `join::token`, `join::proof`); the rest does I/O.
 
 mod accept;
+mod calls;
 mod clones;
 mod config;
 mod connection;
@@ -43,16 +44,19 @@ mod retire;
 pub mod rpc;
 mod service;
 pub mod signing;
+mod socket;
 mod state;
+mod tcp;
 #[cfg(test)]
 mod tests;
 mod thread;
 pub mod time_floor;
 mod tls;
 pub mod token_keys;
+pub mod usage;
 pub mod wire;
 
-pub use config::{Config, Limits, PORT};
+pub use config::{Config, KEEP_ALIVE_MAX, Limits, PORT};
 pub use connection::{Duplex, Purpose};
 pub use datagrams::{DatagramConnection, DatagramHandler, SendError};
 pub use decide::BookEntry;

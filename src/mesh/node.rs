@@ -1,11 +1,11 @@
 //! The handle through which a node uses its mesh.
 
 use super::config::{Config, Limits};
-use super::connection::{self, Duplex, PeerConnection, Purpose};
-use super::datagrams::{self, DatagramConnection, DatagramHandler};
+use super::connection::PeerConnection;
+use super::datagrams::{self, DatagramHandler};
 use super::decide::{BookEntry, HandshakeLimit};
 use super::endpoint::{MeshTransport, RELAYED_MTU, bind, endpoint_config, server_config};
-use super::error::{CallError, MeshError};
+use super::error::MeshError;
 use super::handler::Handler;
 use super::join::JoinAuthority;
 use super::peer::PeerId;
@@ -15,24 +15,20 @@ use super::service::Service;
 use super::state::{MeshState, PeerEntry, RegisteredHandler, Table};
 use super::thread::QuicThread;
 use super::tls::{Credentials, MeshIdentity};
-use super::wire::{CloseCode, Header, Kind};
+use super::wire::CloseCode;
 use super::{accept, identity};
-use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quinn::Endpoint;
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::{AbortOnDropHandle, TaskTracker};
-
-/// How long opening a stream may take, dialling included.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+use tokio_util::task::TaskTracker;
 
 /// Time to repeat the close message to peers that may have lost the first one.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -49,7 +45,7 @@ pub struct Traffic {
 /// A handle to a running mesh. Clones share it; it runs until [`Mesh::stop`].
 #[derive(Clone)]
 pub struct Mesh {
-    shared: Arc<MeshState>,
+    pub(super) shared: Arc<MeshState>,
 }
 
 impl Mesh {
@@ -68,7 +64,8 @@ impl Mesh {
         let credentials = Credentials::new(&identity, &time)?;
         let failed = |cause| MeshError::Thread { cause };
         let thread = QuicThread::start().map_err(failed)?;
-        let (endpoint, broadcasts) = bind(listen, &credentials, &limits, &thread)?;
+        let is_server = credentials.facts.peer.server;
+        let (endpoint, socket, broadcasts) = bind(listen, &credentials, &limits, &thread)?;
         let relay = relay_endpoint(listen, &credentials, &limits, &thread)?;
         let mut table = Table::default();
         for BookEntry { id, addresses } in book {
@@ -88,6 +85,7 @@ impl Mesh {
             versions,
             advertise: Mutex::new(advertise),
             endpoint,
+            socket,
             relay,
             thread,
             credentials: RwLock::new(Arc::new(credentials)),
@@ -115,6 +113,11 @@ impl Mesh {
             shared
                 .tasks
                 .spawn(super::lan::answer(shared.clone(), socket));
+        }
+        if let Some(address) = shared.endpoint.local_addr().ok().filter(|_| is_server) {
+            shared
+                .tasks
+                .spawn(super::tcp::serve(shared.clone(), address));
         }
         Ok(Mesh { shared })
     }
@@ -389,14 +392,6 @@ impl Mesh {
         self.shared.thread.handle()
     }
 
-    /// Opens a new datagram connection to a peer, dialling it if it is not connected.
-    pub async fn open_datagrams(&self, to: PeerId) -> Result<DatagramConnection, CallError> {
-        match timeout(OPEN_TIMEOUT, datagrams::dial(&self.shared, to)).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(self.shared.unreachable(to)),
-        }
-    }
-
     /// Uses a renewed certificate or other trusted authorities for all further handshakes. Existing connections stay.
     pub fn renew(&self, identity: &MeshIdentity) -> Result<(), MeshError> {
         let shared = &self.shared;
@@ -419,113 +414,6 @@ impl Mesh {
     /// Whether this node's certificate is due for renewal by the time floor. See also [`identity::is_renewal_due`].
     pub fn renewal_due(&self, certificate_pem: &str) -> bool {
         identity::is_renewal_due(certificate_pem, self.shared.time.for_renewal())
-    }
-
-    /// Sends one request on its own stream and returns the answer. Dials the peer if it is not connected. Dropping the
-    /// future cancels the call at the other end.
-    pub async fn call(
-        &self,
-        to: PeerId,
-        service: Service,
-        request: Bytes,
-        deadline: Duration,
-    ) -> Result<Bytes, CallError> {
-        let bytes_max = self.shared.limits.message_bytes_max;
-        if request.len() > bytes_max {
-            return Err(CallError::TooLarge {
-                bytes: request.len(),
-                bytes_max,
-            });
-        }
-        let started = Instant::now();
-        let is_decided = Arc::new(AtomicBool::new(false));
-        let used = Mutex::new(None);
-        let attempt = async {
-            let link = self.shared.reach(to, service).await?;
-            *used.lock() = Some(link.clone());
-            let left = deadline.saturating_sub(started.elapsed());
-            let (over, is_decided) = (link.clone(), is_decided.clone());
-            // On QUIC's thread, the request and the end of its stream leave in one packet.
-            let calling = self.shared.thread.handle().spawn(async move {
-                connection::call(&over, service, request, left, bytes_max, &is_decided).await
-            });
-            let answer = AbortOnDropHandle::new(calling).await;
-            let answer = answer.unwrap_or_else(|error| {
-                let cause = error.to_string();
-                Err(CallError::Lost { to, service, cause })
-            });
-            if answer.is_ok() {
-                link.record_answer();
-            }
-            answer
-        };
-        if let Ok(outcome) = timeout(deadline, attempt).await {
-            return outcome;
-        }
-        if !is_decided.swap(true, Ordering::Relaxed) {
-            return Err(self.shared.unreachable(to));
-        }
-        let used = used.lock().take();
-        if let Some(link) = used {
-            self.record_unanswered_call(&link);
-        }
-        Err(CallError::Deadline {
-            to,
-            service,
-            waited: deadline,
-        })
-    }
-
-    /// Opens a stream to a peer's service and waits for its consent. At the limit, requests wait; streams that may stay
-    /// open for ever are refused.
-    pub async fn open(
-        &self,
-        to: PeerId,
-        service: Service,
-        purpose: Purpose,
-    ) -> Result<Duplex, CallError> {
-        let head = Header {
-            kind: Kind::Tunnel,
-            service: service.number(),
-            deadline_ms: 0,
-            length: 0,
-        };
-        let opening = async {
-            let link = self.shared.reach(to, service).await?;
-            let bytes_max = self.shared.limits.message_bytes_max;
-            connection::open(&link, (service, purpose), head, Bytes::new(), bytes_max).await
-        };
-        if let Ok(outcome) = timeout(OPEN_TIMEOUT, opening).await {
-            return outcome.map(|(duplex, _)| duplex);
-        }
-        self.record_unanswered_by(to);
-        Err(self.shared.unreachable(to))
-    }
-
-    /// Whether the peer's connection seems dead.
-    pub(super) fn is_suspected(&self, peer: PeerId) -> bool {
-        let connection = self.connection(peer);
-        connection.is_some_and(|connection| connection.is_suspected())
-    }
-
-    /// Records that the peer did not answer on its current connection.
-    pub(super) fn record_unanswered_by(&self, peer: PeerId) {
-        if let Some(connection) = self.connection(peer) {
-            self.record_unanswered_call(&connection);
-        }
-    }
-
-    fn connection(&self, peer: PeerId) -> Option<Arc<PeerConnection>> {
-        let table = self.shared.table();
-        table.members.get(&peer).and_then(PeerEntry::link)
-    }
-
-    /// Records an unanswered call. If nothing else arrives from the peer either, a second connection is dialled.
-    fn record_unanswered_call(&self, link: &Arc<PeerConnection>) {
-        if link.record_unanswered(self.shared.limits.suspect_after, Instant::now()) {
-            let mut table = self.shared.table();
-            self.shared.dial(&mut table, link.peer.id);
-        }
     }
 
     /// Closes the connection to a peer that is known to be dead, so that its streams end before the idle timeout.

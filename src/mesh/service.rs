@@ -93,7 +93,7 @@ impl fmt::Display for Service {
             Service::Raft => "raft",
             Service::Write => "write",
             Service::Read => "read",
-            Service::Leases => "soft",
+            Service::Leases => "leases",
             Service::Api => "api",
             Service::Kubelet => "kubelet",
             Service::Identity => "identity",

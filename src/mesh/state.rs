@@ -42,6 +42,7 @@ pub struct MeshState {
     pub versions: Versions,
     pub advertise: Mutex<Vec<SocketAddr>>,
     pub endpoint: Endpoint,
+    pub socket: Arc<super::socket::MeshSocket>,
     pub relay: RelayEndpoint,
     pub thread: QuicThread,
     /// Limits the pairs of peers this node relays for.
@@ -272,6 +273,11 @@ impl MeshState {
         self.judge(&table, id)?;
         let member = self.entry(&mut table, id);
         let existing = member.link();
+        // The dialler chooses the keep-alives.
+        let is_costly = self.limits.metered_keep_alive.is_some()
+            && member.keep_connected
+            && !dialled
+            && link.via.is_none();
         let loser = match existing {
             Some(existing) if which_to_keep(&existing.facts, &link.facts) == Keep::Existing => {
                 Some(link.clone())
@@ -291,7 +297,10 @@ impl MeshState {
                 table.book.add(id, &[address])
             };
         }
-        if relayed {
+        if is_costly {
+            link.suspect();
+        }
+        if relayed || is_costly {
             // Try a direct path: the relay has told both sides' addresses by now.
             self.dial(&mut table, id);
         }
@@ -300,7 +309,7 @@ impl MeshState {
             self.book_changes.send_modify(|count| *count += 1);
         }
         self.connections.send_modify(|count| *count += 1);
-        self.serve(link.clone());
+        self.serve(link.clone(), dialled);
         if let Some(loser) = loser {
             if loser.facts.incarnations != link.facts.incarnations {
                 // Its process has ended. If it is a clone instead, it dials again and is refused.
@@ -314,7 +323,7 @@ impl MeshState {
         Ok(link)
     }
 
-    fn serve(self: &Arc<Self>, link: Arc<PeerConnection>) {
+    fn serve(self: &Arc<Self>, link: Arc<PeerConnection>, dialled: bool) {
         let shared = self.clone();
         tracing::info!(
             peer = %link.peer.name, id = %link.peer.id, address = ?link.address(), via = ?link.via, version = link.version,
@@ -327,6 +336,7 @@ impl MeshState {
             };
             let why = tokio::select! {
                 why = serve(&shared, &link) => why,
+                () = retire::when_unused(&shared, &link), if dialled => "it is not in use".to_owned(),
                 // Also closes a superseded connection, which stays open as long as its streams.
                 () = is_banned => {
                     link.close(CloseCode::Forbidden, "no longer a member");

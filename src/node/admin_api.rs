@@ -123,6 +123,7 @@ impl AdminApi for ServerAdminApi {
                     .status(Checks {
                         write: flag("write"),
                         history: flag("history"),
+                        is_routine: false,
                         ..PROBING
                     })
                     .await)),

@@ -104,7 +104,11 @@ impl Node {
         let stop = self.stop.child_token();
         self.run(
             "server discovery",
-            server_discovery::follow_servers(membership.mesh.clone(), stop.clone()),
+            server_discovery::follow_servers(
+                membership.mesh.clone(),
+                config.metered.is_some(),
+                stop.clone(),
+            ),
         );
         let notify = Arc::new(Notify::new());
         let own_certificate =
@@ -138,11 +142,12 @@ impl Node {
         let role = KubeletOptions {
             client,
             is_server: false,
+            heartbeat: super::heartbeat::of_agent(membership.mesh.clone(), config.metered),
             annotations: BTreeMap::new(),
             local_kubelet: own,
             ingress: None,
         };
-        self.start_kubelet(config, runtime, role).await
+        self.start_kubelet(config, runtime, role).await.map(drop)
     }
 
     /// The kubelet's transport: requests go to the servers, and the replica keeps what it needs of their answers.

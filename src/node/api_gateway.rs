@@ -205,7 +205,7 @@ impl ServerDialer {
 }
 
 /// Connected servers with their round-trip times, the nearest first.
-fn servers(mesh: &Mesh) -> impl Iterator<Item = (PeerId, Option<Duration>)> + use<> {
+pub fn servers(mesh: &Mesh) -> impl Iterator<Item = (PeerId, Option<Duration>)> + use<> {
     let mut servers: Vec<_> = mesh
         .peers()
         .into_iter()

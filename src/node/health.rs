@@ -3,7 +3,9 @@
 
 use coracle_client::{Client, ClientError};
 use coracle_containment::Work;
-use coracle_diagnosis::cluster::{Checks, ClusterStatus, Severity, VolumeState, collect};
+use coracle_diagnosis::cluster::{
+    Checks, ClusterStatus, MeteredReports, Severity, VolumeState, collect,
+};
 use coracle_exposition::MetricType::Gauge;
 use coracle_exposition::TextEncoder;
 use parking_lot::Mutex;
@@ -24,12 +26,14 @@ pub const PROBING: Checks = Checks {
     network: true,
     write: false,
     history: false,
+    is_routine: true,
 };
 
 pub struct Health {
     client: Client,
     permits: Semaphore,
     newest: Mutex<Summary>,
+    metered: MeteredReports,
 }
 
 #[derive(Default)]
@@ -49,6 +53,7 @@ impl Health {
             client,
             permits: Semaphore::new(COLLECTIONS_MAX),
             newest: Mutex::default(),
+            metered: MeteredReports::default(),
         })
     }
 
@@ -57,7 +62,7 @@ impl Health {
         self.newest.lock().began = Some(Instant::now());
         let collecting = async {
             let _permit = self.permits.acquire().await;
-            Box::pin(collect(&self.client, checks)).await
+            Box::pin(collect(&self.client, checks, &self.metered)).await
         };
         let late = |_| {
             Err(ClientError::Decode(format!(

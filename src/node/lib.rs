@@ -19,6 +19,7 @@ pub mod data_dir;
 mod dns;
 mod failover;
 mod health;
+mod heartbeat;
 pub mod host_record;
 mod http_message;
 mod image_archives;
@@ -144,6 +145,10 @@ pub struct NodeConfig {
     /// The handler for pods without a RuntimeClass; `None`: the built-in runtime.
     pub default_runtime: Option<String>,
     pub failover: FailoverSettings,
+    /// The channel that this server follows.
+    pub releases: Option<coracle_releases::Settings>,
+    /// The time between an agent's heartbeats, if it pays for its bytes.
+    pub metered: Option<Duration>,
     /// The providers through which people sign in.
     pub authentication: Option<std::sync::Arc<coracle_api::AuthenticationConfig>>,
     /// Sysctls allowed for pods besides the safe ones.
@@ -193,7 +198,13 @@ impl NodeConfig {
             mesh_listen: self.mesh_listen,
             mesh_addresses: addresses.of_mesh(self.mesh_listen),
             host: Some(addresses.host.clone()),
-            limits: Limits::default(),
+            // A little longer, so that heartbeats make them unnecessary.
+            limits: Limits {
+                metered_keep_alive: self.metered.map(|interval| {
+                    (interval + Duration::from_secs(2)).min(coracle_mesh::KEEP_ALIVE_MAX)
+                }),
+                ..Limits::default()
+            },
             join: self.join.clone(),
             seed: self.seed.clone(),
         }

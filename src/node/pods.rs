@@ -35,6 +35,7 @@ pub struct PodRuntime {
 pub struct KubeletOptions {
     pub client: Client,
     pub is_server: bool,
+    pub heartbeat: coracle_kubelet::Heartbeat,
     pub annotations: BTreeMap<String, String>,
     /// Set once the kubelet has started.
     pub local_kubelet: LocalKubelet,
@@ -90,13 +91,13 @@ impl PodRuntime {
 }
 
 impl Node {
-    /// Starts the kubelet.
+    /// Starts the kubelet. Returns its images.
     pub(super) async fn start_kubelet(
         &mut self,
         config: NodeConfig,
         pod_runtime: PodRuntime,
         role: KubeletOptions,
-    ) -> Result<(), anyhow::Error> {
+    ) -> Result<Arc<Images>, anyhow::Error> {
         let PodRuntime {
             executable,
             kubelet_dir,
@@ -163,7 +164,11 @@ impl Node {
         );
         self.kubelet_client = Some((role.client.clone(), config.node_name.clone()));
         // Shared by the proxy, DNS and ingress of this node.
-        let catalog = self.start_catalog(&role.client, &config.node_name, other_nodes);
+        let catalog = self.start_catalog(
+            &role.client,
+            &config.node_name,
+            config.metered.is_none().then_some(other_nodes),
+        );
         self.start_services(
             &catalog,
             &network,
@@ -181,10 +186,11 @@ impl Node {
             client: role.client,
             runtime,
             events,
-            images,
+            images: images.clone(),
             network,
             catalog,
             replicated_volumes,
+            heartbeat: role.heartbeat,
         };
         let node_ip = self.follow_addresses(config.mesh_listen, ranges.cluster.v6.is_some());
         let kubelet_config = KubeletConfig {
@@ -221,7 +227,7 @@ impl Node {
         self.kubelet = Some(kubelet.clone());
         let _ = role.local_kubelet.set(kubelet);
         self.run("kubelet", running);
-        Ok(())
+        Ok(images)
     }
 
     /// The addresses for the kubelet, which follow this node's.

@@ -43,7 +43,7 @@ use tokio::sync::{Notify, watch};
 impl Node {
     pub(super) async fn start_server(
         &mut self,
-        config: NodeConfig,
+        mut config: NodeConfig,
         membership: ClusterMembership,
     ) -> Result<(), anyhow::Error> {
         let authority = membership
@@ -209,6 +209,7 @@ impl Node {
         let role = KubeletOptions {
             client: own_state,
             is_server: true,
+            heartbeat: coracle_kubelet::Heartbeat::default(),
             annotations,
             local_kubelet: own,
             ingress: Some(client("system:ingress", &[])),
@@ -218,7 +219,11 @@ impl Node {
             Arc::new(move || member_addresses(&control, &mesh))
         };
         let alerts = Alerts::open(&raft, mesh.clone(), health, &config.data_dir);
-        server_discovery::serve(mesh, alerts.serve(Router::new()), servers.clone());
+        server_discovery::serve(
+            mesh,
+            super::heartbeat::serve(alerts.serve(Router::new()), masters.clone()),
+            servers.clone(),
+        );
         self.run_until_stop("alerts", alerts.run(masters.clone()));
         mesh.set_join_authority(Arc::new(JoinPolicy {
             client: masters.clone(),
@@ -239,6 +244,19 @@ impl Node {
                 self.stop.child_token(),
             ),
         );
+        let mut releases = None;
+        if let Some(settings) = config.releases.take() {
+            let folders = coracle_releases::Folders::create(&config.data_dir)
+                .context("cannot create the folders of releases")?;
+            config.apply_dirs.push(folders.manifests.clone());
+            config.image_dirs.push(folders.images.clone());
+            config.upgrade_dirs.push(folders.upgrades.clone());
+            releases = Some((
+                settings,
+                folders,
+                client("system:coracle:releases", &["system:masters"]),
+            ));
+        }
         if !config.apply_dirs.is_empty() {
             let settings = coracle_manifests::Settings {
                 folders: config.apply_dirs.clone(),
@@ -287,7 +305,14 @@ impl Node {
             report_through(others, config.node_name.clone()),
         );
         self.raft = Some(raft);
-        self.start_kubelet(config, runtime, role).await
+        let images = self.start_kubelet(config, runtime, role).await?;
+        if let Some((settings, folders, client)) = releases {
+            self.run_until_stop(
+                "releases",
+                Box::pin(coracle_releases::follow(settings, folders, client, images)),
+            );
+        }
+        Ok(())
     }
 }
 

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How often an agent asks for the servers. An unchanged answer writes nothing.
 const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
+const METERED_REFRESH_INTERVAL: Duration = Duration::from_hours(1);
 /// Delay after a request without an answer.
 const RETRY: Duration = Duration::from_secs(5);
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -49,17 +50,15 @@ pub fn serve(
     mesh.serve(Service::Node, Arc::new(RouterHandler(members)));
 }
 
-/// The connected servers.
-fn servers(mesh: &Mesh) -> Vec<PeerId> {
-    let peers = mesh.peers().into_iter();
-    peers
-        .filter(|peer| peer.server && peer.is_connected())
-        .map(|peer| peer.id)
+/// The connected servers, the nearest first.
+pub fn servers(mesh: &Mesh) -> Vec<PeerId> {
+    super::api_gateway::servers(mesh)
+        .map(|(id, _)| id)
         .collect()
 }
 
 /// Keeps an agent connected with every server, including new ones.
-pub async fn follow_servers(mesh: Mesh, stop: CancellationToken) {
+pub async fn follow_servers(mesh: Mesh, is_metered: bool, stop: CancellationToken) {
     let mut known: BTreeMap<PeerId, Vec<SocketAddr>> = BTreeMap::new();
     loop {
         let mut pause = RETRY;
@@ -83,7 +82,11 @@ pub async fn follow_servers(mesh: Mesh, stop: CancellationToken) {
                     mesh.remove_peer(*gone);
                 }
                 known = now;
-                pause = REFRESH_INTERVAL;
+                pause = if is_metered {
+                    METERED_REFRESH_INTERVAL
+                } else {
+                    REFRESH_INTERVAL
+                };
                 break;
             }
         }

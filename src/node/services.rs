@@ -23,12 +23,12 @@ use tokio_util::sync::CancellationToken;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// Starts the catalog for this node's proxy, DNS and ingress, and the monitor of the nodes that it names.
+    /// Starts the catalog for this node's proxy, DNS and ingress, and the monitor of those `nodes` that it names.
     pub(super) fn start_catalog(
         &mut self,
         client: &Client,
         node: &str,
-        nodes: watch::Receiver<Vec<RemoteNode>>,
+        nodes: Option<watch::Receiver<Vec<RemoteNode>>>,
     ) -> Catalog {
         let (catalog, keeping) = Catalog::new(
             client.clone(),
@@ -36,6 +36,9 @@ impl Node {
             self.stop.child_token(),
         );
         self.run_unpaused("Service catalog", keeping);
+        let Some(nodes) = nodes else {
+            return catalog;
+        };
         let monitor = Monitor {
             mesh: self.mesh.clone(),
             node: node.to_owned(),

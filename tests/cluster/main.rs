@@ -32,6 +32,7 @@ mod operators;
 mod overlay;
 mod partitions;
 mod pod;
+mod releases;
 mod remote;
 mod removal;
 mod replacing;
@@ -39,6 +40,7 @@ mod replica;
 mod restores;
 mod services;
 mod stranger;
+mod thin_links;
 mod tokens;
 mod upgrades;
 mod volumes;
@@ -51,6 +53,8 @@ fn main() -> std::process::ExitCode {
         coracle_test_operator::main().unwrap();
     }
     let all = groups![
+        releases,
+        thin_links,
         backups,
         access,
         agents,

@@ -17,11 +17,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// The registry in the images' names. Only nodes with a mirror for it reach it.
 const REGISTRY: &str = "127.0.0.1:1";
 
+type Damage = fn(&Path);
+
 #[derive(Default)]
 struct Cluster {
     nodes: Mutex<Vec<(Neighbour, Arc<Images>)>>,
     /// Breaks this many streams after half a MiB.
     cuts: AtomicUsize,
+    /// Bytes of all streams that were not broken.
+    carried: AtomicUsize,
 }
 
 struct Links {
@@ -76,7 +80,14 @@ impl Neighbours for Links {
                 .fetch_update(Ordering::SeqCst, Ordering::SeqCst, less)
                 .is_err()
             {
-                return Ok(Box::new(ours) as Box<dyn ByteStream>);
+                let (input, output) = tokio::io::split(ours);
+                let count = move |bytes: &[u8]| {
+                    cluster.carried.fetch_add(bytes.len(), Ordering::SeqCst);
+                };
+                return Ok(Box::new(tokio::io::join(
+                    tokio_util::io::InspectReader::new(input, count),
+                    output,
+                )) as Box<dyn ByteStream>);
             }
             let (end, cut) = tokio::io::duplex(64 * 1024);
             tokio::spawn(async move {
@@ -189,6 +200,76 @@ async fn an_image_outlives_its_registry_and_broken_streams() {
         error.to_string().contains("no other node has it"),
         "{error}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_version_travels_as_a_delta_unless_the_base_is_damaged() {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let all = noise(4_000_000);
+    let (old, added) = all.split_at(3_000_000);
+    let layers = [
+        Layer::new()
+            .file("one", &old[..1_000_000])
+            .file("two", &old[1_000_000..])
+            .tar(),
+        Layer::new()
+            .file("new", added)
+            .file(
+                "renamed",
+                &[&old[2_000_000..], b"edit", &old[..1_500_000]].concat(),
+            )
+            .tar(),
+    ];
+    let oci = Oci::default()
+        .image(Some("a:1"), arch(), Form::Gzip, &layers[..1])
+        .image(Some("a:2"), arch(), Form::Gzip, &layers[1..]);
+    let (registry, cluster) = (
+        FakeRegistry::start(&oci, Authentication::Open).await,
+        Arc::new(Cluster::default()),
+    );
+    // This registry gives the first image for every tag.
+    let index: serde_json::Value = serde_json::from_slice(&oci.index()).unwrap();
+    let next = format!(
+        "{REGISTRY}/team/a@{}",
+        index["manifests"][1]["digest"].as_str().unwrap()
+    );
+    let first = cluster.add(Some(&registry));
+    let (before, after) = (
+        first.pull(&name()).await.unwrap(),
+        first.pull(&next).await.unwrap(),
+    );
+    let file = format!(
+        "layers/{}/fs/two",
+        before.layers[0].strip_prefix("sha256:").unwrap()
+    );
+    let table: [(Damage, _, _); 4] = [
+        (|_| {}, 0, 1_000_000..1_010_000),
+        (|_| {}, 1, 1..1_010_000),
+        (
+            |file| std::fs::write(file, vec![1; 2_000_000]).unwrap(),
+            0,
+            4_500_000..4_600_000,
+        ),
+        (
+            |file| std::fs::remove_file(file).unwrap(),
+            0,
+            2_500_000..4_600_000,
+        ),
+    ];
+    for (damage, cuts, expected) in table {
+        let node = cluster.add(None);
+        node.pull(&name()).await.unwrap();
+        damage(&node.dir.path().join(&file));
+        cluster.cuts.store(cuts, Ordering::SeqCst);
+        cluster.carried.store(0, Ordering::SeqCst);
+        assert_eq!(node.pull(&next).await.unwrap().layers, after.layers);
+        let carried = cluster.carried.load(Ordering::SeqCst);
+        assert!(
+            expected.contains(&carried),
+            "{carried} is not in {expected:?}"
+        );
+        cluster.nodes.lock().unwrap().pop();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,10 +14,11 @@ use crate::table::IncludeObject;
 use crate::{Api, Call, managed_fields, prefix};
 use axum::body::Body;
 use bytes::Bytes;
+use coracle_client::frugal;
 use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_store::{Change, ListOptions, Revision, StoreError, Stored, Watch};
 use futures::future::{BoxFuture, FutureExt};
-use http::Response;
+use http::{HeaderValue, Response, header};
 use rand::Rng;
 use serde_json::json;
 use std::collections::VecDeque;
@@ -51,6 +52,7 @@ struct WatchStream {
     /// Objects of the initial state that were not sent yet.
     initial: std::vec::IntoIter<Stored>,
     initial_end: Option<Revision>,
+    bookmark_interval: Duration,
     next_bookmark: Instant,
     ends: Instant,
     /// Fires no later than `ends` and the next bookmark. It is only set again then, not for each event.
@@ -120,9 +122,15 @@ impl Api {
                 (page.revision, page.items)
             }
         };
+        let is_frugal = call.query.flag(frugal::PARAMETER);
+        let (seconds_min, bookmark_interval) = if is_frugal {
+            (frugal::WATCH_SECONDS_MIN, frugal::BOOKMARK_INTERVAL)
+        } else {
+            (WATCH_SECONDS_MIN, BOOKMARK_INTERVAL)
+        };
         let timeout = match call.query.number::<u64>("timeoutSeconds")? {
             Some(seconds) if seconds > 0 => seconds.min(WATCH_SECONDS_MIN * 4),
-            _ => rand::rng().random_range(WATCH_SECONDS_MIN..WATCH_SECONDS_MIN * 2),
+            _ => rand::rng().random_range(seconds_min..seconds_min * 2),
         };
         let now = Instant::now();
         let lease_cache = &self.inner.lease_cache;
@@ -145,10 +153,11 @@ impl Api {
             ready: VecDeque::new(),
             initial: initial.into_iter(),
             initial_end: (initial_events && bookmarks).then_some(from),
-            next_bookmark: now + BOOKMARK_INTERVAL,
+            bookmark_interval,
+            next_bookmark: now + bookmark_interval,
             ends: now + Duration::from_secs(timeout),
             timer: Box::pin(sleep_until(
-                now + BOOKMARK_INTERVAL.min(Duration::from_secs(timeout)),
+                now + bookmark_interval.min(Duration::from_secs(timeout)),
             )),
             definition: DefinitionWatch::start(store, call.kind)?,
             outdated: {
@@ -170,7 +179,21 @@ impl Api {
             let line = stream.next().await?;
             Some((Ok::<_, std::convert::Infallible>(line), stream))
         });
-        Ok(json_response(200, Body::from_stream(lines)))
+        if !is_frugal {
+            return Ok(json_response(200, Body::from_stream(lines)));
+        }
+        let mut window = frugal::Window::default();
+        let mut response = json_response(
+            200,
+            Body::from_stream(futures::TryStreamExt::map_ok(lines, move |line| {
+                window.encode(&line)
+            })),
+        );
+        response.headers_mut().insert(
+            header::CONTENT_ENCODING,
+            HeaderValue::from_static(frugal::CONTENT_ENCODING),
+        );
+        Ok(response)
     }
 }
 
@@ -331,7 +354,7 @@ impl WatchStream {
             Err(error) => self.push_error(&error),
         }
         self.headers_sent = true;
-        self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
+        self.next_bookmark = Instant::now() + self.bookmark_interval;
     }
 
     /// The line of an event with a stored object.
@@ -377,7 +400,7 @@ impl WatchStream {
             _ => json!({"kind": kind, "apiVersion": api_version, "metadata": metadata}),
         };
         self.ready.push_back(value_line("BOOKMARK", &object));
-        self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
+        self.next_bookmark = Instant::now() + self.bookmark_interval;
     }
 
     fn push_store_error(&mut self, error: StoreError) {

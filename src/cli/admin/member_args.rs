@@ -70,7 +70,7 @@ pub struct MemberFlags {
     /// else of any interface; it follows changes].
     #[arg(long, value_name = "ADDRESS")]
     pub advertise: Option<IpAddr>,
-    /// UDP address and port for the connections between nodes.
+    /// UDP address and port for the connections between nodes. Servers also accept them there over TCP.
     #[arg(long, value_name = "ADDRESS", default_value = "[::]:7443")]
     pub mesh_listen: SocketAddr,
     /// Watchdog device that resets this board if the node hangs, such as /dev/watchdog. If systemd uses the device

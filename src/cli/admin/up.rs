@@ -7,6 +7,7 @@ use super::node_args::{
     parse_pod_cidr, parse_sysctl,
 };
 use super::pressure_args::PressureArgs;
+use super::stop_signals::{StopReason, StopSignals};
 use super::{config_file, host, upgrade};
 use crate::Outcome;
 use coracle_kubelet::DeviceFlag;
@@ -21,9 +22,7 @@ use coracle_profile::Profile;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 #[derive(Debug, clap::Args)]
 pub struct UpArgs {
@@ -113,6 +112,10 @@ pub struct NodeFlags {
     /// Apply the runtime's default seccomp profile to containers that name none.
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     seccomp_default: bool,
+    /// For an agent that pays for its bytes: it sends a heartbeat only this often, so it is missed after four times as long.
+    /// Stay below the time after which its router forgets a UDP connection.
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "110", value_parser = clap::value_parser!(u64).range(10..=300))]
+    metered: Option<u64>,
     /// The runtime for pods without a RuntimeClass, such as nvidia or crun [default: the built-in one].
     #[arg(long, value_name = "HANDLER")]
     default_runtime: Option<String>,
@@ -171,6 +174,8 @@ pub struct NodeFlags {
     failover: super::failover_args::FailoverArgs,
     #[command(flatten)]
     sign_in: super::sign_in_args::SignInArgs,
+    #[command(flatten)]
+    releases: super::release::FollowArgs,
 }
 
 /// Folders of a node are in it, unless others are requested.
@@ -284,6 +289,10 @@ fn start(
     }
     let is_agent = cluster.as_ref().map_or(role, |known| Some(known.role)) == Some(Role::Agent);
     anyhow::ensure!(
+        is_agent || args.metered.is_none(),
+        "--metered is for agents; servers talk all the time"
+    );
+    anyhow::ensure!(
         !is_agent || args.apply_dir.is_empty(),
         "--apply-dir works only on servers: put the manifests on one of them"
     );
@@ -334,8 +343,10 @@ fn start(
         cgroup_root: names.cgroup_root,
         profile,
         seccomp_default: args.seccomp_default,
+        metered: args.metered.map(std::time::Duration::from_secs),
         default_runtime: args.default_runtime.clone(),
         failover: args.failover.settings(is_agent, args.listen)?,
+        releases: args.releases.settings(is_agent)?,
         authentication,
         allowed_unsafe_sysctls: args.allowed_unsafe_sysctls,
         node_labels: args.node_label.into_iter().collect(),
@@ -435,28 +446,6 @@ impl HostNames {
     }
 }
 
-/// Why a node stopped, and so what the process does next.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StopReason {
-    Requested,
-    /// SIGPWR: the host is about to lose its power, so the pods stop too.
-    PowerFailure,
-    /// `coracle upgrade` wants to try another binary.
-    Upgrade,
-    /// The store has failed, and a new process repairs it.
-    Repair,
-}
-
-impl StopReason {
-    pub fn finish(self, data_dir: &Path) -> Outcome {
-        match self {
-            StopReason::Requested | StopReason::PowerFailure => Ok(ExitCode::SUCCESS),
-            StopReason::Upgrade => Err(upgrade::become_guard(data_dir)),
-            StopReason::Repair => Ok(upgrade::start_again()),
-        }
-    }
-}
-
 async fn serve(config: NodeConfig, shutdown_grace: Duration) -> Result<StopReason, anyhow::Error> {
     // Before the start, so that a signal during the start also stops the node cleanly.
     let mut stop = StopSignals::new()?;
@@ -506,49 +495,6 @@ async fn serve(config: NodeConfig, shutdown_grace: Duration) -> Result<StopReaso
         () = stop.wait() => {
             tracing::warn!("stopped immediately, without a clean shutdown");
             Ok(StopReason::Requested)
-        }
-    }
-}
-
-/// SIGINT, SIGTERM and SIGPWR, and SIGUSR2 from `coracle upgrade`.
-pub struct StopSignals {
-    interrupt: Signal,
-    terminate: Signal,
-    power: Signal,
-    upgrade: Signal,
-}
-
-impl StopSignals {
-    pub fn new() -> Result<StopSignals, std::io::Error> {
-        Ok(StopSignals {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            power: signal(SignalKind::from_raw(nix::libc::SIGPWR))?,
-            upgrade: signal(SignalKind::user_defined2())?,
-        })
-    }
-
-    /// Waits for a signal that stops the node.
-    pub async fn next_reason(&mut self, data_dir: &Path) -> StopReason {
-        loop {
-            tokio::select! {
-                _ = self.interrupt.recv() => return StopReason::Requested,
-                _ = self.terminate.recv() => return StopReason::Requested,
-                _ = self.power.recv() => return StopReason::PowerFailure,
-                _ = self.upgrade.recv() => {
-                    if upgrade::is_requested(data_dir) {
-                        return StopReason::Upgrade;
-                    }
-                    tracing::warn!("ignored SIGUSR2, because no upgrade is recorded");
-                }
-            }
-        }
-    }
-
-    pub async fn wait(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
         }
     }
 }

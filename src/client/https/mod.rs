@@ -1,7 +1,7 @@
 //! The transport over the network: HTTP/1.1 over TLS, with the certificates and credentials of a kubeconfig.
 
 use super::kubeconfig::Endpoint;
-use super::{ClientError, Transport, connection_error};
+use super::{ClientError, Transport, connection_error, frugal};
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::uri::{PathAndQuery, Scheme};
@@ -234,9 +234,18 @@ impl Inner {
         if ConnectionUse::of(request.uri()) == ConnectionUse::Watch {
             let mut sender = self.connect(ConnectionUse::Watch).await?;
             let response = sender.send_request(request).await;
-            return response
-                .map(|response| response.map(Body::new))
-                .map_err(|cause| self.connection_error(&cause));
+            let response = response
+                .map_err(|cause| self.connection_error(&cause))?
+                .map(Body::new);
+            let is_encoded = response
+                .headers()
+                .get(header::CONTENT_ENCODING)
+                .is_some_and(|name| name == frugal::CONTENT_ENCODING);
+            return Ok(if is_encoded {
+                response.map(frugal::decode)
+            } else {
+                response
+            });
         }
         if let Some(mut sender) = self.take_idle() {
             match sender.try_send_request(request).await {
@@ -261,7 +270,11 @@ impl Inner {
             .uri()
             .path_and_query()
             .map_or("/", PathAndQuery::as_str);
-        let uri = format!("{}{own}", self.prefix);
+        let mut uri = format!("{}{own}", self.prefix);
+        // Such a transport is an agent's.
+        if self.dial.is_some() && ConnectionUse::of(request.uri()) == ConnectionUse::Watch {
+            uri = format!("{uri}&{}=1", frugal::PARAMETER);
+        }
         *request.uri_mut() = uri
             .parse()
             .map_err(|cause| ClientError::Request(format!("{uri}: {cause}")))?;

@@ -28,6 +28,10 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// nothing.
 const ELAPSED_MAX: Duration = Duration::from_secs(10);
 
+/// The duration of leases that `--node-monitor-grace-period` overrules, and the longest that a node may ask for.
+const USUAL_SECONDS: i64 = 40;
+const SECONDS_MAX: i64 = 1200;
+
 /// One read of all leases.
 #[derive(Debug, Default)]
 pub struct LeaseRound {
@@ -35,6 +39,8 @@ pub struct LeaseRound {
     pub elapsed: Duration,
     /// The `renewTime` of each node's lease, as written.
     pub leases: BTreeMap<String, String>,
+    /// The durations of leases that last longer than usual, as those of metered nodes do.
+    pub durations: BTreeMap<String, Duration>,
 }
 
 /// Fields of a node that change with a heartbeat.
@@ -62,6 +68,7 @@ pub struct Heartbeats {
     nodes: BTreeMap<String, NodeHeartbeat>,
     /// Missing nodes that pods are bound to.
     missing: BTreeMap<String, Duration>,
+    durations: BTreeMap<String, Duration>,
 }
 
 fn node_fields(node: &Node) -> NodeFields {
@@ -89,6 +96,7 @@ impl Heartbeats {
     ) -> BTreeSet<String> {
         let elapsed = round.elapsed.min(ELAPSED_MAX);
         let mut leases = round.leases;
+        self.durations = round.durations;
         let mut touched = BTreeSet::new();
         let mut heartbeats = BTreeMap::new();
         for node in nodes.iter() {
@@ -150,6 +158,11 @@ impl Heartbeats {
             .map_or(Duration::ZERO, |heartbeat| heartbeat.silence)
     }
 
+    /// For how long a node has said that it may be silent, if that is longer than usual.
+    pub fn announced(&self, node: &str) -> Duration {
+        self.durations.get(node).copied().unwrap_or_default()
+    }
+
     /// How long a node that pods are bound to has been missing.
     pub fn missing(&self, node: &str) -> Duration {
         self.missing.get(node).copied().unwrap_or_default()
@@ -167,9 +180,9 @@ pub fn lease_rounds(client: &Client) -> Stream {
             }
             let began = Instant::now();
             match leases(&client).await {
-                Ok(leases) => {
+                Ok(round) => {
                     let elapsed = last.map_or(Duration::ZERO, |last| began - last);
-                    let round = LeaseRound { elapsed, leases };
+                    let round = LeaseRound { elapsed, ..round };
                     return Some((ObjectChange::Heartbeats(round), (client, Some(began))));
                 }
                 Err(error) => {
@@ -183,7 +196,7 @@ pub fn lease_rounds(client: &Client) -> Stream {
     .boxed()
 }
 
-async fn leases(client: &Client) -> Result<BTreeMap<String, String>, ClientError> {
+async fn leases(client: &Client) -> Result<LeaseRound, ClientError> {
     let path = object_path(
         "coordination.k8s.io",
         "v1",
@@ -194,15 +207,21 @@ async fn leases(client: &Client) -> Result<BTreeMap<String, String>, ClientError
     );
     let list = client.send_value(Method::GET, &path, None).await?;
     let text = |lease: &Value, pointer| json_fields::text(lease, pointer).to_owned();
-    Ok(json_fields::list(&list, "/items")
-        .iter()
-        .map(|lease| {
-            (
-                text(lease, "/metadata/name"),
-                text(lease, "/spec/renewTime"),
-            )
-        })
-        .collect())
+    let mut round = LeaseRound::default();
+    for lease in json_fields::list(&list, "/items") {
+        let (name, seconds) = (
+            text(lease, "/metadata/name"),
+            json_fields::integer(lease, "/spec/leaseDurationSeconds"),
+        );
+        if seconds > USUAL_SECONDS {
+            round.durations.insert(
+                name.clone(),
+                Duration::from_secs(seconds.min(SECONDS_MAX).unsigned_abs()),
+            );
+        }
+        round.leases.insert(name, text(lease, "/spec/renewTime"));
+    }
+    Ok(round)
 }
 
 #[cfg(test)]
@@ -223,6 +242,7 @@ mod tests {
         let mut state = ClusterState::of(&[node]);
         for _ in 0..3 {
             state.apply(ObjectChange::Heartbeats(LeaseRound {
+                durations: BTreeMap::new(),
                 elapsed: PERIOD,
                 leases: BTreeMap::new(),
             }));
@@ -247,6 +267,7 @@ mod tests {
                 .into_iter()
                 .collect();
             state.apply(ObjectChange::Heartbeats(LeaseRound {
+                durations: BTreeMap::new(),
                 elapsed: Duration::from_secs(elapsed),
                 leases,
             }));

@@ -49,7 +49,7 @@ impl Controller for NodeHealth {
         } else {
             STARTUP_GRACE.max(self.grace)
         };
-        if state.heartbeats.silence(node) < grace {
+        if state.heartbeats.silence(node) < grace.max(state.heartbeats.announced(&key.1)) {
             return Plan::default();
         }
         let Some(conditions) = unknown_conditions(node, now) else {

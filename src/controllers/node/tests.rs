@@ -45,6 +45,7 @@ fn without_heartbeats(state: &mut ClusterState, seconds: u64) -> Vec<Change> {
     )) {
         let leases = [("n".to_owned(), "t".to_owned())].into();
         let round = LeaseRound {
+            durations: std::collections::BTreeMap::new(),
             elapsed: Duration::from_secs(elapsed),
             leases,
         };

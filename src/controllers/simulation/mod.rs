@@ -224,6 +224,7 @@ impl Simulation {
             .map(|node| ((*node).to_owned(), self.beats.to_string()))
             .collect();
         let round = LeaseRound {
+            durations: std::collections::BTreeMap::new(),
             elapsed: by,
             leases,
         };

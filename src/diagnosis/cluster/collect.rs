@@ -8,7 +8,7 @@ use super::problems::{
     certificate_problems, first_expiry, server_problems, upgrade_problem, upgrading_node,
 };
 use super::reader::{Reader, each};
-use super::{ClusterStatus, Problem, Severity};
+use super::{ClusterStatus, MeteredReports, Problem, Severity};
 use crate::cause::Cause;
 use crate::gather::fetch;
 use coracle_client::{Client, ClientError};
@@ -41,6 +41,8 @@ pub struct Checks {
     pub write: bool,
     /// Nodes add their load of the last hour.
     pub history: bool,
+    /// No person has asked, so metered nodes are spared.
+    pub is_routine: bool,
 }
 
 /// Asks the server for the status. For users who may not, and of older servers, it is collected here.
@@ -55,8 +57,9 @@ pub async fn ask(client: &Client, write: bool) -> Result<ClusterStatus, ClientEr
                     Checks {
                         network: true,
                         write,
-                        history: false,
+                        ..Checks::default()
                     },
+                    &MeteredReports::default(),
                 )
                 .await
             }
@@ -86,7 +89,11 @@ pub(super) fn time(now: Timestamp) -> String {
 }
 
 /// Reads the state of the whole cluster. The nodes must be readable.
-pub async fn collect(client: &Client, checks: Checks) -> Result<ClusterStatus, ClientError> {
+pub async fn collect(
+    client: &Client,
+    checks: Checks,
+    metered: &MeteredReports,
+) -> Result<ClusterStatus, ClientError> {
     let (now, began, client) = (
         Timestamp::now(),
         Instant::now(),
@@ -94,6 +101,7 @@ pub async fn collect(client: &Client, checks: Checks) -> Result<ClusterStatus, C
     );
     let mut nodes = Vec::new();
     each(client, "/api/v1/nodes", &mut |node| nodes.push(node)).await?;
+    metered.expire(&nodes, checks.is_routine);
     let quorum = has_quorum(client).boxed().shared();
     let has_lost_quorum = AtomicBool::new(false);
     let give_up = async {
@@ -110,6 +118,9 @@ pub async fn collect(client: &Client, checks: Checks) -> Result<ClusterStatus, C
     let give_up = give_up.boxed().shared();
     // This asks every node too.
     let certificates = async {
+        if let Some(list) = metered.certificates() {
+            return Ok(list);
+        }
         tokio::select! {
             answer = fetch(client, "/coracle/certificates", &[]) => answer,
             () = give_up.clone() => Ok(Value::Null),
@@ -117,7 +128,7 @@ pub async fn collect(client: &Client, checks: Checks) -> Result<ClusterStatus, C
     };
     let mut reader = Reader::new(client, None);
     let (reports, members, certificates, pods, has_quorum) = futures::join!(
-        NodeReports::ask(client, &nodes, checks, give_up.clone()).boxed(),
+        NodeReports::ask(client, &nodes, checks, metered, give_up.clone()).boxed(),
         fetch(client, "/coracle/members?probe=true", &[]),
         certificates,
         reader.all(&nodes, now.as_second()).boxed(),
@@ -196,6 +207,24 @@ pub async fn collect(client: &Client, checks: Checks) -> Result<ClusterStatus, C
     problems.extend(upgrade.as_ref().and_then(upgrade_problem));
     problems.extend(certificates.iter().flat_map(certificate_problems));
     problems.extend(capacity.as_ref().and_then(capacity_problem));
+    for problem in problems
+        .iter()
+        .filter(|problem| problem.severity == Severity::Act)
+    {
+        if let Some(node) = problem
+            .object
+            .as_ref()
+            .filter(|object| object.kind == "Node")
+        {
+            metered.forget(&node.name);
+        }
+    }
+    if let Some(list) = certificates
+        .as_ref()
+        .filter(|list| has_quorum && certificate_problems(list).is_empty())
+    {
+        metered.keep_certificates(list);
+    }
     let mut states = node_states(&facts);
     for node in &mut states {
         node.ready &= !reports.is_unreachable(&node.name);

@@ -3,6 +3,7 @@
 mod capacity;
 mod collect;
 mod faults;
+mod metered;
 mod node_reports;
 mod nodes;
 mod objects;
@@ -14,6 +15,7 @@ mod unhealthy_pods;
 mod volumes;
 
 pub use collect::{Checks, ask, collect};
+pub use metered::MeteredReports;
 pub use reader::routing_problems;
 pub use volumes::{VolumeState, volume_states};
 

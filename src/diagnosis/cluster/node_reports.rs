@@ -2,7 +2,7 @@
 
 use super::nodes::{CHECK_THE_BOARD, host_problems, is_ready};
 use super::storage::storage_problems;
-use super::{Checks, ObjectName, Problem, Severity, UNKNOWN};
+use super::{Checks, MeteredReports, ObjectName, Problem, Severity, UNKNOWN};
 use crate::cause::Cause;
 use crate::gather::fetch;
 use coracle_client::{Client, ClientError};
@@ -63,11 +63,12 @@ impl NodeReports {
         client: &Client,
         nodes: &[Value],
         checks: Checks,
+        metered: &MeteredReports,
         give_up: impl Future<Output = ()>,
     ) -> NodeReports {
         let gateways: Vec<(String, Ipv4Addr)> = nodes
             .iter()
-            .filter(|node| is_ready(node))
+            .filter(|node| is_ready(node) && metered.report(node).is_none())
             .filter_map(gateway)
             .collect();
         let requests = nodes.iter().map(|node| {
@@ -82,8 +83,14 @@ impl NodeReports {
                     .then(|| ("probe", peers(&gateways, &name).join(","))),
             );
             async move {
+                if let Some(report) = metered.report(node) {
+                    return (name, Ok(report));
+                }
                 let path = format!("/api/v1/nodes/{name}/proxy/stats/board");
                 let answer = tokio::time::timeout(TIMEOUT, fetch(client, &path, &query)).await;
+                if let Ok(Ok(report)) = &answer {
+                    metered.keep_report(node, report);
+                }
                 (
                     name,
                     answer.map_or(Err(None), |answer| answer.map_err(Some)),

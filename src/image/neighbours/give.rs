@@ -1,10 +1,12 @@
 //! Answers other nodes, and gives them layers.
 
+use super::base::{BASES_MAX, LayerBase};
 use super::messages::{Answer, FRAME_BYTES_MAX, Frame, LayerRequest, LayerState, Question};
 use super::pace::{self, Pace};
 use super::{ByteStream, ImageOffer};
 use crate::Images;
 use crate::digest::Digest;
+use crate::layers::Layers;
 use crate::pull::PullOptions;
 use crate::sources::Keyring;
 use crate::tar_record::{OnWait, RecordedLayer};
@@ -24,6 +26,8 @@ const STREAMS_PER_LAYER_MAX: usize = 2;
 /// Streams of all layers at a time: each needs a thread and some buffers.
 const STREAMS_MAX: usize = 6;
 
+/// Those with a delta: each needs up to 14 MiB.
+static DELTAS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
 /// How often a node that waits for a layer hears that it is still expected.
 const WAITING_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -149,9 +153,18 @@ impl Images {
         let Some(_slot) = self.given.acquire(&diff_id) else {
             return refuse(stream, &Frame::Busy).await;
         };
-        let (frames, mut queue) = mpsc::channel(FRAMES_QUEUE);
+        let offered = request.bases.iter().take(BASES_MAX).enumerate();
+        let offered =
+            offered.filter_map(|(number, base)| Some((number, Digest::parse(base, "layer").ok()?)));
+        let bases: Vec<(usize, Digest)> = offered
+            .filter(|(_, base)| LayerBase::is_usable(&self.layers, base))
+            .collect();
+        let Ok(_delta) = DELTAS.try_acquire_many(u32::from(!bases.is_empty())) else {
+            return refuse(stream, &Frame::Busy).await;
+        };
+        let ((frames, mut queue), layers) = (mpsc::channel(FRAMES_QUEUE), self.layers.clone());
         let reading = coracle_containment::spawn_blocking(move || {
-            read_frames(&layer, hops, request.from, &frames)
+            read_frames(&layer, hops, request.from, (&layers, bases), &frames)
         });
         let (mut pace, mut adjusted) = (Pace::new(self.round_trip(to)), Instant::now());
         let mut next = adjusted;
@@ -217,6 +230,7 @@ fn read_frames(
     layer: &RecordedLayer,
     hops: u8,
     from: u64,
+    (layers, bases): (&Layers, Vec<(usize, Digest)>),
     frames: &mpsc::Sender<Vec<u8>>,
 ) -> io::Result<()> {
     let gone = || io::Error::from(io::ErrorKind::BrokenPipe);
@@ -226,6 +240,30 @@ fn read_frames(
         frames.blocking_send(bytes).map_err(|_| gone())
     };
     send(&Frame::Coming { hops })?;
+    let mut encoder = None;
+    if !bases.is_empty() {
+        let (bits, diff_ids): (Vec<u16>, Vec<Digest>) = bases
+            .into_iter()
+            .map(|(number, base)| (1 << number, base))
+            .unzip();
+        let mut said = std::time::Instant::now();
+        let mut tick = || {
+            if said.elapsed() < WAITING_INTERVAL {
+                return Ok(());
+            }
+            said = std::time::Instant::now();
+            send(&Frame::Waiting)
+        };
+        match LayerBase::open(layers, &diff_ids, false)
+            .and_then(|base| coracle_delta::Encoder::new(base, &mut tick))
+        {
+            Ok(ready) => {
+                send(&Frame::Bases(bits.into_iter().sum()))?;
+                encoder = Some(ready);
+            }
+            Err(error) => tracing::debug!(%error, "cannot read the base of a delta"),
+        }
+    }
     let waiting = frames.clone();
     let on_wait: OnWait = Box::new(move || {
         let mut bytes = Vec::new();
@@ -234,12 +272,22 @@ fn read_frames(
     });
     let mut layer = layer.read_from(from, on_wait)?;
     loop {
-        let mut bytes = vec![0; FRAME_BYTES_MAX];
+        let mut bytes = vec![
+            0;
+            if encoder.is_some() {
+                coracle_delta::CHUNK_BYTES
+            } else {
+                FRAME_BYTES_MAX
+            }
+        ];
         let filled = crate::buffers::fill(&mut layer, &mut bytes)?;
         bytes.truncate(filled);
         if filled == 0 {
             return send(&Frame::End);
         }
-        send(&Frame::Data(bytes))?;
+        send(&match &mut encoder {
+            Some(encoder) => Frame::Delta(encoder.encode(&bytes)?),
+            None => Frame::Data(bytes),
+        })?;
     }
 }

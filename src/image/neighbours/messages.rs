@@ -85,6 +85,9 @@ pub struct LayerRequest {
     pub diff_id: String,
     /// Send the uncompressed layer from this byte on.
     pub from: u64,
+    /// Layers that the receiver has, and that may be similar.
+    #[serde(default)]
+    pub bases: Vec<String>,
 }
 
 /// Maximum length of an encoded [`LayerRequest`].
@@ -109,6 +112,9 @@ impl LayerRequest {
     }
 }
 
+/// Silence after which a node counts as lost. While it waits for data itself, it says so every few seconds.
+const SILENCE_MAX: std::time::Duration = std::time::Duration::from_secs(15);
+
 /// Uncompressed bytes in one frame.
 pub const FRAME_BYTES_MAX: usize = 64 * 1024;
 
@@ -127,6 +133,9 @@ pub enum Frame {
     Absent,
     Data(Vec<u8>),
     End,
+    /// The base of the deltas that follow: a bit for each of the request's layers.
+    Bases(u16),
+    Delta(Vec<u8>),
 }
 
 impl Frame {
@@ -151,38 +160,61 @@ impl Frame {
                 out.extend_from_slice(body);
             }
             Frame::End => out.push(5),
+            Frame::Bases(bits) => out.extend([6].into_iter().chain(bits.to_le_bytes())),
+            Frame::Delta(bytes) => {
+                out.extend([7].into_iter().chain((bytes.len() as u32).to_le_bytes()));
+                out.extend_from_slice(bytes);
+            }
         }
     }
 
     pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Frame> {
         let invalid = || io::Error::from(io::ErrorKind::InvalidData);
-        Ok(match stream.read_u8().await? {
-            0 => Frame::Waiting,
-            1 => Frame::Coming {
-                hops: stream.read_u8().await?,
-            },
-            2 => Frame::Busy,
-            3 => Frame::Absent,
-            4 => {
-                let length = stream.read_u32_le().await? as usize;
-                let packed = stream.read_u32_le().await? as usize;
-                if length == 0 || length > FRAME_BYTES_MAX || packed > length {
-                    return Err(invalid());
-                }
-                let mut body = vec![0; packed];
-                stream.read_exact(&mut body).await?;
-                if packed < length {
-                    body = lz4_flex::block::decompress(&body, length).map_err(|_| invalid())?;
-                    if body.len() != length {
+        Ok(
+            match tokio::time::timeout(SILENCE_MAX, stream.read_u8()).await?? {
+                0 => Frame::Waiting,
+                1 => Frame::Coming {
+                    hops: stream.read_u8().await?,
+                },
+                2 => Frame::Busy,
+                3 => Frame::Absent,
+                4 => {
+                    let length = stream.read_u32_le().await? as usize;
+                    let packed = stream.read_u32_le().await? as usize;
+                    if length == 0 || length > FRAME_BYTES_MAX || packed > length {
                         return Err(invalid());
                     }
+                    let mut body = read_body(stream, packed).await?;
+                    if packed < length {
+                        body = lz4_flex::block::decompress(&body, length).map_err(|_| invalid())?;
+                        if body.len() != length {
+                            return Err(invalid());
+                        }
+                    }
+                    Frame::Data(body)
                 }
-                Frame::Data(body)
-            }
-            5 => Frame::End,
-            _ => return Err(invalid()),
-        })
+                5 => Frame::End,
+                6 => Frame::Bases(stream.read_u16_le().await?),
+                7 => {
+                    let length = stream.read_u32_le().await? as usize;
+                    if length > coracle_delta::ENCODED_BYTES_MAX {
+                        return Err(invalid());
+                    }
+                    Frame::Delta(read_body(stream, length).await?)
+                }
+                _ => return Err(invalid()),
+            },
+        )
     }
+}
+
+/// A large frame may take long on a thin link, so only its parts have a timeout.
+async fn read_body(stream: &mut (impl AsyncRead + Unpin), length: usize) -> io::Result<Vec<u8>> {
+    let mut body = vec![0; length];
+    for part in body.chunks_mut(16 << 10) {
+        tokio::time::timeout(SILENCE_MAX, stream.read_exact(part)).await??;
+    }
+    Ok(body)
 }
 
 #[cfg(test)]

@@ -7,12 +7,15 @@
 //! sender reproduces the stream from the unpacked files (`tar_record`), also while it is still receiving the layer
 //! itself. So a download from a registry reaches all nodes at once, and nothing is stored twice.
 //!
+//! If both nodes have layers of another version of the image, only a delta against those travels (`base`).
+//!
 //! A node asks only when it needs something. Diff IDs are known only to those who may have the image: a node that knows
 //! one gets the layer. The documents that list them are given to everyone for public images and imported ones, and
 //! otherwise to those who prove credentials with which the image was pulled (`image_offers`).
 
 mod arriving;
 mod ask;
+mod base;
 mod choose;
 mod find;
 mod give;
@@ -24,6 +27,7 @@ pub use messages::{Answer, Question};
 
 pub(super) use arriving::{ArrivingLayer, ArrivingLayers, Claim};
 pub(super) use ask::layer_reports;
+pub(super) use base::{BASES_MAX, LayerBase};
 pub(super) use choose::{Choice, HOPS_MAX, choose};
 pub(super) use find::{Found, fetch_elsewhere, find_image};
 pub(super) use give::GivenLayers;

@@ -1,11 +1,13 @@
 //! Receives a layer from other nodes. A transfer that breaks off continues with another node at the same byte.
 
 use super::arriving::ArrivingLayer;
+use super::base::LayerBase;
 use super::choose::{Choice, choose};
 use super::messages::{Frame, LayerRequest};
 use super::{ByteStream, Neighbours, layer_reports};
 use crate::ImageError;
 use crate::digest::Digest;
+use crate::layers::Layers;
 use bytes::Bytes;
 use futures::Stream;
 use parking_lot::Mutex;
@@ -14,10 +16,6 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::time::timeout;
-
-/// Silence after which a node counts as lost. While it waits for data itself, it says so every few seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// Delay before asking again, if all nodes that have the layer are giving it to others.
 const BUSY_DELAY: Duration = Duration::from_millis(250);
@@ -42,6 +40,10 @@ pub struct LayerTransfer {
     own: Arc<ArrivingLayer>,
     diff_id: Digest,
     givers: Givers,
+    layers: Arc<Layers>,
+    /// The layers that a giver may send a delta against, and what it has chosen of them.
+    bases: Vec<Digest>,
+    base: Option<LayerBase>,
     stream: Option<Box<dyn ByteStream>>,
     /// The node that gives the layer now.
     giver: Arc<AtomicU64>,
@@ -56,6 +58,7 @@ impl LayerTransfer {
         own: Arc<ArrivingLayer>,
         diff_id: &Digest,
         givers: Givers,
+        (layers, bases): (Arc<Layers>, Vec<Digest>),
         nodes: &[u64],
     ) -> Result<LayerTransfer, NoGiver> {
         let mut transfer = LayerTransfer {
@@ -63,6 +66,9 @@ impl LayerTransfer {
             own,
             diff_id: diff_id.clone(),
             givers,
+            layers,
+            bases,
+            base: None,
             stream: None,
             giver: Arc::default(),
             done: 0,
@@ -98,20 +104,19 @@ impl LayerTransfer {
         let request = LayerRequest {
             diff_id: self.diff_id.to_string(),
             from: self.done,
+            bases: self.bases.iter().map(Digest::to_string).collect(),
         };
         request
             .write(&mut stream)
             .await
             .map_err(|error| error.to_string())?;
         loop {
-            match timeout(SILENCE_MAX, Frame::read(&mut stream)).await {
-                Ok(Ok(Frame::Waiting)) => {}
-                Ok(Ok(frame)) => {
-                    self.stream = Some(stream);
-                    return Ok(frame);
-                }
-                Ok(Err(error)) => return Err(error.to_string()),
-                Err(_) => return Err("it is silent".to_owned()),
+            let frame = Frame::read(&mut stream)
+                .await
+                .map_err(|error| error.to_string())?;
+            if frame != Frame::Waiting {
+                self.stream = Some(stream);
+                return Ok(frame);
             }
         }
     }
@@ -122,25 +127,56 @@ impl LayerTransfer {
                 self.reconnect().await?;
                 continue;
             };
-            let why = match timeout(SILENCE_MAX, Frame::read(stream)).await {
-                Ok(Ok(Frame::Waiting)) => continue,
-                Ok(Ok(Frame::Data(bytes))) => {
+            let data = match Frame::read(stream).await {
+                Ok(Frame::Waiting) => continue,
+                Ok(Frame::Data(bytes)) => Ok(bytes),
+                Ok(frame @ (Frame::Bases(_) | Frame::Delta(_))) => self.decode(frame).await,
+                Ok(Frame::End) => {
+                    self.note_giver();
+                    return Ok(None);
+                }
+                Ok(_) => Err(io::Error::other("it sent an unexpected answer")),
+                Err(error) => Err(error),
+            };
+            let why = match data {
+                Ok(bytes) if bytes.is_empty() => continue,
+                Ok(bytes) => {
                     self.failures = 0;
                     self.done += bytes.len() as u64;
                     return Ok(Some(bytes.into()));
                 }
-                Ok(Ok(Frame::End)) => {
-                    self.note_giver();
-                    return Ok(None);
-                }
-                Ok(Ok(_)) => "it sent an unexpected answer".to_owned(),
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => "it is silent".to_owned(),
+                Err(error) => error.to_string(),
             };
             tracing::info!(layer = %self.diff_id, node = self.giver_name(), done_bytes = self.done, why, "a node stopped giving a layer; looking for another one");
             self.note_giver();
             self.stream = None;
         }
+    }
+
+    /// After a failure no more deltas are asked for.
+    async fn decode(&mut self, frame: Frame) -> io::Result<Vec<u8>> {
+        let (layers, bases, base) = (
+            self.layers.clone(),
+            std::mem::take(&mut self.bases),
+            self.base.take(),
+        );
+        let decoding = coracle_containment::spawn_blocking(move || match (frame, base) {
+            (Frame::Bases(bits), _) if !bases.is_empty() => {
+                let chosen = bases
+                    .iter()
+                    .enumerate()
+                    .filter(|(number, _)| bits >> number & 1 == 1);
+                let chosen: Vec<Digest> = chosen.map(|(_, base)| base.clone()).collect();
+                Ok((Vec::new(), LayerBase::open(&layers, &chosen, true)?, bases))
+            }
+            (Frame::Delta(delta), Some(mut base)) => {
+                Ok((coracle_delta::decode(&mut base, &delta)?, base, bases))
+            }
+            _ => Err(io::Error::other("it sent a delta without a base")),
+        });
+        let (bytes, base, bases) = decoding.await??;
+        (self.base, self.bases) = (Some(base), bases);
+        Ok(bytes)
     }
 
     /// Continues with a node that has more of the layer. It must be nearer to the origin than this one, so that two

@@ -6,7 +6,8 @@ use crate::digest::Digest;
 use crate::layers::ExpectedLayer;
 use crate::manifest::Descriptor;
 use crate::neighbours::{
-    Choice, Claim, HOPS_MAX, LayerTransfer, Neighbours, NoGiver, choose, layer_reports,
+    BASES_MAX, Choice, Claim, HOPS_MAX, LayerBase, LayerTransfer, Neighbours, NoGiver, choose,
+    layer_reports,
 };
 use crate::registry::{RemoteImage, blob};
 use crate::{ImageError, Progress};
@@ -51,6 +52,8 @@ struct Attempts {
     has_nodes: bool,
     /// Nodes that sent a damaged layer.
     excluded: Vec<u64>,
+    /// Layers that a delta may be made against.
+    bases: Vec<Digest>,
     failures: u32,
     delay: Duration,
     last_error: Option<ImageError>,
@@ -78,7 +81,7 @@ impl Pull<'_> {
     /// Gets the layer if it is missing. `source`: the registry and the layer's blob there.
     pub(super) async fn fetch_layer(
         &self,
-        diff_id: &Digest,
+        (diff_ids, diff_id): (&[Digest], &Digest),
         source: Option<(&Arc<RemoteImage>, &Descriptor)>,
         sender: mpsc::Sender<Progress>,
     ) -> Result<(), ImageError> {
@@ -94,6 +97,7 @@ impl Pull<'_> {
             has_registry: source.is_some(),
             has_nodes: self.neighbours.is_some(),
             excluded: Vec::new(),
+            bases: self.bases(diff_ids, diff_id),
             failures: 0,
             delay: RETRY_DELAY,
             last_error: None,
@@ -115,6 +119,7 @@ impl Pull<'_> {
                         Arc::clone(&claim.layer),
                         diff_id,
                         Arc::clone(&self.givers),
+                        (Arc::clone(&images.layers), attempts.bases.clone()),
                         &nodes,
                     );
                     match transfer.await {
@@ -158,6 +163,45 @@ impl Pull<'_> {
         }
     }
 
+    /// The layers that other versions of the image have in place of those in `diff_ids`, the nearest to this one first.
+    fn bases(&self, diff_ids: &[Digest], diff_id: &Digest) -> Vec<Digest> {
+        let (repository, place) = (
+            self.name.repository(),
+            diff_ids.iter().position(|one| one == diff_id).unwrap_or(0),
+        );
+        // An upgrade brings the successor of the built-in image's program.
+        let is_related = |name: &String| {
+            name.strip_prefix(&repository)
+                .is_some_and(|rest| rest.starts_with([':', '@']))
+                || [name, &repository]
+                    .iter()
+                    .all(|name| name.starts_with("coracle.local/"))
+        };
+        let images = self
+            .images
+            .list()
+            .into_iter()
+            .filter(|image| image.tags.iter().chain(&image.digests).any(is_related));
+        let mut layers: Vec<(usize, String)> = images
+            .flat_map(|image| image.layers.into_iter().enumerate())
+            .collect();
+        layers.sort_by_key(|(at, _)| at.abs_diff(place));
+        let mut bases = Vec::new();
+        for base in layers
+            .iter()
+            .filter_map(|(_, layer)| Digest::parse(layer, "layer").ok())
+        {
+            if bases.len() < BASES_MAX
+                && !diff_ids.contains(&base)
+                && !bases.contains(&base)
+                && LayerBase::is_usable(&self.images.layers, &base)
+            {
+                bases.push(base);
+            }
+        }
+        bases
+    }
+
     /// Unpacks the layer while it arrives from another node. `None`: another source may be better.
     async fn take(
         &self,
@@ -181,6 +225,10 @@ impl Pull<'_> {
         };
         let node = giver.load(Ordering::Relaxed);
         let is_damaged = !matches!(error, ImageError::NoNode { .. });
+        if is_damaged && !std::mem::take(&mut attempts.bases).is_empty() {
+            tracing::warn!(layer = %diff_id, %error, "a layer from another node was damaged, or the older version that it was made from; getting it whole");
+            return None;
+        }
         if is_damaged {
             tracing::warn!(node = self.node_name(node), layer = %diff_id, %error, "a layer from another node was damaged and discarded; check the disk of that node, and of those that it got the layer from");
             attempts.excluded.push(node);
@@ -211,7 +259,7 @@ impl Pull<'_> {
             transferred: Some(blob.clone()),
             transferred_bytes: layer.size,
         };
-        let stream = blob::stream(Arc::clone(remote), &blob, layer.size, Some(slot));
+        let stream = blob::stream(Arc::clone(remote), &blob, 0..layer.size, Some(slot));
         unpack(self.images, expected, stream, claim, sender).await
     }
 }

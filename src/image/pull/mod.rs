@@ -463,7 +463,7 @@ impl Pull<'_> {
                     .source
                     .as_ref()
                     .and_then(|(remote, layers)| Some((remote, layers.get(at)?)));
-                self.fetch_layer(diff_id, source, sender.clone())
+                self.fetch_layer((&content.diff_ids, diff_id), source, sender.clone())
             })
             .collect();
         drop(sender);

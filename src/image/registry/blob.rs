@@ -44,15 +44,15 @@ struct BlobTransfer {
 pub fn stream(
     remote: Arc<RemoteImage>,
     digest: &Digest,
-    size: u64,
+    bytes: std::ops::Range<u64>,
     slot: Option<Slot>,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send + use<> {
     let transfer = BlobTransfer {
         endpoint: remote.active(),
         remote,
         digest: digest.to_string(),
-        size,
-        done: 0,
+        size: bytes.end,
+        done: bytes.start,
         skip: 0,
         response: None,
         failures: 0,

@@ -202,7 +202,8 @@ impl RemoteImage {
         id: &Digest,
     ) -> Result<String, ImageError> {
         let what = format!("configuration of {}", self.name.store_key());
-        let mut stream = std::pin::pin!(blob::stream(Arc::clone(self), id, descriptor.size, None));
+        let mut stream =
+            std::pin::pin!(blob::stream(Arc::clone(self), id, 0..descriptor.size, None));
         let mut bytes = Vec::new();
         while let Some(chunk) = stream.next().await {
             bytes.extend_from_slice(&chunk.map_err(|error| ImageError::from_stream(error, &what))?);

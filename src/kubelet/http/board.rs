@@ -65,6 +65,7 @@ pub async fn report(State(server): State<Server>, request: Request<Body>) -> Res
         "cardWearPercent": wear.map(|tenths| u64::from(tenths) * 10),
         "unreachableGateways": probed.as_ref().and_then(|probed| probed.as_ref().ok()),
         "probeError": probed.as_ref().and_then(|probed| probed.as_ref().err()),
+        "metered": server.ctx.is_metered,
         "isDiskSlow": late_write.is_some(),
         "history": flag(&query, "history").then(history::read),
     });

@@ -1,6 +1,7 @@
 //! A byte stream with a peer, for tunnels.
 
 use super::{ExtraWindowPermit, StreamGuard};
+use crate::usage::Account;
 use crate::wire::CloseCode;
 use quinn::{RecvStream, SendStream};
 use std::io;
@@ -17,12 +18,18 @@ pub struct Duplex {
     send: SendStream,
     receive: RecvStream,
     finished: bool,
+    account: Option<Account>,
     _window: Option<ExtraWindowPermit>,
     _counted: StreamGuard,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Duplex {
+    pub(crate) fn counted_as(mut self, account: Account) -> Duplex {
+        self.account = Some(account);
+        self
+    }
+
     pub(super) fn new(
         send: SendStream,
         receive: RecvStream,
@@ -33,6 +40,7 @@ impl Duplex {
             send,
             receive,
             finished: false,
+            account: None,
             _window: ExtraWindowPermit::new(&counted.0),
             _counted: counted,
             _permit: permit,
@@ -56,7 +64,12 @@ impl AsyncRead for Duplex {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        AsyncRead::poll_read(Pin::new(&mut self.receive), context, buffer)
+        let before = buffer.filled().len();
+        let result = AsyncRead::poll_read(Pin::new(&mut self.receive), context, buffer);
+        if let Some(account) = self.account {
+            account.received(buffer.filled().len() - before);
+        }
+        result
     }
 }
 
@@ -66,7 +79,11 @@ impl AsyncWrite for Duplex {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        AsyncWrite::poll_write(Pin::new(&mut self.send), context, bytes)
+        let result = AsyncWrite::poll_write(Pin::new(&mut self.send), context, bytes);
+        if let (Some(account), Poll::Ready(Ok(count))) = (self.account, &result) {
+            account.sent(*count);
+        }
+        result
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -7,6 +7,7 @@ use crate::peer::Peer;
 use crate::relay;
 use crate::service::Service;
 use crate::state::{MeshState, RegisteredHandler};
+use crate::usage::Account;
 use crate::wire::{CloseCode, Header, Kind, Reason, Refusal, WireError};
 use bytes::Bytes;
 use quinn::{RecvStream, SendStream};
@@ -77,7 +78,9 @@ async fn handle_stream(shared: &Arc<MeshState>, link: &Arc<PeerConnection>, mut 
             Ok((service, served)) if head.kind == Kind::Call => {
                 call(shared, link, service, &served, head, stream).await;
             }
-            Ok((_, served)) => tunnel(shared.identify(&link.peer), &served, stream).await,
+            Ok((service, served)) => {
+                tunnel(shared.identify(&link.peer), service, &served, stream).await;
+            }
             Err(refusal) => refuse(stream, refusal).await,
         },
         Kind::RelayTo | Kind::RelayFrom => {
@@ -140,6 +143,7 @@ async fn call(
         };
         let request = read_message(&mut stream.receive, bytes).await.ok()?;
         read_end(&mut stream.receive);
+        Account::Service(service).received(bytes);
         Some(
             served
                 .handler
@@ -155,6 +159,7 @@ async fn call(
     };
     match outcome {
         Ok(Some(Ok(answer))) if answer.len() <= shared.limits.message_bytes_max => {
+            Account::Service(service).sent(answer.len());
             // On QUIC's thread, the answer and the end of its stream leave in one packet.
             shared.thread.handle().spawn(stream.answer(answer));
         }
@@ -171,7 +176,7 @@ async fn call(
     }
 }
 
-async fn tunnel(peer: Peer, served: &RegisteredHandler, mut stream: Incoming) {
+async fn tunnel(peer: Peer, service: Service, served: &RegisteredHandler, mut stream: Incoming) {
     if let Err(refusal) = served.handler.admit_stream(&peer) {
         return refuse(stream, refusal).await;
     }
@@ -181,7 +186,8 @@ async fn tunnel(peer: Peer, served: &RegisteredHandler, mut stream: Incoming) {
         Bytes::new(),
     );
     if agreed.await.is_ok() {
-        let duplex = Duplex::new(stream.send, stream.receive, stream.counted, None);
+        let duplex = Duplex::new(stream.send, stream.receive, stream.counted, None)
+            .counted_as(Account::Service(service));
         served.handler.stream(peer, duplex).await;
     }
 }

@@ -50,10 +50,10 @@ pub struct PeerConnection {
     receive_progress: Mutex<ReceiveProgress>,
 }
 
-/// The number of received datagrams at the last check, and since when it has not changed.
+/// The number of received acknowledgements at the last check, and since when it has not changed.
 #[derive(Debug, Clone, Copy)]
 struct ReceiveProgress {
-    datagrams: u64,
+    acknowledgements: u64,
     since: Instant,
 }
 
@@ -85,7 +85,7 @@ impl PeerConnection {
             streams: AtomicUsize::new(0),
             suspected: AtomicBool::new(false),
             receive_progress: Mutex::new(ReceiveProgress {
-                datagrams: 0,
+                acknowledgements: 0,
                 since: now,
             }),
         }
@@ -110,14 +110,14 @@ impl PeerConnection {
         self.suspected.load(Ordering::Relaxed)
     }
 
-    /// Records an unanswered call. Returns whether the connection now counts as dead: nothing at all arrived for a
-    /// while.
+    /// Records an unanswered call. Returns whether the connection now counts as dead: the peer has acknowledged
+    /// nothing for a while. Its other packets prove nothing, because a link may work in one direction.
     pub fn record_unanswered(&self, suspect_after: Duration, now: Instant) -> bool {
-        let datagrams = self.connection.stats().udp_rx.datagrams;
+        let acknowledgements = self.connection.stats().frame_rx.acks;
         let mut progress = self.receive_progress.lock();
-        if progress.datagrams != datagrams {
+        if progress.acknowledgements != acknowledgements {
             *progress = ReceiveProgress {
-                datagrams,
+                acknowledgements,
                 since: now,
             };
             self.suspected.store(false, Ordering::Relaxed);

@@ -4,6 +4,7 @@ use super::frames::{FrameError, read_end, read_head, read_message, write_message
 use super::{Duplex, PeerConnection, Purpose, StreamGuard};
 use crate::error::CallError;
 use crate::service::Service;
+use crate::usage::Account;
 use crate::wire::{CloseCode, Header, Kind, Refusal, WireError};
 use bytes::Bytes;
 use quinn::{RecvStream, SendStream, WriteError};
@@ -76,6 +77,7 @@ pub async fn call(
     if is_decided.swap(true, Ordering::Relaxed) {
         return Err(CallError::Stopped);
     }
+    Account::Service(service).sent(request.len());
     let answer = send_and_receive(
         link,
         service,
@@ -87,6 +89,7 @@ pub async fn call(
     )
     .await?;
     exchange.done();
+    Account::Service(service).received(answer.len());
     Ok(answer)
 }
 

@@ -23,6 +23,7 @@ pub(super) use transport::{is_datagram_connection, transport};
 use super::peer::{Peer, PeerId};
 use super::state::MeshState;
 use super::wire::CloseCode;
+use crate::usage::Account;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use quinn::{Connection, SendDatagramError};
@@ -100,11 +101,13 @@ impl DatagramConnection {
 
     /// Sends immediately. If the buffer is full, the oldest waiting datagram is dropped.
     pub fn send(&self, datagram: Bytes) -> Result<(), SendError> {
+        Account::Pods.sent(datagram.len());
         self.connection.send_datagram(datagram).map_err(unsent)
     }
 
     /// Waits for space in the buffer, then sends.
     pub async fn send_wait(&self, datagram: Bytes) -> Result<(), SendError> {
+        Account::Pods.sent(datagram.len());
         let sent = self.connection.send_datagram_wait(datagram).await;
         sent.map_err(unsent)
     }
@@ -115,6 +118,7 @@ impl DatagramConnection {
         let Ok(first) = self.connection.read_datagram().await else {
             return false;
         };
+        let before = into.len();
         into.push(first);
         while into.len() < count_max {
             match self.connection.read_datagram().now_or_never() {
@@ -123,6 +127,7 @@ impl DatagramConnection {
                 Some(Err(_)) | None => break,
             }
         }
+        Account::Pods.received(into.iter().skip(before).map(Bytes::len).sum());
         true
     }
 

@@ -9,14 +9,17 @@ use crate::connection::{FrameError, read_head, read_message};
 use crate::endpoint::{MeshTransport, transport};
 use crate::handshake::certificate_of;
 use crate::identity::{IdentityError, certificates, fingerprint};
+use crate::socket::MeshSocket;
 use crate::time_floor::TimeFloor;
 use crate::tls::join_client;
 use crate::wire::{CloseCode, Kind, Refusal, VERSIONS, with_prefix};
-use quinn::{ClientConfig, Connection, Endpoint};
+use quinn::{ClientConfig, Connection, Endpoint, EndpointConfig, Runtime, TokioRuntime};
 use std::collections::VecDeque;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 /// Certificates, keys and a list of 50 members with addresses.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
@@ -80,14 +83,17 @@ pub async fn join(joining: JoinConfig) -> Result<JoinResponse, JoinError> {
     token.id().clone_into(&mut ask.token_id);
     let mut config = ClientConfig::new(join_client(token.fingerprint, time.clone())?);
     config.transport_config(transport(&Limits::default(), MeshTransport::Udp, true));
-    let endpoint = Endpoint::client((Ipv6Addr::UNSPECIFIED, 0).into())
-        .or_else(|_| Endpoint::client((Ipv4Addr::UNSPECIFIED, 0).into()))
-        .map_err(JoinError::Socket)?;
+    let (endpoint, socket) = open_endpoint().map_err(JoinError::Socket)?;
+    let stop = CancellationToken::new();
+    let _tunnels = stop.clone().drop_guard();
     let mut outcome = Err(JoinError::NoServer);
     let mut waiting: VecDeque<(SocketAddr, bool)> =
         servers.into_iter().map(|server| (server, true)).collect();
     while let Some((server, may_refer)) = waiting.pop_front() {
-        let next = join_at(&endpoint, config.clone(), server, &token, &ask).await;
+        let next = tokio::select! {
+            next = join_at(&endpoint, config.clone(), server, &token, &ask) => next,
+            never = crate::tcp::fall_back(&socket, server, &stop, || ()) => match never {},
+        };
         if let (Err(JoinError::NotServer { servers, .. }), true) = (&next, may_refer) {
             waiting.extend(servers.iter().map(|server| (*server, false)));
         }
@@ -110,6 +116,21 @@ pub async fn join(joining: JoinConfig) -> Result<JoinResponse, JoinError> {
         time.raise(welcome.time);
     }
     outcome
+}
+
+fn open_endpoint() -> io::Result<(Endpoint, Arc<MeshSocket>)> {
+    let udp = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))
+        .or_else(|_| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)))?;
+    let socket = MeshSocket::new(TokioRuntime.wrap_udp_socket(udp)?)?;
+    Ok((
+        Endpoint::new_with_abstract_socket(
+            EndpointConfig::default(),
+            None,
+            socket.clone(),
+            Arc::new(TokioRuntime),
+        )?,
+        socket,
+    ))
 }
 
 async fn join_at(

@@ -9,6 +9,7 @@ use crate::handshake::Origin;
 use crate::peer::PeerId;
 use crate::service::Service;
 use crate::state::{MeshState, PeerEntry};
+use crate::usage::Account;
 use crate::wire::{Header, Kind, REQUEST_BYTES_MAX, Reason, Refusal, RelayRequest, RelayResponse};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -226,7 +227,7 @@ async fn relay_between(
         REQUEST_BYTES_MAX,
     );
     let mut there = match timeout(shared.limits.handshake_timeout, opening).await {
-        Ok(Ok((there, _))) => there,
+        Ok(Ok((there, _))) => there.counted_as(Account::Relay),
         Ok(Err(error)) => {
             return stream
                 .refuse(Refusal::new(Reason::NotFound, words(error)))
@@ -243,7 +244,11 @@ async fn relay_between(
     let answer = RelayResponse {
         addresses: target.address().into_iter().collect(),
     };
-    let Some(mut here) = stream.accept(answer.write().into()).await else {
+    let Some(mut here) = stream
+        .accept(answer.write().into())
+        .await
+        .map(|here| here.counted_as(Account::Relay))
+    else {
         return;
     };
     tracing::info!(from = %from.peer.name, to = %target.peer.name, "mesh: relaying a path between two peers");

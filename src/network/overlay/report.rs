@@ -19,6 +19,9 @@ pub struct Report {
     pub peers: Vec<PeerReport>,
     /// Dropped packets since the process started.
     pub dropped: BTreeMap<DropReason, u64>,
+    /// All bytes between this node and others since then, by purpose.
+    #[serde(default)]
+    pub usage: BTreeMap<String, coracle_mesh::usage::Bytes>,
 }
 
 /// Another node, and the traffic with it since the process started.
@@ -82,6 +85,7 @@ impl Overlay {
             }
         });
         Report {
+            usage: coracle_mesh::usage::by_purpose(),
             mode: inner.config.mode,
             device: inner.config.device.clone(),
             mtu: inner.config.mtu,

@@ -1,6 +1,7 @@
 //! Sends ICMP echo requests and collects their answers. Answers wake nobody: they wait for the next round.
 
 use crate::ping::{is_answer, request};
+use coracle_mesh::usage::Account;
 use ipnet::IpNet;
 use nix::net::if_::InterfaceFlags;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -29,6 +30,10 @@ pub fn lans() -> Vec<IpNet> {
             IpNet::with_netmask(address(link.address?)?, address(link.netmask?)?).ok()
         })
         .collect()
+}
+
+fn header_bytes(address: IpAddr) -> usize {
+    if address.is_ipv4() { 20 } else { 40 }
 }
 
 /// A raw socket for each IP family, from its first use on.
@@ -72,7 +77,9 @@ impl Echoes {
                 .into(),
             ),
         };
-        socket.send_to(&request(to, self.mark, 0), SocketAddr::new(to, 0))
+        let sent = socket.send_to(&request(to, self.mark, 0), SocketAddr::new(to, 0))?;
+        Account::Probes.sent(sent + header_bytes(to));
+        Ok(sent)
     }
 
     pub fn receive(&self, mut answered: impl FnMut(IpAddr)) {
@@ -86,6 +93,15 @@ impl Echoes {
                     .get(..length)
                     .is_some_and(|packet| is_answer(from.ip(), self.mark, packet))
                 {
+                    // A raw socket delivers the header of IPv4 only.
+                    Account::Probes.received(
+                        length
+                            + if from.is_ipv4() {
+                                0
+                            } else {
+                                header_bytes(from.ip())
+                            },
+                    );
                     answered(from.ip());
                 }
             }

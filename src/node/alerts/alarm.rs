@@ -1,9 +1,10 @@
 //! Decides when a message is due. Pure.
 //!
 //! An alarm begins when one problem has lasted for the hold time, and ends when none was seen for as long. Further problems
-//! during an alarm are sent together, at most every five minutes.
+//! during an alarm are sent together, at most every five minutes, except an undone release.
 
 use coracle_diagnosis::cluster::{ClusterStatus, Problem};
+use coracle_releases::UNDONE;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -89,8 +90,12 @@ impl Ledger {
     }
 }
 
-/// One object's problems count as one, because their codes and titles change as a failure takes its course.
+/// One object's problems count as one, because their codes and titles change as a failure takes its course. Each undone
+/// release is news.
 fn key(problem: &Problem) -> String {
+    if problem.code == UNDONE {
+        return format!("{UNDONE} {}", problem.title);
+    }
     problem.object.as_ref().map_or_else(
         || {
             format!(
@@ -167,11 +172,15 @@ impl Alarm {
                 .get(key)
                 .is_some_and(|(first, _)| now - *first >= hold)
         };
-        let has_news = present
+        let news: Vec<&String> = present
             .iter()
-            .any(|key| has_lasted(key) && !ledger.told.contains(key));
-        if !has_news
+            .filter(|key| has_lasted(key) && !ledger.told.contains(*key))
+            .collect();
+        // The owner decides on the next wave by this message, and the release's own pods have often begun the alarm.
+        let can_wait = !news.iter().any(|key| key.starts_with(UNDONE));
+        if news.is_empty()
             || (ledger.firing.is_some()
+                && can_wait
                 && now - *self.last_sent.get_or_insert(now) < UPDATE_INTERVAL)
         {
             return;
@@ -202,12 +211,17 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// Each letter is a check, ten seconds after the one before, at which the node of that name fails; `.` is well. Returns
+    /// Each letter is a check, ten seconds after the one before, at which the node of that name fails; `.` is well, and a digit a
+    /// release that `a` has undone. Returns
     /// `!` for each firing message and `v` for each resolved one, in the place of its check.
     fn messages(checks: &str) -> String {
         let (mut alarm, mut ledger, start) = (Alarm::default(), Ledger::default(), Instant::now());
         let check = |(step, node): (u64, char)| {
-            let problem = json!({"severity": "act", "title": format!("{step}"), "object": {"kind": "Node", "name": node}});
+            let problem = if node.is_numeric() {
+                json!({"severity": "act", "code": UNDONE, "title": node, "object": {"kind": "Node", "name": "a"}})
+            } else {
+                json!({"severity": "act", "title": format!("{step}"), "object": {"kind": "Node", "name": node}})
+            };
             let status = serde_json::from_value(
                 json!({"problems": if node == '.' { vec![] } else { vec![problem] }}),
             )
@@ -239,6 +253,7 @@ mod tests {
             // The second alarm for one node takes twice as long to end; that for another one does not.
             ("aaa...aaa...aaa.....", "..!..v..!..........v"),
             ("aaa...bbb...", "..!..v..!..v"),
+            ("aaa1111222", "..!..!...!"),
             (
                 "aaabbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb",
                 "..!.............................!...",

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     crate::alerts::FILE,
     super::format::FILE,
     crate::cluster_config::FILE,
@@ -17,6 +17,7 @@ const FILES: [&str; 10] = [
     crate::overlay::FILE,
     crate::removal::FILE,
     "images/names.json",
+    "releases/state.json",
 ];
 /// All files in these have one.
 const DIRECTORIES: [&str; 3] = ["identity", "pki", "images/images"];

@@ -44,7 +44,7 @@ pub const ALL: &[(&str, &str, Fault)] = &[
     ("PodsCutOff", "cannot reach DNS", Firewall("input", "udp dport 10053 drop")),
     ("PodsCutOff", "cannot reach the API", Firewall("input", "ip saddr PODS meta l4proto tcp drop")),
     ("PodsCannotReachNodes", "cannot reach the pods of", Firewall("forward", "ip saddr PODS ip daddr != PODS drop")),
-    ("NodeUnreachable", "UDP 7443", Firewall("input", "udp dport 7443 drop")),
+    ("NodeUnreachable", "UDP 7443", Firewall("input", "udp dport 7443 drop; tcp sport 7443 drop")),
     ("NetworksCollide", "10.43.0.0/24", Shell("ip addr add 10.43.0.57/24 dev eth0", "ip addr del 10.43.0.57/24 dev eth0")),
     ("StorageFault", "its disk is full", Shell("! cat /dev/zero > $DATA/../filling", "rm $DATA/../filling")),
     ("DiskRefusesWrites", "no answer", Shell("fsfreeze --freeze $DATA/..", "fsfreeze --unfreeze $DATA/..")),

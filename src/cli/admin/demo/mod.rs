@@ -17,7 +17,8 @@ mod tour;
 mod traffic;
 mod update;
 
-use super::up::{StopSignals, log_to_stderr, runtime};
+use super::stop_signals::StopSignals;
+use super::up::{log_to_stderr, runtime};
 use super::{host, node_args, pressure_args, reset};
 use crate::Outcome;
 use anyhow::Context;
@@ -64,6 +65,8 @@ pub fn run(args: &DemoArgs) -> Outcome {
         node_name: "demo".to_owned(),
         listen: node.listen,
         kubelet_listen: None,
+        metered: None,
+        releases: None,
         advertise: Some(node.listen.ip()),
         tls_names: Vec::new(),
         bridge: node.record.network.bridge.clone(),

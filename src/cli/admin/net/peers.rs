@@ -51,6 +51,21 @@ fn report_text(report: &Report, headers: bool) -> String {
         // Writing into a String cannot fail.
         let _ = writeln!(text, "dropped, {why}: {packets} packets");
     }
+    // Without headers, scripts expect only the nodes.
+    if headers && !report.usage.is_empty() {
+        let rows = report.usage.iter().map(|(purpose, bytes)| {
+            vec![
+                purpose.clone(),
+                format_bytes(bytes.sent),
+                format_bytes(bytes.received),
+            ]
+        });
+        let lines: Vec<Vec<String>> = [["PURPOSE", "SENT", "RECEIVED"].map(str::to_owned).to_vec()]
+            .into_iter()
+            .chain(rows)
+            .collect();
+        let _ = write!(text, "\n{}", render(&lines, &mut Vec::new()));
+    }
     text
 }
 

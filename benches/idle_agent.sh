@@ -1,0 +1,54 @@
+#!/usr/bin/env bash
+# The bytes on the wire of two idle agents, a usual and a metered one, behind a router. Each runs one pod. As root.
+#
+#   idle_agent.sh CORACLE [SECONDS [SERVERS]]      of each phase; default 660, and 3 servers
+#
+# The servers have a Service with pods. They are idle, then they run a Job every ten seconds, then they replace a pod of the Service as often.
+set -euo pipefail
+[ -n "${IN_NAMESPACES:-}" ] || IN_NAMESPACES=1 exec unshare --net --mount "$0" "$@"
+coracle=$(realpath "$1") seconds=${2:-660} servers=${3:-3}
+# shellcheck source=tests/applications/cluster.sh
+. "$(dirname "$0")/../tests/applications/cluster.sh"
+diagnose() { kubectl get nodes,pods -o wide; tail -n 15 "$work"/*.log; }
+
+start_node 1
+for node in $(seq 2 "$servers"); do join_node "$node" server; done
+kubectl create deployment web --image coracle.local/hello --replicas 3 > /dev/null
+kubectl expose deployment web --port 80 --target-port 8080 > /dev/null
+echo 1 > /proc/sys/net/ipv4/ip_forward
+for node in 8 9; do
+  ip netns add "node$node"
+  ip link add "link$node" up type veth peer name eth0 netns "node$node"
+  ip address add "10.98.24$node.254/24" dev "link$node"
+  ip -n "node$node" -batch - <<< "link set lo up
+    link set eth0 up
+    address add 10.98.24$node.1/24 dev eth0
+    route add default via 10.98.24$node.254"
+done
+join_node 8 agent
+join_node 9 agent --metered
+kubectl cordon node8 node9 > /dev/null
+for node in 8 9; do kubectl run "idle$node" --image coracle.local/hello --overrides "{\"spec\": {\"nodeName\": \"node$node\"}}" > /dev/null; done
+eventually 120 kubectl wait --for=condition=Ready pods --all
+# Until the connections that the start has needed are closed.
+sleep 250
+
+# With Ethernet's headers, and ARP.
+bytes() { ip -s link show "link$1" | awk '/RX:|TX:/ {getline; sum += $1} END {print sum}'; }
+# phase NAME COMMAND
+phase() {
+  local before=([8]=$(bytes 8) [9]=$(bytes 9)) began=$SECONDS
+  while [ $((SECONDS - began)) -lt "$seconds" ]; do
+    "$2" > /dev/null
+    sleep 10
+  done
+  awk -v name="$1" -v usual=$(($(bytes 8) - before[8])) -v metered=$(($(bytes 9) - before[9])) -v day=$((86400 / (SECONDS - began))) \
+    'BEGIN {printf "%-40s usual %6.2f MB a day, metered %6.2f\n", name, usual * day / 1e6, metered * day / 1e6}'
+}
+job() { kubectl create job "job$SECONDS" --image coracle.local/hello -- /coracle --version; }
+replace() { kubectl delete --wait=false "$(kubectl get pods -l app=web -o name | shuf -n 1)"; }
+phase "the cluster is idle" true
+phase "a Job every 10 s" job
+phase "a Service's pod replaced every 10 s" replace
+kubectl wait --for=condition=Ready --timeout 0 node/node8 node/node9 > /dev/null
+for node in 8 9; do "$coracle" net --data-dir "$work/$node/data" | sed -n '/^PURPOSE/,$p'; done

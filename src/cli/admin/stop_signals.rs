@@ -1,0 +1,72 @@
+//! The signals that stop a node, and what its process does then.
+
+use super::upgrade;
+use crate::Outcome;
+use std::path::Path;
+use std::process::ExitCode;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// Why a node stopped, and so what the process does next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StopReason {
+    Requested,
+    /// SIGPWR: the host is about to lose its power, so the pods stop too.
+    PowerFailure,
+    /// `coracle upgrade` wants to try another binary.
+    Upgrade,
+    /// The store has failed, and a new process repairs it.
+    Repair,
+}
+
+impl StopReason {
+    pub fn finish(self, data_dir: &Path) -> Outcome {
+        match self {
+            StopReason::Requested | StopReason::PowerFailure => Ok(ExitCode::SUCCESS),
+            StopReason::Upgrade => Err(upgrade::become_guard(data_dir)),
+            StopReason::Repair => Ok(upgrade::start_again()),
+        }
+    }
+}
+
+/// SIGINT, SIGTERM and SIGPWR, and SIGUSR2 from `coracle upgrade`.
+pub struct StopSignals {
+    interrupt: Signal,
+    terminate: Signal,
+    power: Signal,
+    upgrade: Signal,
+}
+
+impl StopSignals {
+    pub fn new() -> Result<StopSignals, std::io::Error> {
+        Ok(StopSignals {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+            power: signal(SignalKind::from_raw(nix::libc::SIGPWR))?,
+            upgrade: signal(SignalKind::user_defined2())?,
+        })
+    }
+
+    /// Waits for a signal that stops the node.
+    pub async fn next_reason(&mut self, data_dir: &Path) -> StopReason {
+        loop {
+            tokio::select! {
+                _ = self.interrupt.recv() => return StopReason::Requested,
+                _ = self.terminate.recv() => return StopReason::Requested,
+                _ = self.power.recv() => return StopReason::PowerFailure,
+                _ = self.upgrade.recv() => {
+                    if upgrade::is_requested(data_dir) {
+                        return StopReason::Upgrade;
+                    }
+                    tracing::warn!("ignored SIGUSR2, because no upgrade is recorded");
+                }
+            }
+        }
+    }
+
+    pub async fn wait(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
+}

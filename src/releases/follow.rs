@@ -1,0 +1,392 @@
+//! The site's side: visits the channel, gets a new release, tries it, and keeps or undoes it.
+
+use crate::channel::{Channel, PublicKey, Release, Role};
+use crate::download::{Download, Window};
+use crate::judge::{ENTRY, await_holds, judge};
+use crate::source::Source;
+use anyhow::{Context, ensure};
+use coracle_client::Client;
+use coracle_containment::host_problems::{self, HostProblem};
+use coracle_containment::spawn_blocking;
+use coracle_host::back_off::exponential;
+use coracle_image::{Images, Keyring};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+use tokio::time::{sleep, timeout};
+
+/// The code of the problem that a site has after it went back.
+pub const UNDONE: &str = "ReleaseUndone";
+const REFUSED: &str = "ReleaseRefused";
+const WAITS: &str = "ReleaseWaits";
+const RETRY_MIN: Duration = Duration::from_secs(2);
+/// A release during whose trial the node starts this often may be the cause.
+const STARTS_MAX: u32 = 3;
+/// For an image on a slow card.
+const IMPORT_TIMEOUT: Duration = Duration::from_mins(30);
+
+#[derive(Debug, Clone)]
+pub struct Settings {
+    pub source: Source,
+    pub keys: Vec<PublicKey>,
+    /// From 0 to 99: the site takes releases with a higher share. `None`: chosen at random, once.
+    pub place: Option<u8>,
+    pub interval: Duration,
+    pub bytes_per_second: Option<u64>,
+    pub window: Option<Window>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Folders {
+    pub manifests: PathBuf,
+    pub images: PathBuf,
+    pub upgrades: PathBuf,
+    /// Named by their content.
+    files: PathBuf,
+    state: PathBuf,
+}
+
+impl Folders {
+    pub fn create(data_dir: &Path) -> io::Result<Folders> {
+        let [manifests, images, upgrades, files, state] =
+            ["manifests", "images", "upgrades", "files", "state.json"]
+                .map(|name| data_dir.join("releases").join(name));
+        [&manifests, &images, &upgrades, &files]
+            .into_iter()
+            .try_for_each(fs::create_dir_all)?;
+        Ok(Folders {
+            manifests,
+            images,
+            upgrades,
+            files,
+            state,
+        })
+    }
+
+    /// Gives the folders the images of these releases, and the binaries of the first, which is good. Returns the files that they name.
+    fn link(&self, releases: [Option<&Release>; 2]) -> io::Result<BTreeSet<PathBuf>> {
+        let (mut links, mut named) = (BTreeMap::new(), BTreeSet::new());
+        for (release, is_good) in releases.into_iter().zip([true, false]) {
+            for file in release.iter().flat_map(|release| &release.files) {
+                let (name, path) = (file.content.name(), self.files.join(file.content.name()));
+                match file.role {
+                    Role::Image(_) => links.insert(self.images.join(name + ".tar"), path.clone()),
+                    Role::Binary(_) if is_good => {
+                        links.insert(self.upgrades.join(name), path.clone())
+                    }
+                    _ => None,
+                };
+                named.insert(path);
+            }
+        }
+        for folder in [&self.images, &self.upgrades] {
+            retain(folder, |path| links.contains_key(path))?;
+        }
+        links
+            .iter()
+            .filter(|(link, _)| !link.is_symlink())
+            .try_for_each(|(link, path)| std::os::unix::fs::symlink(path, link))?;
+        Ok(named)
+    }
+
+    /// Returns the checksum of the objects.
+    fn apply(&self, release: Option<&Release>) -> Result<String, anyhow::Error> {
+        let path = self.manifests.join(ENTRY);
+        let Some(release) = release else {
+            coracle_host::remove_if_present(path)?;
+            return Ok(String::new());
+        };
+        let blob = &release.objects()?.content;
+        if crate::files::describe(&path).ok().as_ref() != Some(blob) {
+            ensure!(
+                crate::files::is_intact(&self.files, blob),
+                "the objects of release {} are damaged",
+                release.number
+            );
+            coracle_host::replace_durably(&path, &fs::read(self.files.join(blob.name()))?)?;
+        }
+        coracle_manifests::checksum_of(&path)
+    }
+}
+
+fn retain(folder: &Path, keep: impl Fn(&PathBuf) -> bool) -> io::Result<()> {
+    fs::read_dir(folder)?.try_for_each(|entry| {
+        entry.map(|entry| entry.path()).and_then(|path| {
+            if keep(&path) {
+                Ok(())
+            } else {
+                fs::remove_file(path)
+            }
+        })
+    })
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct State {
+    place: u8,
+    /// Of the newest channel that was seen, and of the newest release that was tried.
+    channel_serial: u64,
+    tried_serial: u64,
+    good: Option<Release>,
+    /// With the number of starts since it began.
+    trial: Option<(Release, u32)>,
+    /// The number of the last release, if it was undone, and why.
+    undone: Option<(u64, String)>,
+}
+
+struct Follower {
+    settings: Settings,
+    folders: Folders,
+    client: Client,
+    images: Arc<Images>,
+    is_new: bool,
+}
+
+fn report(code: &'static str, predicate: String, remedy: &str) {
+    host_problems::set(
+        code,
+        HostProblem {
+            predicate,
+            remedy: remedy.to_owned(),
+            is_urgent: code != WAITS,
+        },
+    );
+}
+
+/// Never returns.
+pub async fn follow(settings: Settings, folders: Folders, client: Client, images: Arc<Images>) {
+    let (mut follower, mut failures) = (
+        Follower {
+            settings,
+            folders,
+            client,
+            images,
+            is_new: true,
+        },
+        0,
+    );
+    loop {
+        let interval = follower.settings.interval;
+        match follower.step().await {
+            Ok(has_more) => {
+                host_problems::clear(WAITS);
+                failures = 0;
+                sleep(if has_more { Duration::ZERO } else { interval }).await;
+            }
+            Err(error) => {
+                report(
+                    WAITS,
+                    format!("cannot follow its release channel: {error:#}"),
+                    "it runs the release that it has, and tries again",
+                );
+                sleep(exponential(RETRY_MIN, failures, interval)).await;
+                failures += 1;
+            }
+        }
+    }
+}
+
+impl Follower {
+    fn save(&self, state: &State) -> io::Result<()> {
+        coracle_host::mirror::write(&self.folders.state, &serde_json::to_vec(state)?)
+    }
+
+    async fn apply(&self, state: &State) -> Result<String, anyhow::Error> {
+        let (folders, state) = (self.folders.clone(), state.clone());
+        spawn_blocking(move || {
+            folders.apply(
+                state
+                    .trial
+                    .as_ref()
+                    .map(|(release, _)| release)
+                    .or(state.good.as_ref()),
+            )
+        })
+        .await?
+    }
+
+    /// Returns whether the next step is due at once.
+    async fn step(&mut self) -> Result<bool, anyhow::Error> {
+        let mut state: State = match coracle_host::mirror::read(&self.folders.state) {
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound
+                    && !self.folders.manifests.join(ENTRY).try_exists()? =>
+            {
+                let random: [u8; 4] = ring::rand::generate(&ring::rand::SystemRandom::new())
+                    .ok()
+                    .context("there are no random numbers")?
+                    .expose();
+                State {
+                    place: (u32::from_le_bytes(random) % 100) as u8,
+                    ..State::default()
+                }
+            }
+            text => serde_json::from_slice(
+                &text.with_context(|| self.folders.state.display().to_string())?,
+            )?,
+        };
+        let is_new = std::mem::take(&mut self.is_new);
+        if let Some((release, starts)) = &mut state.trial {
+            *starts += u32::from(is_new);
+            let (release, starts) = (release.clone(), *starts);
+            self.save(&state)?;
+            let verdict = match self.apply(&state).await {
+                Ok(_) if starts >= STARTS_MAX => Err(format!(
+                    "this node has started {starts} times during its trial"
+                )),
+                Ok(checksum) => judge(&self.client, &release, &checksum).await,
+                Err(error) => Err(format!("{error:#}")),
+            };
+            (state.trial, state.undone) = (None, verdict.err().map(|why| (release.number, why)));
+            if state.undone.is_none() {
+                tracing::info!("release {} is ready", release.number);
+                state.good = Some(release);
+            }
+            self.save(&state)?;
+            let named = self.folders.link([state.good.as_ref(), None])?;
+            retain(&self.folders.files, |path| named.contains(path))?;
+            self.is_new = true;
+            return Ok(true);
+        }
+        let checksum = self.apply(&state).await?;
+        if is_new {
+            self.folders.link([state.good.as_ref(), None])?;
+        }
+        match &state.undone {
+            Some((number, why)) => {
+                let back = state.good.as_ref().map_or_else(
+                    || "no release".to_owned(),
+                    |good| format!("release {}", good.number),
+                );
+                report(
+                    UNDONE,
+                    format!("has undone release {number} and is back at {back}, because {why}"),
+                    "publish a mended release",
+                );
+                // Judging also replaces the pods that would not go back by themselves.
+                if let Some(good) = state.good.as_ref().filter(|_| is_new) {
+                    let _ = judge(
+                        &self.client,
+                        &Release {
+                            stable_for_seconds: 0,
+                            ..good.clone()
+                        },
+                        &checksum,
+                    )
+                    .await;
+                }
+            }
+            None => host_problems::clear(UNDONE),
+        }
+        self.get_next(state).await
+    }
+
+    /// Returns whether a trial has begun.
+    async fn get_next(&self, mut state: State) -> Result<bool, anyhow::Error> {
+        let Settings {
+            source,
+            keys,
+            place,
+            bytes_per_second,
+            window,
+            ..
+        } = &self.settings;
+        let Some((visit, index)) = source.visit(&self.images).await? else {
+            host_problems::clear(REFUSED);
+            return Ok(false);
+        };
+        let Some(channel) = Channel::verify(&index, keys)? else {
+            report(
+                REFUSED,
+                "refuses its release channel, because none of its keys has signed it".to_owned(),
+                "check who has changed the channel, and --release-key",
+            );
+            return Ok(false);
+        };
+        host_problems::clear(REFUSED);
+        ensure!(
+            channel.serial >= state.channel_serial,
+            "it is older than one that this site has seen"
+        );
+        if std::mem::replace(&mut state.channel_serial, channel.serial) < channel.serial {
+            self.save(&state)?;
+        }
+        let Some(release) = channel
+            .release_for(place.unwrap_or(state.place))
+            .filter(|release| release.serial > state.tried_serial)
+        else {
+            return Ok(false);
+        };
+        let download = Download {
+            visit: &visit,
+            directory: &self.folders.files,
+            bytes_per_second: *bytes_per_second,
+            window: *window,
+        };
+        for file in release
+            .files
+            .iter()
+            .chain(state.good.as_ref().map(Release::objects).transpose()?)
+        {
+            download
+                .ensure(file)
+                .await
+                .with_context(|| format!("release {}", release.number))?;
+        }
+        self.folders.link([state.good.as_ref(), Some(release)])?;
+        for name in &release.pulled_images {
+            if self.images.find(name)?.is_none() {
+                download.await_window().await;
+                Box::pin(self.images.pull(name, &Keyring::default(), &|_| {})).await?;
+            }
+        }
+        for file in &release.files {
+            if let Role::Image(names) = &file.role {
+                let importing = async {
+                    while !names
+                        .iter()
+                        .all(|name| matches!(self.images.find(name), Ok(Some(_))))
+                    {
+                        sleep(Duration::from_millis(500)).await;
+                    }
+                };
+                timeout(IMPORT_TIMEOUT, importing)
+                    .await
+                    .ok()
+                    .with_context(|| {
+                        format!(
+                            "the image {} was not imported; the node's log says why",
+                            names.join(", ")
+                        )
+                    })?;
+            }
+        }
+        await_holds(&self.client, |lease| {
+            report(
+                WAITS,
+                format!(
+                    "holds back release {} for the Lease {lease}",
+                    release.number
+                ),
+                "wait, or delete the Lease",
+            );
+        })
+        .await?;
+        // All of that may have taken days.
+        if source
+            .visit(&self.images)
+            .await?
+            .is_none_or(|(_, now)| now != index)
+        {
+            return Ok(true);
+        }
+        tracing::info!("trying release {}", release.number);
+        (state.tried_serial, state.trial) = (release.serial, Some((release.clone(), 0)));
+        self.save(&state)?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,21 @@
+//! Releases for many sites. An owner builds them into a channel; one server of each site follows it.
+//!
+//! The follower's outputs are three folders that the node follows anyway: of manifests, of images and of upgrades.
+//!
+//! Invariants: nothing is used that the owner's signature does not cover, and no channel older than one that was seen. A release is
+//! applied only when all of it is here, and the one before it too. The state file says which release the folders should have, so a
+//! start finishes what a power cut has interrupted. No decision depends on the date.
+
+mod channel;
+mod download;
+mod files;
+mod follow;
+mod judge;
+mod publish;
+mod source;
+
+pub use channel::{PublicKey, SigningKey};
+pub use download::Window;
+pub use follow::{Folders, Settings, UNDONE, follow};
+pub use publish::{Contents, build, set_share};
+pub use source::Source;

@@ -1,0 +1,144 @@
+//! Where a channel is: in a directory, on a web server or in a registry.
+
+use crate::channel::{BLOBS, Blob, INDEX, INDEX_BYTES_MAX};
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use coracle_image::{Artifact, Images, Reference};
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use std::io::{self, Seek};
+use std::path::PathBuf;
+use std::time::Duration;
+
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Source {
+    Directory(PathBuf),
+    Web(reqwest::Url),
+    Registry(String),
+}
+
+impl std::str::FromStr for Source {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Source, String> {
+        match text.split_once("://") {
+            Some(("http" | "https", _)) => format!("{}/", text.trim_end_matches('/'))
+                .parse()
+                .map(Source::Web)
+                .map_err(|error| error.to_string()),
+            Some(("oci", name)) => Reference::parse(name)
+                .map(|_| Source::Registry(name.to_owned()))
+                .map_err(|error| error.to_string()),
+            None if text.starts_with('/') => Ok(Source::Directory(text.into())),
+            _ => Err("it must begin with https://, http://, oci:// or /".to_owned()),
+        }
+    }
+}
+
+pub type Chunks = BoxStream<'static, io::Result<Bytes>>;
+
+/// A channel during one visit.
+pub enum Visit<'a> {
+    Directory(&'a PathBuf),
+    Web(reqwest::Client, &'a reqwest::Url),
+    Registry(Artifact),
+}
+
+impl Source {
+    /// With the signed list. `None`: the directory has none, as when its stick is not plugged in.
+    pub async fn visit(
+        &self,
+        images: &Images,
+    ) -> Result<Option<(Visit<'_>, Vec<u8>)>, anyhow::Error> {
+        let visit = match self {
+            Source::Directory(path) if !path.join(INDEX).try_exists()? => return Ok(None),
+            Source::Directory(path) => Visit::Directory(path),
+            Source::Web(url) => {
+                let builder = reqwest::Client::builder()
+                    .connect_timeout(SILENCE_MAX)
+                    .read_timeout(SILENCE_MAX);
+                // A small system may have no certificates.
+                Visit::Web(
+                    if url.scheme() == "http" {
+                        builder.tls_certs_only([])
+                    } else {
+                        builder
+                    }
+                    .build()?,
+                    url,
+                )
+            }
+            Source::Registry(name) => Visit::Registry(images.artifact(name).await?),
+        };
+        let mut chunks = match &visit {
+            Visit::Registry(artifact) => artifact.configuration()?.boxed(),
+            _ => visit.read(INDEX, 0).await?.1,
+        };
+        let mut index = Vec::new();
+        while let Some(chunk) = chunks.try_next().await? {
+            index.extend(chunk);
+            ensure!(index.len() <= INDEX_BYTES_MAX, "it is no channel");
+        }
+        Ok(Some((visit, index)))
+    }
+}
+
+impl Visit<'_> {
+    /// The bytes from `from` on, or from 0 if the server cannot do that; the result says which.
+    pub async fn blob(&self, blob: &Blob, from: u64) -> Result<(u64, Chunks), anyhow::Error> {
+        match self {
+            Visit::Registry(artifact) => Ok((
+                from,
+                artifact
+                    .blob(&format!("sha256:{}", blob.name()), blob.bytes, from)?
+                    .boxed(),
+            )),
+            _ => self.read(&format!("{BLOBS}/{}", blob.name()), from).await,
+        }
+    }
+
+    async fn read(&self, name: &str, from: u64) -> Result<(u64, Chunks), anyhow::Error> {
+        match self {
+            Visit::Directory(path) => {
+                let mut file =
+                    std::fs::File::open(path.join(name)).with_context(|| name.to_owned())?;
+                file.seek(io::SeekFrom::Start(from))?;
+                Ok((
+                    from,
+                    tokio_util::io::ReaderStream::with_capacity(
+                        tokio::fs::File::from_std(file),
+                        64 << 10,
+                    )
+                    .boxed(),
+                ))
+            }
+            Visit::Web(client, url) => {
+                let mut request = client.get(url.join(name)?);
+                if from > 0 {
+                    request = request.header(http::header::RANGE, format!("bytes={from}-"));
+                }
+                // The URL may have a password.
+                let response = request
+                    .send()
+                    .await
+                    .and_then(reqwest::Response::error_for_status)
+                    .map_err(reqwest::Error::without_url)?;
+                let from = if response.status() == http::StatusCode::PARTIAL_CONTENT {
+                    from
+                } else {
+                    0
+                };
+                let chunks = futures::stream::try_unfold(response, async |mut response| {
+                    let chunk = response
+                        .chunk()
+                        .await
+                        .map_err(|error| io::Error::other(error.without_url()))?;
+                    Ok(chunk.map(|chunk| (chunk, response)))
+                });
+                Ok((from, chunks.boxed()))
+            }
+            Visit::Registry(_) => anyhow::bail!("a registry has only blobs"),
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Sites that follow one channel: on a web server, in a registry and on a stick. `RELEASE_SITES` sets their number.
+
+use crate::common::{CommandResult, TestNode, eventually, program, run, seen};
+use crate::health::receiver::Receiver;
+use crate::lab::Lab;
+use std::fs;
+use std::process::{Child, Command, Stdio};
+
+tests![releases_go_out_in_waves_and_a_bad_one_is_undone];
+
+const APPLICATION: &str = r"
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: shop, namespace: default}
+spec:
+  selector: {matchLabels: {app: shop}}
+  template:
+    metadata: {labels: {app: shop}}
+    spec:
+      terminationGracePeriodSeconds: 0
+      containers: [{name: main, image: 'test.local/shop:VERSION', command: [COMMAND]}]
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data-VERSION, namespace: default}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+";
+
+struct Server(Child);
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn number(site: &TestNode) -> String {
+    site.value("kube-system", "configmap/coracle-release", "{.data.number}")
+}
+
+#[track_caller]
+fn await_release(site: &TestNode, version: u32) {
+    let mark = || {
+        site.kubectl(&["exec", "shop-0", "--", "cat", "/etc/mark"])
+            .stdout
+    };
+    assert!(
+        eventually(|| seen((number(site), mark())) == (version.to_string(), version.to_string())),
+        "{}",
+        site.log()
+    );
+    assert!(eventually(|| site
+        .log()
+        .contains(&format!("release {version} is ready"))));
+}
+
+#[track_caller]
+fn await_status(site: &TestNode, text: &str) {
+    assert!(eventually(
+        || seen(site.coracle(&["status"]).stdout).contains(text)
+    ));
+}
+
+fn releases_go_out_in_waves_and_a_bad_one_is_undone() {
+    let (mut lab, files) = (Lab::new(), tempfile::tempdir().unwrap());
+    let (host, count) = (
+        lab.host(),
+        std::env::var("RELEASE_SITES").map_or(3, |count| count.parse().unwrap()),
+    );
+    let path = |name: &str| files.path().join(name).to_string_lossy().into_owned();
+    let shell = |line: &str| -> CommandResult {
+        run(Command::new("sh")
+            .args(["-ec", line])
+            .env("CORACLE", program())
+            .current_dir(files.path()))
+        .must()
+    };
+    let key = shell("mkdir channel manifests; $CORACLE release keygen key").stdout;
+    fs::write(path("registry.yaml"), format!("{{version: 0.1, storage: {{filesystem: {{rootdirectory: {}}}}}, http: {{addr: '{host}:5000'}}}}", path("registry"))).unwrap();
+    let _servers = [
+        "docker-registry serve registry.yaml".to_owned(),
+        format!("python3 -m http.server --bind {host} --directory channel 8000"),
+    ]
+    .map(|line| {
+        Server(
+            Command::new("sh")
+                .args(["-c", &format!("exec {line}")])
+                .current_dir(files.path())
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .unwrap(),
+        )
+    });
+    assert!(eventually(
+        || std::net::TcpStream::connect((host, 5000)).is_ok()
+    ));
+    let publish = |command: &str| {
+        shell(&format!("$CORACLE release {command} --channel channel --key key; NO_PROXY={host} no_proxy={host} skopeo copy --quiet --dest-tls-verify=false oci:channel docker://{host}:5000/shop:stable")).stdout
+    };
+    let build = |version: u32, command: &str, options: &str| {
+        let version = version.to_string();
+        crate::busybox::write_archive_named(
+            path("image.tar").as_ref(),
+            &format!("test.local/shop:{version}"),
+            &version,
+            0,
+        );
+        fs::write(
+            path("manifests/shop.yaml"),
+            APPLICATION
+                .replace("VERSION", &version)
+                .replace("COMMAND", command),
+        )
+        .unwrap();
+        publish(&format!(
+            "build manifests --image image.tar --stable-for 2 {options}"
+        ))
+    };
+    build(1, "sleep, '9999'", "");
+    shell("cp channel/channel.json first.json");
+
+    // The first wave has the odd sites.
+    let (receiver, channels) = (
+        Receiver::start(host),
+        [
+            path("channel"),
+            format!("http://{host}:8000"),
+            format!("oci://{host}:5000/shop:stable"),
+        ],
+    );
+    for site in 0..count {
+        lab.add_node();
+        let node = &mut lab.nodes[site];
+        fs::create_dir_all(node.data_dir()).unwrap();
+        fs::write(
+            node.data_dir().join("registries.yaml"),
+            format!("mirrors: {{'{host}:5000': {{endpoint: ['http://{host}:5000']}}}}"),
+        )
+        .unwrap();
+        node.environment
+            .extend(["NO_PROXY", "no_proxy"].map(|name| (name, host.to_string())));
+        let wave = if site % 2 == 1 { 20 } else { 21 };
+        node.options = [
+            format!("channel={}", channels[site % 3]),
+            format!("key={}", key.trim()),
+            format!("wave={wave}"),
+            "interval=1".to_owned(),
+        ]
+        .map(|option| format!("--release-{option}"))
+        .to_vec();
+        node.up();
+    }
+    lab.nodes[1]
+        .coracle(&["alerts", "set", &receiver.url, "--after=1s"])
+        .must();
+    let await_waves = |lab: &Lab, versions: [u32; 2]| {
+        (0..count)
+            .rev()
+            .for_each(|site| await_release(&lab.nodes[site], versions[site % 2]));
+    };
+    await_waves(&lab, [1, 1]);
+
+    // Sites need nothing but the deltas.
+    let report = build(2, "sleep, '9999'", "--share 20");
+    let sizes: Vec<u64> = report
+        .split(' ')
+        .filter_map(|word| word.parse().ok())
+        .collect();
+    assert!(sizes[2] > 100 * sizes[3], "{report}");
+    shell("find channel/blobs -type f -size +100k -exec mv {} . ';'");
+    await_waves(&lab, [1, 2]);
+    shell(
+        "find . -maxdepth 1 -regex '.*/[0-9a-f]*' -size +100k -exec mv {} channel/blobs/sha256 ';'",
+    );
+    lab.nodes[0].apply("---\n{apiVersion: coordination.k8s.io/v1, kind: Lease, metadata: {name: sale, labels: {coracle.dev/hold-releases: ''}}, spec: {leaseDurationSeconds: 999}}");
+    publish("share 100");
+    await_status(
+        &lab.nodes[0],
+        "holds back release 2 for the Lease default/sale",
+    );
+    assert_eq!(number(&lab.nodes[0]), "1");
+    lab.nodes[0]
+        .kubectl(&[
+            "patch",
+            "lease/sale",
+            "-p",
+            r#"{"spec": {"leaseDurationSeconds": 1, "renewTime": "2099-01-01T00:00:00.000000Z"}}"#,
+        ])
+        .must();
+    await_waves(&lab, [2, 2]);
+
+    build(3, "'false'", "--share 20 --ready-within 8");
+    assert!(eventually(|| number(&lab.nodes[1]) == "3"));
+    lab.nodes[1].kill_hard();
+    lab.nodes[1].up();
+    for site in lab.nodes.iter().skip(1).step_by(2) {
+        await_status(
+            site,
+            "has undone release 3 and is back at release 2, because StatefulSet default/shop is not ready",
+        );
+        site.kubectl(&["get", "pvc", "data-1", "data-3"]).must();
+    }
+    await_waves(&lab, [2, 2]);
+    assert!(eventually(|| seen(receiver.messages())
+        .iter()
+        .any(|message| message.to_string().contains("ReleaseUndone"))));
+    assert!(
+        lab.nodes
+            .iter()
+            .step_by(2)
+            .all(|site| !site.log().contains("release 3"))
+    );
+
+    shell("cp first.json channel/channel.json");
+    await_status(&lab.nodes[0], "older than one that this site has seen");
+    shell(
+        "$CORACLE release keygen other; $CORACLE release build manifests --image image.tar --channel forged --key other; cp -r forged/* channel",
+    );
+    await_status(&lab.nodes[0], "none of its keys has signed it");
+    assert_eq!(number(&lab.nodes[0]), "2");
+}
