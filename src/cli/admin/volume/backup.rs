@@ -17,7 +17,7 @@ use std::path::PathBuf;
 /// The first pass sends most of the data while the claim's pods run. Only a person creates a repository: later, one that is
 /// missing is a fault. restic would wait a quarter of an hour for a server that is away. Its code 3 means that files
 /// have vanished meanwhile.
-const DRAFT: &str = r#"[ -z "$MAY_CREATE" ] || restic init || true
+const DRAFT: &str = r#"[ -z "$MAY_CREATE" ] || timeout 120 restic init || true
 timeout 120 restic cat config > /dev/null
 restic unlock
 restic backup --host coracle --tag draft --no-scan /data || [ $? = 3 ]"#;
