@@ -148,5 +148,6 @@ fn spec(directory: &Path, lower: &Path, attempt: u32) -> ContainerSpec {
         volumes: Vec::new(),
         device_edits: Default::default(),
         oci_runtime: None,
+        is_volatile: false,
     }
 }

@@ -7,14 +7,8 @@ coracle=$(realpath "$1") seconds=${2:-15}
 # shellcheck source=tests/applications/databases.sh
 . "$(dirname "$0")/../tests/applications/databases.sh"
 
-for node in 1 2 3; do
-  truncate --size 6G "$work/card$node"
-  mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 "$work/card$node"
-  mkdir "$work/$node"
-  mount -o loop "$work/card$node" "$work/$node"
-  cards[node]=$(findmnt --noheadings --output SOURCE "$work/$node")
-done
-written() { awk '{print $7 * 512}' "/sys/block/${cards[$1]#/dev/}/stat"; }
+for node in 1 2 3; do give_card "$node"; done
+written() { awk '{print $7 * 512}' "/sys/block/${cards[$1]}/stat"; }
 in_pod() { kubectl exec "$class" -- sh -ec "$1"; }
 
 # measure NAME UNIT SCRIPT: the script prints a count and its seconds.

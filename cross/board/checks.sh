@@ -103,6 +103,12 @@ for process in $(pidof coracle); do
   echo "$(tr '\0' ' ' < "/proc/$process/cmdline" | cut -c 1-60): $(grep -E 'VmRSS|RssAnon' "/proc/$process/status" | tr -s '\t \n' ' ')"
 done
 
+sh -c "echo \$\$ > $container/cgroup.procs; dd if=/dev/zero of=/var/lib/coracle/written bs=1M count=5 conv=fsync" 2> /dev/null
+names_writer() { coracle status | grep '^Written a day on board: .*(default/limited 5\.'; }
+until_true 60 names_writer || failed "status does not name the pod that writes: $(coracle status)"
+rm /var/lib/coracle/written
+passed "status names the pod that writes"
+
 step "delete"
 coracle delete pod limited || failed "delete ended with $?"
 gone() { [ ! -d "${container%/*}" ]; }

@@ -98,7 +98,7 @@ fn scalar(value: &Value) -> String {
     }
 }
 
-/// Describes a probe: `sends GET http://:8080/healthz every 10 s, timeout 1 s`.
+/// Describes a probe: `sends GET http://HOST:8080/healthz every 10 s, timeout 1 s`.
 fn describe_probe(probe: &Value) -> String {
     let action = if present(probe, "/exec") {
         let arguments: Vec<&str> = list(probe, "/exec/command")

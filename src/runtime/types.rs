@@ -154,6 +154,9 @@ pub struct ContainerSpec {
     /// The host's OCI runtime that runs the container; `None`: libcontainer.
     #[serde(deserialize_with = "if_sent")]
     pub oci_runtime: Option<PathBuf>,
+    /// The root file system is never synced. Otherwise its unmount syncs the whole disk that has the writable layer.
+    #[serde(deserialize_with = "if_sent")]
+    pub is_volatile: bool,
 }
 
 /// The additions to a container for the devices of device plugins, besides variables and mounts.

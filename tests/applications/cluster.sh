@@ -32,12 +32,22 @@ wire() {
     route add default via $NET.254"
 }
 
+# give_card NUMBER: the node's data will be on ext4 on a loop device, whose name is in `cards`. Its run directory is in memory.
+give_card() {
+  truncate --size 6G "$work/card$1"
+  mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 "$work/card$1"
+  mount --mkdir -o loop,noatime "$work/card$1" "$work/$1"
+  mount --mkdir -t tmpfs none "$work/$1/memory"
+  # shellcheck disable=SC2034 # For the caller.
+  cards[$1]=$(basename "$(findmnt --noheadings --output SOURCE "$work/$1")")
+}
+
 # launch_node NUMBER OPTION...
 launch_node() {
   local node=$1
   shift
   [ -e "/run/netns/node$node" ] || wire "$node"
-  nsenter "--net=/run/netns/node$node" "$coracle" up --data-dir "$work/$node/data" --run-dir "$work/$node/run" \
+  nsenter "--net=/run/netns/node$node" "$coracle" up --data-dir "$work/$node/data" --run-dir "$work/$node/memory/run" \
     --node-name "node$node" --cgroup-root "cluster$$-$node" --image-gc-high-threshold 100 \
     '--eviction-hard=memory.available<10Mi' "$@" >> "$work/$node.log" 2>&1 &
   nodes[node]=$!
@@ -54,7 +64,24 @@ start_node() {
 # join_node NUMBER ROLE OPTION...
 join_node() { start_node "$1" --join "$NET.1" --role "$2" --token "$(token "$2")" "${@:3}"; }
 
-reset_node() { in_node "$1" "$coracle" reset --yes --destroy-volumes --data-dir "$work/$1/data" --run-dir "$work/$1/run" > /dev/null; }
+# Its messages go to the file `calls`.
+start_webhook() {
+  python3 -u - "$NET.254" >> "$work/calls" 2> /dev/null <<'PYTHON' &
+import http.server, sys
+class Receiver(http.server.BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        print(self.rfile.read(int(self.headers["Content-Length"])).decode())
+        self.send_response(204)
+        self.end_headers()
+http.server.socketserver.TCPServer((sys.argv[1], 8000), Receiver).serve_forever()
+PYTHON
+  "$coracle" alerts set "http://$NET.254:8000" > /dev/null
+  eventually 60 "$coracle" alerts test
+  grep -q '"test"' "$work/calls"
+  : > "$work/calls"
+}
+
+reset_node() { in_node "$1" "$coracle" reset --yes --destroy-volumes --data-dir "$work/$1/data" --run-dir "$work/$1/memory/run" > /dev/null; }
 
 finish() {
   local code=$? node

@@ -19,7 +19,7 @@ start() { launch_node "$1" --fast-failover; }
 
 kill_processes() {
   local pids
-  pids=$(pgrep -f "$work/$1/run"; find /sys/fs/cgroup -path "*/cluster$$-$1/*" -name cgroup.procs -exec cat {} + 2> /dev/null) || true
+  pids=$(pgrep -f "$work/$1/memory/run"; find /sys/fs/cgroup -path "*/cluster$$-$1/*" -name cgroup.procs -exec cat {} + 2> /dev/null) || true
   # shellcheck disable=SC2086 # One word for each process.
   [ -z "$pids" ] || { kill -KILL $pids 2> /dev/null; false; }
 }
@@ -30,7 +30,7 @@ power_off() {
   stop "$1" KILL
   eventually 60 kill_processes "$1"
   findmnt --list --noheadings --output TARGET | { grep "^$work/$1/" || true; } | tac | xargs -r -n 1 umount --lazy
-  rm -rf --one-file-system "$work/$1/run"
+  rm -rf --one-file-system "$work/$1/memory/run"
   find /sys/fs/cgroup -depth -type d -path "*/cluster$$-$1/*" -delete
   ip link delete "link$1"
   ip netns delete "node$1"

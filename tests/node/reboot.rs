@@ -22,8 +22,13 @@ fn pods_come_back_after_a_reboot() {
     for pod in ["pod/keeper", "pod/once"] {
         node.wait_for("default", pod, "{.status.phase}", "Running");
     }
+    let uid = node.value("default", "pod/keeper", "{.metadata.uid}");
     node.kill_hard();
     power_off(&node);
+    // As if the next run had begun before the cut, without a report. The kernel mounts a volatile layer only once.
+    let runs = node.data_dir().join(format!("pods/{uid}/containers/main"));
+    std::fs::rename(runs.join("0"), runs.join("1")).unwrap();
+    assert!(runs.join("1/work/work/incompat/volatile").exists());
     node.up();
     node.wait_for(
         "default",
@@ -33,6 +38,14 @@ fn pods_come_back_after_a_reboot() {
     );
     node.wait_for("default", "pod/keeper", "{.status.phase}", "Running");
     node.wait_for("default", "pod/once", "{.status.phase}", "Failed");
+    node.wait_for(
+        "default",
+        "pod/keeper",
+        "{.status.containerStatuses[0].ready}",
+        "true",
+    );
+    let events = node.kubectl(&["get", "events"]).must().stdout;
+    assert!(!events.contains("mounting the root"), "{events}");
     assert_eq!(
         node.value("default", "pod/keeper", "{.spec.containers[0].image}"),
         IMAGE

@@ -117,6 +117,7 @@ impl Node {
             volumes: Vec::new(),
             device_edits: Default::default(),
             oci_runtime: None,
+            is_volatile: false,
         }
     }
 

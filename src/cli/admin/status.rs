@@ -1,5 +1,6 @@
 //! `coracle status`: whether the cluster is well, and what needs somebody, on one screen and in plain words.
 
+use super::snapshot::format_size;
 use crate::Outcome;
 use crate::connect::ClientArgs;
 use crate::print::table::render;
@@ -25,6 +26,7 @@ pub struct StatusArgs {
     table: TableArgs,
 }
 
+const WRITING_NODES_MAX: usize = 3;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Moves the cursor to the top and clears the screen.
 const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
@@ -113,7 +115,36 @@ fn report(status: &ClusterStatus, headers: bool) -> String {
             );
         }
     }
-    out
+    out + &daily_writes(&status.nodes)
+}
+
+/// One line for each of the nodes that write most.
+fn daily_writes(nodes: &[NodeState]) -> String {
+    let mut nodes: Vec<_> = nodes
+        .iter()
+        .filter_map(|node| Some((&node.name, node.load.daily_writes.as_ref()?)))
+        .collect();
+    nodes.sort_by_key(|(_, writes)| std::cmp::Reverse(writes.bytes));
+    let lines = nodes.iter().take(WRITING_NODES_MAX).map(|(node, writes)| {
+        let pods: String = writes
+            .pods
+            .iter()
+            .map(|pod| format!("{} {}, ", pod.name, format_size(pod.bytes)))
+            .collect();
+        let writers = if pods.is_empty() {
+            pods
+        } else {
+            format!(
+                " ({pods}Coracle and the host {})",
+                format_size(writes.other_bytes)
+            )
+        };
+        format!(
+            "Written a day on {node}: {}{writers}\n",
+            format_size(writes.bytes)
+        )
+    });
+    lines.collect()
 }
 
 fn explanation(problem: &Problem) -> String {

@@ -222,7 +222,27 @@ pub struct NodeLoad {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub card_wear_percent: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub daily_writes: Option<DailyWrites>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<LoadHistory>,
+}
+
+/// Bytes a day that are written to the disk of the data directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DailyWrites {
+    pub bytes: u64,
+    /// The part that no running pod accounts for.
+    pub other_bytes: u64,
+    /// The few that write most.
+    pub pods: Vec<PodWrites>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodWrites {
+    /// With its namespace.
+    pub name: String,
+    pub bytes: u64,
 }
 
 /// One value for each minute of the last hour, the oldest first.

@@ -269,12 +269,17 @@ impl Worker {
             .and_then(|()| self.keep_log_in_memory(&log_path, &container.name, attempt))
             .map_err(|e| create(e.to_string()))?;
         let writable = ctx.dirs.writable(&self.uid, &container.name, attempt);
+        // A power cut may have left one, whose files can be torn.
+        self.remove_dirs(vec![writable.clone()]).await;
+        // The sync at the end of other containers makes a Job's results durable, also if its program never syncs them.
+        let is_volatile = draft.mounts.iter().all(|mount| mount.read_only);
         let root_fs = ctx
             .puller
             .images()
             .root_fs(image, &writable)
             .map_err(|e| create(e.to_string()))?;
         let mut spec = container_spec(&inputs, draft, attempt, root_fs, mounts, log_path);
+        spec.is_volatile = is_volatile;
         spec.processes_of = self.target(&container.name).map_err(config)?;
         let groups = &mut spec.security.additional_gids;
         groups.extend(devices.additional_gids);

@@ -3,7 +3,7 @@
 use super::stats::answer;
 use super::{Server, flag, query, value};
 use crate::board::{flash_devices, temperature};
-use crate::stats::{filesystem, history};
+use crate::stats::{daily_writes, filesystem, history};
 use ::http::{Request, Response};
 use axum::body::Body;
 use axum::extract::State;
@@ -63,6 +63,7 @@ pub async fn report(State(server): State<Server>, request: Request<Body>) -> Res
         "storage": storage::report(),
         "host": host_problems::report(),
         "cardWearPercent": wear.map(|tenths| u64::from(tenths) * 10),
+        "dailyWrites": daily_writes::read(&server.ctx.dirs.pods, &sample, &mut server.ctx.runtime.usage_reader()),
         "unreachableGateways": probed.as_ref().and_then(|probed| probed.as_ref().ok()),
         "probeError": probed.as_ref().and_then(|probed| probed.as_ref().err()),
         "metered": server.ctx.is_metered,

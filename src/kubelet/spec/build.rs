@@ -223,5 +223,6 @@ pub fn container_spec(
         volumes: inputs.image.volumes.clone(),
         device_edits: Default::default(),
         oci_runtime: None,
+        is_volatile: false,
     }
 }

@@ -44,10 +44,15 @@ pub fn mount(container: &ContainerSpec, devices_guarded: bool) -> Result<(), Str
     };
     let lower: Vec<String> = root.lower.iter().map(relative).collect();
     let options = format!(
-        "lowerdir={},upperdir={},workdir={}",
+        "lowerdir={},upperdir={},workdir={}{}",
         lower.join(":"),
         escape(&root.upper),
-        escape(&root.work)
+        escape(&root.work),
+        if container.is_volatile {
+            ",volatile"
+        } else {
+            ""
+        }
     );
     nix::mount::mount(
         Some("overlay"),

@@ -49,7 +49,7 @@ fn snapshot_lock(file: Option<&PathBuf>) -> Result<Option<SnapshotKey>, anyhow::
 }
 
 /// Formats a size in binary units, like `ls -h`.
-fn format_size(bytes: u64) -> String {
+pub fn format_size(bytes: u64) -> String {
     let mut amount = bytes as f64;
     for unit in ["B", "KiB", "MiB", "GiB"] {
         if amount < 1024.0 {

@@ -1,0 +1,81 @@
+//! How much is written a day to the disk of the data directory, and by which pods. It is read only for a status.
+
+use super::types::Sample;
+use coracle_runtime::CgroupReader;
+use nix::sys::stat::{major, minor};
+use serde_json::{Value, json};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+const DAY_SECONDS: u64 = 24 * 3600;
+const SECTOR_BYTES: u64 = 512;
+const PODS_MAX: usize = 3;
+
+/// The first day is not extrapolated, because it begins with the pulls of images.
+fn per_day(bytes: u64, seconds: u64) -> u64 {
+    (u128::from(bytes) * u128::from(DAY_SECONDS) / u128::from(seconds.max(DAY_SECONDS))) as u64
+}
+
+/// `None`: the file system has no single block device, like tmpfs and btrfs.
+pub fn read(directory: &Path, sample: &Sample, reader: &mut CgroupReader) -> Option<Value> {
+    let number = fs::metadata(directory).ok()?.dev();
+    let mut disk = PathBuf::from(format!(
+        "/sys/dev/block/{}:{}",
+        major(number),
+        minor(number)
+    ));
+    // Cgroups count by whole disks.
+    if disk.join("partition").exists() {
+        disk.push("..");
+    }
+    let word = |path: &Path, at| {
+        Some(
+            fs::read_to_string(path)
+                .ok()?
+                .split_whitespace()
+                .nth(at)?
+                .to_owned(),
+        )
+    };
+    let number = word(&disk.join("dev"), 0)?;
+    let sectors: u64 = word(&disk.join("stat"), 6)?.parse().ok()?;
+    let uptime = word(Path::new("/proc/uptime"), 0)?.parse::<f64>().ok()? as u64;
+    let mut pods = Vec::new();
+    for pod in &sample.pods {
+        if let Some(&[.., bytes @ 1..=u64::MAX]) =
+            reader.read_disk_traffic(&pod.cgroup).get(&number)
+        {
+            let age = (sample.at_ms.abs_diff(pod.started_ms) / 1000).min(uptime);
+            pods.push((
+                per_day(bytes, age),
+                format!("{}/{}", pod.namespace, pod.name),
+            ));
+        }
+    }
+    pods.sort_unstable();
+    let all = per_day(sectors.saturating_mul(SECTOR_BYTES), uptime);
+    let other = pods
+        .iter()
+        .fold(all, |rest, (bytes, _)| rest.saturating_sub(*bytes));
+    let pods: Value = pods
+        .iter()
+        .rev()
+        .take(PODS_MAX)
+        .map(|(bytes, name)| json!({"name": name, "bytes": bytes}))
+        .collect();
+    Some(json!({"bytes": all, "otherBytes": other, "pods": pods}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_more_than_a_day_is_averaged() {
+        assert_eq!(
+            [0, 60, 4 * DAY_SECONDS].map(|seconds| per_day(1 << 60, seconds)),
+            [1 << 60, 1 << 60, 1 << 58]
+        );
+    }
+}
