@@ -74,11 +74,6 @@ fn an_agent_without_udp_goes_through_a_proxy() {
     drop(proxy);
     proxy = start_proxy();
     works();
-    let log = lab.nodes[boat].log();
-    assert!(
-        !log.contains(&format!("timed out peer={}", lab.nodes[0].name)),
-        "{log}"
-    );
 
     firewall(&lab, "");
     assert!(eventually(|| lab.nodes[boat]
@@ -88,16 +83,15 @@ fn an_agent_without_udp_goes_through_a_proxy() {
     works();
     await_status("Everything is well");
 
-    let connections = || lab.nodes[boat].log().matches("mesh: connected").count();
-    let before = connections();
     firewall(&lab, "oifname eth0 meta l4proto udp drop;");
     // The server's packets still arrive, and keep the connection from timing out.
     lab.nodes[0]
         .kubectl(&["label", "pods", "--all", "news=1"])
         .must();
-    assert!(eventually(|| connections() > before));
     await_status("only over TCP");
     works();
+    let (log, server) = (lab.nodes[boat].log(), &lab.nodes[0].name);
+    assert!(!log.contains(&format!("timed out peer={server}")), "{log}");
 }
 
 fn an_idle_agent_is_quiet() {

@@ -50,10 +50,11 @@ pub struct PeerConnection {
     receive_progress: Mutex<ReceiveProgress>,
 }
 
-/// The number of received acknowledgements at the last check, and since when it has not changed.
+/// The smoothed round-trip time at the last check, and since when it has not changed. Each new acknowledgement changes it. The count of
+/// ACK frames would not do, because a peer that hears nothing repeats its last one.
 #[derive(Debug, Clone, Copy)]
 struct ReceiveProgress {
-    acknowledgements: u64,
+    rtt: Duration,
     since: Instant,
 }
 
@@ -85,7 +86,7 @@ impl PeerConnection {
             streams: AtomicUsize::new(0),
             suspected: AtomicBool::new(false),
             receive_progress: Mutex::new(ReceiveProgress {
-                acknowledgements: 0,
+                rtt: Duration::ZERO,
                 since: now,
             }),
         }
@@ -113,13 +114,10 @@ impl PeerConnection {
     /// Records an unanswered call. Returns whether the connection now counts as dead: the peer has acknowledged
     /// nothing for a while. Its other packets prove nothing, because a link may work in one direction.
     pub fn record_unanswered(&self, suspect_after: Duration, now: Instant) -> bool {
-        let acknowledgements = self.connection.stats().frame_rx.acks;
+        let rtt = self.connection.rtt();
         let mut progress = self.receive_progress.lock();
-        if progress.acknowledgements != acknowledgements {
-            *progress = ReceiveProgress {
-                acknowledgements,
-                since: now,
-            };
+        if progress.rtt != rtt {
+            *progress = ReceiveProgress { rtt, since: now };
             self.suspected.store(false, Ordering::Relaxed);
             return false;
         }
