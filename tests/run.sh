@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The steps of `./dev check` (quick) and `./dev test` (all), which install what these need. docs/testing.md describes them.
+# The steps of `./dev check` (quick), `./dev test` (all) and `./dev board` (board), which install what these need. docs/testing.md describes them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 logs=target/ci
@@ -31,7 +31,7 @@ cargo_test() {
 
 # suite SUITE [ARGUMENT…]: runs a suite, and notes the failed tests that `repeat` may try again.
 suite() {
-  local name=$1 log=$logs/${LOG:-$1}.log code=0 tests
+  local name=$1 log=$logs/$1.log code=0 tests
   cargo_test "$@" > "$log" 2>&1 || code=$?
   cat "$log"
   if [ "$code" = 0 ]; then
@@ -122,6 +122,11 @@ run_tests_as_root() {
   export "CARGO_TARGET_${host}_RUNNER=$PWD/tests/as_root.sh"
 }
 
+if [ "$1" = board ]; then
+  boards
+  exit
+fi
+
 step "format" cargo fmt --all --check
 if [ "$1" = quick ]; then
   deny_lints
@@ -131,18 +136,13 @@ fi
 
 run_tests_as_root
 step "dependencies: licences, duplicates, sources" cargo-deny --locked check licenses bans sources
-# The builds for boards take the processor time that the rest leaves: most suites wait more than they compute.
-cross() { boards && step "armv7: types" cross/build.sh --check armv7; }
-beside boards at_low_priority cross
+# It takes the processor time that the rest leaves: most suites wait more than they compute.
+beside armv7 at_low_priority step "armv7: types" cross/build.sh --check armv7
 deny_lints
 step "lints and build" cargo test --locked --lib --tests --benches --no-run
 
 # A failure from here on is reported at the end, after all other steps.
-# This one test mostly waits, for ten minutes.
-FAULTS=health::each_fault_is_named_and_called_once
-beside cluster step "tests: cluster" suite cluster --skip $FAULTS
-faults() { LOG=faults suite cluster $FAULTS; }
-beside faults step "tests: cluster, faults" faults
+beside cluster step "tests: cluster" suite cluster
 step "tests: lib" suite lib || true
 step "tests: simulation, 100 seeds" suite simulation --seeds 100 || true
 for name in store network runtime image api node; do
@@ -150,8 +150,7 @@ for name in store network runtime image api node; do
 done
 step "fuzz targets, 2 s each" fuzz/run.sh --quick 2 || true
 join cluster
-join faults
-join boards
+join armv7
 [ ! -e "$logs/repeat" ] || step "second try" repeat || true
 
 printf '\n== done in %s s; wall and processor time of each step, in seconds\n' "$SECONDS"

@@ -143,7 +143,7 @@ fn addresses_and_resolvers_come_late_and_change() {
 }
 
 /// Puts a program in the place of `nft` that crashes while the file `crash` is beside it.
-const FRAGILE_NFT: &str = r#"cp /usr/sbin/nft "$FILES/nft" &&
+pub const FRAGILE_NFT: &str = r#"cp /usr/sbin/nft "$FILES/nft" &&
     printf '#!/bin/sh\n[ "$1" = --check ] || [ ! -e "$FILES/crash" ] || kill -SEGV $$\nexec "$FILES/nft" "$@"\n' > "$FILES/fragile" &&
     chmod +x "$FILES/fragile" && mount --bind "$FILES/fragile" /usr/sbin/nft"#;
 

@@ -53,6 +53,8 @@ fn main() -> std::process::ExitCode {
         coracle_test_operator::main().unwrap();
     }
     let all = groups![
+        // First, because one of its tests takes ten minutes.
+        health,
         releases,
         thin_links,
         backups,
@@ -61,7 +63,6 @@ fn main() -> std::process::ExitCode {
         cards,
         identities,
         hosts,
-        health,
         certificates,
         joining,
         failures,
@@ -85,6 +86,10 @@ fn main() -> std::process::ExitCode {
         images,
         volumes,
     ];
-    // Each test starts several nodes, and the usual machine has two cores.
-    common::suite::run(&all, Some(1), |test| test())
+    // The tests mostly wait. Each has a network of its own, because their labs may have the same addresses.
+    common::suite::run(&all, Some(3), |test| {
+        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
+        common::run(std::process::Command::new("ip").args(["link", "set", "lo", "up"])).must();
+        test();
+    })
 }

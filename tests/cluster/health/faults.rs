@@ -3,8 +3,6 @@
 use super::AGENT;
 use crate::common::run;
 use crate::lab::Lab;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use std::process::Command;
 
 pub enum Fault {
@@ -12,10 +10,11 @@ pub enum Fault {
     Object(&'static str, &'static str, &'static str),
     /// A rule of a firewall on the agent, and its hook. `PODS` is the agent's pod network.
     Firewall(&'static str, &'static str),
-    /// Commands on the agent that cause and end it. `$DATA` is its data directory, and `$MANIFESTS` the servers' folder.
+    /// Commands on the agent that cause and end it. `$DATA` is its data directory, `$PID` its process, and `$MANIFESTS` the servers' folder.
     Shell(&'static str, &'static str),
     Kill(fn(leader: usize) -> Vec<usize>),
-    Freeze,
+    /// A follower cannot append to its log, so it starts again and exits.
+    RaftEnds,
     Clone,
 }
 
@@ -47,9 +46,14 @@ pub const ALL: &[(&str, &str, Fault)] = &[
     ("NodeUnreachable", "UDP 7443", Firewall("input", "udp dport 7443 drop; tcp sport 7443 drop")),
     ("NetworksCollide", "10.43.0.0/24", Shell("ip addr add 10.43.0.57/24 dev eth0", "ip addr del 10.43.0.57/24 dev eth0")),
     ("StorageFault", "its disk is full", Shell("! cat /dev/zero > $DATA/../filling", "rm $DATA/../filling")),
+    ("StorageFault", "inodes", Shell("mkdir $DATA/../many; cd $DATA/../many; ! seq $(stat -fc %c .) | xargs touch 2> /dev/null", "rm -r $DATA/../many")),
+    ("StorageFault", "its disk is read-only", Shell("nsenter -t $PID -m mount --bind -o ro $DATA $DATA", "nsenter -t $PID -m umount $DATA")),
+    ("StorageFault", "the directory is gone", Shell("mv $DATA $DATA.away", "mv -T $DATA.away $DATA")),
+    ("NftCrashes", "signal 11", Shell("touch $DATA/../../crash; nft flush ruleset", "rm $DATA/../../crash")),
     ("DiskRefusesWrites", "no answer", Shell("fsfreeze --freeze $DATA/..", "fsfreeze --unfreeze $DATA/..")),
     ("DiskRefusesWrites", "not permitted", Shell("chattr +i $DATA", "chattr -i $DATA")),
-    ("NodeUnreachable", "does not answer", Fault::Freeze),
+    ("NodeUnreachable", "does not answer", Shell("kill -STOP $PID", "kill -CONT $PID")),
+    ("VotersUnreachable", "If one more fails", Fault::RaftEnds),
     ("NodeUnreachable", "does not answer", Kill(|_| vec![AGENT])),
     ("VotersUnreachable", "If one more fails", Kill(|leader| vec![(leader + 1) % 3])),
     ("VotersUnreachable", "If one more fails", Kill(|leader| vec![leader])),
@@ -76,6 +80,7 @@ impl Fault {
             command
                 .args(["-ec", script])
                 .env("DATA", lab.nodes[AGENT].data_dir())
+                .env("PID", lab.nodes[AGENT].pid().to_string())
                 .env("MANIFESTS", manifests);
             command
         };
@@ -114,10 +119,16 @@ impl Fault {
                 run(&mut shell(cause)).must();
                 return Some(Undo(shell(undo)));
             }
-            Fault::Freeze => {
-                let pid = lab.nodes[AGENT].pid();
-                kill(Pid::from_raw(pid as i32), Signal::SIGSTOP).unwrap();
-                return Some(Undo(shell(&format!("kill -CONT {pid}"))));
+            Fault::RaftEnds => {
+                let follower = if lab.await_voters(0, 3) == 1 { 2 } else { 1 };
+                let log = lab.nodes[follower].data_dir().join("store/log");
+                let undo = Undo(shell(&format!("chattr -R -i {}", log.display())));
+                run(&mut shell(&format!("chattr -R +i {}", log.display()))).must();
+                lab.nodes[0]
+                    .kubectl(&["create", "configmap", "entry"])
+                    .must();
+                lab.nodes[follower].wait_for_crash();
+                return Some(undo);
             }
             Kill(victims) => {
                 for victim in victims(lab.await_voters(0, 3)) {

@@ -3,11 +3,10 @@
 mod faults;
 pub mod receiver;
 
-use crate::common::{TestNode, eventually, in_mount_namespace, run, seen};
+use crate::common::{TestNode, eventually, in_mount_namespace, seen};
 use crate::lab::Lab;
 use receiver::Receiver;
 use serde_json::Value;
-use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -54,15 +53,18 @@ fn urgent(node: &TestNode) -> Vec<Value> {
 }
 
 fn each_fault_is_named_and_called_once() {
-    // It runs beside the rest of the suite, whose labs may have the same addresses.
-    nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
-    run(Command::new("ip").args(["link", "set", "lo", "up"])).must();
     let (mut lab, manifests) = (Lab::new(), tempfile::tempdir().unwrap());
     lab.options = vec![format!("--apply-dir={}", manifests.path().display())];
     lab.start_first_server();
     lab.join_nodes(3, 0);
     lab.options.clear();
     lab.add_node();
+    let agent = &mut lab.nodes[AGENT];
+    let files = agent.data_dir().with_file_name("");
+    agent.own_mounts = Some(crate::hosts::FRAGILE_NFT);
+    agent
+        .environment
+        .push(("FILES", files.display().to_string()));
     let program = std::fs::metadata(crate::common::program()).unwrap().len();
     lab.nodes[AGENT].use_ext4_disk(128 + (program >> 20) as u32);
     lab.join(AGENT, 0, &lab.token(&[]), "agent");
