@@ -4,6 +4,7 @@
 #   idle_agent.sh CORACLE [SECONDS [SERVERS]]      of each phase; default 660, and 3 servers
 #
 # The servers have a Service with pods. They are idle, then they run a Job every ten seconds, then they replace a pod of the Service as often.
+# At last they run Jobs again, and check the cluster for a webhook.
 set -euo pipefail
 [ -n "${IN_NAMESPACES:-}" ] || IN_NAMESPACES=1 exec unshare --net --mount "$0" "$@"
 coracle=$(realpath "$1") seconds=${2:-660} servers=${3:-3}
@@ -50,5 +51,9 @@ replace() { kubectl delete --wait=false "$(kubectl get pods -l app=web -o name |
 phase "the cluster is idle" true
 phase "a Job every 10 s" job
 phase "a Service's pod replaced every 10 s" replace
+start_webhook
+# Its first check asks all nodes, and makes them connect to each other for some minutes.
+sleep 600
+phase "a Job every 10 s, and a webhook" job
 kubectl wait --for=condition=Ready --timeout 0 node/node8 node/node9 > /dev/null
 for node in 8 9; do "$coracle" net --data-dir "$work/$node/data" | sed -n '/^PURPOSE/,$p'; done

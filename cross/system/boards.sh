@@ -73,7 +73,8 @@ power_on() {
     2> "$board.emulator" &
 }
 
-has_booted() { on "$1" "[ \$(cat /proc/sys/kernel/random/boot_id) != '${2:-}' ] && systemctl is-active multi-user.target" 5; }
+# A request that has timed out still runs, so short timeouts would pile up on a slow board.
+has_booted() { on "$1" "[ \$(cat /proc/sys/kernel/random/boot_id) != '${2:-}' ] && systemctl is-active multi-user.target" 60; }
 
 reboot_board() {
   local before

@@ -37,6 +37,7 @@ echo '/dev/vda / ext4 defaults 0 1' > "$root/etc/fstab"
 # The tests' way in needs no network: each line on a serial port is a command in base64.
 cat > "$root/usr/local/sbin/control" <<'SCRIPT'
 #!/bin/sh
+until [ -e /dev/virtio-ports/control ]; do sleep 3; done
 exec 3<> /dev/virtio-ports/control
 while read -r number command <&3; do
   echo "$command" | base64 -d > /run/command
