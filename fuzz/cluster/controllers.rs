@@ -83,8 +83,11 @@ impl Controllers {
         for round in 0..20 {
             let leases = BTreeMap::from([("board".to_owned(), round.to_string())]);
             let elapsed = Duration::from_secs(5);
-            self.state
-                .apply(ObjectChange::Heartbeats(LeaseRound { elapsed, leases }));
+            self.state.apply(ObjectChange::Heartbeats(LeaseRound {
+                elapsed,
+                leases,
+                ..LeaseRound::default()
+            }));
         }
     }
 
