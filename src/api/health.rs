@@ -132,7 +132,7 @@ fn failed(body: String) -> Response<Body> {
     text(StatusCode::INTERNAL_SERVER_ERROR, body)
 }
 
-fn text(code: StatusCode, body: String) -> Response<Body> {
+pub(super) fn text(code: StatusCode, body: String) -> Response<Body> {
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = code;
     let headers = response.headers_mut();

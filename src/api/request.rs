@@ -9,6 +9,8 @@ pub enum Target {
     /// `/healthz`, `/livez`, `/readyz`, and single checks (`/readyz/etcd`)
     Health,
     Version,
+    Statusz,
+    Flagz,
     /// `/metrics`
     Metrics,
     /// `/api`
@@ -72,6 +74,8 @@ impl Target {
         match segments.as_slice() {
             ["healthz" | "livez" | "readyz", ..] => Target::Health,
             ["version"] => Target::Version,
+            ["statusz"] => Target::Statusz,
+            ["flagz"] => Target::Flagz,
             ["metrics"] => Target::Metrics,
             ["coracle", "audit"] => Target::Audit,
             ["coracle", "capacity"] => Target::Capacity,

@@ -114,3 +114,30 @@ async fn requests_are_counted() {
         "resource=\"pods\",scope=\"namespace\",subresource=\"\",verb=\"POST\",version=\"v1\"} 3";
     assert!(page.contains(posts), "{page}");
 }
+
+#[tokio::test]
+async fn monitoring_may_read_the_servers_version_and_settings() {
+    let server = super::server().await;
+    for (path, line) in [
+        ("/statusz", "Binary version: v1.37."),
+        ("/flagz", "advertise-address=192.0.2.1\n"),
+    ] {
+        for (group, code) in [("system:monitoring", 200), ("system:authenticated", 403)] {
+            let request = Request::get(path).body(Body::empty()).unwrap();
+            let response = server
+                .api
+                .handle(Some(super::user("jo", &[group])), request)
+                .await;
+            assert_eq!(response.status(), code, "{path} {group}");
+            let page = axum::body::to_bytes(response.into_body(), usize::MAX)
+                .await
+                .unwrap();
+            assert_eq!(
+                String::from_utf8_lossy(&page).contains(line),
+                code == 200,
+                "{page:?}"
+            );
+        }
+    }
+    server.raft.close().await;
+}

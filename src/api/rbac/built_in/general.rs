@@ -28,7 +28,7 @@ pub(super) const ROLES: &[Role] = &[
         &[Grant(
             "get",
             URLS,
-            "/healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/*",
+            "/flagz /healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/* /statusz",
         )],
     ),
     role(
