@@ -128,6 +128,7 @@ pub fn all(settings: Settings) -> Vec<Box<dyn Controller>> {
         Box::new(storage::EphemeralVolumes),
         Box::new(storage::ReplicatedClaims),
         Box::new(storage::ReplicatedVolumes),
+        Box::new(storage::UnusedClaims),
         Box::new(storage::Volumes),
         Box::new(token_secret::TokenSecrets { certificate_pem }),
         Box::new(ttl_after_finished::TtlAfterFinished),

@@ -28,6 +28,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
+/// Sorted. kube-scheduler and autoscalers avoid a node that does not declare a feature that a pod uses.
+const DECLARED_FEATURES: [&str; 3] = [
+    "InPlacePodLevelResourcesVerticalScaling",
+    "InPlacePodVerticalScalingInitContainers",
+    "RestartAllContainersOnContainerExits",
+];
+
 /// Images reported, largest first (upstream's `nodeStatusMaxImages`).
 const IMAGES_MAX: usize = 50;
 /// Names reported per image (upstream's `MaxNamesPerImageInNodeStatus`).
@@ -147,6 +154,7 @@ pub fn node_status(
         features: Some(NodeFeatures {
             supplemental_groups_policy: Some(true),
         }),
+        declared_features: Some(DECLARED_FEATURES.map(str::to_owned).into()),
         // A merge patch only clears a list that it names.
         volumes_in_use: (!state.volumes_in_use.is_empty() || old.volumes_in_use.is_some())
             .then(|| state.volumes_in_use.iter().cloned().collect()),

@@ -124,8 +124,8 @@ fn volumes_outlive_crashes() {
     node.wait_for(
         "default",
         "pvc/books",
-        "{.status.capacity.storage}{.status.conditions}",
-        "2Gi",
+        "{.status.capacity.storage} {.status.conditions[*].type}",
+        "2Gi Unused",
     );
     assert!(
         driver

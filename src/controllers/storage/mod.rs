@@ -13,9 +13,11 @@ mod plan;
 mod replicated;
 #[cfg(test)]
 mod tests;
+mod unused;
 
 pub use ephemeral::EphemeralVolumes;
 pub use replicated::{ReplicatedClaims, ReplicatedVolumes, can_be_fenced};
+pub use unused::UnusedClaims;
 
 use super::action::Plan;
 use super::cluster_state::{Change, ClusterState, Diff, Key, ObjectId, PodView, key};
@@ -139,12 +141,18 @@ fn released_claims(state: &ClusterState, diff: &Diff<PodView>) -> Vec<Key> {
 /// Whether the pod is bound to a node, not finished, and uses this claim.
 pub fn uses_claim(pod: &PodView, claim: &str) -> bool {
     let placed = pod.spec.node_name.as_deref().is_some_and(|n| !n.is_empty());
+    placed && needed_claims(pod).any(|name| name == claim)
+}
+
+/// The names of a pod's claims. A finished pod needs none.
+fn needed_claims(pod: &PodView) -> impl Iterator<Item = String> {
     let own = pod.metadata.name.as_deref().unwrap_or_default();
-    placed
-        && !pod.is_finished()
-        && pod.spec.volumes.iter().any(|volume| {
-            let named = volume.persistent_volume_claim.as_ref();
-            named.is_some_and(|c| c.claim_name == claim)
-                || (volume.ephemeral.is_some() && format!("{own}-{}", volume.name) == claim)
-        })
+    let volumes = pod.spec.volumes.iter().filter(|_| !pod.is_finished());
+    volumes.filter_map(move |volume| match &volume.persistent_volume_claim {
+        Some(claim) => Some(claim.claim_name.clone()),
+        None => volume
+            .ephemeral
+            .as_ref()
+            .map(|_| format!("{own}-{}", volume.name)),
+    })
 }
