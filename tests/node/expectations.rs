@@ -2,11 +2,15 @@
 
 use crate::busybox::IMAGE;
 use crate::common::{eventually, seen};
+use crate::volumes::{apply, output, pod};
 
 tests![
     a_pod_with_a_terminal_limits_of_its_own_and_an_unused_volume,
     a_migration_lets_a_definition_drop_its_old_version,
-    a_claim_gets_a_volume_with_its_attributes
+    a_claim_gets_a_volume_with_its_attributes,
+    a_claim_says_whether_a_pod_needs_it,
+    a_running_init_container_has_started,
+    a_strategic_patch_may_name_another_kind,
 ];
 
 fn a_pod_with_a_terminal_limits_of_its_own_and_an_unused_volume() {
@@ -61,6 +65,11 @@ spec:
         "pod/p",
         "{.status.containerStatuses[0].restartCount} {.status.resources.limits.memory}",
         "0 96Mi",
+    );
+    let features = node.value("", "nodes", "{.items[*].status.declaredFeatures}");
+    assert!(
+        features.contains("InPlacePodLevelResourcesVerticalScaling"),
+        "{features}"
     );
     kubectl(&["explain", "pod.spec.containers.tty"])
         .must()
@@ -178,4 +187,69 @@ fn a_claim_gets_a_volume_with_its_attributes() {
         "pv/attributes-quick",
     ])
     .must();
+}
+
+fn a_claim_says_whether_a_pod_needs_it() {
+    let space = "unused-claim";
+    let node = crate::namespace(space);
+    let claim = "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: c}\n\
+                 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}";
+    apply(&node, space, claim);
+    let expect = |status| {
+        node.wait_for(
+            space,
+            "pvc/c",
+            &crate::probes::condition("Unused", "status"),
+            status,
+        );
+    };
+    let volume = "  volumes: [{name: v, persistentVolumeClaim: {claimName: c}}]";
+    output(
+        &node,
+        space,
+        "finished",
+        &pod("finished", "Never", "true", volume, ""),
+    );
+    expect("True");
+    apply(
+        &node,
+        space,
+        &pod(
+            "pending",
+            "Never",
+            "true",
+            &format!("{volume}\n  schedulerName: nobody"),
+            "",
+        ),
+    );
+    expect("False");
+    node.kubectl(&["-n", space, "delete", "pod/pending"]).must();
+    expect("True");
+}
+
+/// Scripts wait for this before they copy files into it.
+fn a_running_init_container_has_started() {
+    let space = "init-started";
+    let node = crate::namespace(space);
+    let init =
+        format!("  initContainers: [{{name: init, image: {IMAGE}, command: [sleep, '3600']}}]");
+    apply(&node, space, &pod("p", "Never", "true", &init, ""));
+    let path =
+        "{.status.initContainerStatuses[0].started} {.status.initContainerStatuses[0].ready}";
+    node.wait_for(space, "pod/p", path, "true false");
+}
+
+/// Ansible's `k8s_scale` sends such a patch.
+fn a_strategic_patch_may_name_another_kind() {
+    let space = "patched-kind";
+    let node = crate::namespace(space);
+    let kubectl =
+        |line: &str| node.kubectl(&format!("-n {space} {line}").split(' ').collect::<Vec<_>>());
+    kubectl(&format!("create deployment d --replicas=0 --image={IMAGE}")).must();
+    let patch = r#"patch deployment/d --subresource=scale --dry-run=server -oyaml -p {"apiVersion":"apps/v1","kind":"Deployment","spec":{"replicas":2}}"#;
+    kubectl(patch)
+        .must()
+        .must_say("kind: Scale")
+        .must_say("replicas: 2");
+    kubectl(&format!("{patch} --type=merge")).must_fail_with("does not match");
 }

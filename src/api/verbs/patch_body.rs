@@ -6,6 +6,7 @@ use crate::kinds::{FieldError, Subresource};
 use crate::query::FieldValidation;
 use crate::status::{ApiError, ApiResult};
 use crate::{Call, body, managed_fields};
+use coracle_object::json_fields::FieldsMut;
 use coracle_schema::ownership::Managers;
 use coracle_schema::{OBJECT_BYTES_MAX, patch};
 use serde_json::Value;
@@ -90,7 +91,7 @@ pub(crate) fn patch_type<'a>(call: &Call<'a>) -> ApiResult<&'a str> {
 
 /// Applies a patch to `before`.
 pub(crate) fn apply_patch(patch_type: &str, before: &Value, body: &[u8]) -> ApiResult<Value> {
-    let object = patch::apply(patch_type, before, body).map_err(|error| match error {
+    let mut object = patch::apply(patch_type, before, body).map_err(|error| match error {
         patch::PatchError::Malformed(why) => ApiError::bad_request(why),
         patch::PatchError::TestFailed(_) => ApiError::rejected_patch(),
         patch::PatchError::NotApplicable(_) if patch_type == patch::JSON_PATCH => {
@@ -104,6 +105,14 @@ pub(crate) fn apply_patch(patch_type: &str, before: &Value, body: &[u8]) -> ApiR
         return Err(ApiError::unprocessable(
             "the patched object is not an object",
         ));
+    }
+    // Upstream ignores the type in a strategic patch. Ansible relies on it: it patches a Scale with `kind: Deployment`.
+    if patch_type == patch::STRATEGIC_MERGE {
+        for field in ["apiVersion", "kind"] {
+            if let Some(value) = before.get(field) {
+                object.set(field, value.clone());
+            }
+        }
     }
     Ok(object)
 }

@@ -153,7 +153,7 @@ fn container_status(
         } else {
             is_ready(container, record)
         },
-        !plain_init && is_started(container, record),
+        is_started(container, record),
     );
     if record.attempt().is_some() {
         let granted = resize::granted_to(state, container);
