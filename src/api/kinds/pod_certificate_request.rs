@@ -28,12 +28,19 @@ pub fn validate_wishes(wishes: &Value, annotations: &str, at: &str, errors: &mut
         &format!("{at}.signerName"),
         errors,
     );
-    if present(wishes, "/maxExpirationSeconds") {
-        errors.check_range(
+    let seconds = integer(wishes, "/maxExpirationSeconds");
+    if present(wishes, "/maxExpirationSeconds") && !SECONDS.contains(&seconds) {
+        let (relation, bound) = if seconds < *SECONDS.start() {
+            (">=", SECONDS.start())
+        } else {
+            ("<=", SECONDS.end())
+        };
+        // Conformance tests match this message.
+        errors.push(FieldError::invalid(
             format!("{at}.maxExpirationSeconds"),
-            &wishes["maxExpirationSeconds"],
-            SECONDS,
-        );
+            &seconds.into(),
+            format!("if provided, maxExpirationSeconds must be {relation} {bound}"),
+        ));
     }
     for key in map(&wishes[annotations], "").keys() {
         let at = format!("{at}.{annotations}");

@@ -47,7 +47,8 @@ pub fn validate(pod: &Value, errors: &mut Errors) {
             detail,
         ));
     }
-    if *pod.field(["spec", "hostUsers"]) == false {
+    let has_user_namespace = *pod.field(["spec", "hostUsers"]) == false;
+    if has_user_namespace {
         for field in ["hostNetwork", "hostPID", "hostIPC"] {
             if boolean(pod, &format!("/spec/{field}")) {
                 let detail = "when `hostUsers` is false, may not be true";
@@ -57,8 +58,12 @@ pub fn validate(pod: &Value, errors: &mut Errors) {
     }
     for group in ["initContainers", "containers", "ephemeralContainers"] {
         for (index, container) in list(pod, &format!("/spec/{group}")).iter().enumerate() {
+            if has_user_namespace && !list(container, "/volumeDevices").is_empty() {
+                let field = format!("spec.{group}[{index}].volumeDevices");
+                errors.push(FieldError::forbidden(field, "when `hostUsers` is false"));
+            }
             let unmasked = text(container, "/securityContext/procMount") == "Unmasked";
-            if unmasked && *pod.field(["spec", "hostUsers"]) != false {
+            if unmasked && !has_user_namespace {
                 let detail = "`hostUsers` must be false to use `Unmasked`";
                 errors.push(FieldError::invalid(
                     format!("spec.{group}[{index}].securityContext.procMount"),
@@ -287,6 +292,10 @@ mod tests {
                 "c.securityContext.procMount",
             ),
             (json!({"hostUsers": false, "hostPID": true}), "spec.hostPID"),
+            (
+                json!({"hostUsers": false, "containers": [{"volumeDevices": [{"name": "a"}]}]}),
+                "spec.containers[0].volumeDevices",
+            ),
         ] {
             assert_eq!(found(&spec), want, "{spec}");
         }
