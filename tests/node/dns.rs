@@ -80,7 +80,7 @@ fn start(world: &UpstreamResolver) -> TestNode {
 }
 
 /// Finds the process `sleep <seconds>` on this host.
-fn find_sleep_process(seconds: u32) -> i32 {
+pub fn find_sleep_process(seconds: u32) -> i32 {
     let expected = format!("sleep\0{seconds}\0");
     let mut found = None;
     assert!(eventually(|| {
@@ -96,7 +96,7 @@ fn find_sleep_process(seconds: u32) -> i32 {
 }
 
 /// Runs `work` in the network namespace of process `pid`.
-fn in_network_of<T: Send>(pid: i32, work: impl FnOnce() -> T + Send) -> T {
+pub fn in_network_of<T: Send>(pid: i32, work: impl FnOnce() -> T + Send) -> T {
     let namespace = std::fs::File::open(format!("/proc/{pid}/ns/net")).unwrap();
     std::thread::scope(|scope| {
         let thread = scope.spawn(|| {

@@ -44,7 +44,11 @@ fn a_service_follows_its_ready_pods() {
     let node = namespace(name);
     let service = "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec:\n  selector: {app: web}\n  \
                    ports: [{name: web, port: 80, targetPort: http}]\n";
-    apply(&node, name, &format!("{}{service}", pod("one", "")));
+    apply(&node, name, service);
+    // Both objects exist before any pod matches.
+    is(&node, name, SLICE, "{.items[*].addressType}", "IPv4");
+    is(&node, name, "endpoints/web", "{.metadata.name}", "web");
+    apply(&node, name, &pod("one", ""));
     is(&node, name, SLICE, READY, "false");
     is(
         &node,

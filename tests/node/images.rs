@@ -10,6 +10,7 @@ use std::process::{Child, Command, Stdio};
 
 tests![
     a_pod_runs_an_image_pulled_from_a_registry,
+    an_image_volume_follows_its_tag_if_always_pulled,
     pull_policies_and_failures_show_in_the_status,
     damaged_archives_are_refused,
     pull_secrets_are_used_and_a_missing_one_is_reported,
@@ -165,6 +166,27 @@ fn a_pod_runs_an_image_pulled_from_a_registry() {
     node.kubectl(&["-n", "pulled", "delete", "pod", "from-registry"])
         .must();
     node.coracle(&["image", "rm", &image]).must();
+}
+
+fn an_image_volume_follows_its_tag_if_always_pulled() {
+    let space = "pulled-volume";
+    let node = namespace(space);
+    let registry = Registry::start();
+    let archive = registry.directory.path().join("data.tar");
+    let volume = format!(
+        "  volumes: [{{name: v, image: {{reference: '{}/data:1', pullPolicy: Always}}}}]",
+        registry.address
+    );
+    for mark in ["first-data", "second-data"] {
+        busybox::write_archive_marked(&archive, mark);
+        registry.push(&archive, "data:1");
+        let mount = "    volumeMounts: [{name: v, mountPath: /v}]";
+        let pod = crate::volumes::pod(mark, "Never", "cat /v/etc/mark", &volume, mount);
+        assert_eq!(
+            crate::volumes::output(&node, space, mark, &pod).trim(),
+            mark
+        );
+    }
 }
 
 fn pull_policies_and_failures_show_in_the_status() {

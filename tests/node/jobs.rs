@@ -10,7 +10,8 @@ tests![
     fifty_indexed_pods_each_do_their_part,
     a_failing_job_reaches_its_limit,
     a_failure_policy_ends_the_job,
-    a_success_policy_is_enough,
+    policies_decide_how_indexed_jobs_end,
+    a_failure_policy_can_ignore_evictions,
     suspended_and_resumed,
     a_deadline_stops_running_pods,
     finished_jobs_go_when_told_to,
@@ -123,18 +124,126 @@ fn a_failure_policy_ends_the_job() {
     assert!(phases.iter().all(|phase| phase == "Failed"), "{phases:?}");
 }
 
-fn a_success_policy_is_enough() {
-    let node = namespace("success-policy");
-    let spec = "  completionMode: Indexed\n  completions: 3\n  parallelism: 3\n  successPolicy: {rules: [{succeededIndexes: \"1\"}]}\n";
-    let script = "test $JOB_COMPLETION_INDEX = 1 || exec sleep 3600";
-    apply(&node, "success-policy", &job("leader", spec, script));
-    wait(&node, "success-policy", "complete", "leader");
-    let outcome = node.value(
-        "success-policy",
-        "job/leader",
-        "{.status.succeeded} {.status.completedIndexes} {.status.conditions[*].reason}",
+fn policies_decide_how_indexed_jobs_end() {
+    let space = "index-policies";
+    let node = namespace(space);
+    let fail_index = "backoffLimitPerIndex: 3\n  podFailurePolicy: {rules: [{action: FailIndex, onExitCodes: {operator: In, values: [7]}}]}";
+    let hang = "exec sleep 3600";
+    // Name, policy, scripts of the indexes 0 and 1, final condition, and the outcome.
+    let cases = [
+        (
+            "all",
+            "successPolicy: {rules: [{succeededCount: 2}]}",
+            ["true", "true"],
+            "Complete",
+            "SuccessPolicy 2:0,1 :",
+        ),
+        (
+            "count",
+            "successPolicy: {rules: [{succeededCount: 1}]}",
+            ["true", hang],
+            "Complete",
+            "SuccessPolicy 1:0 :",
+        ),
+        (
+            "leader",
+            "successPolicy: {rules: [{succeededIndexes: '1'}]}",
+            [hang, "true"],
+            "Complete",
+            "SuccessPolicy 1:1 :",
+        ),
+        (
+            "retried",
+            "backoffLimitPerIndex: 1",
+            ["false", "true"],
+            "Failed",
+            "FailedIndexes 1:1 2:0",
+        ),
+        (
+            "fatal",
+            fail_index,
+            ["exit 7", "true"],
+            "Failed",
+            "FailedIndexes 1:1 1:0",
+        ),
+        (
+            "capped",
+            "backoffLimitPerIndex: 0\n  maxFailedIndexes: 0",
+            ["false", "true"],
+            "Failed",
+            "MaxFailedIndexesExceeded : 1:0",
+        ),
+    ];
+    let manifests = cases.map(|(name, policy, [first, second], end, _)| {
+        // A failing Job runs one pod at a time, so that its counts do not depend on timing.
+        let parallelism = if end == "Failed" { 1 } else { 2 };
+        let spec = format!("  completionMode: Indexed\n  completions: 2\n  parallelism: {parallelism}\n  {policy}\n");
+        job(name, &spec, &format!("if test $JOB_COMPLETION_INDEX = 0; then {first}; else {second}; fi"))
+    });
+    apply(&node, space, &manifests.join("---\n"));
+    let outcome = "{.status.conditions[0].reason} {.status.succeeded}:{.status.completedIndexes} {.status.failed}:{.status.failedIndexes}";
+    for (name, _, _, end, expected) in cases {
+        let job = format!("job/{name}");
+        let interim = if end == "Failed" {
+            "FailureTarget"
+        } else {
+            "SuccessCriteriaMet"
+        };
+        node.wait_for(
+            space,
+            &job,
+            "{.status.conditions[*].type}",
+            &format!("{interim} {end}"),
+        );
+        assert_eq!(node.value(space, &job, outcome), expected, "{name}");
+        assert_eq!(
+            node.value(
+                space,
+                &job,
+                "{.status.active}/{.status.ready}/{.status.terminating}"
+            ),
+            "/0/0",
+            "{name}"
+        );
+    }
+}
+
+fn a_failure_policy_can_ignore_evictions() {
+    let space = "ignored-eviction";
+    let node = namespace(space);
+    let spec = "  backoffLimit: 0\n  podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}]}\n";
+    apply(
+        &node,
+        space,
+        &job("evicted", spec, "until test -e /tmp/done; do sleep 1; done"),
     );
-    assert_eq!(outcome, "1 1 SuccessPolicy SuccessPolicy");
+    node.wait_for(space, "pods", PHASES, "Running");
+    let first = node.value(space, "pods", "{.items[0].metadata.name}");
+    let eviction = serde_json::json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": first}});
+    let path = format!("/api/v1/namespaces/{space}/pods/{first}/eviction");
+    node.kubectl_input(
+        &["create", "--raw", &path, "-f", "-"],
+        &eviction.to_string(),
+    )
+    .must();
+    node.wait_for(space, &format!("pod/{first}"), "{.metadata.name}", "");
+    node.wait_for(space, "pods", PHASES, "Running");
+    // The container may end before this command has its exit code.
+    node.kubectl(&[
+        "-n",
+        space,
+        "exec",
+        "job/evicted",
+        "--",
+        "touch",
+        "/tmp/done",
+    ]);
+    node.wait_for(
+        space,
+        "job/evicted",
+        "{.status.conditions[1].type} {.status.succeeded}/{.status.failed}",
+        "Complete 1/",
+    );
 }
 
 fn suspended_and_resumed() {

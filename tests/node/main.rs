@@ -56,6 +56,7 @@ mod networking;
 mod node_lifecycle;
 mod outcomes;
 mod pod_certificates;
+mod pod_fields;
 mod pod_limits;
 mod pod_namespaces;
 mod port_forward;
@@ -71,6 +72,7 @@ mod runtime_classes;
 mod scheduling;
 mod security;
 mod service_accounts;
+mod service_ports;
 mod sidecars;
 mod sign_in;
 mod snapshots;
@@ -79,6 +81,7 @@ mod static_pods;
 mod stats;
 mod storage_driver;
 mod streams;
+mod trust_bundles;
 mod upgrade;
 mod volumes;
 mod websockets;
@@ -135,6 +138,7 @@ fn main() -> ExitCode {
         full_disk,
         memory_budgets,
         streams,
+        trust_bundles,
         attach,
         port_forward,
         websockets,
@@ -150,6 +154,7 @@ fn main() -> ExitCode {
         read_only_root,
         refusals,
         service_accounts,
+        service_ports,
         probes,
         health,
         outcomes,
@@ -177,6 +182,7 @@ fn main() -> ExitCode {
         device_plugins,
         resource_claims,
         pod_certificates,
+        pod_fields,
         sign_in,
         expectations,
         runtime_classes,

@@ -3,6 +3,7 @@
 use crate::busybox::IMAGE;
 use crate::common::{TestNode, eventually, tail};
 use crate::namespace;
+use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 
@@ -10,6 +11,7 @@ tests![
     pods_and_classes_have_cgroups_with_limits,
     a_fork_bomb_stays_in_its_pod,
     resources_change_while_a_container_runs,
+    several_containers_are_resized_by_patch_and_by_update,
     a_change_waits_for_room_and_outlives_the_node_process,
     an_editor_changes_resources_and_used_memory_is_not_taken,
     an_oom_killed_child_does_not_end_its_container,
@@ -332,6 +334,98 @@ fn resources_change_while_a_container_runs() {
     }
 }
 
+fn several_containers_are_resized_by_patch_and_by_update() {
+    let space = "resize-several";
+    let node = namespace(space);
+    let sized = |request: u32, limit: u32| {
+        let amounts = |size| json!({"cpu": format!("{size}m"), "memory": format!("{size}Mi")});
+        json!({"requests": amounts(request), "limits": amounts(limit)})
+    };
+    let cpu = |request: &str, limit: &str| json!({"requests": {"cpu": request}, "limits": {"cpu": limit}});
+    let changes = [
+        (sized(20, 200), sized(30, 300)),
+        (sized(20, 200), sized(10, 100)),
+        (json!({}), sized(20, 200)),
+        (json!({"requests": {"cpu": "10m"}}), cpu("10m", "200m")),
+        // Both requests give the lowest weight that a cgroup can have.
+        (cpu("2m", "200m"), cpu("1m", "200m")),
+        // The kernel's lowest quota equals 10m.
+        (cpu("2m", "200m"), cpu("2m", "5m")),
+    ];
+    let before = changes
+        .each_ref()
+        .map(|(before, _)| format!("resources: {before}"));
+    let uid = running(
+        &node,
+        space,
+        "one",
+        &pod("one", &before.each_ref().map(String::as_str), ""),
+    );
+    let expect = |index: usize, resources: &Value| {
+        let status = |field| {
+            node.value(
+                space,
+                "pod/one",
+                &format!("{{.status.containerStatuses[{index}].{field}}}"),
+            )
+        };
+        assert!(eventually(|| serde_json::from_str::<Value>(&status(
+            "resources"
+        ))
+        .is_ok_and(|found| found == *resources)));
+        assert_eq!(status("restartCount"), "0");
+        let cgroup = format!(
+            "burstable/pod{uid}/{}",
+            status("containerID").trim_start_matches("coracle://")
+        );
+        let limit = |name: &str| {
+            resources["limits"][name]
+                .as_str()?
+                .trim_end_matches(char::is_alphabetic)
+                .parse::<u64>()
+                .ok()
+        };
+        assert_eq!(
+            quota(&node, &cgroup).trim_end_matches(" 100000"),
+            (limit("cpu").unwrap().max(10) * 100).to_string()
+        );
+        if let Some(mib) = limit("memory") {
+            assert_eq!(memory(&node, &cgroup), (mib << 20).to_string());
+        }
+    };
+    let containers = changes
+        .iter()
+        .enumerate()
+        .map(|(index, (_, after))| json!({"name": format!("c{index}"), "resources": after}));
+    let patch = json!({"spec": {"containers": containers.collect::<Vec<_>>()}}).to_string();
+    node.kubectl(&[
+        "-n",
+        space,
+        "patch",
+        "pod/one",
+        "--subresource=resize",
+        "-p",
+        &patch,
+    ])
+    .must();
+    for (index, (_, after)) in changes.iter().enumerate() {
+        expect(index, after);
+    }
+
+    let path = format!("/api/v1/namespaces/{space}/pods/one");
+    let resize = format!("{path}/resize");
+    let read = |path: &str| -> Value {
+        serde_json::from_str(&node.kubectl(&["get", "--raw", path]).must().stdout).unwrap()
+    };
+    let mut pod = read(&resize);
+    pod["metadata"]["resourceVersion"] = Value::Null;
+    pod["spec"]["containers"][0]["resources"] = sized(15, 150);
+    node.kubectl_input(&["replace", "--raw", &resize, "-f", "-"], &pod.to_string())
+        .must();
+    expect(0, &sized(15, 150));
+    assert!(eventually(|| read(&resize) == read(&path)));
+}
+
 fn a_change_waits_for_room_and_outlives_the_node_process() {
     let mut node = TestNode::start();
     crate::import_busybox(&node);
@@ -438,7 +532,7 @@ fn an_oom_killed_child_does_not_end_its_container() {
     let script = "sh -c 'busybox tail /dev/zero'; echo it said $?; exit 0";
     let manifest = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: parent}}\nspec:\n  restartPolicy: Never\n  containers:\n  - name: c0\n    image: {IMAGE}\n    resources: {{limits: {{memory: 16Mi}}}}\n    command: [sh, -c, {}]\n",
-        serde_json::Value::from(script)
+        Value::from(script)
     );
     node.kubectl_input(&["-n", "oom-child", "apply", "-f", "-"], &manifest)
         .must();

@@ -24,6 +24,12 @@ fn binding(change: &Value) -> Value {
     json!({"metadata": {"name": "b"}, "spec": spec})
 }
 
+fn deployment(replicas: u32) -> Value {
+    let labels = json!({"app": "x"});
+    let template = json!({"metadata": {"labels": labels}, "spec": pod("x")["spec"]});
+    json!({"metadata": {"name": "x"}, "spec": {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}})
+}
+
 impl Server {
     /// Creates a validating policy with a binding.
     async fn enforce(&self, policy: Value, binding: Value) {
@@ -149,11 +155,6 @@ async fn parameters_are_read_from_the_cluster() {
     let reference = json!({"paramRef": {"name": "limits", "parameterNotFoundAction": "Deny"}});
     let policy = validating(&json!({"resourceRules": [rule]}), &limit);
     server.enforce(policy, binding(&reference)).await;
-    let deployment = |replicas: u32| {
-        let labels = json!({"app": "x"});
-        let template = json!({"metadata": {"labels": labels}, "spec": pod("x")["spec"]});
-        json!({"metadata": {"name": "x"}, "spec": {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}})
-    };
     let create = format!("POST {DEPLOYMENTS}");
     let message = server.request_error(&create, deployment(3), 422).await;
     assert_eq!(
@@ -313,5 +314,32 @@ async fn a_thousand_policies_can_be_in_effect() {
         message.contains("ValidatingAdmissionPolicy 'p007'"),
         "{message}"
     );
+    server.raft.close().await;
+}
+
+#[tokio::test]
+async fn deployments_are_mutated_and_then_validated_with_variables() {
+    let server = server().await;
+    let rules = json!({"resourceRules": [{"operations": ["CREATE"], "apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["deployments"]}]});
+    let spare = "Object{metadata: Object.metadata{annotations: {'spare': '1'}}, spec: Object.spec{replicas: object.spec.replicas + 1}}";
+    server
+        .change(
+            &rules,
+            json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": spare}}),
+        )
+        .await;
+    let limit = json!({
+        "variables": [{"name": "count", "expression": "object.spec.replicas"}, {"name": "fits", "expression": "variables.count <= 3"}],
+        "validations": [{"expression": "variables.fits", "messageExpression": "'too many for ' + namespaceObject.metadata.name"}],
+    });
+    server
+        .enforce(validating(&rules, &limit), binding(&json!({})))
+        .await;
+    let create = format!("POST {DEPLOYMENTS}");
+    let message = server.request_error(&create, deployment(3), 422).await;
+    assert!(message.ends_with("too many for default"), "{message}");
+    let created = server.request_ok(&create, deployment(2)).await;
+    assert_eq!(created["spec"]["replicas"], 3);
+    assert_eq!(created["metadata"]["annotations"]["spare"], "1");
     server.raft.close().await;
 }

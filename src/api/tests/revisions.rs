@@ -140,3 +140,44 @@ async fn expired_lists_can_continue_at_the_newest_revision() {
     assert_eq!((code, names), (200, vec![&json!("b"), &json!("c")]));
     server.raft.close().await;
 }
+
+#[tokio::test]
+async fn tokens_expire_by_age_and_the_remaining_pages_are_consistent() {
+    use base64::Engine;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+    let server = server().await;
+    server.request_ok(ROOT_CA, Value::Null).await;
+    let create = async |name| {
+        server
+            .request_ok(&format!("POST {MAPS}"), config_map(name))
+            .await
+    };
+    for name in ["a", "b", "c"] {
+        create(name).await;
+    }
+    let token = |page: &Value| page["metadata"]["continue"].as_str().unwrap().to_owned();
+    let next = async |token: String| {
+        server
+            .get(&format!("{MAPS}?limit=1&continue={token}"))
+            .await
+            .1
+    };
+    let first = server.get(&format!("{MAPS}?limit=1")).await.1;
+    let mut aged: Value =
+        serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token(&first)).unwrap()).unwrap();
+    aged["since"] = (aged["since"].as_i64().unwrap() - 301).into();
+    let mut page = next(URL_SAFE_NO_PAD.encode(aged.to_string())).await;
+    assert_eq!(page["code"], 410, "{page}");
+    let newest = create("d").await;
+    for (name, remaining, later) in [("b", Some(2), "x"), ("c", Some(1), "y"), ("d", None, "z")] {
+        page = next(token(&page)).await;
+        assert_eq!(page["items"][0]["metadata"]["name"], name);
+        assert_eq!(page["metadata"]["remainingItemCount"].as_u64(), remaining);
+        assert_eq!(
+            page["metadata"]["resourceVersion"],
+            newest["metadata"]["resourceVersion"]
+        );
+        create(later).await;
+    }
+    server.raft.close().await;
+}

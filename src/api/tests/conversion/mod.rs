@@ -381,3 +381,36 @@ async fn a_webhook_that_hangs_costs_thirty_seconds() {
     stop.cancel();
     server.raft.close().await;
 }
+
+#[tokio::test]
+async fn custom_kinds_are_discovered_and_deleted_by_field() {
+    let (server, _, stop) = cluster().await;
+    server
+        .discover(
+            &json!({"apiVersion": "example.com/v2", "kind": "Site"}),
+            true,
+        )
+        .await;
+    for name in ["a", "b"] {
+        server
+            .request_ok(&format!("POST {V1}"), stored_site(name, name))
+            .await;
+    }
+    server
+        .request_ok(
+            &format!("PATCH {V1}/a"),
+            json!({"spec": {"url": "other/a"}}),
+        )
+        .await;
+    server
+        .request_ok(
+            &format!("DELETE {V2}?fieldSelector=spec.host%3Dother"),
+            Value::Null,
+        )
+        .await;
+    for (name, code) in [("a", 404), ("b", 200)] {
+        assert_eq!(server.get(&format!("{V1}/{name}")).await.0, code);
+    }
+    stop.cancel();
+    server.raft.close().await;
+}
