@@ -41,6 +41,7 @@ mod disk_stall;
 mod elections;
 mod encrypted_file;
 mod encryption_at_rest;
+mod heartbeats;
 mod leader_lease;
 mod leadership_transfer;
 mod leadership_watch;

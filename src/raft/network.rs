@@ -1,6 +1,6 @@
 //! openraft's network, over [`PeerTransport`](super::PeerTransport).
 //!
-//! openraft limits an append to its heartbeat interval, and then sends the same entries again. On a slower link or disk
+//! openraft waits only briefly for an append, and then sends the same entries again. On a slower link or disk
 //! nothing would ever arrive. So a call continues after openraft has given up on it, and when openraft sends the same
 //! entries again, it gets the answer to the call under way. The call may even have started before openraft's request
 //! ([`replication_progress`](super::replication_progress)).
@@ -12,7 +12,7 @@ use super::replication_progress::ReplicationProgress;
 use super::wire::{Answer, Refusal, Request};
 use super::{Member, NodeId, Types};
 use openraft::error::{
-    Fatal, InstallSnapshotError, RPCError, RaftError, ReplicationClosed, StreamingError,
+    Fatal, InstallSnapshotError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout,
     Unreachable,
 };
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
@@ -20,12 +20,14 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{LogId, OptionalSend, Snapshot, Vote};
+use openraft::{LogId, OptionalSend, RPCTypes, Snapshot, Vote};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 
+/// How long openraft waits for one append. A late heartbeat holds up new entries for as long.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
 /// Timeout of a vote: two flushes of a slow card.
 const VOTE_DEADLINE: Duration = Duration::from_secs(2);
 /// How long the news of a commit waits for the next entries, which carry it too.
@@ -132,6 +134,51 @@ impl PeerNetwork {
         Failed::Reverted(self.to)
     }
 
+    async fn append(
+        &mut self,
+        rpc: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
+        if self.links.has_lost_quorum() {
+            return Err(self.check_reachable(&rpc).await);
+        }
+        let last = rpc.entries.last().map(|entry| entry.log_id);
+        let (vote, prev) = (rpc.vote, rpc.prev_log_id);
+        // Taken before the call: a conflict is proof only if the entry was confirmed before it was asked for.
+        let was_confirmed =
+            prev.is_some() && prev <= self.confirmed.max(self.links.matched(self.to));
+        let is_news = std::mem::replace(&mut self.committed, rpc.leader_commit) < rpc.leader_commit;
+        if last.is_none() && is_news && self.do_entries_follow(&rpc).await {
+            return Ok(AppendEntriesResponse::Success);
+        }
+        let answered = if last.is_some() {
+            let answered = self.send(rpc).await;
+            match &answered {
+                Ok((Answer::Append(AppendEntriesResponse::Success), Some(sent))) => {
+                    self.ahead
+                        .record_up_to_date(&self.links, self.to, vote, *sent);
+                }
+                _ => self.ahead.forget(self.to),
+            }
+            answered
+        } else {
+            self.beat(rpc).await.map(|answer| (answer, None))
+        };
+        if let Ok((Answer::Append(AppendEntriesResponse::Success), sent)) = &answered {
+            self.confirmed = self.confirmed.max(*sent).max(prev);
+        }
+        match answered {
+            Ok((Answer::Append(AppendEntriesResponse::Conflict), _)) if was_confirmed => {
+                Err(self.report_revert(vote))
+            }
+            Ok((Answer::Append(AppendEntriesResponse::Success), sent)) if sent < last => {
+                Ok(AppendEntriesResponse::PartialSuccess(sent))
+            }
+            Ok((Answer::Append(response), _)) => Ok(response),
+            Ok((other, _)) => Err(self.unexpected(other)),
+            Err(e) => Err(e),
+        }
+    }
+
     /// Sends a heartbeat, without waiting for entries under way.
     async fn beat(&mut self, rpc: AppendEntriesRequest<Types>) -> Result<Answer, Failed> {
         let same = self.send_heartbeat.as_ref().is_some_and(|beat| {
@@ -218,46 +265,16 @@ impl RaftNetwork<Types> for PeerNetwork {
         rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, RPCError<NodeId, Member, RaftError<NodeId>>> {
-        if self.links.has_lost_quorum() {
-            return Err(self.check_reachable(&rpc).await.unreachable().into());
-        }
-        let last = rpc.entries.last().map(|entry| entry.log_id);
-        let (vote, prev) = (rpc.vote, rpc.prev_log_id);
-        // Taken before the call: a conflict is proof only if the entry was confirmed before it was asked for.
-        let was_confirmed =
-            prev.is_some() && prev <= self.confirmed.max(self.links.matched(self.to));
-        let is_news = std::mem::replace(&mut self.committed, rpc.leader_commit) < rpc.leader_commit;
-        if last.is_none() && is_news && self.do_entries_follow(&rpc).await {
-            return Ok(AppendEntriesResponse::Success);
-        }
-        let answered = if last.is_some() {
-            let answered = self.send(rpc).await;
-            match &answered {
-                Ok((Answer::Append(AppendEntriesResponse::Success), Some(sent))) => {
-                    self.ahead
-                        .record_up_to_date(&self.links, self.to, vote, *sent);
-                }
-                _ => self.ahead.forget(self.to),
-            }
-            answered
-        } else {
-            self.beat(rpc).await.map(|answer| (answer, None))
+        let late = Timeout {
+            action: RPCTypes::AppendEntries,
+            id: self.links.local_member.number,
+            target: self.to,
+            timeout: ATTEMPT_TIMEOUT,
         };
-        if let Ok((Answer::Append(AppendEntriesResponse::Success), sent)) = &answered {
-            self.confirmed = self.confirmed.max(*sent).max(prev);
-        }
-        let answer = match answered {
-            Ok((Answer::Append(AppendEntriesResponse::Conflict), _)) if was_confirmed => {
-                Err(self.report_revert(vote))
-            }
-            Ok((Answer::Append(AppendEntriesResponse::Success), sent)) if sent < last => {
-                Ok(AppendEntriesResponse::PartialSuccess(sent))
-            }
-            Ok((Answer::Append(response), _)) => Ok(response),
-            Ok((other, _)) => Err(self.unexpected(other)),
-            Err(e) => Err(e),
-        };
-        answer.map_err(|e| e.unreachable().into())
+        let answer = tokio::time::timeout(ATTEMPT_TIMEOUT, self.append(rpc)).await;
+        answer
+            .map_err(|_| late)?
+            .map_err(|e| e.unreachable().into())
     }
 
     /// Unused: [`PeerNetwork::full_snapshot`] sends the chunks.

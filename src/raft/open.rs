@@ -18,7 +18,7 @@ use super::standing::{Limits, Standing};
 use super::state_machine::StateMachine;
 use super::{
     LocalMember, Member, NodeId, OpenError, PeerTransport, SingleNode, Types, compaction,
-    elections, leadership_transfer, read_index, rejoin, takeover,
+    elections, heartbeats, leadership_transfer, read_index, rejoin, takeover,
 };
 use bytes::Bytes;
 use coracle_profile::StoreProfile;
@@ -40,9 +40,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// Heartbeat interval in milliseconds; openraft checks its clock at one and a half times this. openraft also uses it as
-/// the timeout of appends, which `network` works around.
-const HEARTBEAT_MS: u64 = 100;
+/// openraft's timer fires at one and a half times this, in milliseconds. `heartbeats` and `elections` have their own, so it only
+/// makes a removed leader step down.
+const TIMER_MS: u64 = 1000;
 /// How long openraft waits for votes, and roughly its leader lease, in milliseconds. `pre_vote` decides when to start
 /// an election, `message_handler` whether a leader may be replaced.
 const ELECTION_TIMEOUT_MS: u64 = 2000;
@@ -242,6 +242,7 @@ impl Raft {
                 stop.clone(),
             )),
             tokio::spawn(elections::run(Arc::clone(&core), stop.clone())),
+            tokio::spawn(heartbeats::run(Arc::clone(&core), stop.clone())),
             tokio::spawn(rejoin::run(
                 Arc::clone(&core),
                 voters.unwrap_or_default(),
@@ -476,7 +477,8 @@ async fn run_flusher(
 fn config(profile: &StoreProfile) -> Result<Config, Box<openraft::ConfigError>> {
     Config {
         cluster_name: "coracle".to_owned(),
-        heartbeat_interval: HEARTBEAT_MS,
+        heartbeat_interval: TIMER_MS,
+        enable_heartbeat: false,
         election_timeout_min: ELECTION_TIMEOUT_MS,
         election_timeout_max: ELECTION_TIMEOUT_MS + 1,
         enable_elect: false,

@@ -14,8 +14,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Interval of the heartbeats sent beside a slow message; the same as openraft's.
-pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
+/// Heartbeats are most of an idle server's work. The transport repeats lost ones.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The slowest supported link, 64 KiB/s: long messages get more time.
 const BYTES_PER_MS_MIN: u64 = 64;

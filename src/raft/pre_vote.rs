@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-/// Silence of the leader after which members request pre-votes: four missing heartbeats. Target: 1.5 s from the death
+/// Silence of the leader after which members request pre-votes: three missing heartbeats. Target: 1.5 s from the death
 /// of a leader to the next write.
 pub const SILENCE_MIN: Duration = Duration::from_millis(600);
 /// Members wait up to this much longer, each differently, so that they do not compete.

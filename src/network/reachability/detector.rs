@@ -4,7 +4,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Between probes while they are answered,
-pub const INTERVAL: Duration = Duration::from_millis(200);
+pub const INTERVAL: Duration = Duration::from_millis(400);
 /// and after one was not. Many quick probes tell loss from an outage.
 const QUICK_INTERVAL: Duration = Duration::from_millis(50);
 /// The silence that makes an outage: longer than a stall of a second, as Wi-Fi has them.

@@ -105,13 +105,13 @@ fn wifi(at: u64, stall: u64) -> Link {
 }
 
 #[test]
-fn a_dead_board_is_gone_within_a_second_and_a_half() {
+fn a_dead_board_is_gone_well_within_two_seconds() {
     for seed in 0..SEEDS * 5 {
         let (changes, _) = run(seed, 20 * SECOND, |at| {
             if at < 10 * SECOND { WELL } else { DEAD }
         });
         assert!(
-            matches!(changes[..], [(11_100..=11_400, State::Gone)]),
+            matches!(changes[..], [(11_100..=11_600, State::Gone)]),
             "{seed}: {changes:?}"
         );
     }
