@@ -4,7 +4,7 @@
 use coracle_client::{Client, ClientError};
 use coracle_containment::Work;
 use coracle_diagnosis::cluster::{
-    Checks, ClusterStatus, MeteredReports, Severity, VolumeState, collect,
+    Checks, ClusterStatus, RemoteAgents, Severity, VolumeState, collect,
 };
 use coracle_exposition::MetricType::Gauge;
 use coracle_exposition::TextEncoder;
@@ -33,7 +33,7 @@ pub struct Health {
     client: Client,
     permits: Semaphore,
     newest: Mutex<Summary>,
-    metered: MeteredReports,
+    remote: RemoteAgents,
 }
 
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Health {
             client,
             permits: Semaphore::new(COLLECTIONS_MAX),
             newest: Mutex::default(),
-            metered: MeteredReports::default(),
+            remote: RemoteAgents::new(coracle_network::reachability::is_on_lan),
         })
     }
 
@@ -62,7 +62,7 @@ impl Health {
         self.newest.lock().began = Some(Instant::now());
         let collecting = async {
             let _permit = self.permits.acquire().await;
-            Box::pin(collect(&self.client, checks, &self.metered)).await
+            Box::pin(collect(&self.client, checks, &self.remote)).await
         };
         let late = |_| {
             Err(ClientError::Decode(format!(

@@ -114,7 +114,7 @@ pub struct NodeFlags {
     seccomp_default: bool,
     /// For an agent that pays for its bytes: it sends a heartbeat only this often, so it is missed after four times as long.
     /// Stay below the time after which its router forgets a UDP connection.
-    #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "110", value_parser = clap::value_parser!(u64).range(10..=300))]
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "117", value_parser = clap::value_parser!(u64).range(10..=300))]
     metered: Option<u64>,
     /// The runtime for pods without a RuntimeClass, such as nvidia or crun [default: the built-in one].
     #[arg(long, value_name = "HANDLER")]

@@ -8,7 +8,7 @@ use super::problems::{
     certificate_problems, first_expiry, server_problems, upgrade_problem, upgrading_node,
 };
 use super::reader::{Reader, each};
-use super::{ClusterStatus, MeteredReports, Problem, Severity};
+use super::{ClusterStatus, Problem, RemoteAgents, Severity};
 use crate::cause::Cause;
 use crate::gather::fetch;
 use coracle_client::{Client, ClientError};
@@ -41,7 +41,7 @@ pub struct Checks {
     pub write: bool,
     /// Nodes add their load of the last hour.
     pub history: bool,
-    /// No person has asked, so metered nodes are spared.
+    /// No person has asked, so remote agents are spared.
     pub is_routine: bool,
 }
 
@@ -59,7 +59,7 @@ pub async fn ask(client: &Client, write: bool) -> Result<ClusterStatus, ClientEr
                         write,
                         ..Checks::default()
                     },
-                    &MeteredReports::default(),
+                    &RemoteAgents::new(|_| true),
                 )
                 .await
             }
@@ -92,7 +92,7 @@ pub(super) fn time(now: Timestamp) -> String {
 pub async fn collect(
     client: &Client,
     checks: Checks,
-    metered: &MeteredReports,
+    remote: &RemoteAgents,
 ) -> Result<ClusterStatus, ClientError> {
     let (now, began, client) = (
         Timestamp::now(),
@@ -101,7 +101,7 @@ pub async fn collect(
     );
     let mut nodes = Vec::new();
     each(client, "/api/v1/nodes", &mut |node| nodes.push(node)).await?;
-    metered.expire(&nodes, checks.is_routine);
+    let spared = remote.spared(&nodes, checks.is_routine);
     let quorum = has_quorum(client).boxed().shared();
     let has_lost_quorum = AtomicBool::new(false);
     let give_up = async {
@@ -118,7 +118,7 @@ pub async fn collect(
     let give_up = give_up.boxed().shared();
     // This asks every node too.
     let certificates = async {
-        if let Some(list) = metered.certificates() {
+        if let Some(list) = remote.certificates() {
             return Ok(list);
         }
         tokio::select! {
@@ -128,7 +128,7 @@ pub async fn collect(
     };
     let mut reader = Reader::new(client, None);
     let (reports, members, certificates, pods, has_quorum) = futures::join!(
-        NodeReports::ask(client, &nodes, checks, metered, give_up.clone()).boxed(),
+        NodeReports::ask(client, &nodes, checks, remote, &spared, give_up.clone()).boxed(),
         fetch(client, "/coracle/members?probe=true", &[]),
         certificates,
         reader.all(&nodes, now.as_second()).boxed(),
@@ -207,23 +207,12 @@ pub async fn collect(
     problems.extend(upgrade.as_ref().and_then(upgrade_problem));
     problems.extend(certificates.iter().flat_map(certificate_problems));
     problems.extend(capacity.as_ref().and_then(capacity_problem));
-    for problem in problems
-        .iter()
-        .filter(|problem| problem.severity == Severity::Act)
-    {
-        if let Some(node) = problem
-            .object
-            .as_ref()
-            .filter(|object| object.kind == "Node")
-        {
-            metered.forget(&node.name);
-        }
-    }
+    remote.follow(&problems);
     if let Some(list) = certificates
         .as_ref()
         .filter(|list| has_quorum && certificate_problems(list).is_empty())
     {
-        metered.keep_certificates(list);
+        remote.keep_certificates(list);
     }
     let mut states = node_states(&facts);
     for node in &mut states {

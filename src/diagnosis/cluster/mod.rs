@@ -3,20 +3,20 @@
 mod capacity;
 mod collect;
 mod faults;
-mod metered;
 mod node_reports;
 mod nodes;
 mod objects;
 mod problems;
 mod reader;
+mod remote_agents;
 mod routing;
 mod storage;
 mod unhealthy_pods;
 mod volumes;
 
 pub use collect::{Checks, ask, collect};
-pub use metered::MeteredReports;
 pub use reader::routing_problems;
+pub use remote_agents::RemoteAgents;
 pub use volumes::{VolumeState, volume_states};
 
 use crate::cause::{Cause, Fix, sentence};

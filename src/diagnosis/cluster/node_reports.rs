@@ -2,7 +2,7 @@
 
 use super::nodes::{CHECK_THE_BOARD, host_problems, is_ready};
 use super::storage::storage_problems;
-use super::{Checks, MeteredReports, ObjectName, Problem, Severity, UNKNOWN};
+use super::{Checks, ObjectName, Problem, RemoteAgents, Severity, UNKNOWN};
 use crate::cause::Cause;
 use crate::gather::fetch;
 use coracle_client::{Client, ClientError};
@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+pub(super) const CUT_OFF: &str = "PodsCannotReachNodes";
 /// All nodes of a site at once, so that dead ones cost one timeout together.
 const CONCURRENT_NODES: usize = 64;
 /// A node's own trials take up to 4.5 s.
@@ -63,12 +64,13 @@ impl NodeReports {
         client: &Client,
         nodes: &[Value],
         checks: Checks,
-        metered: &MeteredReports,
+        remote: &RemoteAgents,
+        spared: &BTreeMap<&str, Option<Value>>,
         give_up: impl Future<Output = ()>,
     ) -> NodeReports {
         let gateways: Vec<(String, Ipv4Addr)> = nodes
             .iter()
-            .filter(|node| is_ready(node) && metered.report(node).is_none())
+            .filter(|node| is_ready(node) && !spared.contains_key(text(node, "/metadata/name")))
             .filter_map(gateway)
             .collect();
         let requests = nodes.iter().map(|node| {
@@ -77,19 +79,21 @@ impl NodeReports {
                 ("write", checks.write.to_string()),
                 ("history", checks.history.to_string()),
             ];
+            let spared = spared.get(&*name);
+            let others: &[_] = if spared.is_some() { &[] } else { &gateways };
             query.extend(
                 checks
                     .network
-                    .then(|| ("probe", peers(&gateways, &name).join(","))),
+                    .then(|| ("probe", peers(others, &name).join(","))),
             );
             async move {
-                if let Some(report) = metered.report(node) {
-                    return (name, Ok(report));
+                if let Some(Some(report)) = spared {
+                    return (name, Ok(report.clone()));
                 }
                 let path = format!("/api/v1/nodes/{name}/proxy/stats/board");
                 let answer = tokio::time::timeout(TIMEOUT, fetch(client, &path, &query)).await;
                 if let Ok(Ok(report)) = &answer {
-                    metered.keep_report(node, report);
+                    remote.keep_report(node, report);
                 }
                 (
                     name,
@@ -206,7 +210,7 @@ impl NodeReports {
                 }
                 Some(Ok(answer)) => {
                     if let Some(cause) = self.cut_off(name, answer, restarting) {
-                        add("PodsCannotReachNodes", Severity::Act, cause);
+                        add(CUT_OFF, Severity::Act, cause);
                     }
                     if let Some(error) = answer.get("probeError").and_then(Value::as_str) {
                         let cause =

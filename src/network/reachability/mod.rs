@@ -69,6 +69,11 @@ struct Target {
 
 type Targets = BTreeMap<IpAddr, Target>;
 
+/// Whether one of this host's links leads to the address without a router.
+pub fn is_on_lan(address: IpAddr) -> bool {
+    echo::lans().iter().any(|lan| lan.contains(&address))
+}
+
 /// The nodes whose outage would change what `own` does.
 fn relevant_nodes<'a>(view: &'a View, own: &str) -> BTreeSet<&'a str> {
     let mut nodes = BTreeSet::new();
