@@ -8,7 +8,7 @@ coracle=$(realpath "$1") seconds=${2:-15}
 . "$(dirname "$0")/../tests/applications/databases.sh"
 
 for node in 1 2 3; do give_card "$node"; done
-written() { awk '{print $7 * 512}' "/sys/block/${cards[$1]}/stat"; }
+written() { awk '{printf "%.0f", $7 * 512}' "/sys/block/${cards[$1]}/stat"; }
 in_pod() { kubectl exec "$class" -- sh -ec "$1"; }
 
 # measure NAME UNIT SCRIPT: the script prints a count and its seconds.
