@@ -11,6 +11,7 @@ use tokio_tungstenite::tungstenite::{Message, WebSocket, client};
 
 tests![
     commands_by_every_subprotocol,
+    input_outlives_its_client,
     logs_by_every_subprotocol,
     ports_by_every_subprotocol,
     sockets_pass_through_the_proxy,
@@ -132,6 +133,30 @@ fn commands_by_every_subprotocol() {
             assert_eq!(end.contains("ExitCode"), ends_with_status, "{end}");
         }
     }
+}
+
+/// Ansible's `k8s_cp` sends an archive in pieces of a MiB and disconnects without waiting for `tar`.
+fn input_outlives_its_client() {
+    use crate::volumes::{apply, inside, wait_inside};
+    let space = "hasty-socket";
+    let node = namespace(space);
+    apply(&node, space, &script_pod("target", "Always", "sleep 3600"));
+    node.wait_for(space, "pod/target", "{.status.phase}", "Running");
+    let proxy = Proxy::start(&node);
+    let script = coracle_client::encode_segment(
+        "until test -e /tmp/go; do sleep 0.1; done; echo unread; wc -c > /tmp/count",
+    );
+    let path = format!(
+        "/api/v1/namespaces/{space}/pods/target/exec?command=sh&command=-c&command={script}&stdin=1&stdout=1"
+    );
+    let mut socket = proxy.open(&path, Some("v4.channel.k8s.io"));
+    socket
+        .send(Message::binary(vec![0; 1 + (1 << 20)]))
+        .expect("sent");
+    socket.close(None).expect("closed");
+    while socket.read().is_ok() {}
+    inside(&node, space, "target", "touch /tmp/go");
+    wait_inside(&node, space, "target", "cat /tmp/count", "1048576\n");
 }
 
 fn logs_by_every_subprotocol() {

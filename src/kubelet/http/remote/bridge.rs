@@ -14,6 +14,9 @@ use tokio::sync::mpsc;
 const RESIZES_MAX: usize = 8;
 /// How long to read from a silent stream after the process has exited; its children may hold it open forever.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a command may still work on its input after the client has gone. Before subprotocol v5, disconnecting is the
+/// only way to end the input, so clients send an archive to `tar` and leave at once.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub enum Process {
     Exec(ExecSession),
@@ -87,7 +90,27 @@ pub async fn bridge(
             ),
         );
     };
+    let may_linger = matches!(process, Process::Exec(_)) && !requested.tty;
     let input = forward_input(&mut remote.input, stdin, sizes);
+    let abandoned = async {
+        let delivered = async {
+            if input.await && may_linger {
+                std::future::pending::<()>().await;
+            }
+        };
+        // Detects a disconnect even while the process does not read its input.
+        let expired = async {
+            sender.closed().await;
+            if may_linger {
+                tokio::time::sleep(LINGER_TIMEOUT).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = delivered => {}
+            () = expired => {}
+        }
+    };
     let running = async {
         loop {
             tokio::select! {
@@ -100,15 +123,13 @@ pub async fn bridge(
             }
         }
     };
-    tokio::pin!(output, input, running);
+    tokio::pin!(output, abandoned, running);
     let mut output_done = false;
     let end = loop {
         tokio::select! {
             end = &mut running => break end,
             () = &mut output, if !output_done => output_done = true,
-            () = &mut input => return None,
-            // Detects a disconnect even while the process does not read its input.
-            () = sender.closed() => return None,
+            () = &mut abandoned => return None,
         }
     };
     let _ = ended.send(true);
@@ -147,8 +168,9 @@ async fn forward_output(
         if !matches!(read, Ok(1..)) {
             return;
         }
-        if requested && remote.send((output, chunk.freeze())).await.is_err() {
-            return;
+        if requested {
+            // Keep reading without a client, or a lingering process would get SIGPIPE.
+            let _ = remote.send((output, chunk.freeze())).await;
         }
     }
 }
@@ -159,15 +181,17 @@ async fn silence_after_exit(over: &mut tokio::sync::watch::Receiver<bool>) {
     }
 }
 
-/// Forwards input until the client disconnects.
+/// Forwards input until the client disconnects. Returns whether it sent any.
 async fn forward_input(
     input: &mut mpsc::Receiver<Input>,
     mut stdin: Option<runtime::Input>,
     sizes: mpsc::Sender<(u16, u16)>,
-) {
+) -> bool {
+    let mut has_sent = false;
     while let Some(input) = input.recv().await {
         match input {
             Input::Stdin(bytes) => {
+                has_sent = true;
                 if let Some(pipe) = &mut stdin
                     && pipe.write_all(&bytes).await.is_err()
                 {
@@ -181,4 +205,5 @@ async fn forward_input(
             }
         }
     }
+    has_sent
 }

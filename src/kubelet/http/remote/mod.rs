@@ -1,8 +1,8 @@
 //! `exec` and `attach`: streams between a process and a client, over WebSocket channels or SPDY streams.
 //!
 //! Upgrades the request, copies data both ways, and ends with a `Status`. At most one chunk is queued in each
-//! direction. A disconnected client ends the session, whatever the process does. Output written before the process
-//! exits reaches the client if it keeps reading.
+//! direction. A disconnected client ends the session, but a command first gets some time for the input that was sent.
+//! Output written before the process exits reaches the client if it keeps reading.
 //! <https://kubernetes.io/blog/2024/08/20/websockets-transition/>
 
 mod bridge;

@@ -28,9 +28,11 @@ const WRITE_BUFFER_BYTES_MAX: usize = 128 * 1024;
 
 /// Applies this server's limits to an upgrade.
 fn with_limits(upgrade: WebSocketUpgrade) -> WebSocketUpgrade {
+    // The channel's number comes before the data.
+    let bytes_max = 1 + MESSAGE_BYTES_MAX;
     upgrade
-        .max_message_size(MESSAGE_BYTES_MAX)
-        .max_frame_size(MESSAGE_BYTES_MAX)
+        .max_message_size(bytes_max)
+        .max_frame_size(bytes_max)
         .read_buffer_size(READ_BUFFER_BYTES)
         // Write immediately.
         .write_buffer_size(0)
