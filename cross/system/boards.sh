@@ -2,7 +2,7 @@
 # Emulated boards on one switch with a DHCP server, for test.sh. It sets `root` (see root.sh), `work` and `package`.
 
 LAN=192.168.50
-WAIT_SECONDS=${SYSTEM_WAIT_SECONDS:-300}
+WAIT_SECONDS=${SYSTEM_WAIT_SECONDS:-600}
 declare -A to_board from_board
 request=0
 

@@ -152,6 +152,8 @@ else
   on_all 'systemctl disable --now coracle; coracle reset --yes; rm -f /srv/hook-has-run'
   first_boot 1 2
   new_addresses
+  # Docker sets its policy only if it is the one that turns forwarding on.
+  must 2 'mkdir /etc/systemd/system/docker.service.d; printf "[Unit]\nBefore=coracle.service\n" > /etc/systemd/system/docker.service.d/first.conf'
   firewall Docker 'systemctl enable --now docker' 'iptables -F FORWARD; systemctl restart docker' \
     'systemctl disable --now docker docker.socket containerd; iptables -P FORWARD ACCEPT'
   firewall ufw 'ufw --force enable' 'ufw reload' 'ufw disable'
