@@ -120,7 +120,10 @@ fn a_phone_mends_a_deployment_or_is_skipped_without_chromium() {
     browser.press("Workloads");
     browser.press("web");
     browser.see("2 of 2 ready");
-    assert!(!browser.text().contains("Restart"), "{}", browser.text());
+    // The column of its pods' table, which comes later.
+    browser.see("Restarts");
+    let rest = browser.text().replace("Restarts", "");
+    assert!(!rest.contains("Restart"), "{rest}");
 
     // A link that somebody cut off.
     browser.open(&link(&["console"]).replace("#t=console.", "#t=console.A"));
