@@ -99,7 +99,7 @@ impl Node {
         self.forward_kubelet_port(config.kubelet_listen, servers.clone());
         let transport = transport_to_servers(&membership.identity, servers)?;
         let client = self
-            .transport_with_replica(&config, transport.clone())
+            .transport_with_replica(&config, transport.clone(), membership.mesh.clone())
             .await?;
         let stop = self.stop.child_token();
         self.run(
@@ -155,6 +155,7 @@ impl Node {
         &mut self,
         config: &NodeConfig,
         servers: HttpsTransport,
+        mesh: coracle_mesh::Mesh,
     ) -> Result<Client, anyhow::Error> {
         let directory = replica::directory(&config.data_dir);
         let of = directory.clone();
@@ -171,7 +172,8 @@ impl Node {
         let view = replica::local::view(replica.clone(), &config.data_dir);
         let reading = replica::local::serve(listener, view, self.stop.child_token());
         self.run("replica socket", reading);
-        let client = Client::new(ReplicaTransport::new(servers, replica).await);
+        let count_connected = move || super::api_gateway::servers(&mesh).count();
+        let client = Client::new(ReplicaTransport::new(servers, count_connected, replica).await);
         Ok(client.with_agent("kubelet"))
     }
 }

@@ -24,7 +24,8 @@ use tokio::time::Instant;
 /// How long a server may take to answer. A connection to a server that lost power lasts another 30 s, too long for
 /// starting pods.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// After a timeout, further requests do not wait for a server during this time.
+/// After a timeout, further requests do not wait for a server during this time, unless one comes or goes: the silent one
+/// may be the only one that is dead.
 const OFFLINE_PERIOD: Duration = Duration::from_secs(5);
 /// How long a starting node waits for a server before it uses the replica: a server's state is newer, and a nearby
 /// server is found in this time.
@@ -42,8 +43,9 @@ pub(super) struct TransportState {
     servers: Arc<dyn Transport>,
     pub(super) replica: Replica,
     begun: Instant,
-    /// Set after a timeout: until then, do not wait for servers.
-    offline_until: Mutex<Option<Instant>>,
+    count_connected: Box<dyn Fn() -> usize + Send + Sync>,
+    /// Set after a timeout, with the number of connected servers.
+    offline_until: Mutex<Option<(Instant, usize)>>,
     /// Guards the events that no server has received yet.
     pub(super) sending_events: tokio::sync::Mutex<()>,
     pub(super) has_stored_events: AtomicUsize,
@@ -51,7 +53,11 @@ pub(super) struct TransportState {
 
 impl ReplicaTransport {
     /// A transport that puts the replica before `servers`.
-    pub async fn new(servers: impl Transport, replica: Replica) -> ReplicaTransport {
+    pub async fn new(
+        servers: impl Transport,
+        count_connected: impl Fn() -> usize + Send + Sync + 'static,
+        replica: Replica,
+    ) -> ReplicaTransport {
         let untold = replica
             .list(events::PREFIX)
             .await
@@ -61,6 +67,7 @@ impl ReplicaTransport {
                 servers: Arc::new(servers),
                 replica,
                 begun: Instant::now(),
+                count_connected: Box::new(count_connected),
                 offline_until: Mutex::new(None),
                 sending_events: tokio::sync::Mutex::new(()),
                 has_stored_events: AtomicUsize::new(untold),
@@ -180,11 +187,14 @@ impl TransportState {
 
     fn is_offline(&self) -> bool {
         let until = *self.offline_until.lock();
-        until.is_some_and(|until| Instant::now() < until)
+        until.is_some_and(|(until, count)| {
+            Instant::now() < until && count == (self.count_connected)()
+        })
     }
 
     fn mark_offline(&self) {
-        *self.offline_until.lock() = Some(Instant::now() + OFFLINE_PERIOD);
+        *self.offline_until.lock() =
+            Some((Instant::now() + OFFLINE_PERIOD, (self.count_connected)()));
     }
 
     async fn list(
@@ -357,4 +367,38 @@ pub(super) fn remove_unreferenced(rows: &Rows) -> Result<bool, EngineError> {
         changed |= rows.retain(prefix, is_kept)?;
     }
     Ok(changed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    struct Silent;
+
+    impl Transport for Silent {
+        fn call(
+            &self,
+            _: Request<Body>,
+        ) -> BoxFuture<'static, Result<Response<Body>, ClientError>> {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_other_servers_are_asked_once_a_silent_one_is_gone() {
+        static CONNECTED: AtomicUsize = AtomicUsize::new(3);
+        let directory = tempfile::tempdir().unwrap();
+        let replica = Replica::open(&directory.path().join("replica")).unwrap();
+        let transport = ReplicaTransport::new(Silent, || CONNECTED.load(Relaxed), replica).await;
+        let asks = async || {
+            let began = Instant::now();
+            assert!(transport.call(Request::default()).await.is_err());
+            began.elapsed() >= RESPONSE_TIMEOUT
+        };
+        assert!(asks().await);
+        assert!(!asks().await);
+        CONNECTED.store(2, Relaxed);
+        assert!(asks().await);
+    }
 }
