@@ -3,21 +3,24 @@
 #
 #   failover.sh CORACLE [ROUNDS [LAYOUT]]      LAYOUT: servers (three, and an agent; the default) or witness (and two servers)
 #
-# In each round the next node gets all three addresses and the only pod of a Deployment. Then its cable is pulled and its process
+# The leader, another server and the agent take turns. Each gets all three addresses and the only pod of a Deployment. Then its cable is pulled and its process
 # is killed. A client asks each address ten times a second. A figure says when its last failed request began.
 set -euo pipefail
 [ -n "${IN_NAMESPACES:-}" ] || IN_NAMESPACES=1 exec unshare --net --mount "$0" "$@"
-coracle=$(realpath "$1") rounds=${2:-4} layout=${3:-servers}
+coracle=$(realpath "$1") rounds=${2:-3} layout=${3:-servers}
 # shellcheck source=tests/applications/cluster.sh
 . "$(dirname "$0")/../tests/applications/cluster.sh"
 diagnose() { kubectl get nodes,services,pods --all-namespaces -o wide; tail -n 15 "$work"/*.log; }
 command -v keepalived > /dev/null || fail "install keepalived"
 
 API=$NET.99 VRRP=$NET.98
+roles=(leader server)
 options=(--api-address "$API" --fast-failover)
 now() { echo $((${EPOCHREALTIME/[.,]/} / 1000)); }
 has() { in_node "$1" ip address | grep -q " $2/"; }
 address_of() { kubectl get service "$1" -o 'jsonpath={.status.loadBalancer.ingress[0].ip}' | grep .; }
+roles_of_nodes() { "$coracle" status | awk '$1 ~ /^node[0-9]$/ {print substr($1, 5), $2 == "voting" ? $3 : $2}' || true; }
+node_with_role() { roles_of_nodes | sed -n "s/ $1\$//p" | shuf -n 1 | grep .; }
 
 start_keepalived() {
   echo "vrrp_instance bench {
@@ -54,6 +57,7 @@ if [ "$layout" = witness ]; then
 else
   join_node 3 server "${options[@]}"
   join_node 4 agent
+  roles+=(agent)
 fi
 for name in web single; do
   kubectl create deployment "$name" --image coracle.local/hello > /dev/null
@@ -63,7 +67,8 @@ done
 web=$(address_of web) single=$(address_of single)
 
 for round in $(seq 0 $((rounds - 1))); do
-  victim=$((round % ${#nodes[@]} + 1))
+  eventually 60 node_with_role "${roles[round % ${#roles[@]}]}"
+  victim=$(< "$work/said")
   export KUBECONFIG=$work/$((victim == 1 ? 2 : 1))/data/admin.kubeconfig
   kubectl uncordon -l kubernetes.io/os > /dev/null
   kubectl scale deployment/web --replicas 0 > /dev/null
@@ -81,7 +86,7 @@ for round in $(seq 0 $((rounds - 1))); do
   eventually 60 has "$victim" "$web"
   # A node that has just returned is avoided for 10 s.
   sleep 12
-  role=$("$coracle" node ls | awk -v node="node$victim" '$1 == node {print $2}')
+  role=$(roles_of_nodes | sed -n "s/^$victim //p")
 
   probes=()
   probe web get "http://$web/" & probes+=($!)
@@ -94,10 +99,10 @@ for round in $(seq 0 $((rounds - 1))); do
   kill -9 "${nodes[victim]}"
   eventually 60 is_replaced
   replaced=$(($(now) - cut))
+  echo "node$victim ($role): Service $(after_cut web), API $(after_cut api), keepalived $(after_cut vrrp);" \
+    "the only pod serves again after $((replaced / 1000)).$((replaced % 1000 / 100)) s"
   kill "${probes[@]}" "${keepalived[@]}"
   wait "${probes[@]}" "${keepalived[@]}" 2> /dev/null || true
-  echo "node$victim (${role:-agent}): Service $(after_cut web), API $(after_cut api), keepalived $(after_cut vrrp);" \
-    "the only pod serves again after $((replaced / 1000)).$((replaced % 1000 / 100)) s"
 
   ip link set "link$victim" master switch
   if [ "$victim" = 4 ]; then start_node 4; else start_node "$victim" "${options[@]}"; fi
