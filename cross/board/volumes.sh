@@ -9,7 +9,7 @@ cd "$(dirname "$0")/../.."
 count=${1:-20} lab=target/emulated-lab programs=target/emulated-board/databases
 fail() {
   echo "FAILED: $*" >&2
-  on 1 'coracle volume ls; coracle status; coracle get events | tail -n 20; coracle logs postgres-0 | tail' || true
+  on 1 'coracle volume ls; coracle status; coracle get events | tail -n 20; coracle logs postgres-0 | tail -n 30' || true
   for board in 1 2 3; do on "$board" tail /tmp/up.log || true; done
   exit 1
 }
@@ -28,6 +28,8 @@ eventually() {
 if [ ! -e "$programs/etc/passwd" ]; then
   mmdebstrap --quiet --variant=extract --architectures=armhf --include=e2fsprogs,postgresql-15,python3-psycopg2 bookworm "$programs"
   rm -rf --one-file-system "${programs:?}"/{dev,var,usr/share/{doc,locale,man,perl}} "$programs"/usr/lib/*/{libLLVM*,libz3*,perl}
+  # Otherwise each start of a pod compiles them under emulation.
+  python3 -m compileall -q --invalidation-mode unchecked-hash "$programs"/usr/lib/python3{,.11}
   mkdir -p "$programs/usr/local/bin"
   ln -s /usr/lib/postgresql/15/bin/{initdb,pg_ctl} "$programs/usr/local/bin"
   printf 'root:x:0:0::/root:/bin/sh\npostgres:x:100:100::/tmp:/bin/sh\n' > "$programs/etc/passwd"
@@ -76,7 +78,7 @@ token=$(on 1 'coracle token create --role agent 2> /dev/null' | tail -n 1)
 for board in 2 3; do start_agent "$board"; done
 for board in 2 3; do eventually on 1 coracle wait --for=condition=Ready "node/board-$board"; done
 # The programs are those of the board.
-volumes='' mounts=''
+volumes='{name: tmp, emptyDir: {medium: Memory}}, ' mounts='{name: tmp, mountPath: /tmp}, '
 for name in bin etc lib usr; do
   volumes+="{name: $name, hostPath: {path: /$name}}, " mounts+="{name: $name, mountPath: /$name, readOnly: true}, "
 done

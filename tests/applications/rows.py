@@ -39,7 +39,7 @@ def open_postgres() -> tuple[Any, str]:
         subprocess.run("rm -rf /data/new && initdb --data-checksums /data/new && mv /data/new /data/postgres", shell=True, check=True)
     # Its process number may be in use in this container.
     Path("/data/postgres/postmaster.pid").unlink(missing_ok=True)
-    options = "-k /tmp -c jit=off -c shared_buffers=16MB -c min_wal_size=32MB -c max_wal_size=64MB"
+    options = "-k /tmp -c listen_addresses= -c jit=off -c shared_buffers=16MB -c min_wal_size=32MB -c max_wal_size=64MB"
     subprocess.run(["pg_ctl", "start", "-D", "/data/postgres", "-t", "600", "-o", options], check=True)
     check = [f"{PROGRAMS}/pg_amcheck", "--host=/tmp", "--install-missing", "--heapallindexed", "postgres"]
     checked = subprocess.run(check, capture_output=True, text=True)
