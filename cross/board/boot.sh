@@ -8,6 +8,7 @@
 # the board's serial console. The exit code is SCRIPT's; 125 if SCRIPT did not finish; 124 after BOARD_SECONDS_MAX (default 900).
 #
 #   BOARD_ARCH       aarch64 (default: Cortex-A53), armv7 (Cortex-A7), or x86_64, to try a binary of this machine's own
+#   BOARD_CORES      default 2
 #   BOARD_DISK       disk image; created if it does not exist
 #   BOARD_DISK_SIZE  of a new disk; default 1G
 #   BOARD_FILES      directory with more files for a new disk
@@ -102,7 +103,7 @@ chmod 755 "$early/init"
 read -ra devices <<< "${BOARD_DEVICES:--nic none}"
 # `timeout` ends a board that hangs; `panic=1` with -no-reboot ends one whose kernel has crashed.
 with_tools timeout "${BOARD_SECONDS_MAX:-900}" "${machine[@]}" ${BOARD_PID_FILE:+-pidfile "$BOARD_PID_FILE"} \
-  -smp 2 -m "$memory" "${devices[@]}" -device i6300esb -nographic -no-reboot \
+  -smp "${BOARD_CORES:-2}" -m "$memory" "${devices[@]}" -device i6300esb -nographic -no-reboot \
   -kernel "$parts/boot/vmlinuz-$release" -initrd "$run/initramfs.gz" -append "console=$console quiet panic=1 board.word=${BOARD_WORD:-none}" \
   -drive "file=$image,format=raw,if=virtio" < /dev/null | sed -u 's|\r||g' | tee "$run/serial" ||
   { code=${PIPESTATUS[0]}; [ "$code" = 124 ] && exit 124; }

@@ -67,7 +67,8 @@ await_rows() {
 volumes_are() { [ "$(on 1 coracle volume ls | grep -c "$2")" = "$1" ]; }
 
 trap 'cross/board/lab.sh stop' EXIT
-export BOARD_DISK_SIZE=3G
+# Emulated cores spin for each other while the machine runs another board.
+export BOARD_DISK_SIZE=3G BOARD_CORES=1
 LAB_FILES=$programs cross/board/lab.sh start armv7 armv7 armv7 > /dev/null
 for board in 2 3; do
   eventually on "$board" '. /etc/words.sh; mkdir -p /etc/coracle/images; busybox_archive /bin/busybox arm test.local/programs:1 /etc/coracle/images/a.tar; sync'
