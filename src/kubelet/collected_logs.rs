@@ -3,12 +3,13 @@
 //!
 //! The files stay in the node's own directories, so that no byte is written twice. Collectors are often pods that mount
 //! only `/var/log` or `/var/log/pods`, where links to other places lead nowhere. So the node's log directories are
-//! mounted at `/var/log/pods/.<node>`, and a pod's name there is a relative link into that mount. Several nodes on one
+//! mounted in `/var/log/pods/.<node>`, and a pod's name there is a relative link into that mount. Several nodes on one
 //! host share both directories: each changes only what leads into its own mounts.
 //!
 //! Once a minute, upstream's kubelet recursively deletes every entry of `/var/log/pods` that is not one of its pods, and
-//! then the links in `/var/log/containers` that lead nowhere. So the mounts are read-only, and `log_links` restores the
-//! links.
+//! then the links in `/var/log/containers` that lead nowhere. `log_links` restores the links. The logs are safe because
+//! `.<node>` is a read-only tmpfs: Go's `os.RemoveAll` does not enter a directory whose removal fails with `EROFS`. The mount
+//! in it is writable, so that people can delete logs.
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -21,6 +22,9 @@ use std::path::{Path, PathBuf};
 pub const ROOT: &str = "/var/log";
 const PODS: &str = "pods";
 const CONTAINERS: &str = "containers";
+/// The mount of the logs in `.<node>`.
+const LOGS: &str = "logs";
+const NONE: Option<&str> = None;
 
 /// A node's links and mounts below [`ROOT`].
 #[derive(Debug, Clone)]
@@ -65,11 +69,48 @@ impl CollectedLogs {
     /// Mounts the node's log directories: `disk`, and `memory` if the node keeps logs in memory.
     pub fn mount(&self, disk: &Path, memory: Option<&Path>) -> io::Result<()> {
         fs::create_dir_all(self.root.join(CONTAINERS))?;
-        bind(disk, &self.mount_point())?;
-        match memory {
-            Some(memory) => bind(memory, &self.pods().join(self.recent_name())),
-            None => Ok(()),
+        let point = self.mount_point();
+        fs::create_dir_all(disk)?;
+        fs::create_dir_all(&point)?;
+        // An older version has mounted the logs at `.<node>` itself. They stay there until the next boot, because running
+        // collectors would not see a new mount.
+        let parent = if is_same_file(disk, &point)? && make_read_only(&point).is_ok() {
+            self.pods()
+        } else {
+            self.mount_guarded(disk)?;
+            point
+        };
+        memory.map_or(Ok(()), |memory| {
+            bind(memory, &parent.join(self.recent_name()))
+        })
+    }
+
+    fn mount_guarded(&self, disk: &Path) -> io::Result<()> {
+        let guard = self.mount_point();
+        let logs = guard.join(LOGS);
+        if logs.try_exists()? && is_same_file(disk, &logs)? {
+            return Ok(());
         }
+        // The data directory may have moved since the last start.
+        unmount(&guard)?;
+        let options = Some("size=4k,mode=755");
+        mount(
+            Some("tmpfs"),
+            &guard,
+            Some("tmpfs"),
+            MsFlags::empty(),
+            options,
+        )?;
+        fs::create_dir(&logs)?;
+        fs::create_dir(guard.join(self.recent_name()))?;
+        mount(
+            NONE,
+            &guard,
+            NONE,
+            MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY,
+            NONE,
+        )?;
+        Ok(mount(Some(disk), &logs, NONE, MsFlags::MS_BIND, NONE)?)
     }
 
     /// Removes the writable mount of an older version, unless pods still have logs there.
@@ -85,7 +126,11 @@ impl CollectedLogs {
     /// Adds a pod whose logs are in the directory `uid` of the mounted one. `pod` is `<namespace>_<name>`.
     pub fn add_pod(&self, pod: &str, uid: &str) -> io::Result<()> {
         let link = self.pods().join(format!("{pod}_{uid}"));
-        replace_link(&Path::new(&self.mount).join(uid), &link)
+        let mut logs = PathBuf::from(&self.mount);
+        if self.mount_point().join(LOGS).try_exists()? {
+            logs.push(LOGS);
+        }
+        replace_link(&logs.join(uid), &link)
     }
 
     /// Adds one run of a container. `pod` is `(namespace, name, uid)`, `run` is `(container, attempt, id)`.
@@ -117,7 +162,9 @@ impl CollectedLogs {
 
     /// Removes a pod's links.
     pub fn remove_pod(&self, uid: &str) {
-        self.remove_links(uid, |target| target == Path::new(&self.mount).join(uid));
+        self.remove_links(uid, |target| {
+            target.starts_with(&self.mount) && target.ends_with(uid)
+        });
     }
 
     /// Removes everything that belongs to this node, for `coracle reset`. Returns what was removed.
@@ -207,16 +254,22 @@ pub(crate) fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
 fn bind(source: &Path, target: &Path) -> io::Result<()> {
     fs::create_dir_all(source)?;
     fs::create_dir_all(target)?;
-    let file = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
-    // An older version may have mounted it writable. Unmounting it would hide the logs from running collectors.
-    let none = None::<&str>;
-    let read_only = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
-    if file(source)? == file(target)? && mount(none, target, none, read_only, none).is_ok() {
+    if is_same_file(source, target)? && make_read_only(target).is_ok() {
         return Ok(());
     }
     // The data directory may have moved since the last start.
     unmount(target)?;
     coracle_runtime::bind_read_only(source, target)
+}
+
+fn is_same_file(first: &Path, second: &Path) -> io::Result<bool> {
+    let file = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
+    Ok(file(first)? == file(second)?)
+}
+
+fn make_read_only(point: &Path) -> nix::Result<()> {
+    let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
+    mount(NONE, point, NONE, flags, NONE)
 }
 
 /// Unmounts everything at `target`.
@@ -241,8 +294,8 @@ mod tests {
         let at = |path: &str| root.path().join(path);
         let exists = |path: &str| fs::symlink_metadata(at(path)).is_ok();
         fs::create_dir_all(at("containers")).unwrap();
-        // What the mounts show.
-        for log in ["pods/.one/1/main/0.log", "pods/.two/2/main/0.log"] {
+        // What the mounts show. The second is from an older version.
+        for log in ["pods/.one/logs/1/main/0.log", "pods/.two/2/main/0.log"] {
             fs::create_dir_all(at(log).parent().unwrap()).unwrap();
             fs::write(at(log), log).unwrap();
         }
@@ -257,7 +310,7 @@ mod tests {
         }
         let first = "containers/web_shop_main-c1.log";
         let text = fs::read_to_string(at(first)).unwrap();
-        assert_eq!(text, "pods/.one/1/main/0.log");
+        assert_eq!(text, "pods/.one/logs/1/main/0.log");
         assert!(at("pods/shop_web_2/main/0.log").exists());
 
         one.add_run(("shop", "web", "1"), ("main", 1, "c3"))

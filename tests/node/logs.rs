@@ -114,11 +114,11 @@ fn collectors_find_the_logs_in_their_own_pod() {
     let in_pods = format!("/var/log/pods/collected_talker_{uid}/main/0.log");
     let in_containers = format!("/var/log/containers/talker_collected_main-{id}.log");
     // Upstream's kubelet removes every entry of /var/log/pods recursively, and then the links that lead nowhere. Only
-    // this pod's part is removed here, because other tests use the directory.
+    // this pod's part is removed here, because other tests use the directory. It does not enter a directory after EROFS.
     let link = format!("/var/log/pods/collected_talker_{uid}");
     let mounted =
         std::path::Path::new("/var/log/pods").join(std::fs::read_link(&link).expect("a link"));
-    let removal = std::fs::remove_file(mounted.join("main/0.log"));
+    let removal = std::fs::remove_file(mounted.parent().expect("the mount of all logs"));
     assert!(removal.is_err_and(|error| error.kind() == std::io::ErrorKind::ReadOnlyFilesystem));
     for link in [&link, &in_containers] {
         std::fs::remove_file(link).expect("removed");
@@ -129,19 +129,12 @@ fn collectors_find_the_logs_in_their_own_pod() {
         ("all", &in_containers),
         ("pods", &in_pods),
     ] {
-        node.kubectl(&[
-            "-n",
-            "collected",
-            "exec",
-            "collector",
-            "-c",
-            container,
-            "--",
-            "cat",
-            path,
-        ])
-        .must_say(" stdout F hello\n");
+        let script = format!("cat {path}; rm -f {in_pods} 2>&1 | grep -o Read-only");
+        let exec = ["-n", "collected", "exec", "collector", "-c", container];
+        node.kubectl(&[&exec[..], &["--", "sh", "-c", &script]].concat())
+            .must_say(" stdout F hello\nRead-only\n");
     }
+    std::fs::remove_file(&in_pods).expect("a person can delete a log");
     let delete = ["-n", "collected", "delete", "pod", "talker"];
     node.kubectl(&delete).must();
     for path in [in_pods, in_containers] {

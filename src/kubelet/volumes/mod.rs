@@ -221,7 +221,9 @@ pub fn mounts(
                 sub_path,
                 layers: found.layers.clone(),
                 propagation: draft.propagation,
-                recursive_read_only: draft.recursive_read_only,
+                // Pods' logs are a mount of their own there, unlike on other nodes.
+                recursive_read_only: draft.recursive_read_only
+                    || found.path.starts_with(crate::collected_logs::ROOT),
                 options: draft.options.clone(),
             })
         })
