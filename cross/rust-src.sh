@@ -4,24 +4,12 @@
 #
 #   cross/rust-src.sh DIRECTORY
 set -euo pipefail
-directory=$1
+directory=$(realpath -m "$1")
 library=$(rustc --print sysroot)/lib/rustlib/src/rust/library
 [ -e "$library" ] && exit 0
 version=$(rustc --version | cut -d' ' -f2)
 
-mkdir -p "$directory"/{lists/partial,archives/partial,unpacked}
-directory=$(cd "$directory" && pwd)
-echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie-backports main" > "$directory/sources.list"
-apt=(apt-get -o Dir::Etc::SourceList="$directory/sources.list" -o Dir::Etc::SourceParts=/dev/null
-     -o Dir::State::Lists="$directory/lists" -o Dir::Cache="$directory" -o Dir::Cache::archives="$directory/archives")
-"${apt[@]}" update >/dev/null
-package=$(apt-cache -o Dir::Etc::SourceList="$directory/sources.list" -o Dir::Etc::SourceParts=/dev/null \
-  -o Dir::State::Lists="$directory/lists" -o Dir::Cache="$directory" madison rust-src | awk -v v="$version" '$3 ~ "^"v {print $3; exit}')
-if [ -z "$package" ]; then
-  echo "Debian's trixie-backports has no rust-src $version; install the sources of this toolchain with 'rustup component add rust-src'" >&2
-  exit 1
-fi
-(cd "$directory/archives" && "${apt[@]}" download "rust-src=$package")
-dpkg -x "$directory"/archives/rust-src_*.deb "$directory/unpacked"
+"$(dirname "$0")/unpack-debian.sh" trixie-backports rust-src "$version" "$directory" ||
+  { echo "install the sources of this toolchain with 'rustup component add rust-src'" >&2; exit 1; }
 mkdir -p "$(dirname "$library")"
 ln -sfn "$directory/unpacked/usr/src/rustc-$version/library" "$library"

@@ -49,7 +49,7 @@ fn a_claim_is_saved_restored_and_replicated() {
         "restic forget --help | grep -q unsafe-allow && command -v restic",
     ]));
     if !restic.ok {
-        cannot_run("needs restic 0.17 or later from conda-forge");
+        cannot_run("needs restic 0.17 or later");
     }
     let (mut lab, files) = (Lab::cluster(1, 1), tempfile::tempdir().unwrap());
     let path = |name: &str| files.path().join(name).to_string_lossy().into_owned();

@@ -159,10 +159,13 @@ fn layer(
         let name = program.file_name().unwrap().to_str().unwrap();
         let content = std::fs::read(program).unwrap();
         append(&mut layer, &format!("bin/{name}"), 0o755, &content);
-        // Programs in Go from conda-forge need no library, but the loader.
-        for loader in ["lib64/ld-linux-x86-64.so.2", "lib/ld-linux-aarch64.so.1"] {
-            if let Ok(content) = std::fs::read(Path::new("/").join(loader)) {
-                append(&mut layer, loader, 0o755, &content);
+        let libraries = std::process::Command::new("ldd")
+            .arg(program)
+            .output()
+            .unwrap();
+        for word in String::from_utf8_lossy(&libraries.stdout).split_whitespace() {
+            if let Some(path) = word.strip_prefix('/') {
+                append(&mut layer, path, 0o755, &std::fs::read(word).unwrap());
             }
         }
     }
