@@ -58,7 +58,7 @@ noted() { cat "$lab"/[23]/console | grep -aE "^$1 board-[23] [0-9]+ [0-9]+\.[0-9
 has_more_rows() { [ "$(noted "$1" | wc -l)" -gt "$2" ]; }
 await_rows() {
   for kind in sqlite postgres; do
-    eventually has_more_rows "$kind" $(($(noted "$kind" | wc -l) + 5))
+    eventually has_more_rows "$kind" $(($(noted "$kind" | wc -l) + 2))
     noted "$kind" | awk 'seen[$3]++ {print; exit 1}' || fail "$kind has lost an acknowledged row"
   done
   ! grep -a '^faults' "$lab"/[23]/console || fail "a check has failed"
@@ -90,19 +90,29 @@ done
 await_rows
 
 for round in $(seq "$count"); do
-  eventually volumes_are 2 ' 2/2 '
   began=$SECONDS
-  writer=$(on 1 coracle get pod "$([ $((round % 2)) = 0 ] && echo sqlite || echo postgres)-0" -o 'jsonpath={.spec.nodeName}')
+  writer=$(noted postgres | sort -n -k 3 | awk 'END {print substr($2, 7)}')
   case $((round % 5)) in
-    0) victims=(1 2 3) ;;
-    *) victims=("${writer#board-}") ;;
+    1) what='the writer' victims=("$writer") ;;
+    2) what='the copy that returns' victims=($((5 - writer))) ;;
+    3) what='the server' victims=(1) ;;
+    4) what='the second copy' victims=($((5 - writer))) ;;
+    0) what='all boards' victims=(1 2 3) ;;
   esac
-  cut "${victims[@]}"
-  [ ${#victims[@]} -gt 1 ] || await_rows
-  restore "${victims[@]}"
+  case $((round % 5)) in
+    1 | 4) eventually volumes_are 2 ' 2/2 ' ;;
+    2) eventually on "${victims[0]}" "ps | grep '[v]olume-copy'" ;;
+  esac
+  on "$writer" touch /run/notes/hurry
   await_rows
-  echo "cut $round: boards ${victims[*]}, $((SECONDS - began)) s"
+  cut "${victims[@]}"
+  on "$writer" rm /run/notes/hurry || true
+  [ "$what" != 'the writer' ] || await_rows
+  restore "${victims[@]}"
+  [ "$what" != 'all boards' ] || await_rows
+  echo "cut $round: $what, $((SECONDS - began)) s"
 done
+await_rows
 eventually volumes_are 2 ' 2/2 '
 on 1 coracle delete statefulsets --all
 eventually volumes_are 2 '<none>  *2/2 '

@@ -17,13 +17,14 @@ KIND, NODE = sys.argv[1:]
 PROGRAMS = "/usr/lib/postgresql/15/bin"
 # Enough to split pages and to fill logs. Old rows are deleted, so that space is used again.
 ROW_BYTES, ROWS_KEPT = 1000, 5000
+IS_EMULATED = Path("/notes/console").exists()
 
 
 def note(name: str, text: str) -> None:
     with open(f"/notes/{name}", "a") as file:
         file.write(f"{text}\n")
     # An emulated board forgets its notes with its power.
-    if Path("/notes/console").exists():
+    if IS_EMULATED:
         Path("/notes/console").write_text(f"{name} {text}\n")
 
 
@@ -60,10 +61,13 @@ noted = max((int(line.split()[1]) for line in open(f"/notes/{KIND}")), default=0
 if verdict != "ok" or row < noted or count != min(row, ROWS_KEPT):
     note("faults", f"{KIND} on {NODE}: {count} rows up to {row}, but {noted} were acknowledged; its check says {verdict}")
 note("checks", KIND)
+first_row = row
 while True:
     row += 1
     cursor.execute(f"insert into rows values ({row}, '{os.urandom(ROW_BYTES // 2).hex()}')")
     cursor.execute(f"delete from rows where number = {row - ROWS_KEPT}")
     database.commit()
     note(KIND, f"{NODE} {row} {time.time():.2f}")
-    time.sleep(0.05)
+    # At full speed these writes take all of an emulated board, and a copy needs minutes to catch up.
+    is_slow = IS_EMULATED and row > first_row + 20 and not Path("/notes/hurry").exists()
+    time.sleep(2 if is_slow else 0.05)
