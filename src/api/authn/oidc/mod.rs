@@ -58,7 +58,8 @@ impl Api {
             .get()
             .and(headers.get(http::header::AUTHORIZATION));
         let token = header
-            .and_then(|header| Token::parse(header.to_str().ok()?.split_whitespace().nth(1)?));
+            .and_then(|header| Token::parse(header.to_str().ok()?.split_whitespace().nth(1)?))
+            .map(Token::into_key_reference);
         if let Some(token) = token {
             Box::pin(self.load_oidc_keys(Some(&token))).await;
         }
