@@ -182,9 +182,14 @@ impl SigningKey {
     }
 
     pub fn read(path: &Path) -> Result<SigningKey, anyhow::Error> {
-        let text = coracle_object::text::decode(
-            std::fs::read(path).with_context(|| path.display().to_string())?,
-        )?;
+        use std::io::Read;
+        /// A key has about 170 bytes.
+        const BYTES_MAX: u64 = 64 << 10;
+        let mut bytes = Vec::new();
+        std::fs::File::open(path)
+            .and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes))
+            .with_context(|| path.display().to_string())?;
+        let text = coracle_object::text::decode(bytes)?;
         let body: String = text
             .lines()
             .map(str::trim)
@@ -219,5 +224,10 @@ mod tests {
             *at.get_mut(&mut text) = byte;
             prop_assert!(Channel::verify(&text, &keys).ok().flatten().is_none_or(|read| read == channel));
         }
+    }
+
+    #[test]
+    fn an_endless_file_is_no_key() {
+        assert!(SigningKey::read(Path::new("/dev/zero")).is_err());
     }
 }

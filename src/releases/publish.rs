@@ -93,7 +93,13 @@ pub fn build(
                     .as_bytes(),
             )
         })?;
-        inputs.push((Role::Objects, scratch.join(list.name())));
+        // A site reads all objects as one file of manifests, with the limits of one file.
+        let entry = scratch.join(crate::judge::ENTRY);
+        fs::rename(scratch.join(list.name()), &entry)?;
+        drop(objects);
+        coracle_manifests::checksum_of(&entry)
+            .context("sites would refuse this release, whose objects count as one file")?;
+        inputs.push((Role::Objects, entry));
         let encode = |(role, path): (Role, PathBuf)| {
             encode(&channel, role, &path, (&blobs, &scratch))
                 .with_context(|| path.display().to_string())
@@ -369,5 +375,27 @@ mod tests {
         ] {
             assert!(prepared(object).unwrap_err().contains(why), "{why}");
         }
+    }
+
+    #[test]
+    fn a_release_that_sites_would_refuse_is_not_built() {
+        let dir = tempfile::tempdir().unwrap();
+        let manifests = dir.path().join("manifests");
+        fs::create_dir(&manifests).unwrap();
+        for number in 0..17 {
+            let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": format!("c{number}")}, "data": {"a": "a".repeat(1_000_000)}});
+            fs::write(manifests.join(format!("{number}.json")), object.to_string()).unwrap();
+        }
+        let key = SigningKey::create(&dir.path().join("key")).unwrap();
+        let contents = Contents {
+            manifests,
+            images: Vec::new(),
+            binaries: Vec::new(),
+            share: 100,
+            ready_within_seconds: 1,
+            stable_for_seconds: 1,
+        };
+        let error = build(&dir.path().join("channel"), &key, &contents).unwrap_err();
+        assert!(error.to_string().contains("would refuse"), "{error:#}");
     }
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, anyhow};
 use coracle_api::AuthenticationConfig;
-use coracle_object::{decode, documents, text};
+use coracle_object::{decode, documents};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -52,8 +52,10 @@ pub struct SignInArgs {
 }
 
 fn read(path: &Path) -> anyhow::Result<String> {
-    let decoded = || -> anyhow::Result<String> { Ok(text::decode(std::fs::read(path)?)?) };
-    decoded().with_context(|| format!("cannot read {}", path.display()))
+    /// Enough for a bundle of all public authorities.
+    const BYTES_MAX: u64 = 4 << 20;
+    crate::manifest::read_file(path, BYTES_MAX)
+        .with_context(|| format!("cannot read {}", path.display()))
 }
 
 impl SignInArgs {
