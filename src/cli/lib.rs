@@ -300,7 +300,9 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
             | Verb::Recover(_)
             | Verb::Reset(_)
     );
-    if !goes_on {
+    // TLS writes with writev(2), which raises SIGPIPE when the node refuses an upload early.
+    let uploads = matches!(&verb, Verb::Image(args) if args.is_import());
+    if !goes_on && !uploads {
         terminal::restore_sigpipe();
     }
     match verb {
