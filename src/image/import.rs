@@ -8,6 +8,7 @@ use super::manifest::{self, Configuration, Descriptor, Manifest};
 use super::platform;
 use super::reference::Reference;
 use super::{Image, ImageError, Images, Progress};
+use coracle_object::footprint::Footprint;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -17,6 +18,9 @@ const INDEX_DEPTH_MAX: usize = 4;
 
 /// Maximum number of images in one archive.
 const ARCHIVE_IMAGES_MAX: usize = 1000;
+
+/// Maximum memory for the documents of all images in one archive. A shared document counts for each image.
+const DOCUMENTS_BYTES_MAX: u64 = 64 << 20;
 
 /// Progress is reported each time this many bytes were read.
 const PROGRESS_STEP_BYTES: u64 = 256 * 1024;
@@ -135,7 +139,7 @@ fn docker_images(spool: &Spool) -> Result<Vec<ArchivedImage>, ImageError> {
     let (bytes, _) = spool.read_document("manifest.json")?;
     let entries: Vec<DockerImage> = manifest::parse(&bytes, "manifest.json in the archive")?;
     check_count(entries.len())?;
-    let mut found = Vec::new();
+    let (mut found, mut used) = (Vec::new(), 0);
     for entry in entries {
         let mut names = Vec::new();
         for tag in entry.repo_tags.iter().flatten() {
@@ -145,6 +149,7 @@ fn docker_images(spool: &Spool) -> Result<Vec<ArchivedImage>, ImageError> {
             return Err(ImageError::Unnamed);
         }
         let (bytes, id) = spool.read_document(&entry.config)?;
+        charge(&mut used, &bytes)?;
         let what = format!("{} in the archive", entry.config);
         // The file's name is its digest: `<hex>.json` or `blobs/sha256/<hex>`.
         let stem = entry.config.rsplit('/').next().unwrap_or_default();
@@ -183,9 +188,10 @@ fn oci_images(spool: &Spool) -> Result<Vec<ArchivedImage>, ImageError> {
     if by_name.is_empty() {
         return Err(ImageError::Unnamed);
     }
+    let mut used = 0;
     by_name
         .into_iter()
-        .map(|(name, entries)| oci_image(spool, &name, &entries))
+        .map(|(name, entries)| oci_image(spool, &name, &entries, &mut used))
         .collect()
 }
 
@@ -205,6 +211,7 @@ fn oci_image(
     spool: &Spool,
     name: &str,
     entries: &[Descriptor],
+    used: &mut u64,
 ) -> Result<ArchivedImage, ImageError> {
     let parsed = Reference::parse(name)?;
     let top = platform::choose(entries, name)?;
@@ -214,6 +221,7 @@ fn oci_image(
     let mut documents = Vec::new();
     for _ in 0..INDEX_DEPTH_MAX {
         let bytes = spool.read_blob(&digest)?;
+        charge(used, &bytes)?;
         let document = Manifest::parse(&bytes, &blob_name(&digest))?;
         documents.extend(String::from_utf8(bytes));
         let Some(config) = document.config else {
@@ -225,6 +233,7 @@ fn oci_image(
         };
         let id = Digest::parse(&config.digest, name)?;
         let bytes = spool.read_blob(&id)?;
+        charge(used, &bytes)?;
         let configuration = manifest::parse(&bytes, &format!("configuration of {name}"))?;
         documents.extend(String::from_utf8(bytes));
         let layers = document
@@ -249,6 +258,19 @@ fn oci_image(
     Err(ImageError::Archive {
         why: format!("its indexes are nested more than {INDEX_DEPTH_MAX} deep"),
     })
+}
+
+/// Counts a document, which is kept both as text and decoded.
+fn charge(used: &mut u64, document: &[u8]) -> Result<(), ImageError> {
+    *used += document.len() as u64 + Footprint::of_json(document).total();
+    if *used > DOCUMENTS_BYTES_MAX {
+        return Err(ImageError::Limit {
+            what: "decoded bytes of the archive's manifests and configurations".to_owned(),
+            value: *used,
+            limit: DOCUMENTS_BYTES_MAX,
+        });
+    }
+    Ok(())
 }
 
 fn check_count(count: usize) -> Result<(), ImageError> {
@@ -324,5 +346,23 @@ mod tests {
                 "{key}={value}"
             );
         }
+    }
+
+    #[test]
+    fn a_shared_document_counts_for_each_image() {
+        let config = r#"{"rootfs": {"diff_ids": []}}"#.to_owned() + &" ".repeat(1 << 20);
+        let entries = [r#"{"Config": "c", "RepoTags": ["a:1"], "Layers": []}"#; 40].join(",");
+        let mut archive = tar::Builder::new(Vec::new());
+        for (name, text) in [("c", config), ("manifest.json", format!("[{entries}]"))] {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(text.len() as u64);
+            archive
+                .append_data(&mut header, name, text.as_bytes())
+                .unwrap();
+        }
+        let (tmp, archive) = (tempfile::tempdir().unwrap(), archive.into_inner().unwrap());
+        let spool = Spool::read(tmp.path(), &mut archive.as_slice()).unwrap();
+        let error = count_images(&spool).unwrap_err();
+        assert!(matches!(error, ImageError::Limit { .. }), "{error}");
     }
 }

@@ -4,6 +4,7 @@
 
 use super::digest::Digest;
 use super::{ImageConfig, ImageError};
+use coracle_object::footprint::{Footprint, STRUCTURE_BYTES_MAX};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -95,6 +96,14 @@ pub(super) fn parse<T: serde::de::DeserializeOwned>(
             limit: DOCUMENT_BYTES_MAX as u64,
         });
     }
+    let structure = Footprint::of_json(bytes).structure;
+    if structure > STRUCTURE_BYTES_MAX {
+        return Err(ImageError::Limit {
+            what: format!("{what}, decoded bytes"),
+            value: structure,
+            limit: STRUCTURE_BYTES_MAX,
+        });
+    }
     serde_json::from_slice(bytes).map_err(|error| ImageError::Malformed {
         what: what.to_owned(),
         why: error.to_string(),
@@ -158,5 +167,17 @@ impl Configuration {
             stop_signal: run.stop_signal.unwrap_or_default(),
             volumes: run.volumes.unwrap_or_default().into_keys().collect(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_document_of_many_small_lists_is_refused() {
+        let text = format!(r#"{{"history": [{}0]}}"#, "[[0]],".repeat(100_000));
+        let error = parse::<Configuration>(text.as_bytes(), "it").unwrap_err();
+        assert!(matches!(error, ImageError::Limit { .. }), "{error}");
     }
 }

@@ -16,6 +16,9 @@ use std::path::{Path, PathBuf};
 /// Maximum number of images per node; the kubelet's garbage collection keeps far fewer.
 const IMAGES_MAX: usize = 10_000;
 
+/// Maximum memory for the configurations of all images, which each list copies. A real one has about 1 KiB.
+const CONFIGS_BYTES_MAX: u64 = 16 << 20;
+
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Record {
@@ -88,6 +91,15 @@ impl Records {
                     what: "images on this node".to_owned(),
                     value: self.images.len() as u64 + 1,
                     limit: IMAGES_MAX as u64,
+                });
+            }
+            let configs = self.images.values().map(|record| &record.config);
+            let bytes: u64 = configs.chain([&config]).map(config_bytes).sum();
+            if bytes > CONFIGS_BYTES_MAX {
+                return Err(ImageError::Limit {
+                    what: "bytes of variables and commands in this node's images".to_owned(),
+                    value: bytes,
+                    limit: CONFIGS_BYTES_MAX,
                 });
             }
             let record = Record {
@@ -179,6 +191,19 @@ impl Records {
     }
 }
 
+fn config_bytes(config: &ImageConfig) -> u64 {
+    /// A `String` and its smallest allocation.
+    const OVERHEAD: u64 = 56;
+    [&config.entrypoint, &config.cmd, &config.env]
+        .into_iter()
+        .flatten()
+        .chain([&config.working_dir, &config.user, &config.stop_signal])
+        .map(String::len)
+        .chain(config.volumes.iter().map(|path| path.as_os_str().len()))
+        .map(|length| length as u64 + OVERHEAD)
+        .sum()
+}
+
 fn image<'a>(record: &Record, names: impl IntoIterator<Item = &'a String>) -> Image {
     let (digests, tags) = names
         .into_iter()
@@ -215,4 +240,22 @@ fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>, ImageE
         ));
     };
     Ok(serde_json::from_slice(&bytes).inspect_err(damaged).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn configurations_share_a_budget() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut records = Records::open(dir.path()).unwrap();
+        let config = ImageConfig {
+            env: vec![String::new(); 200_000],
+            ..ImageConfig::default()
+        };
+        records.put("a", &[], 0, config.clone(), &[]).unwrap();
+        let second = records.put("b", &[], 0, config, &[]);
+        assert!(matches!(second, Err(ImageError::Limit { .. })));
+    }
 }
