@@ -127,7 +127,8 @@ cut 2 3
 restore 2 3
 # pod NAME METADATA COMMAND
 pod() {
-  on 1 coracle apply -f - <<< "{apiVersion: v1, kind: Pod, metadata: {name: $1, $2}, spec: {restartPolicy: Never,
+  on 1 coracle apply -f - <<< "---
+    {apiVersion: v1, kind: Pod, metadata: {name: $1, $2}, spec: {restartPolicy: Never,
     volumes: [{name: data, persistentVolumeClaim: {claimName: data-sqlite-0}}],
     containers: [{name: main, image: 'test.local/programs:1', command: [/bin/busybox, sh, -ec, '$3'], volumeMounts: [{name: data, mountPath: /data}]}]}}"
 }
