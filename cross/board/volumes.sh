@@ -58,7 +58,7 @@ noted() { cat "$lab"/[23]/console | grep -aE "^$1 board-[23] [0-9]+ [0-9]+\.[0-9
 has_more_rows() { [ "$(noted "$1" | wc -l)" -gt "$2" ]; }
 await_rows() {
   for kind in sqlite postgres; do
-    eventually has_more_rows "$kind" $(($(noted "$kind" | wc -l) + 2))
+    eventually has_more_rows "$kind" $(($(noted "$kind" | wc -l) + 5))
     noted "$kind" | awk 'seen[$3]++ {print; exit 1}' || fail "$kind has lost an acknowledged row"
   done
   ! grep -a '^faults' "$lab"/[23]/console || fail "a check has failed"
