@@ -68,7 +68,7 @@ pub fn parse_within(
     budget: &Budget,
 ) -> Result<Vec<Document>, anyhow::Error> {
     let mut documents = Vec::new();
-    let raw = if text.trim_start().starts_with('{') {
+    let raw = if documents::is_json(text) {
         json_documents(source, text, budget)?
     } else {
         yaml_documents(source, text, budget)?

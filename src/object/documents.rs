@@ -27,6 +27,12 @@ pub struct DocumentError {
     pub problem: String,
 }
 
+/// Whether `text` is meant as JSON. YAML may begin with a brace too, but then has bare keys or separates documents.
+pub fn is_json(text: &str) -> bool {
+    let inside = text.trim_start().strip_prefix('{');
+    inside.is_some_and(|rest| rest.trim_start().starts_with(['"', '}']) && !rest.contains("\n---"))
+}
+
 /// Decodes each document with `decode`.
 pub fn read(
     text: &str,

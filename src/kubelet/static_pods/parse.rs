@@ -23,7 +23,7 @@ pub fn parse(
     complete: DefaultAndValidate,
 ) -> Result<Pod, String> {
     let text = coracle_object::text::decode(text.to_vec()).map_err(|e| e.to_string())?;
-    let value: Value = if text.trim_start().starts_with('{') {
+    let value: Value = if documents::is_json(&text) {
         serde_json::from_str(&text).map_err(|e| e.to_string())?
     } else {
         documents::single(&text, decode::yaml)
@@ -163,6 +163,15 @@ mod tests {
         let spec = pod.spec.as_ref().unwrap();
         assert_eq!(spec.node_name.as_deref(), Some("Node-A"));
         assert_eq!(spec.tolerations.as_ref().unwrap().len(), 1);
+    }
+
+    #[test]
+    fn yaml_may_begin_with_a_brace() {
+        let json = r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": {"containers": []}}"#;
+        for text in [json.replace('"', ""), format!("{json}\r\n---\r\n")] {
+            let pod = parse(text.as_bytes(), Path::new("/m/a"), "n", Ok).unwrap();
+            assert_eq!(pod.metadata.name.as_deref(), Some("a-n"));
+        }
     }
 
     #[test]
