@@ -16,6 +16,9 @@ use std::path::{Path, PathBuf};
 /// Maximum number of images per node; the kubelet's garbage collection keeps far fewer.
 const IMAGES_MAX: usize = 10_000;
 
+/// A tag and a digest for each.
+const NAMES_MAX: usize = 2 * IMAGES_MAX;
+
 /// Maximum memory for the configurations of all images, which each list copies. A real one has about 1 KiB.
 const CONFIGS_BYTES_MAX: u64 = 16 << 20;
 
@@ -85,6 +88,17 @@ impl Records {
         config: ImageConfig,
         names: &[String],
     ) -> Result<Image, ImageError> {
+        let new = names
+            .iter()
+            .filter(|name| !self.names.contains_key(*name))
+            .count();
+        if new > NAMES_MAX.saturating_sub(self.names.len()) {
+            return Err(ImageError::Limit {
+                what: "names of images on this node".to_owned(),
+                value: (self.names.len() + new) as u64,
+                limit: NAMES_MAX as u64,
+            });
+        }
         if !self.images.contains_key(id) {
             if self.images.len() >= IMAGES_MAX {
                 return Err(ImageError::Limit {
@@ -245,6 +259,20 @@ fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>, ImageE
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_can_move_at_their_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut records = Records::open(dir.path()).unwrap();
+        let mut put = |id, names: &[String]| records.put(id, &[], 0, ImageConfig::default(), names);
+        let names: Vec<String> = (0..NAMES_MAX).map(|tag| format!("a:{tag}")).collect();
+        put("a", &names).unwrap();
+        assert!(matches!(
+            put("b", &["b:0".to_owned()]),
+            Err(ImageError::Limit { .. })
+        ));
+        assert_eq!(put("b", &["a:0".to_owned()]).unwrap().tags, ["a:0"]);
+    }
 
     #[test]
     fn configurations_share_a_budget() {

@@ -237,6 +237,17 @@ fn with_a_configuration_of_expressions() {
     whoami(json!({"email": "system:admin@example.com"})).must_fail_with("Unauthorized");
     node.reset().must();
 
+    let mut many = config.clone();
+    many["jwt"] = (0..65)
+        .map(|number| {
+            let mut entry = config["jwt"][0].clone();
+            entry["issuer"]["url"] = json!(format!("{}/{number}", provider.url()));
+            entry
+        })
+        .collect();
+    provider.write("config", &many.to_string());
+    run(&mut node.up_command()).must_fail_with("more than 64 providers");
+
     config["jwt"][0]["userValidationRule"] = json!([]);
     provider.write("config", &config.to_string());
     run(&mut node.up_command()).must_fail_with("userValidationRule is not supported");

@@ -8,9 +8,11 @@ use coracle_object::documents::or_default;
 use coracle_object::json_fields::{FieldsMut, text};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::io::{ErrorKind, IsTerminal};
+use std::io::{ErrorKind, IsTerminal, Read};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+
+const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -50,7 +52,7 @@ impl Plugin {
                 json!({"server": endpoint.server, "certificate-authority-data": authority}),
             );
         }
-        let output = Command::new(&self.command)
+        let child = Command::new(&self.command)
             .args(&self.args)
             .envs(
                 self.env
@@ -63,18 +65,15 @@ impl Plugin {
             } else {
                 Stdio::null()
             })
-            .stderr(Stdio::inherit())
-            .output();
-        let output = output.map_err(|error| match error.kind() {
+            .stdout(Stdio::piped())
+            .spawn();
+        let child = child.map_err(|error| match error.kind() {
             ErrorKind::NotFound => format!("it is not installed. {}", self.install_hint)
                 .trim_end()
                 .to_owned(),
             _ => error.to_string(),
         })?;
-        if !output.status.success() {
-            return Err(output.status.to_string());
-        }
-        let credential: Value = serde_json::from_slice(&output.stdout)
+        let credential: Value = serde_json::from_slice(&output(child)?)
             .map_err(|error| format!("its output is not JSON: {error}"))?;
         let field = |name: &str| {
             Some(text(&credential, &format!("/status/{name}")).to_owned())
@@ -93,5 +92,47 @@ impl Plugin {
             ));
         }
         Ok(())
+    }
+}
+
+/// What a plugin prints, if it succeeds.
+fn output(mut child: Child) -> Result<Vec<u8>, String> {
+    let mut output = Vec::new();
+    let pipe = child.stdout.take().ok_or("it has no output")?;
+    let read = match pipe.take(OUTPUT_BYTES_MAX + 1).read_to_end(&mut output) {
+        Ok(length) if length as u64 <= OUTPUT_BYTES_MAX => Ok(output),
+        Ok(_) => Err("it prints more than 1 MiB".to_owned()),
+        Err(error) => Err(error.to_string()),
+    };
+    if read.is_err() {
+        let _ = child.kill();
+    }
+    let status = child.wait().map_err(|error| error.to_string())?;
+    let output = read?;
+    if !status.success() {
+        return Err(status.to_string());
+    }
+    Ok(output)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn output_has_a_limit() {
+        let length = |script: &str| {
+            let child = Command::new("sh")
+                .args(["-c", script])
+                .stdout(Stdio::piped())
+                .spawn();
+            output(child.unwrap()).map(|output| output.len())
+        };
+        assert_eq!(length("head -c 1M /dev/zero"), Ok(1 << 20));
+        assert_eq!(
+            length("head -c 2M /dev/zero").unwrap_err(),
+            "it prints more than 1 MiB"
+        );
+        assert_eq!(length("exit 3").unwrap_err(), "exit status: 3");
     }
 }

@@ -9,6 +9,9 @@ use coracle_cel::UnaryProgram;
 use coracle_object::json_fields::{Fields, list, map, text};
 use serde_json::{Value, json};
 
+/// As upstream.
+const PROVIDERS_MAX: usize = 64;
+
 #[derive(Debug)]
 pub struct AuthenticationConfig {
     pub(super) providers: Vec<Provider>,
@@ -93,6 +96,9 @@ impl AuthenticationConfig {
         }
         let mut providers: Vec<Provider> = Vec::new();
         for (index, entry) in list(file, "/jwt").iter().enumerate() {
+            if index == PROVIDERS_MAX {
+                return Err(format!("jwt: more than {PROVIDERS_MAX} providers"));
+            }
             let provider =
                 Provider::new(entry, algorithms).map_err(|why| format!("jwt[{index}]: {why}"))?;
             if providers
