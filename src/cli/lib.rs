@@ -300,9 +300,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
             | Verb::Recover(_)
             | Verb::Reset(_)
     );
-    // TLS writes with writev(2), which raises SIGPIPE when the node refuses an upload early.
-    let uploads = matches!(&verb, Verb::Image(args) if args.is_import());
-    if !goes_on && !uploads {
+    if !goes_on {
         terminal::restore_sigpipe();
     }
     match verb {

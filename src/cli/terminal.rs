@@ -50,8 +50,29 @@ pub fn size() -> Option<(u16, u16)> {
 }
 
 /// Lets a closed standard output end the process, as for other filters (`coracle get pods | head`). Rust ignores
-/// SIGPIPE by default, so printing would panic instead. Sockets are not affected: they are written with MSG_NOSIGNAL.
+/// SIGPIPE by default, so printing would panic instead.
 pub fn restore_sigpipe() {
-    // SAFETY: the default disposition runs no code of ours.
-    let _ = unsafe { signal(Signal::SIGPIPE, SigHandler::SigDfl) };
+    // SAFETY: the handler calls only functions that are safe in one.
+    let _ = unsafe {
+        signal(
+            Signal::SIGPIPE,
+            SigHandler::Handler(end_if_output_is_closed),
+        )
+    };
+}
+
+/// A server that closes its connection raises the signal too, because TLS writes with writev(2). That is an error to report.
+extern "C" fn end_if_output_is_closed(number: libc::c_int) {
+    let mut outputs = [libc::STDOUT_FILENO, libc::STDERR_FILENO].map(|fd| libc::pollfd {
+        fd,
+        events: 0,
+        revents: 0,
+    });
+    // SAFETY: `outputs` has two entries. All three functions are in signal-safety(7).
+    unsafe {
+        if libc::poll(outputs.as_mut_ptr(), 2, 0) > 0 {
+            libc::signal(number, libc::SIG_DFL);
+            libc::raise(number);
+        }
+    }
 }

@@ -127,6 +127,14 @@ impl Spool {
         if !kind.is_file() {
             return Ok(());
         }
+        *total = total.saturating_add(entry.size());
+        if *total > SPOOL_BYTES_MAX {
+            return Err(ImageError::Limit {
+                what: "bytes of the archive".to_owned(),
+                value: *total,
+                limit: SPOOL_BYTES_MAX,
+            });
+        }
         let file = self.scratch.path().join(self.members.len().to_string());
         let mut out =
             File::create_new(&file).map_err(|error| ImageError::io("create", &file, error))?;
@@ -138,14 +146,6 @@ impl Spool {
                 .map_err(|error| invalid_archive(innermost_message(&error)))?;
             if count == 0 {
                 break;
-            }
-            *total += count as u64;
-            if *total > SPOOL_BYTES_MAX {
-                return Err(ImageError::Limit {
-                    what: "bytes of the archive".to_owned(),
-                    value: *total,
-                    limit: SPOOL_BYTES_MAX,
-                });
             }
             #[expect(
                 clippy::indexing_slicing,

@@ -1,7 +1,7 @@
 //! Commands that read: `why`, `ps`, `top`, `events`; and `debug`.
 
 use crate::busybox::IMAGE;
-use crate::common::{TestNode, coracle, eventually, run};
+use crate::common::{TestNode, coracle, eventually};
 use crate::lifecycle::script_pod;
 use crate::{import_busybox, namespace};
 
@@ -234,12 +234,14 @@ fn output_that_cannot_be_written_is_an_error() {
         assert!(!errors.contains("panicked"), "{line}: {errors}");
     }
     // A closed pipe is no error.
-    let script = "\"$0\" get namespaces -o yaml | head -1";
-    let ran = run(std::process::Command::new("sh")
+    let (_, closed) = std::io::pipe().unwrap();
+    let output = coracle()
         .env("KUBECONFIG", node.kubeconfig())
-        .args(["-c", script])
-        .arg(crate::common::program()));
-    assert_eq!(ran.must_say("apiVersion").stderr, "");
+        .args(["get", "namespaces", "-o", "yaml"])
+        .stdout(closed)
+        .output()
+        .unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
 }
 
 /// The node's name, bridge and cgroup stay as at the first start. Labels change with each start.

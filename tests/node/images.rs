@@ -13,6 +13,7 @@ tests![
     an_image_volume_follows_its_tag_if_always_pulled,
     pull_policies_and_failures_show_in_the_status,
     damaged_archives_are_refused,
+    a_huge_archive_is_refused_with_its_reason,
     pull_secrets_are_used_and_a_missing_one_is_reported,
     a_damaged_image_is_reported_and_pulled_again,
     mirrors_of_the_nodes_file_serve_pods,
@@ -263,6 +264,22 @@ fn damaged_archives_are_refused() {
     )
     .must();
     node.wait_for("default", "pod/unharmed", "{.status.phase}", "Succeeded");
+}
+
+fn a_huge_archive_is_refused_with_its_reason() {
+    let mut header = tar::Header::new_gnu();
+    header.set_path("layer").unwrap();
+    header.set_size(65 << 30);
+    header.set_cksum();
+    let archive = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&archive, header.as_bytes()).unwrap();
+    archive.as_file().set_len(256 << 20).unwrap();
+    // The answer races with the upload.
+    for _ in 0..8 {
+        shared()
+            .coracle(&["image", "import", &archive.path().to_string_lossy()])
+            .must_fail_with("bytes of the archive");
+    }
 }
 
 /// A pod that prints its image's `/etc/mark`.

@@ -5,15 +5,18 @@ use crate::gc::in_use;
 use ::http::{Request, Response, StatusCode};
 use axum::body::{Body, Bytes};
 use axum::extract::State;
-use coracle_image::{Credentials, Image, Images, Keyring, Progress, Reference};
+use coracle_image::{Credentials, Image, Keyring, Progress, Reference};
 use futures::{StreamExt, TryStreamExt};
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
 /// Queue length for progress lines; if the client reads too slowly, intermediate steps are dropped.
 const PROGRESS_QUEUE: usize = 64;
+
+/// Time for a client to stop sending an archive that was refused.
+const LINGER: Duration = Duration::from_secs(10);
 
 pub async fn list(State(server): State<Server>) -> Response<Body> {
     let mut response = Response::new(Body::from(line(&server.ctx.puller.images().list())));
@@ -84,32 +87,34 @@ pub async fn import(State(server): State<Server>, request: Request<Body>) -> Res
         .into_body()
         .into_data_stream()
         .map_err(std::io::Error::other);
-    let reader = SyncIoBridge::new(StreamReader::new(Box::pin(stream)));
+    let mut reader = SyncIoBridge::new(StreamReader::new(Box::pin(stream)));
+    let progress_lines = lines.clone();
+    let task = coracle_containment::spawn_blocking(move || {
+        let result = images.import(&mut reader, &move |progress| {
+            send_progress(&progress_lines, &progress);
+        });
+        (result, reader.into_inner())
+    });
     tokio::spawn(async move {
-        let result = import_blocking(images, reader, lines.clone()).await;
+        let (result, rest) = match task.await {
+            Ok((result, rest)) => (result.map_err(|e| e.to_string()), Some(rest)),
+            Err(error) => (
+                Err(format!("import was interrupted: {error}; try again")),
+                None,
+            ),
+        };
         finish(&lines, result).await;
         changed.notify_one();
+        // Closing with unread data resets the connection, and the client would lose the reason for a refusal.
+        if let Some(mut rest) = rest {
+            let _ = tokio::time::timeout(
+                LINGER,
+                tokio::io::copy_buf(&mut rest, &mut tokio::io::sink()),
+            )
+            .await;
+        }
     });
     body
-}
-
-async fn import_blocking<R>(
-    images: Arc<Images>,
-    mut reader: SyncIoBridge<R>,
-    lines: mpsc::Sender<Bytes>,
-) -> Result<Vec<Image>, String>
-where
-    R: tokio::io::AsyncRead + Unpin + Send + 'static,
-{
-    let task = coracle_containment::spawn_blocking(move || {
-        images.import(&mut reader, &move |progress| {
-            send_progress(&lines, &progress);
-        })
-    });
-    match task.await {
-        Ok(result) => result.map_err(|e| e.to_string()),
-        Err(error) => Err(format!("import was interrupted: {error}; try again")),
-    }
 }
 
 pub async fn remove(

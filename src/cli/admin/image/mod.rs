@@ -58,12 +58,6 @@ enum ImageVerb {
     },
 }
 
-impl ImageArgs {
-    pub fn is_import(&self) -> bool {
-        matches!(self.verb, ImageVerb::Import { .. })
-    }
-}
-
 pub async fn run(args: ImageArgs, client: ClientArgs) -> Outcome {
     let session = client.connect()?;
     let here = coracle_node::name_of(&client.data_dir);
