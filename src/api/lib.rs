@@ -149,6 +149,8 @@ struct Inner {
     watch_events: watch_events::EventCache,
     /// Serializes changes to the quotas and disruption budgets of a namespace.
     namespace_locks: namespace_locks::NamespaceLocks,
+    /// Whether the cluster has a ResourceQuota, until the watch sees a change.
+    any_quota: parking_lot::Mutex<Option<(bool, coracle_store::Watch)>>,
     /// Services may have IPv4 and IPv6 addresses.
     is_dual_stack: AtomicBool,
     /// Unset: the default.
@@ -231,6 +233,7 @@ impl Api {
                 lease_cache: lease_cache::LeaseCache::default(),
                 watch_events: watch_events::EventCache::default(),
                 namespace_locks: namespace_locks::NamespaceLocks::default(),
+                any_quota: None.into(),
                 is_dual_stack: AtomicBool::new(false),
                 admin_api: OnceLock::new(),
                 leader: OnceLock::new(),

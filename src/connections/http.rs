@@ -2,6 +2,7 @@
 
 use super::unread_body;
 use axum::body::Body;
+use futures::stream::{FuturesUnordered, StreamExt};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -12,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 /// Time for the TLS handshake and for the headers of a request. Slower clients are gone or hostile.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,22 +76,6 @@ impl<F: Future + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     }
 }
 
-/// Counts a request as unanswered until it is dropped.
-struct Unanswered(watch::Sender<usize>);
-
-impl Unanswered {
-    fn new(count: &watch::Sender<usize>) -> Unanswered {
-        count.send_modify(|count| *count += 1);
-        Unanswered(count.clone())
-    }
-}
-
-impl Drop for Unanswered {
-    fn drop(&mut self) {
-        self.0.send_modify(|count| *count -= 1);
-    }
-}
-
 /// Answers requests with `answer` until the client closes the connection, `outstayed` completes, or `stop`. After
 /// `outstayed`, running requests are still answered, but watches and other long responses end.
 pub async fn serve<F>(
@@ -104,12 +89,12 @@ where
     F: Future<Output = Response<Body>> + Send + 'static,
 {
     let has_asked = AtomicBool::new(false);
-    let unanswered = watch::Sender::new(0);
+    let unanswered = TaskTracker::new();
     let service = hyper::service::service_fn(|request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
         let (request, rest) = unread_body::watch(request);
         let answering = answer(request);
-        let counted = Unanswered::new(&unanswered);
+        let counted = unanswered.token();
         async move {
             let response = answering.await;
             rest.discard().await;
@@ -143,15 +128,24 @@ where
             std::future::pending::<()>().await;
         }
     };
-    let result = tokio::select! {
-        result = serving.as_mut() => result,
-        () = silent => return Err(CloseReason::NoRequest),
-        () = outstayed => {
+    // The set polls these only when one of them wakes, and not for each request.
+    let mut interrupted = FuturesUnordered::from_iter([async {
+        tokio::select! {
+            () = silent => Some(CloseReason::NoRequest),
+            () = outstayed => Some(CloseReason::AccessEnded),
+            () = stop.cancelled() => None,
+        }
+    }]);
+    let reason = tokio::select! {
+        result = serving.as_mut() => return result.map_err(CloseReason::Protocol),
+        Some(reason) = interrupted.next() => reason,
+    };
+    match reason {
+        Some(CloseReason::AccessEnded) => {
             serving.as_mut().graceful_shutdown();
             let answered = async {
-                let mut count = unanswered.subscribe();
-                let none = count.wait_for(|count| *count == 0);
-                let _ = tokio::time::timeout(LAST_ANSWER_TIMEOUT, none).await;
+                unanswered.close();
+                let _ = tokio::time::timeout(LAST_ANSWER_TIMEOUT, unanswered.wait()).await;
                 // The answer still has to be sent.
                 tokio::time::sleep(limits.drain).await;
             };
@@ -159,16 +153,16 @@ where
                 _ = serving.as_mut() => {}
                 () = answered => {}
             }
-            return Err(CloseReason::AccessEnded);
+            Err(CloseReason::AccessEnded)
         }
-        () = stop.cancelled() => {
+        Some(reason) => Err(reason),
+        None => {
             serving.as_mut().graceful_shutdown();
             // Streams that are still open after the drain time are closed.
             let drained = tokio::time::timeout(limits.drain, serving.as_mut()).await;
-            drained.unwrap_or(Ok(()))
+            drained.unwrap_or(Ok(())).map_err(CloseReason::Protocol)
         }
-    };
-    result.map_err(CloseReason::Protocol)
+    }
 }
 
 #[cfg(test)]

@@ -11,9 +11,11 @@ use crate::{Api, decode_stored, prefix};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_object::pod::{ResourceAmounts, parse_amounts};
 use coracle_object::quota;
-use coracle_store::{Expect, ListOptions, Op, Stored};
+use coracle_store::{Expect, ListOptions, Op, Page, Stored};
 use jiff::Timestamp;
 use serde_json::{Value, json};
+
+const QUOTAS: &str = "resourcequotas/";
 
 /// Objects read at a time while counting.
 const CHUNK_ROWS: usize = 100;
@@ -27,11 +29,32 @@ const GROWING: [&str; 3] = ["pods", "persistentvolumeclaims", "services"];
 impl Api {
     /// Whether a quota limits objects of this kind in the namespace.
     pub(crate) fn has_quotas(&self, kind: &Kind, namespace: &str) -> ApiResult<bool> {
+        if !is_counted(kind) || !self.cluster_has_quotas()? {
+            return Ok(false);
+        }
+        Ok(!self.first_of(quotas_of(namespace).prefix)?.items.is_empty())
+    }
+
+    fn cluster_has_quotas(&self) -> ApiResult<bool> {
+        if let Some((has_any, since)) = &*self.inner.any_quota.lock()
+            && since.is_unchanged()
+        {
+            return Ok(*has_any);
+        }
+        let page = self.first_of(QUOTAS.to_owned())?;
+        let has_any = !page.items.is_empty();
+        let since = self.inner.store.watch(QUOTAS, page.revision).ok();
+        *self.inner.any_quota.lock() = since.map(|since| (has_any, since));
+        Ok(has_any)
+    }
+
+    fn first_of(&self, prefix: String) -> ApiResult<Page> {
         let options = ListOptions {
+            prefix,
             limit: Some(1),
-            ..quotas_of(namespace)
+            ..ListOptions::default()
         };
-        Ok(is_counted(kind) && !self.inner.store.list(&options)?.items.is_empty())
+        Ok(self.inner.store.list(&options)?)
     }
 
     /// Usage updates for a new object, for the same transaction.
@@ -149,7 +172,7 @@ impl Api {
 
 fn quotas_of(namespace: &str) -> ListOptions {
     ListOptions {
-        prefix: format!("resourcequotas/{namespace}/"),
+        prefix: format!("{QUOTAS}{namespace}/"),
         ..ListOptions::default()
     }
 }

@@ -21,6 +21,7 @@ use coracle_store::{Expect, Key, Op, Revision, Txn, TxnOutcome};
 use http::Response;
 use jiff::Timestamp;
 use serde_json::Value;
+use std::borrow::Cow;
 
 /// Attempts of a write that conflicts with others, before the client gets an error. With each conflict another write has
 /// succeeded, so this is also the number of clients that can change an object at the same time.
@@ -183,17 +184,23 @@ impl Api {
                 ops.push(self.require_active_namespace(kind, &name, namespace)?);
             }
             // Each attempt allocates addresses and ports anew, because another writer may have taken them.
-            let mut attempt = object.clone();
-            ops.extend(cluster_ip::update_claims(
-                &self.inner.store,
-                &Value::Null,
-                &mut attempt,
-                kind,
-                self.service_networks(),
-            )?);
-            let ports =
-                node_port::update_claims(&self.inner.store, &Value::Null, &mut attempt, kind)?;
-            ops.extend(ports);
+            let mut attempt = Cow::Borrowed(&object);
+            if cluster_ip::is_service(kind) {
+                let (store, service) = (&self.inner.store, attempt.to_mut());
+                ops.extend(cluster_ip::update_claims(
+                    store,
+                    &Value::Null,
+                    service,
+                    kind,
+                    self.service_networks(),
+                )?);
+                ops.extend(node_port::update_claims(
+                    store,
+                    &Value::Null,
+                    service,
+                    kind,
+                )?);
+            }
             ops.extend(pod_cidrs::claim(
                 &self.inner.store,
                 kind,
@@ -207,7 +214,7 @@ impl Api {
             // This also loads the key's page from the disk, which would otherwise hold up all writes when this one is applied.
             let exists = self.inner.store.get(&object_key)?.is_some();
             // Clients that create what may exist already need to hear that it does, also from a full cluster.
-            let room = || self.reserve_room(call, &object_key, None, (&attempt, &encoded.json));
+            let room = || self.reserve_room(call, &object_key, None, (&*attempt, &encoded.json));
             let _room = (!exists || generated).then(room).transpose()?;
             if dry_run {
                 if exists {
