@@ -24,9 +24,6 @@ use common::shared::SharedNode;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// Parallel tests. They mostly wait: for kubectl, for pods, for a CronJob's next minute.
-const THREADS: usize = 4;
-
 /// The node that most tests share. It uses the smallest profile, so that history is soon compacted, and has the busybox
 /// image.
 static SHARED: SharedNode = SharedNode::new(|| {
@@ -35,8 +32,7 @@ static SHARED: SharedNode = SharedNode::new(|| {
     node.up();
     import_busybox(&node, busybox::IMAGE);
     node
-})
-.in_threads(THREADS);
+});
 
 pub fn shared() -> Arc<TestNode> {
     SHARED.node()

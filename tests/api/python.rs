@@ -1,6 +1,7 @@
 //! Runs the scripts of `python/` with the official Python client (`kubernetes` on PyPI) against the shared node, one
 //! test for each. The client is installed once, into `target/python`.
 
+use crate::common::network::on_host;
 use crate::common::run;
 use crate::common::suite::cannot_run;
 use std::path::{Path, PathBuf};
@@ -33,6 +34,7 @@ fn script(name: &str) {
         .env("KUBECONFIG", node.kubeconfig())
         .env("NAMESPACE", &namespace)
         .env("IMAGE", crate::busybox::IMAGE)
+        .env("KUBECTL", crate::helm::static_kubectl())
         .env("COLUMNS", "200"))
     .must();
 }
@@ -40,7 +42,7 @@ fn script(name: &str) {
 /// The Python interpreter of the environment that has the client.
 fn python() -> Result<&'static Path, &'static str> {
     static PYTHON: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    let python = PYTHON.get_or_init(install);
+    let python = PYTHON.get_or_init(|| on_host(install));
     python.as_deref().map_err(String::as_str)
 }
 

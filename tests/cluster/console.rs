@@ -10,7 +10,7 @@ use browser::Browser;
 use serde_json::json;
 
 tests![
-    a_phone_mends_a_deployment_or_is_skipped_without_chromium,
+    a_phone_mends_a_deployment,
     a_desk_shows_seven_problems_and_tables
 ];
 
@@ -31,7 +31,7 @@ spec:
 /// Markup, which must stay text.
 const MARKUP: &str = "<img src=x onerror=hacked=1>";
 
-fn a_phone_mends_a_deployment_or_is_skipped_without_chromium() {
+fn a_phone_mends_a_deployment() {
     if !Browser::is_installed() {
         crate::common::suite::cannot_run("chromium is not installed");
     }

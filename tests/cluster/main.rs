@@ -87,9 +87,8 @@ fn main() -> std::process::ExitCode {
         volumes,
     ];
     // The tests mostly wait. Each has a network of its own, because their labs may have the same addresses.
-    common::suite::run(&all, Some(3), |test| {
-        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
-        common::run(std::process::Command::new("ip").args(["link", "set", "lo", "up"])).must();
+    common::suite::run(&all, 3, |test| {
+        common::network::isolate();
         test();
     })
 }

@@ -6,6 +6,7 @@
 pub mod suite;
 
 pub mod leaks;
+pub mod network;
 pub mod object_reader;
 pub mod power;
 mod ran;
@@ -413,6 +414,8 @@ impl TestNode {
         command
             .env("KUBECONFIG", self.kubeconfig())
             .env("HOME", self.directory.path())
+            // Most calls end before they need to collect garbage.
+            .envs([("GOGC", "off"), ("GOMEMLIMIT", "256MiB")])
             .env_remove("KUBERNETES_SERVICE_HOST");
         command
     }

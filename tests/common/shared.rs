@@ -8,6 +8,9 @@ use std::cell::RefCell;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
+/// Parallel tests. They mostly wait: for kubectl, for pods, for a CronJob's next minute.
+const THREADS: usize = 4;
+
 thread_local! {
     /// Namespaces that the test on this thread has created.
     static SPACES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
@@ -17,7 +20,6 @@ thread_local! {
 pub struct SharedNode {
     slot: Mutex<Option<Arc<TestNode>>>,
     start: fn() -> TestNode,
-    threads: Option<usize>,
 }
 
 impl SharedNode {
@@ -25,14 +27,7 @@ impl SharedNode {
         SharedNode {
             slot: Mutex::new(None),
             start,
-            threads: None,
         }
-    }
-
-    /// Sets the number of tests that run at once, instead of the number of processors. `--test-threads` overrides it.
-    pub const fn in_threads(mut self, threads: usize) -> SharedNode {
-        self.threads = Some(threads);
-        self
     }
 
     /// The node. The first call starts it.
@@ -67,7 +62,10 @@ impl SharedNode {
 
     /// Runs all tests, then removes the node from the host.
     pub fn run(&'static self, groups: &[TestGroup]) -> ExitCode {
-        let code = suite::run(groups, self.threads, move |test| {
+        if super::is_root() {
+            super::network::isolate();
+        }
+        let code = suite::run(groups, THREADS, move |test| {
             SPACES.take();
             test();
             self.delete_namespaces();

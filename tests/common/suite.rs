@@ -37,11 +37,11 @@ pub fn cannot_run(reason: impl Into<String>) -> ! {
 /// Runs each test through `around`, `threads` at a time unless `--test-threads` says otherwise.
 pub fn run(
     groups: &[TestGroup],
-    threads: Option<usize>,
+    threads: usize,
     around: impl Fn(fn()) + Copy + Send + 'static,
 ) -> ExitCode {
     let mut arguments = Arguments::from_args();
-    arguments.test_threads = arguments.test_threads.or(threads);
+    arguments.test_threads = arguments.test_threads.or(Some(threads));
     let mut trials = Vec::new();
     for &(group, tests) in groups {
         for &(name, test) in tests {

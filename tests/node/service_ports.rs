@@ -1,11 +1,10 @@
 //! Each port of a Service leads to its own endpoints, by name and protocol.
 
-use crate::common::{TestNode, eventually, run, seen};
+use crate::common::{TestNode, eventually, seen};
 use crate::dns::{find_sleep_process, in_network_of};
 use crate::volumes::pod;
 use serde_json::json;
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::process::Command;
 use std::time::Duration;
 
 tests![ports_follow_their_slices_and_protocols];
@@ -15,8 +14,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 /// Runs in a network namespace of its own, because the other tests' nodes have the same cluster IPs.
 fn ports_follow_their_slices_and_protocols() {
     let test = std::thread::spawn(|| {
-        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
-        run(Command::new("ip").args(["link", "set", "lo", "up"])).must();
+        crate::common::network::isolate();
         let node = TestNode::start();
         crate::import_busybox(&node);
         let [client, a, b] =

@@ -10,7 +10,8 @@ const WORKLOADS: [&str; 3] = [
 ];
 
 pub fn lives() {
-    let shop = Application::new("shop", include_str!("shop.yaml"));
+    let manifest = include_str!("shop.yaml").replace("$KUBECTL", &crate::helm::static_kubectl());
+    let shop = Application::new("shop", &manifest);
     shop.apply();
     for workload in WORKLOADS {
         shop.rolled_out(workload);

@@ -214,7 +214,7 @@ spec:
       - name: programs
         configMap: {name: programs, defaultMode: 0555}
       - name: kubectl
-        hostPath: {path: /usr/bin/kubectl, type: File}
+        hostPath: {path: $KUBECTL, type: File}
 ---
 # No replicas here: the autoscaler sets them.
 apiVersion: apps/v1
@@ -277,7 +277,7 @@ spec:
       - name: programs
         configMap: {name: programs, defaultMode: 0555}
       - name: kubectl
-        hostPath: {path: /usr/bin/kubectl, type: File}
+        hostPath: {path: $KUBECTL, type: File}
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler

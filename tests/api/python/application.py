@@ -1,5 +1,6 @@
 """Deploys a whole application with `utils.create_from_yaml`: the manifest of the web shop that another test applies with kubectl."""
 
+import os
 from pathlib import Path
 
 import yaml
@@ -9,14 +10,15 @@ from kubernetes import utils
 from kubernetes.dynamic import DynamicClient
 
 FILE = Path(__file__).parent.parent / "applications" / "shop.yaml"
+OBJECTS = list(yaml.safe_load_all(FILE.read_text().replace("$KUBECTL", os.environ["KUBECTL"])))
 api = client.ApiClient()
 apps = client.AppsV1Api(api)
 core = client.CoreV1Api(api)
 
-made = utils.create_from_yaml(api, str(FILE), namespace=NAMESPACE)
+made = utils.create_from_yaml(api, yaml_objects=OBJECTS, namespace=NAMESPACE)
 assert len(made) == 15, [one[0].kind for one in made]
 try:
-    utils.create_from_yaml(api, str(FILE), namespace=NAMESPACE)
+    utils.create_from_yaml(api, yaml_objects=OBJECTS, namespace=NAMESPACE)
 except utils.FailToCreateError as error:
     assert {one.status for one in error.api_exceptions} == {409}
 else:
@@ -49,7 +51,7 @@ assert scaler.spec.metrics[0].resource.target.average_utilization == 80
 
 # The library cannot delete a whole file, so delete each object by its kind.
 dynamic = DynamicClient(api)
-for document in yaml.safe_load_all(FILE.read_text()):
+for document in OBJECTS:
     kind = dynamic.resources.get(api_version=document["apiVersion"], kind=document["kind"])
     kind.delete(name=document["metadata"]["name"], namespace=NAMESPACE)
 until(lambda: not core.list_namespaced_pod(NAMESPACE).items, "no pods")
