@@ -15,7 +15,7 @@ cd "$(dirname "$0")/.."
 build=board verb=zigbuild
 case ${1:-} in
   --quick) build=board-quick; shift ;;
-  --check) build=board-quick verb=check; shift ;;
+  --check) build=board-check verb=check; shift ;;
 esac
 
 # A firmware profile has its board's target.
