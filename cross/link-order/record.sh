@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Records which functions nodes run, and rewrites functions.txt. As root on x86-64; takes four minutes.
+# Records which functions nodes run, and rewrites functions.txt. As root on x86-64; takes three minutes.
 #
 #   record.sh CORACLE      a release build with symbols: CARGO_PROFILE_RELEASE_STRIP=false cargo build --release
 set -euo pipefail
