@@ -1,7 +1,7 @@
 //! Images that nodes get from each other.
 
 use crate::busybox;
-use crate::common::{eventually, files_below};
+use crate::common::{eventually, files_below, wait_for_output};
 use crate::lab::Lab;
 use std::fs;
 
@@ -61,6 +61,8 @@ fn an_image_imported_on_one_node_runs_on_the_others() {
     first.wait_for("default", "pod/sound", "{.status.phase}", "Succeeded");
     let logs = first.kubectl(&["logs", "sound"]);
     logs.must_say("from a neighbour");
-    let events = first.kubectl(&["describe", "pod", "sound"]);
-    events.must_say(&format!("this is the image that {} has by it", first.name));
+    wait_for_output(
+        || first.kubectl(&["describe", "pod", "sound"]),
+        &[&format!("this is the image that {} has by it", first.name)],
+    );
 }

@@ -525,6 +525,13 @@ impl Drop for DiskFillGuard {
     }
 }
 
+/// Repeats a command until it prints all `texts`. Events need this: they are written after what they report.
+#[track_caller]
+pub fn wait_for_output(command: impl Fn() -> CommandResult, texts: &[&str]) {
+    let has_all = |output: String| texts.iter().all(|text| output.contains(text));
+    assert!(eventually(|| has_all(command().stdout)), "{texts:?}");
+}
+
 /// Runs a test on a thread with its own mount namespace, so that its mounts end with its last process.
 pub fn in_mount_namespace(trial: fn()) {
     let thread = std::thread::spawn(move || {

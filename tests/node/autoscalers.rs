@@ -41,7 +41,7 @@ fn a_busy_deployment_grows_and_an_idle_one_shrinks() {
         assert!(reached, "{app}: {}", description(app));
     }
     assert!(
-        description("busy").contains("SuccessfulRescale"),
+        eventually(|| description("busy").contains("SuccessfulRescale")),
         "{}",
         description("busy")
     );

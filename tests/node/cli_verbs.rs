@@ -1,7 +1,7 @@
 //! Commands that read: `why`, `ps`, `top`, `events`; and `debug`.
 
 use crate::busybox::IMAGE;
-use crate::common::{TestNode, coracle, eventually};
+use crate::common::{TestNode, coracle, eventually, wait_for_output};
 use crate::lifecycle::script_pod;
 use crate::{import_busybox, namespace};
 
@@ -110,6 +110,10 @@ fn top_and_events_say_what_kubectl_says() {
             .map(str::to_owned)
             .collect()
     };
+    wait_for_output(
+        || node.coracle(&["-n", "tell", "events", "--for", "pod/p"]),
+        &["Started", "Pod/p"],
+    );
     for arguments in [
         &["-n", "tell", "top", "pod"][..],
         &["-n", "tell", "top", "pod", "--containers"],
@@ -122,9 +126,6 @@ fn top_and_events_say_what_kubectl_says() {
     node.coracle(&["top", "node"])
         .must_say("MEMORY(bytes)")
         .must_say("%");
-    node.coracle(&["-n", "tell", "events", "--for", "pod/p"])
-        .must_say("Started")
-        .must_say("Pod/p");
     let warnings = node
         .coracle(&["-n", "tell", "events", "--types=Warning"])
         .must();

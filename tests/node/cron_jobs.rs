@@ -2,7 +2,7 @@
 //! of a yearly CronJob back, so that a run is overdue.
 
 use crate::busybox::IMAGE;
-use crate::common::TestNode;
+use crate::common::{TestNode, wait_for_output};
 use crate::namespace;
 
 tests![
@@ -84,12 +84,18 @@ fn new_year() -> (i16, i64) {
 
 fn a_missed_run_is_made_up_for() {
     let namespace = TestNamespace::new("cron");
-    namespace.apply(&cron_job("yearly", "", "echo happy"));
+    // The Job waits until it counts as active, or its end would have no Event.
+    let manifest = cron_job("yearly", "", "echo happy");
+    namespace.apply(&manifest.replace("      template:", "      suspend: true\n      template:"));
     assert_eq!(namespace.value("jobs", NAMES), "");
     namespace.make_overdue("yearly");
     let (year, minute) = new_year();
     let name = format!("yearly-{minute}");
     let job = format!("job/{name}");
+    namespace.wait_for("cronjob/yearly", "{.status.active[*].name}", &name);
+    namespace
+        .kubectl(&["patch", &job, "-p", r#"{"spec":{"suspend":false}}"#])
+        .must();
     namespace.wait_for(&job, "{.status.succeeded}", "1");
     namespace.wait_for(
         "cronjob/yearly",
@@ -113,10 +119,10 @@ fn a_missed_run_is_made_up_for() {
         &format!("{year}-01-01T00:00:00Z"),
     );
     assert_eq!(namespace.value("jobs", NAMES), name);
-    namespace
-        .kubectl(&["describe", "cronjob", "yearly"])
-        .must_say("SuccessfulCreate")
-        .must_say("SawCompletedJob");
+    wait_for_output(
+        || namespace.kubectl(&["describe", "cronjob", "yearly"]),
+        &["SuccessfulCreate", "SawCompletedJob"],
+    );
     // With a history limit of 0 the finished Job is deleted.
     let patch = r#"{"spec":{"successfulJobsHistoryLimit":0}}"#;
     namespace

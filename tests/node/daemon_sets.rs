@@ -2,7 +2,7 @@
 
 use crate::busybox::IMAGE;
 use crate::common::seen;
-use crate::common::{TestNode, eventually};
+use crate::common::{TestNode, eventually, wait_for_output};
 use crate::namespace;
 use std::time::Duration;
 
@@ -111,9 +111,10 @@ fn every_matching_node_gets_a_pod() {
         "0",
     );
     assert!(eventually(|| !pod(".spec.nodeName").contains(real.trim())));
-    node.kubectl(&["-n", space, "describe", "daemonset", "agent"])
-        .must_say("SuccessfulCreate")
-        .must_say("SuccessfulDelete");
+    wait_for_output(
+        || node.kubectl(&["-n", space, "describe", "daemonset", "agent"]),
+        &["SuccessfulCreate", "SuccessfulDelete"],
+    );
 }
 
 fn daemons_roll_and_kubectl_rollout() {
@@ -216,6 +217,8 @@ fn a_failed_daemon_is_replaced() {
         r"{.items[0].metadata.annotations.coracle\.dev/failed-before}",
         "1",
     );
-    node.kubectl(&["-n", space, "describe", "daemonset", "agent"])
-        .must_say("FailedDaemonPod");
+    wait_for_output(
+        || node.kubectl(&["-n", space, "describe", "daemonset", "agent"]),
+        &["FailedDaemonPod"],
+    );
 }

@@ -2,7 +2,7 @@
 
 use crate::busybox::IMAGE;
 use crate::common::seen;
-use crate::common::{TestNode, eventually};
+use crate::common::{TestNode, eventually, wait_for_output};
 use crate::namespace;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -77,11 +77,14 @@ fn replicas_run_scale_and_go() {
         "{.status.availableReplicas}",
         "3",
     );
-    node.kubectl(&["-n", "replicas", "describe", "deployment", "web"])
-        .must_say("ScalingReplicaSet")
-        .must_say("MinimumReplicasAvailable");
-    node.kubectl(&["-n", "replicas", "describe", "replicaset"])
-        .must_say("SuccessfulCreate");
+    wait_for_output(
+        || node.kubectl(&["-n", "replicas", "describe", "deployment", "web"]),
+        &["ScalingReplicaSet", "MinimumReplicasAvailable"],
+    );
+    wait_for_output(
+        || node.kubectl(&["-n", "replicas", "describe", "replicaset"]),
+        &["SuccessfulCreate"],
+    );
     // A deleted pod is replaced.
     let name = node.value("replicas", "pods", "{.items[0].metadata.name}");
     node.kubectl(&["-n", "replicas", "delete", "pod", &name])

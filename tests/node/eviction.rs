@@ -2,7 +2,7 @@
 
 use crate::busybox::IMAGE;
 use crate::common::seen;
-use crate::common::{TestNode, eventually};
+use crate::common::{TestNode, eventually, wait_for_output};
 use crate::lifecycle::script_pod;
 
 tests![
@@ -63,8 +63,10 @@ fn limits_of_local_storage_are_kept() {
         let uid = node.value("default", &object, "{.metadata.uid}");
         let volume = node.data_dir().join("pods").join(uid).join("volumes");
         assert!(eventually(|| !volume.join("scratch").exists()), "{name}");
-        let events = node.kubectl(&["get", "events", "-o", "json"]);
-        assert!(events.stdout.contains("\"Evicted\""), "{}", events.stdout);
+        wait_for_output(
+            || node.kubectl(&["get", "events", "-o", "json"]),
+            &["\"Evicted\""],
+        );
     }
     let modest = node.value("default", "pod/modest", "{.status.phase}");
     assert_eq!(modest, "Running");

@@ -2,7 +2,7 @@
 
 use crate::busybox;
 use crate::common::seen;
-use crate::common::{CommandResult, TestNode, eventually, run, run_with_input};
+use crate::common::{CommandResult, TestNode, eventually, run, run_with_input, wait_for_output};
 use crate::{namespace, shared};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -160,9 +160,10 @@ fn a_pod_runs_an_image_pulled_from_a_registry() {
     );
     node.kubectl(&["-n", "pulled", "logs", "from-registry"])
         .must_say("only for the registry");
-    node.kubectl(&["-n", "pulled", "describe", "pod", "from-registry"])
-        .must_say("Pulling")
-        .must_say("Pulled");
+    wait_for_output(
+        || node.kubectl(&["-n", "pulled", "describe", "pod", "from-registry"]),
+        &["Pulling", "Pulled"],
+    );
     assert_eq!(registry.blobs_served(), served);
     node.kubectl(&["-n", "pulled", "delete", "pod", "from-registry"])
         .must();
@@ -319,9 +320,10 @@ fn pull_secrets_are_used_and_a_missing_one_is_reported() {
             .contains("Unable to retrieve some image pull secrets (nowhere, absent); attempting to pull the image may not succeed.")
     });
     assert!(reported, "{}", kubectl(&["get", "events"]).stdout);
-    kubectl(&["get", "events"])
-        .must_say("FailedToRetrieveImagePullSecret")
-        .must_say("unauthorized");
+    wait_for_output(
+        || kubectl(&["get", "events"]),
+        &["FailedToRetrieveImagePullSecret", "unauthorized"],
+    );
 
     kubectl(&[
         "create",

@@ -2,7 +2,7 @@
 
 use crate::busybox::IMAGE;
 use crate::common::seen;
-use crate::common::{TestNode, eventually};
+use crate::common::{TestNode, eventually, wait_for_output};
 use crate::{import_busybox, namespace};
 use std::collections::BTreeSet;
 
@@ -77,9 +77,10 @@ fn fifty_indexed_pods_each_do_their_part() {
     let which = "batch.kubernetes.io/job-completion-index=17";
     node.kubectl(&["-n", "fan-out", "logs", "-l", which])
         .must_say("17 of parts-17");
-    node.kubectl(&["-n", "fan-out", "describe", "job", "parts"])
-        .must_say("SuccessfulCreate")
-        .must_say("Completed");
+    wait_for_output(
+        || node.kubectl(&["-n", "fan-out", "describe", "job", "parts"]),
+        &["SuccessfulCreate", "Completed"],
+    );
 }
 
 fn a_failing_job_reaches_its_limit() {
@@ -284,9 +285,10 @@ fn suspended_and_resumed() {
     );
     suspend(false);
     node.wait_for("suspended", "pods", PHASES, "Running");
-    node.kubectl(&["-n", "suspended", "describe", "job", "later"])
-        .must_say("Suspended")
-        .must_say("Resumed");
+    wait_for_output(
+        || node.kubectl(&["-n", "suspended", "describe", "job", "later"]),
+        &["Suspended", "Resumed"],
+    );
 }
 
 fn a_deadline_stops_running_pods() {

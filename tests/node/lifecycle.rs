@@ -1,7 +1,7 @@
 //! The life of a pod from `apply` to deletion: phases, exit codes, restarts, init containers, limits.
 
 use crate::busybox::IMAGE;
-use crate::common::eventually;
+use crate::common::{eventually, wait_for_output};
 use crate::namespace;
 
 tests![
@@ -68,9 +68,10 @@ fn manifest_of_several_documents_runs() {
     node.kubectl(&["-n", "documents", "get", "pods", "-o", "wide"])
         .must_say("Running")
         .must_say("NODE");
-    node.kubectl(&["-n", "documents", "describe", "pod", "web"])
-        .must_say("Successfully assigned")
-        .must_say("Started");
+    wait_for_output(
+        || node.kubectl(&["-n", "documents", "describe", "pod", "web"]),
+        &["Successfully assigned", "Started"],
+    );
     node.coracle(&["-n", "documents", "get", "pods", "-o", "wide"])
         .must_say("1/1")
         .must_say(&node.name);
@@ -200,8 +201,10 @@ fn a_failing_container_backs_off() {
         .must_say("CrashLoopBackOff");
     node.kubectl(&["-n", "backoff", "logs", "crash", "--previous"])
         .must_say("once more");
-    node.kubectl(&["-n", "backoff", "describe", "pod", "crash"])
-        .must_say("Back-off restarting failed container");
+    wait_for_output(
+        || node.kubectl(&["-n", "backoff", "describe", "pod", "crash"]),
+        &["Back-off restarting failed container"],
+    );
     node.kubectl(&["-n", "backoff", "delete", "pod", "crash"])
         .must();
 }

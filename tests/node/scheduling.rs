@@ -3,7 +3,7 @@
 //! never run. These tests start their own nodes, because additional nodes would change the messages of other tests.
 
 use crate::busybox::IMAGE;
-use crate::common::{TestNode, eventually};
+use crate::common::{TestNode, eventually, wait_for_output};
 use crate::import_busybox;
 
 tests![
@@ -65,8 +65,10 @@ fn a_label_lets_a_pod_in(node: &TestNode) {
     node.kubectl(&["label", "node", "sim-b", "disks=1"]).must();
     node.kubectl(&["label", "node", "sim-c", "disks=2"]).must();
     node.wait_for(SPACE, "pod/picky", NODE, "sim-c");
-    node.kubectl(&["get", "events"])
-        .must_say("Successfully assigned default/picky to sim-c");
+    wait_for_output(
+        || node.kubectl(&["get", "events"]),
+        &["Successfully assigned default/picky to sim-c"],
+    );
     let no_tolerations = "tolerations: [],";
     node.apply(&pod(
         "untolerant",
@@ -302,8 +304,10 @@ fn a_pod_of_higher_priority_displaces_one_of_lower() {
     );
     assert!(!node.kubectl(&["get", "pod", "low"]).ok, "it made room");
     let uid = node.value(SPACE, "pod/high", "{.metadata.uid}");
-    node.kubectl(&["get", "events"])
-        .must_say(&format!("Preempted by pod {uid} on node {}", node.name));
+    wait_for_output(
+        || node.kubectl(&["get", "events"]),
+        &[&format!("Preempted by pod {uid} on node {}", node.name)],
+    );
     // The pod of equal priority still waits. It is scheduled when the other one is deleted.
     assert_eq!(node.value(SPACE, "pod/equal", NODE), "");
     node.kubectl(&["delete", "pod", "high"]).must();

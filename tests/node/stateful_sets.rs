@@ -2,7 +2,7 @@
 
 use crate::busybox::IMAGE;
 use crate::common::seen;
-use crate::common::{TestNode, eventually};
+use crate::common::{TestNode, eventually, wait_for_output};
 use crate::{import_busybox, namespace};
 use std::time::Duration;
 
@@ -108,9 +108,13 @@ fn ordered_pods_scale_and_keep_their_claims() {
     assert!(eventually(
         || log(&node, space, "db-2") == "one db-2\none db-2\n"
     ));
-    node.kubectl(&["-n", space, "describe", "statefulset", "db"])
-        .must_say("create Claim data-db-0 Pod db-0 in StatefulSet db success")
-        .must_say("delete Pod db-2 in StatefulSet db successful");
+    wait_for_output(
+        || node.kubectl(&["-n", space, "describe", "statefulset", "db"]),
+        &[
+            "create Claim data-db-0 Pod db-0 in StatefulSet db success",
+            "delete Pod db-2 in StatefulSet db successful",
+        ],
+    );
     // Without changes the controller writes nothing: resource versions must be stable.
     assert!(eventually(|| {
         let before = versions(&node, space);
