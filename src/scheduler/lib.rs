@@ -33,6 +33,7 @@ mod taints;
 mod topology;
 mod topology_counts;
 mod volumes;
+mod write_order;
 
 #[cfg(test)]
 mod testing;
@@ -54,6 +55,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use write_order::WriteOrder;
 
 /// Concurrent writes: enough for the store to commit them as one group, few enough for a small board.
 const WRITES_MAX: usize = 32;
@@ -89,6 +91,7 @@ pub async fn run(client: Client, stop: CancellationToken) {
     let mut device_objects = devices::watch(&client);
     let mut cache = Cache::default();
     let mut writes: FuturesUnordered<BoxFuture<'static, WriteResult>> = FuturesUnordered::new();
+    let mut order = WriteOrder::default();
     let began = Instant::now();
     // Wait until all kinds have been listed. Otherwise the first pods would be reported as unschedulable because nodes,
     // claims, volumes or classes are missing. Do not wait for budgets, which are respected only if possible.
@@ -101,10 +104,12 @@ pub async fn run(client: Client, stop: CancellationToken) {
             writes.extend(write_claims(&client, cache.devices.take_writes()));
         }
         while is_synced && writes.len() < WRITES_MAX {
-            match cache.schedule_next() {
-                Some((pod, decision)) => writes.extend(write(&client, pod, decision)),
-                None => break,
-            }
+            let Some((pod, decision)) = cache.schedule_next() else {
+                break;
+            };
+            let key = pod.key();
+            let next = write(&client, pod, decision, order.is_writing(&key));
+            writes.extend(next.map(|next| order.append(key, next)));
         }
         let claims_due = cache.devices.due_in().filter(|_| is_synced).map(|seconds| {
             Instant::now() + Duration::from_secs(seconds.min(CLAIMS_WAIT_SECONDS_MAX))
@@ -220,6 +225,7 @@ fn write(
     client: &Client,
     pod: Arc<PodInfo>,
     decision: Decision,
+    follows_another: bool,
 ) -> Option<BoxFuture<'static, WriteResult>> {
     let client = client.clone();
     match decision {
@@ -228,7 +234,7 @@ fn write(
             clears_nomination: clears,
             ..
         } => {
-            if pod.reported_message.as_ref() == Some(&message) && !clears {
+            if pod.reported_message.as_ref() == Some(&message) && !clears && !follows_another {
                 return None;
             }
             let report = async move {
