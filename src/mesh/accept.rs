@@ -133,9 +133,13 @@ async fn handle_connection(shared: Arc<MeshState>, incoming: Incoming, permit: H
                 Ok(Err(error)) => {
                     let text = error.to_string();
                     connection.close(error.close().code(), text.as_bytes());
+                    let caller = (source, connection.peer_identity().is_some());
                     // Two dials crossed, or the peer gave up: nothing to log.
-                    if error.close() != CloseCode::Slow {
-                        complain(&text);
+                    if error.close() != CloseCode::Slow
+                        && let Some(suppressed) =
+                            shared.log_limiter.check(caller, std::time::Instant::now())
+                    {
+                        tracing::warn!(%source, suppressed, "mesh: refused a connection: {text}");
                     }
                 }
                 Err(_) => {

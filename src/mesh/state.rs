@@ -69,7 +69,8 @@ pub struct MeshState {
     pub tasks: TaskTracker,
     pub services: RwLock<HashMap<Service, Arc<RegisteredHandler>>>,
     pub table: Mutex<Table>,
-    pub log_limiter: LogLimiter<IpAddr>,
+    /// By source, and whether it has shown a certificate: failed handshakes must not hide that a removed node is calling.
+    pub log_limiter: LogLimiter<(IpAddr, bool)>,
 }
 
 /// Peers by ID, and their addresses.
@@ -185,7 +186,7 @@ impl MeshState {
 
     /// Logs something about a source, at most once per interval. `say` gets the number of suppressed lines.
     pub fn log_limited(&self, source: IpAddr, say: impl FnOnce(u64)) {
-        if let Some(suppressed) = self.log_limiter.check(source, Instant::now()) {
+        if let Some(suppressed) = self.log_limiter.check((source, false), Instant::now()) {
             say(suppressed);
         }
     }
