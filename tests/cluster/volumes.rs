@@ -256,9 +256,12 @@ fn a_volume_outlives_its_board_and_its_card() {
         assert!(eventually(|| read("checksums")[region * 8..][..8] != [0; 8]));
         let offset = site.rot(node, b"the mark");
         scrub();
-        assert!(eventually(
-            || read("data")[offset..].starts_with(b"the mark")
-        ));
+        assert!(
+            eventually(|| read("data")[offset..].starts_with(b"the mark")),
+            "region {region} of node {node} stays damaged; checksums: {:x?}\n{:?}",
+            read("checksums").as_chunks::<8>().0,
+            site.record()
+        );
     }
     site.await_status("was replaced with that of another copy");
 

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
 /// Parallel tests. They mostly wait: for kubectl, for pods, for a CronJob's next minute.
-const THREADS: usize = 4;
+const THREADS: usize = 3;
 
 thread_local! {
     /// Namespaces that the test on this thread has created.
