@@ -77,9 +77,11 @@ fn a_leader_with_a_stalled_disk_is_replaced() {
     let after = start.elapsed();
     load.await_writes(&[1, 2], "while a disk stalls");
     // The stalled server cannot write its raft log, and must still answer through the new leader.
-    lab.nodes[0]
-        .kubectl(&["get", "nodes", "--request-timeout=30s"])
-        .must();
+    lab.nodes[0].kubectl(&["get", "nodes"]).must();
+    assert!(
+        start.elapsed() < STALL,
+        "the request had to wait for the disk"
+    );
     std::thread::sleep(STALL.saturating_sub(start.elapsed()));
     drop(frozen);
     assert!(moved, "the server with the stalled disk still leads");
