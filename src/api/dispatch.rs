@@ -127,6 +127,7 @@ impl Api {
                 _ => return answer,
             }
         }
+        let sender = user;
         let impersonated = self.impersonate(user, request.headers())?;
         let user = impersonated.as_ref().or(user);
         let attributes = authorize::attributes(request.method(), &target, request.uri());
@@ -151,7 +152,7 @@ impl Api {
         if let Some(api) = self.aggregated_api(&target) {
             return Box::pin(self.forward_to_extension_server(&api, user, &target, request)).await;
         }
-        if let Target::Resource(path) = target {
+        if let Target::Resource(path) = &target {
             // The query of a proxied request is for the server behind the proxy.
             if path.subresource.as_deref() != Some("proxy") {
                 let query = Query::parse(request.uri().query())?;
@@ -165,7 +166,15 @@ impl Api {
             {
                 coracle_containment::planted::fault("request", name);
             }
-            return self.handle_resource(user, &path, request).await;
+            let is_read = request.method() == Method::GET && !is_pod_connection(path);
+            let read = sender
+                .filter(|_| is_read)
+                .map(|sender| (sender, without_body(&request)));
+            return tokio::select! {
+                biased;
+                answer = self.handle_resource(user, path, request) => answer,
+                answer = self.forward_on_stall(&target, read) => Ok(answer),
+            };
         }
         if target == Target::ObjectVersions {
             return self.object_versions(user);

@@ -3,10 +3,10 @@
 use super::query::Query;
 use super::request::Target;
 use super::transport::LeaderTransport;
-use super::{Api, is_pod_connection, lease_cache};
+use super::{Api, LeaderRoute, User, is_pod_connection, lease_cache};
 use axum::body::Body;
 use coracle_store::Revision;
-use http::{Method, Request};
+use http::{Method, Request, Response};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +30,32 @@ impl Api {
         let leads_into_pod = is_pod_connection(path);
         let needs_leader = is_lease || self.inner.writer.is_lagging() && !leads_into_pod;
         (needs_leader && leader.is_remote()).then_some(leader)
+    }
+
+    /// The leader's answer to a read that waits here when this server's disk turns out to be stalled. Without a stall
+    /// or a read, it never returns.
+    pub(super) async fn forward_on_stall(
+        &self,
+        target: &Target,
+        read: Option<(&User, Request<Body>)>,
+    ) -> Response<Body> {
+        const POLL_INTERVAL: Duration = Duration::from_millis(250);
+        let Some((user, request)) = read else {
+            return std::future::pending().await;
+        };
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let route = self
+                .leader_transport_for(target)
+                .map(|leader| leader.forward(user, without_body(&request)));
+            if let Some(LeaderRoute::Forwarded(answer)) = route {
+                let answer = answer.await;
+                // This server may still be the first to answer.
+                if !answer.status().is_server_error() {
+                    return answer;
+                }
+            }
+        }
     }
 
     /// Returns once another server is the leader, because new renewals of Leases are in its memory.

@@ -2,8 +2,9 @@
 
 use crate::common::eventually;
 use crate::lab::Lab;
-use crate::load::Load;
+use crate::load::{Load, client};
 use crate::pod::Pod;
+use k8s_openapi::api::core::v1::Namespace;
 use std::time::{Duration, Instant};
 
 tests![
@@ -71,19 +72,32 @@ fn a_leader_with_a_stalled_disk_is_replaced() {
     // The first server leads until there is a reason to replace it.
     assert_eq!(lab.await_voters(0, 3), 0);
     let load = Load::begin(&lab, &[1, 2]);
+    let namespaces = kube::Api::<Namespace>::all(load.runtime.block_on(client(&lab.nodes[0])));
     let frozen = lab.nodes[0].freeze();
     let start = Instant::now();
+    // These begin before the server knows of the stall, which takes a second.
+    let early_reads = load.runtime.spawn(async move {
+        loop {
+            namespaces.get("default").await.unwrap();
+            if start.elapsed() > Duration::from_millis(500) {
+                return start.elapsed();
+            }
+        }
+    });
     let moved = eventually(|| lab.leader(1).is_some_and(|leader| leader != 0));
     let after = start.elapsed();
     load.await_writes(&[1, 2], "while a disk stalls");
+    let writable_after = start.elapsed();
     // The stalled server cannot write its raft log, and must still answer through the new leader.
     lab.nodes[0].kubectl(&["get", "nodes"]).must();
     assert!(
         start.elapsed() < STALL,
-        "the request had to wait for the disk"
+        "the request had to wait for the disk; new leader after {after:?}, writes after {writable_after:?}"
     );
     std::thread::sleep(STALL.saturating_sub(start.elapsed()));
     drop(frozen);
+    let took = load.runtime.block_on(early_reads).unwrap();
+    assert!(took < STALL, "an early read waited {took:?} for the disk");
     assert!(moved, "the server with the stalled disk still leads");
     assert!(
         after < STALL,
