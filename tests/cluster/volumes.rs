@@ -3,7 +3,7 @@
 use crate::common::{CommandResult, TestNode, eventually, run, seen};
 use crate::lab::Lab;
 use crate::services::clients::import_busybox;
-use coracle_object::replication::Record;
+use coracle_object::replication::{REGION_BYTES, Record};
 use std::collections::BTreeSet;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::PathBuf;
@@ -175,19 +175,13 @@ impl Site {
             .arg(self.lab.nodes[node].data_dir()))
     }
 
-    /// Flips a bit in a node's copy of the file that has this text. Returns where.
-    fn rot(&self, node: usize, text: &[u8]) -> usize {
+    /// Flips a bit in a node's copy.
+    fn rot(&self, node: usize, offset: usize) {
         let path = self.directory(node).join("data");
-        let offset = std::fs::read(&path)
-            .unwrap()
-            .chunks(4096)
-            .position(|block| block.starts_with(text))
-            .unwrap()
-            * 4096;
+        let byte = std::fs::read(&path).unwrap()[offset];
         let file = std::fs::File::options().write(true).open(path).unwrap();
-        file.write_all_at(&[text[0] ^ 1], offset as u64).unwrap();
+        file.write_all_at(&[byte ^ 1], offset as u64).unwrap();
         file.sync_all().unwrap();
-        offset
     }
 }
 
@@ -235,7 +229,8 @@ fn a_volume_outlives_its_board_and_its_card() {
         "the old writer went on: {synced:?}"
     );
 
-    // Rot in either copy, far from the regions that are being written.
+    // Rot in either copy, in a region that this file has to itself: one that is being written has no checksum.
+    let sound = b"y\n".repeat(REGION_BYTES as usize / 2);
     let marked = "yes | head -c 4194304 > /v/file; echo the mark >> /v/file; yes | head -c 4194304 >> /v/file; dd if=/dev/null of=/v/file conv=notrunc,fsync";
     site.node()
         .kubectl(&["exec", "db-0", "--", "sh", "-c", marked])
@@ -248,16 +243,16 @@ fn a_volume_outlives_its_board_and_its_card() {
         };
         let read = |file: &str| std::fs::read(site.directory(node).join(file)).unwrap();
         let region = read("data")
-            .chunks(4096)
-            .position(|block| block.starts_with(b"the mark"))
-            .unwrap()
-            / 256;
+            .chunks(sound.len())
+            .position(|region| region == sound)
+            .unwrap();
         scrub();
         assert!(eventually(|| read("checksums")[region * 8..][..8] != [0; 8]));
-        let offset = site.rot(node, b"the mark");
+        let offset = region * sound.len();
+        site.rot(node, offset);
         scrub();
         assert!(
-            eventually(|| read("data")[offset..].starts_with(b"the mark")),
+            eventually(|| read("data")[offset..].starts_with(&sound)),
             "region {region} of node {node} stays damaged; checksums: {:x?}\n{:?}",
             read("checksums").as_chunks::<8>().0,
             site.record()

@@ -17,6 +17,7 @@ enum Question {
     /// With our checksums at that place in the link. Later writes go to both copies.
     Compare(Vec<u64>),
     Replace {
+        region: u64,
         began: Duration,
     },
 }
@@ -194,12 +195,15 @@ impl<D: Disk> Replica<D> {
                 }
                 session.question = None;
             }
-            (Message::Replaced, Some(Question::Replace { began })) => {
+            (Message::Replaced, Some(Question::Replace { began, .. })) => {
                 if is_in_use {
                     session.paused_until = now + now.saturating_sub(*began);
                 }
                 session.question = None;
             }
+            // A copy reports a write to a damaged region, also one that is part of its replacement.
+            (Message::Damaged { region }, Some(Question::Replace { region: sent, .. }))
+                if region == *sent => {}
             (Message::Damaged { region }, _)
                 if region < count && session.differing.len() < DIFFERING_MAX =>
             {
@@ -264,7 +268,7 @@ impl<D: Disk> Replica<D> {
             })?;
             session.send(name, &Message::Replace { region }, links, now);
             session.differing.remove(&region);
-            session.question = Some(Question::Replace { began: now });
+            session.question = Some(Question::Replace { region, began: now });
         } else if session.compared < count {
             let first = session.compared;
             let ours = self
