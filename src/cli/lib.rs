@@ -243,6 +243,12 @@ pub fn main(source: Source) -> ExitCode {
             .collect();
         return main(&rest);
     }
+    // A pod runs this. The parser of all verbs would take a tenth of the processor time of its start.
+    if verb.as_deref().is_some_and(|verb| verb == "hello")
+        && let Ok(args) = hello::HelloArgs::try_parse_from(std::env::args_os().skip(1))
+    {
+        return exit_code(hello::run(&args));
+    }
     let command = <Cli as clap::CommandFactory>::command;
     let line = admin::service_file::without_comment(std::env::args_os().collect());
     let line = switches::expand(line, command);
@@ -258,7 +264,11 @@ pub fn main(source: Source) -> ExitCode {
         Err(code) => return code,
     };
     cli.secrets_key.apply();
-    let outcome = dispatch(cli.verb, cli.client);
+    exit_code(dispatch(cli.verb, cli.client))
+}
+
+/// Finishes the output, and prints an error.
+fn exit_code(outcome: Outcome) -> ExitCode {
     match outcome.and_then(|code| output::finish().map(|()| code)) {
         Ok(code) => code,
         Err(error) => {

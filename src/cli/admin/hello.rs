@@ -25,7 +25,7 @@ const HEAD_BYTES_MAX: usize = 8 << 10;
 /// Read and write timeout of a connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, clap::Parser)]
 pub struct HelloArgs {
     /// Print this text and exit instead of serving.
     #[arg(long, value_name = "TEXT")]
