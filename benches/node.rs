@@ -26,6 +26,7 @@ fn main() {
         println!("benches/node needs root: it starts real containers. NOT RUN.");
         return;
     }
+    common::network::isolate();
     let mut node = TestNode::prepare();
     let mut rows: Vec<(String, String, &str)> = Vec::new();
     node.up();

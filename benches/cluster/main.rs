@@ -39,6 +39,7 @@ fn main() {
         println!("benches/cluster needs root: it starts a whole node. NOT RUN.");
         return;
     }
+    common::network::isolate();
     let _ = rustls::crypto::ring::default_provider().install_default();
     let selected: Vec<String> = std::env::args()
         .skip(1)

@@ -39,6 +39,7 @@ fn main() {
     if !common::is_root() {
         return println!("benches/growth needs root: it starts a whole node. NOT RUN.");
     }
+    common::network::isolate();
     let _ = rustls::crypto::ring::default_provider().install_default();
     let arguments = std::env::args().skip(1);
     let selected: Vec<String> = arguments.filter(|word| !word.starts_with("--")).collect();
