@@ -85,12 +85,27 @@ restart() {
   done
   echo "$((${EPOCHREALTIME/[.,]/} - began))e-3"
 }
+has_no_batch() { local pods; pods=$(kubectl get pods --selector app=batch --output name) && [ -z "$pods" ]; }
+start_pods() {
+  local began=${EPOCHREALTIME/[.,]/}
+  kubectl create deployment batch --image coracle.local/hello --replicas "$1" > /dev/null
+  kubectl rollout status deployment/batch > /dev/null
+  echo "$((${EPOCHREALTIME/[.,]/} - began))e-3"
+  kubectl delete deployment batch > /dev/null
+  eventually 60 has_no_batch
+}
 grow() {
   local number roles=([1]=server server agent)
   for number in "${!roles[@]}"; do start_node $((first + number)) --join "$NET.$first" --role "${roles[number]}" --token "$(token "${roles[number]}")"; done
   kubectl expose deployment web --port 80 --target-port 8080
   kubectl rollout restart deployment/web
   kubectl rollout status deployment/web
+}
+# add_agents COUNT
+add_agents() {
+  local node key numbers
+  key=$(token agent) numbers=$(seq $((first * 20)) $((first * 20 + $1 - 1)))
+  for node in $numbers; do start_node "$node" --join "$NET.$first" --role agent --token "$key"; done
 }
 
 printf '%-58s %9s %9s   %s\n' '' release coracle ratio
@@ -104,6 +119,7 @@ in_both kubectl rollout status deployment/web > /dev/null
 memory "and 10 new pods" 0
 wait_idle
 idle "the same, later" 0
+row "30 pods to ready, milliseconds" 15 start_pods 30
 row "GET, microseconds" 9 cost get 10000
 row "LIST of 1,000, microseconds" 9 cost list 100
 row "new ConfigMap, microseconds" 9 cost create 1000
@@ -114,3 +130,9 @@ idle "first of three servers" 0
 idle "second" 1
 idle "third" 2
 idle "agent" 3
+in_both kubectl delete service,deployment web > /dev/null
+in_both add_agents 49
+wait_idle
+idle "first server, with 50 agents" 0
+idle "second" 1
+idle "third" 2

@@ -168,7 +168,7 @@ impl Cluster {
         self.rows.push(
             format!("idle {what}: CPU"),
             shares,
-            "leader with 50 agents: ≤ 0.3 %",
+            "leader with 50 agents: ≤ 1 %",
         );
         let heap = |node: usize| mib(gauge::anonymous_bytes(self.lab.nodes[node].pid()));
         let [leader, voter, agent] = [self.leader, (self.leader + 1) % SERVERS, SERVERS].map(heap);

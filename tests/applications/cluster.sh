@@ -25,7 +25,7 @@ token() { "$coracle" token create --role "$1" 2> /dev/null | tail -1; }
 
 wire() {
   ip netns add "node$1"
-  ip link add "link$1" up master switch type veth peer name eth0 address "02:00:00:00:00:0$1" netns "node$1"
+  ip link add "link$1" up master switch type veth peer name eth0 address "$(printf 02:00:00:00:00:%02x "$1")" netns "node$1"
   ip -n "node$1" -batch - <<< "link set lo up
     link set eth0 up
     address add $NET.$1/24 dev eth0
