@@ -291,8 +291,8 @@ fn a_volume_outlives_its_board_and_its_card() {
         "64Mi",
     );
     site.kubectl("exec db-0 -- dd if=/dev/zero of=/v/large bs=1M count=33 conv=fsync");
-    site.kubectl("exec db-0 -- grep -c mark /v/file")
-        .must_say("1");
+    let lines = site.kubectl("exec db-0 -- grep -vxF y /v/file").stdout;
+    assert_eq!(lines, "the mark\n");
     assert!(eventually(|| seen(
         (0..3).filter(|node| site.directory(*node).exists()).count()
     ) == 2));
