@@ -4,6 +4,7 @@
 
 use super::disk::Disk;
 use super::engine::{Batch, Engine, EngineError, Rows};
+use super::key_filter::KeyFilter;
 use bytes::Bytes;
 use coracle_containment::storage::MarkOnPanic;
 use parking_lot::Mutex;
@@ -64,6 +65,7 @@ pub enum Trust {
 #[derive(Debug)]
 pub struct DigestEngine {
     inner: Arc<dyn Engine>,
+    keys: KeyFilter,
     /// Locked during each write.
     state: Mutex<State>,
     /// Held during a verification.
@@ -122,10 +124,11 @@ impl DigestEngine {
         }
         let _mark = MarkOnPanic::new(&dir.join(PANICKED));
         let inner = disk.engine(dir, cache_bytes)?;
-        let mut digest = Digest::default();
+        let (mut digest, keys) = (Digest::default(), KeyFilter::default());
         for row in all_rows(&*inner, &[]) {
             let (key, value) = row?;
             if key != DIGEST_ROW {
+                keys.insert(&key);
                 digest.add(&key, &value);
             }
         }
@@ -148,6 +151,7 @@ impl DigestEngine {
         };
         Ok(DigestEngine {
             inner,
+            keys,
             state: Mutex::new(state),
             verifying: Mutex::new(()),
             failure: OnceLock::new(),
@@ -198,6 +202,9 @@ impl DigestEngine {
 
 impl Engine for DigestEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if !self.keys.may_contain(key) {
+            return Ok(None);
+        }
         self.record(self.inner.get(key))
     }
 
@@ -210,27 +217,36 @@ impl Engine for DigestEngine {
         let (mut digest, mut verified) = (state.digest, state.verified.clone());
         // Of several changes of a key the last one counts.
         let rows: BTreeMap<_, _> = batch.rows.into_iter().collect();
-        for (key, new) in &rows {
-            let old = self.get(key)?;
-            let passed = verified.as_mut().filter(|(next, _)| key < next);
+        let (mut batch, mut deleted) = (Batch::default(), Vec::new());
+        for (key, new) in rows {
+            let old = self.get(&key)?;
+            match (&old, &new) {
+                // It was created and deleted since the last write.
+                (None, None) => continue,
+                (None, Some(_)) => self.keys.insert(&key),
+                (Some(_), None) => deleted.push(key.clone()),
+                (Some(_), Some(_)) => {}
+            }
+            let passed = verified.as_mut().filter(|(next, _)| key < *next);
             for digest in passed
                 .map(|(_, digest)| digest)
                 .into_iter()
                 .chain([&mut digest])
             {
                 if let Some(old) = &old {
-                    digest.remove(key, old);
+                    digest.remove(&key, old);
                 }
-                if let Some(new) = new {
-                    digest.add(key, new);
+                if let Some(new) = &new {
+                    digest.add(&key, new);
                 }
             }
+            batch.rows.push((key, new));
         }
-        let mut batch = Batch {
-            rows: rows.into_iter().collect(),
-        };
         put_digest(&mut batch, digest)?;
         self.record(self.inner.write(batch))?;
+        for key in deleted {
+            self.keys.remove(&key);
+        }
         *state = State {
             digest,
             peak_bytes: state.peak_bytes.max(digest.bytes),
@@ -311,6 +327,29 @@ mod tests {
         assert!(error.0.contains("found 9 rows"), "{error}");
         drop(open(dir.path(), Trust::Always).unwrap());
         assert_eq!(open(dir.path(), Trust::Never).unwrap().digest().rows, 9);
+    }
+
+    #[test]
+    fn the_filter_follows_the_rows_also_if_two_keys_have_the_same_hash() {
+        let (one, other) = (b"plumless", b"buckeroo");
+        assert_eq!(crc32fast::hash(one), crc32fast::hash(other));
+        let set = |engine: &dyn Engine, key: &[u8], exists: bool| {
+            let rows = vec![(key.to_vec(), exists.then(|| vec![1]))];
+            engine.write(Batch { rows }).unwrap();
+            engine.flush().unwrap();
+        };
+        let dir = tempfile::tempdir().unwrap();
+        set(&open(dir.path(), Trust::Never).unwrap(), one, true);
+        let engine = open(dir.path(), Trust::Never).unwrap();
+        for exists in [false, true, true, false, false] {
+            set(&engine, other, exists);
+            assert_eq!(engine.get(other).unwrap().is_some(), exists);
+            assert!(engine.get(one).unwrap().is_some());
+        }
+        set(&engine, one, false);
+        // Only a lookup that reaches sled would find this.
+        set(&*engine.inner, one, true);
+        assert_eq!(engine.get(one).unwrap(), None);
     }
 
     #[test]

@@ -23,6 +23,7 @@ pub mod engine;
 mod file_engine;
 mod history;
 pub mod key_encryption_key;
+mod key_filter;
 mod list;
 mod rows;
 mod scan;
