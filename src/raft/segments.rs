@@ -18,8 +18,11 @@ const HEADER_BYTES: usize = 16;
 /// Size at which a new file is started: the log is purged file by file.
 const FILE_BYTES: u64 = 4 * 1024 * 1024;
 /// Zeros written after a short append that makes the file longer. Longer appends would gain little and wear the disk twice.
-const PADDING_BYTES: u64 = 32 * 1024;
+const PADDING_BYTES: u64 = 128 * 1024;
 const PADDED_APPEND_BYTES_MAX: usize = 8 * 1024;
+/// Zeros are written page by page. The kernel would cache a longer write as one large folio, and each later sync would
+/// walk all of it and charge it to this process.
+const PAGE_BYTES: usize = 4096;
 /// Longest valid record: a group of proposals and one more.
 const RECORD_BYTES_MAX: u32 = 32 * 1024 * 1024;
 
@@ -395,12 +398,17 @@ impl Segment {
             out.write_all(payload)?;
         }
         let end = self.bytes + out.len() as u64;
-        if end > self.length && out.len() <= PADDED_APPEND_BYTES_MAX {
-            let padding = PADDING_BYTES.min(file_bytes.saturating_sub(end));
-            out.resize(out.len() + padding as usize, 0);
-        }
-        self.length = self.length.max(self.bytes + out.len() as u64);
+        let padded_end = if end > self.length && out.len() <= PADDED_APPEND_BYTES_MAX {
+            (end + PADDING_BYTES).min(file_bytes).max(end)
+        } else {
+            end
+        };
+        self.length = self.length.max(padded_end);
         self.file.write_all_at(&out, self.bytes)?;
+        for offset in (end..padded_end).step_by(PAGE_BYTES) {
+            let bytes = PAGE_BYTES.min((padded_end - offset) as usize);
+            self.file.write_all_at(&vec![0; bytes], offset)?;
+        }
         // fdatasync(2) also syncs the file's length, which is needed to read the data back.
         self.file.sync_data()?;
         self.bytes = end;
