@@ -6,6 +6,7 @@
 use super::NodeId;
 use super::core::{Core, Metrics};
 use super::disk_stall::STALL_AFTER;
+use super::peer_client::HEARTBEAT_INTERVAL;
 use super::wire::{Answer, Request};
 use openraft::ServerState;
 use std::sync::Arc;
@@ -164,7 +165,7 @@ async fn disk(core: &Core) {
             }
             continue;
         }
-        tokio::time::sleep(STALL_AFTER / 2).await;
+        core.peers.activity.tick(HEARTBEAT_INTERVAL * 2).await;
         if core.peers.disk_stall.is_stalled() {
             transfer_during_stall(core).await;
         } else if core.disk_space.is_low() {

@@ -59,6 +59,14 @@ impl MemberActivity {
         self.state.lock()
     }
 
+    /// Sleeps until the next multiple of `period` since the start, so that periodic tasks wake the process together.
+    pub async fn tick(&self, period: Duration) {
+        let now = Instant::now();
+        let passed = (now - self.started).as_nanos() % period.as_nanos();
+        tokio::time::sleep_until(now + period.saturating_sub(Duration::from_nanos(passed as u64)))
+            .await;
+    }
+
     /// Records a message or an answer from `from`.
     pub fn record_message(&self, from: NodeId) {
         let mut state = self.state();

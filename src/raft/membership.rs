@@ -231,7 +231,7 @@ impl MembershipManager {
                 drop(choosing);
                 announced = update_witnesses(core, announced).await;
                 tokio::select! {
-                    () = tokio::time::sleep(CHECK_INTERVAL) => {}
+                    () = core.peers.activity.tick(CHECK_INTERVAL) => {}
                     () = self.news.notified() => {}
                 }
                 continue;

@@ -52,6 +52,29 @@ async fn a_stream_of_writes_costs_one_message_for_each_follower() {
     cluster.close().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_idle_leader_keeps_its_term_with_one_append_a_second_and_is_replaced_if_it_hears_nobody()
+{
+    let cluster = Cluster::of(3).await;
+    let leader = cluster.leader().await;
+    let term = || cluster[leader].watch_leadership().leading_term().unwrap();
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let first_term = term();
+    cluster.net.appends.store(0, Ordering::Relaxed);
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let appends = cluster.net.appends.load(Ordering::Relaxed);
+    assert!((58..=62).contains(&appends), "{appends}");
+    assert_eq!(term(), first_term);
+
+    let others = cluster.others(leader);
+    for follower in &others {
+        cluster.net.cut(*follower, leader);
+    }
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert!(others.iter().any(|other| cluster[*other].core.leads()));
+    cluster.close().await;
+}
+
 #[tokio::test]
 async fn the_leader_dies_and_writes_go_on() {
     let cluster = Cluster::of(3).await;

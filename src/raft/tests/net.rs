@@ -1,5 +1,6 @@
 //! Members in one process, with a network whose links can be cut in each direction.
 
+use crate::wire::{self, Request};
 use crate::{
     LocalMember, Member, MessageHandler, NodeId, PeerError, PeerTransport, Raft, WriteError,
 };
@@ -24,6 +25,8 @@ pub struct Net {
     pub delay: Mutex<Duration>,
     /// Requests so far.
     pub calls: AtomicUsize,
+    /// Those of them that were appends, with or without entries.
+    pub appends: AtomicUsize,
 }
 
 impl Net {
@@ -75,6 +78,9 @@ impl PeerTransport for TestTransport {
                 return Err(PeerError::NotSent { to, why });
             };
             net.calls.fetch_add(1, Ordering::Relaxed);
+            if let Some(Request::Append(_)) = wire::decode(&request) {
+                net.appends.fetch_add(1, Ordering::Relaxed);
+            }
             let delay = *net.delay.lock();
             tokio::time::sleep(delay).await;
             let answer = handler.handle(own, request).await;
