@@ -221,7 +221,11 @@ impl Node {
         let alerts = Alerts::open(&raft, mesh.clone(), health, &config.data_dir);
         server_discovery::serve(
             mesh,
-            super::heartbeat::serve(alerts.serve(Router::new()), masters.clone()),
+            super::heartbeat::serve(
+                alerts.serve(Router::new()),
+                masters.clone(),
+                control.clone(),
+            ),
             servers.clone(),
         );
         self.run_until_stop("alerts", alerts.run(masters.clone()));

@@ -86,12 +86,19 @@ impl MembershipControl {
         // A new receiver treats everything as changed.
         metrics.mark_unchanged();
         // The timer covers earlier changes, and a leader that lost its quorum.
-        let timer = tokio::time::sleep(POLL_INTERVAL);
+        let timer = self.core.peers.activity.tick(POLL_INTERVAL);
         tokio::select! {
             // A stopped openraft sends no changes.
             Ok(()) = metrics.changed() => {}
             () = timer => {}
         }
+    }
+
+    /// The leader, if it is known and is not this member.
+    pub fn other_leader(&self) -> Option<NodeId> {
+        self.core
+            .leader()
+            .filter(|leader| *leader != self.core.number())
     }
 
     /// Allows a member to vote, and makes it a voter if one is needed.
