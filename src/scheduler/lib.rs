@@ -16,6 +16,7 @@ mod devices;
 mod disruption_budgets;
 mod filter_set;
 mod filters;
+mod owner_index;
 mod pod_and_node_info;
 mod pod_constraints;
 mod pod_counts;

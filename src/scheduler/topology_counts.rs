@@ -5,6 +5,7 @@
 //! each topology domain. A holder counts the pods that have a term. Each class knows its counters and holders, so a
 //! change of a pod updates only those. Terms, classes and topologies that are no longer used are removed.
 
+use super::owner_index::OwnerIndex;
 use super::pod_and_node_info::PodInfo;
 use super::pod_constraints::{AffinityTerm, Labels, PodMatcher};
 use super::pod_counts::PodCounts;
@@ -21,6 +22,13 @@ struct CounterKey {
     topology_key: String,
     /// Terminating pods do not count.
     only_living: bool,
+}
+
+impl CounterKey {
+    /// The only controller whose pods it can count.
+    fn owner(&self) -> Option<&String> {
+        self.matchers.first()?.owner.as_ref()
+    }
 }
 
 #[derive(Debug)]
@@ -91,10 +99,12 @@ pub struct TopologyCounts {
     topology_numbers: HashMap<String, usize>,
     counters: Slab<Counter>,
     counter_numbers: HashMap<CounterKey, usize>,
+    counters_by_owner: OwnerIndex,
     holders: Slab<TermHolders>,
     holder_numbers: HashMap<TermHoldersKey, usize>,
     classes: Slab<PodClass>,
     class_numbers: HashMap<PodClassKey, usize>,
+    classes_by_owner: OwnerIndex,
     namespaces: BTreeMap<String, Labels>,
     node_labels: Vec<Option<Arc<Labels>>>,
 }
@@ -161,11 +171,6 @@ impl TopologyCounts {
             return *existing;
         }
         let namespaces = &self.namespaces;
-        let counting = self.counters.iter().filter(|(_, counter)| {
-            let mut matchers = counter.key.matchers.iter();
-            matchers.all(|matcher| matches(matcher, &key, namespaces))
-        });
-        let counters = counting.map(|(number, _)| number).collect();
         let holding = self.holders.iter();
         let held_by = holding
             .filter(|(_, holder)| matches(&holder.key.term.matcher, &key, namespaces))
@@ -175,10 +180,18 @@ impl TopologyCounts {
             key: key.clone(),
             uses: 1,
             per_node: HashMap::new(),
-            counters,
+            counters: Vec::new(),
             matched_by: held_by,
         });
         self.class_numbers.insert(key, number);
+        self.classes_by_owner.insert(pod.owner.as_ref(), number);
+        let owners = pod.owner.iter().map(Some).chain([None]);
+        let counters: Vec<usize> = owners
+            .flat_map(|owner| self.counters_by_owner.get(owner))
+            .collect();
+        for counter in counters {
+            self.join_counter(counter, number);
+        }
         number
     }
 
@@ -237,12 +250,20 @@ impl TopologyCounts {
                 ..PodCounts::default()
             },
         });
-        self.counter_numbers.insert(key, number);
-        let classes: Vec<usize> = self.classes.iter().map(|(class, _)| class).collect();
-        for class in classes {
+        for class in self.candidate_classes(&key) {
             self.join_counter(number, class);
         }
+        self.counters_by_owner.insert(key.owner(), number);
+        self.counter_numbers.insert(key, number);
         number
+    }
+
+    /// The classes that a counter may match.
+    fn candidate_classes(&self, key: &CounterKey) -> Vec<usize> {
+        match key.owner() {
+            Some(owner) => self.classes_by_owner.get(Some(owner)).collect(),
+            None => self.classes.iter().map(|(class, _)| class).collect(),
+        }
     }
 
     /// Adds the pods of a class to a counter if they match.
@@ -316,6 +337,8 @@ impl TopologyCounts {
             && let Some(class) = self.classes.remove(footing.class)
         {
             self.class_numbers.remove(&class.key);
+            self.classes_by_owner
+                .remove(class.key.owner.as_ref(), footing.class);
         }
     }
 
@@ -329,8 +352,11 @@ impl TopologyCounts {
         {
             self.counter_numbers.remove(&counter.key);
             self.release_topology(counter.tally.topology);
-            for (_, class) in self.classes.iter_mut() {
-                class.counters.retain(|c| *c != number);
+            self.counters_by_owner.remove(counter.key.owner(), number);
+            for class in self.candidate_classes(&counter.key) {
+                if let Some(class) = self.classes.get_mut(class) {
+                    class.counters.retain(|c| *c != number);
+                }
             }
         }
     }

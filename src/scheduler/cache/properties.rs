@@ -30,7 +30,7 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        6 => (0..10u8, 0..7u8, 0..3u8).prop_map(|(n, kind, app)| Step::Pod(n, kind, app)),
+        6 => (0..10u8, 0..9u8, 0..3u8).prop_map(|(n, kind, app)| Step::Pod(n, kind, app)),
         2 => (0..10u8).prop_map(Step::Gone),
         1 => (0..10u8).prop_map(Step::Ending),
         1 => (0..10u8).prop_map(Step::BindingFails),
@@ -66,6 +66,8 @@ fn some_pod(number: u8, kind: u8, app: u8) -> Pod {
         4 => json!({"spec": {"topologySpreadConstraints": [spread(&app, ZONE, &json!({}))]}}),
         5 => json!({"spec": {"topologySpreadConstraints": [
             spread(&app, ZONE, &json!({})), spread(&app, HOST, &json!({"whenUnsatisfiable": "ScheduleAnyway"}))]}}),
+        6 | 7 => json!({"metadata": {"ownerReferences": [
+            {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": kind.to_string(), "controller": true}]}}),
         _ => testing::preferred("podAntiAffinity", 10, &term(&app, ZONE)),
     };
     let base = json!({"metadata": {"labels": {"app": app}}, "spec": {"containers": [
