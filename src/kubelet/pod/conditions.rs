@@ -20,7 +20,9 @@ pub fn conditions(pod: &Pod, state: &PodState, phase: Phase, now: &Time) -> Vec<
     let generation = pod.metadata.generation;
     let containers_ready = containers_ready(pod, state, phase);
     let ready = ready(pod, &list, containers_ready.clone());
-    let address = matches!(&state.sandbox, Sandbox::Alive { ip } if !ip.is_empty());
+    // A finished pod loses its sandbox next, which would cost another status.
+    let address = matches!(phase, Phase::Pending | Phase::Running)
+        && matches!(&state.sandbox, Sandbox::Alive { ip } if !ip.is_empty());
     for (kind, verdict) in [
         (
             "PodReadyToStartContainers",

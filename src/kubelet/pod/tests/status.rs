@@ -236,8 +236,10 @@ fn completed_pods_keep_their_address_and_are_not_ready() {
     simulation.settle();
     simulation.pod.status = Some(status(&simulation));
     simulation.exit_container("a", 0);
+    let with_sandbox = status(&simulation);
     simulation.settle();
     let done = status(&simulation);
+    assert_eq!(done, with_sandbox, "the end costs two writes");
     assert_eq!(done.phase.as_deref(), Some("Succeeded"));
     assert_eq!(done.pod_ip.as_deref(), Some("10.42.0.2"));
     assert_eq!(
