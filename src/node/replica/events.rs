@@ -3,6 +3,7 @@
 use super::responses;
 use super::rows::Lookup;
 use super::transport::{TransportState, into_response, is_unavailable};
+use super::urgency::Urgency;
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_client::ClientError;
@@ -94,7 +95,10 @@ async fn send_stored(shared: &Arc<TransportState>) {
             return;
         }
         // Refused events would be refused again, for example in a deleted namespace.
-        shared.replica.update(move |rows| rows.remove(&key)).await;
+        shared
+            .replica
+            .update(move |rows| rows.remove(&key, Urgency::Now))
+            .await;
         shared.has_stored_events.fetch_sub(1, Ordering::Relaxed);
     }
     shared.has_stored_events.store(0, Ordering::Relaxed);
@@ -131,7 +135,7 @@ async fn drop_oldest(shared: &Arc<TransportState>) {
     if let Some((oldest, _)) = queue.into_iter().next() {
         shared
             .replica
-            .update(move |rows| rows.remove(&oldest))
+            .update(move |rows| rows.remove(&oldest, Urgency::NextFlush))
             .await;
         shared.has_stored_events.fetch_sub(1, Ordering::Relaxed);
     }

@@ -26,6 +26,7 @@ mod rows;
 mod stream;
 mod tokens;
 pub mod transport;
+mod urgency;
 pub mod view;
 
 pub use rows::Lookup;
@@ -42,6 +43,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
+use urgency::Urgency;
 
 /// Changes within this time are flushed together: a starting pod changes five times.
 const FLUSH_AFTER: Duration = Duration::from_secs(1);
@@ -149,7 +151,8 @@ impl Replica {
 
     /// Stores an object; `None`: it does not exist.
     async fn store(&self, key: Key, json: Option<Bytes>) {
-        self.update(move |rows| rows.put(&[(key, json)])).await;
+        self.update(move |rows| rows.put(&[(key, json)], Urgency::Now))
+            .await;
     }
 
     /// Changes rows; the function returns whether it changed something.

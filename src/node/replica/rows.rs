@@ -1,6 +1,7 @@
 //! Stores objects as rows of a storage engine: writes only changes, and encrypts Secrets.
 
 use super::buffered_engine::BufferedEngine;
+use super::urgency::Urgency;
 use bytes::Bytes;
 use coracle_store::digest_engine::{DigestEngine, Trust};
 use coracle_store::disk::Disk;
@@ -114,8 +115,12 @@ impl Rows {
         Ok(found)
     }
 
-    /// Stores objects; `None` marks one as missing. Returns whether anything changed.
-    pub fn put(&self, objects: &[(Key, Option<Bytes>)]) -> Result<bool, EngineError> {
+    /// Stores objects; `None` marks one as missing. Updates are never urgent. Returns whether anything changed.
+    pub fn put(
+        &self,
+        objects: &[(Key, Option<Bytes>)],
+        urgency: Urgency,
+    ) -> Result<bool, EngineError> {
         let (mut batch, mut is_urgent) = (Batch::default(), false);
         for (key, json) in objects {
             let row = object_key(&key.0);
@@ -132,15 +137,23 @@ impl Rows {
             is_urgent |= json.is_empty() || present.is_none_or(|present| present.is_empty());
             batch.put(row, json.to_vec());
         }
-        if is_urgent {
-            self.write(batch)
-        } else {
-            self.write_later(batch)
-        }
+        self.write(
+            batch,
+            if is_urgent {
+                urgency
+            } else {
+                Urgency::NextFlush
+            },
+        )
     }
 
     /// Removes all objects below `prefix` unless `kept` returns true. Returns whether anything changed.
-    pub fn retain(&self, prefix: &str, kept: impl Fn(&Key) -> bool) -> Result<bool, EngineError> {
+    pub fn retain(
+        &self,
+        prefix: &str,
+        kept: impl Fn(&Key) -> bool,
+        urgency: Urgency,
+    ) -> Result<bool, EngineError> {
         let mut batch = Batch::default();
         let (from, to) = (object_key(prefix), objects_end(prefix));
         for row in self.engine.range(&from, &to) {
@@ -151,17 +164,17 @@ impl Rows {
             }
         }
         self.count.fetch_sub(batch.rows.len(), Ordering::Relaxed);
-        self.write(batch)
+        self.write(batch, urgency)
     }
 
-    pub fn remove(&self, key: &Key) -> Result<bool, EngineError> {
+    pub fn remove(&self, key: &Key, urgency: Urgency) -> Result<bool, EngineError> {
         let row = object_key(&key.0);
         let mut batch = Batch::default();
         if self.engine.get(&row)?.is_some() {
             batch.delete(row);
             self.count.fetch_sub(1, Ordering::Relaxed);
         }
-        self.write(batch)
+        self.write(batch, urgency)
     }
 
     /// Whether the collection was completely listed once.
@@ -174,23 +187,17 @@ impl Rows {
         if !self.is_listed(plural)? {
             batch.put(listed(plural), vec![1]);
         }
-        self.write(batch)
+        self.write(batch, Urgency::Now)
     }
 
-    /// New and removed objects are durable at once, because they decide which pods start without a server.
-    fn write(&self, batch: Batch) -> Result<bool, EngineError> {
-        let has_changed = self.write_later(batch)?;
-        if has_changed {
-            self.flush()?;
-        }
-        Ok(has_changed)
-    }
-
-    fn write_later(&self, batch: Batch) -> Result<bool, EngineError> {
+    fn write(&self, batch: Batch, urgency: Urgency) -> Result<bool, EngineError> {
         if batch.rows.is_empty() {
             return Ok(false);
         }
         self.engine.write(batch)?;
+        if urgency == Urgency::Now {
+            self.flush()?;
+        }
         Ok(true)
     }
 }
@@ -217,8 +224,8 @@ mod tests {
             (key("secrets/a/s"), Some(secret.clone())),
             (key("secrets/a/none"), None),
         ];
-        assert!(rows.put(&objects).unwrap());
-        assert!(!rows.put(&objects).unwrap());
+        assert!(rows.put(&objects, Urgency::Now).unwrap());
+        assert!(!rows.put(&objects, Urgency::Now).unwrap());
         assert!(!rows.is_listed("pods").unwrap() && rows.set_listed("pods").unwrap());
         assert!(!rows.set_listed("pods").unwrap());
         rows.flush().unwrap();
@@ -233,11 +240,11 @@ mod tests {
         assert_eq!(rows.get(&key("secrets/a/x")).unwrap(), Lookup::Unknown);
         assert_eq!(rows.list("secrets/").unwrap().len(), 1);
         let kept = |one: &Key| *one == key("secrets/a/s");
-        assert!(rows.retain("secrets/", kept).unwrap());
+        assert!(rows.retain("secrets/", kept, Urgency::Now).unwrap());
         assert_eq!(rows.get(&key("secrets/a/none")).unwrap(), Lookup::Unknown);
-        assert!(!rows.retain("secrets/", kept).unwrap());
-        assert!(rows.remove(&key("pods/a/web")).unwrap());
-        assert!(!rows.remove(&key("pods/a/web")).unwrap());
+        assert!(!rows.retain("secrets/", kept, Urgency::Now).unwrap());
+        assert!(rows.remove(&key("pods/a/web"), Urgency::Now).unwrap());
+        assert!(!rows.remove(&key("pods/a/web"), Urgency::Now).unwrap());
     }
 
     #[test]
@@ -247,18 +254,21 @@ mod tests {
         let on_disk = || std::fs::read(dir.path().join("rows/db")).unwrap();
         let empty = on_disk();
         let first = Some(Bytes::from_static(b"new"));
-        rows.put(&[(key("pods/a/web"), first)]).unwrap();
+        rows.put(&[(key("pods/a/web"), first)], Urgency::Now)
+            .unwrap();
         let before = on_disk();
         assert!(before != empty, "a new object is not written at once");
         for version in 0..5 {
             let json = Bytes::from(version.to_string());
-            rows.put(&[(key("pods/a/web"), Some(json))]).unwrap();
+            rows.put(&[(key("pods/a/web"), Some(json))], Urgency::Now)
+                .unwrap();
         }
         assert!(on_disk() == before, "written before the flush");
         rows.flush().unwrap();
         let updated = on_disk();
         assert!(updated != before, "not written");
-        rows.put(&[(key("pods/a/web"), None)]).unwrap();
+        rows.put(&[(key("pods/a/web"), None)], Urgency::Now)
+            .unwrap();
         assert!(on_disk() != updated, "its absence is not written at once");
     }
 
@@ -269,7 +279,8 @@ mod tests {
         let rows = Rows::open(dir.path()).unwrap();
         let json = Some(Bytes::copy_from_slice(secret));
         for path in ["secrets/a/s", "secrets/.tokens/uid/t"] {
-            rows.put(&[(key(path), json.clone())]).unwrap();
+            rows.put(&[(key(path), json.clone())], Urgency::Now)
+                .unwrap();
         }
         rows.flush().unwrap();
         drop(rows);

@@ -4,6 +4,7 @@ use super::Replica;
 use super::request::ReplicatedCollection;
 use super::rows::Lookup;
 use super::transport::{TransportState, remove_unreferenced};
+use super::urgency::Urgency;
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use coracle_client::object_versions::ObjectVersion;
@@ -97,14 +98,58 @@ async fn note(replica: &Replica, of: ReplicatedCollection, line: &Bytes) {
         Some(&*namespace).filter(|namespace| !namespace.is_empty()),
         &name,
     );
+    let urgency = |of_pod: fn(&[u8]) -> Urgency| match of {
+        ReplicatedCollection::Pods => of_pod(object),
+        _ => Urgency::Now,
+    };
     match &*json_text::text(line, "/type") {
-        "ADDED" | "MODIFIED" => replica.store(key, Some(line.slice_ref(object))).await,
+        "ADDED" | "MODIFIED" => {
+            let (json, urgency) = (line.slice_ref(object), urgency(Urgency::of_new_pod));
+            replica
+                .update(move |rows| rows.put(&[(key, Some(json))], urgency))
+                .await;
+        }
         "DELETED" => {
-            replica.update(move |rows| rows.remove(&key)).await;
+            let urgency = urgency(Urgency::of_deleted_pod);
+            replica.update(move |rows| rows.remove(&key, urgency)).await;
             if of == ReplicatedCollection::Pods {
                 replica.update(remove_unreferenced).await;
             }
         }
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[tokio::test]
+    async fn only_new_and_finished_pods_of_jobs_wait_for_the_next_flush() {
+        let dir = tempfile::tempdir().unwrap();
+        let replica = Replica::open(dir.path()).unwrap();
+        let on_disk = || std::fs::read(dir.path().join("rows/db")).unwrap();
+        for (event, policy, phase, is_written) in [
+            ("ADDED", "Always", "Pending", true),
+            ("DELETED", "Always", "Failed", true),
+            ("ADDED", "Never", "Pending", false),
+            ("DELETED", "Never", "Succeeded", false),
+            ("ADDED", "OnFailure", "Pending", false),
+            ("DELETED", "OnFailure", "Running", true),
+        ] {
+            let line = json!({"type": event, "object": {"metadata": {"namespace": "a", "name": "b"},
+                "spec": {"restartPolicy": policy}, "status": {"phase": phase}}});
+            let before = on_disk();
+            note(
+                &replica,
+                ReplicatedCollection::Pods,
+                &line.to_string().into(),
+            )
+            .await;
+            assert_eq!(on_disk() != before, is_written, "{line}");
+            replica.inner.rows.flush().unwrap();
+            assert!(on_disk() != before, "never written: {line}");
+        }
     }
 }

@@ -1,12 +1,15 @@
 //! Service account tokens. Without a server there are no new tokens, so the last one is returned, even if expired: that
 //! is better than a pod that cannot start.
 
-use super::rows::Lookup;
+use super::request::ReplicatedCollection;
+use super::rows::{Lookup, Rows};
 use super::transport::{TransportState, into_response, is_unavailable};
+use super::urgency::Urgency;
 use super::{references, responses};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_client::ClientError;
+use coracle_object::json_text;
 use coracle_store::Key;
 use data_encoding::HEXLOWER;
 use http::{Request, Response};
@@ -32,6 +35,10 @@ pub async fn request_token(
         .await
         .map_err(|cause| ClientError::Request(cause.to_string()))?;
     let key = key_of(namespace, account, &body);
+    let pod = ReplicatedCollection::Pods.key(
+        Some(namespace),
+        &json_text::text(&body, "/spec/boundObjectRef/name"),
+    );
     let answer = shared
         .send_buffered(Request::from_parts(parts, Body::from(body)))
         .await;
@@ -43,7 +50,14 @@ pub async fn request_token(
             && response.status().is_success()
         {
             let json = response.body().clone();
-            shared.replica.store(key, Some(json)).await;
+            let store = move |rows: &Rows| {
+                let urgency = match rows.get(&pod)? {
+                    Lookup::Object(pod) => Urgency::of_new_pod(&pod),
+                    Lookup::Absent | Lookup::Unknown => Urgency::Now,
+                };
+                rows.put(&[(key, Some(json))], urgency)
+            };
+            shared.replica.update(store).await;
         }
         return into_response(answer);
     }

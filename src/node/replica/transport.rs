@@ -2,6 +2,7 @@
 
 use super::request::{REPLICA_VERSION, ReplicaRequest, ReplicatedCollection};
 use super::rows::{Lookup, Rows};
+use super::urgency::Urgency;
 use super::{Replica, events, references, responses, stream, tokens};
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
@@ -245,10 +246,10 @@ impl TransportState {
         }
         self.replica
             .update(move |rows| {
-                let mut changed = rows.put(&objects)?;
+                let mut changed = rows.put(&objects, Urgency::Now)?;
                 if is_complete {
                     let keys: BTreeSet<Key> = objects.into_iter().map(|(key, _)| key).collect();
-                    changed |= rows.retain(of.prefix(), |key| keys.contains(key))?;
+                    changed |= rows.retain(of.prefix(), |key| keys.contains(key), Urgency::Now)?;
                 }
                 changed |= rows.set_listed(of.plural())?;
                 Ok(changed)
@@ -364,7 +365,7 @@ pub(super) fn remove_unreferenced(rows: &Rows) -> Result<bool, EngineError> {
     };
     let mut changed = false;
     for prefix in references::COLLECTIONS {
-        changed |= rows.retain(prefix, is_kept)?;
+        changed |= rows.retain(prefix, is_kept, Urgency::NextFlush)?;
     }
     Ok(changed)
 }
