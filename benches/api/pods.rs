@@ -35,7 +35,7 @@ pub async fn run(servers: &mut Vec<Server>, rows: &mut Rows) {
     rows.push(
         format!("{what}: per second"),
         rates.to_string(),
-        "≥ 8 × upstream",
+        "≥ 12 × upstream",
     );
     rows.push(
         format!("{what}: the machine's CPU time for each, ms"),

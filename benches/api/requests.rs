@@ -84,13 +84,17 @@ pub async fn writes(servers: &[Server], rows: &mut Rows) {
         let body = objects::config_map(&format!("new-{number}"), number);
         (Method::POST, CONFIG_MAPS.to_owned(), body)
     };
-    for (what, request) in [
-        ("update of a ConfigMap", &update as Request),
-        ("patch of a Deployment", &patch),
-        ("new ConfigMap", &create),
+    for (what, budget, request) in [
+        (
+            "update of a ConfigMap",
+            "≥ 5 × upstream",
+            &update as Request,
+        ),
+        ("patch of a Deployment", "≥ 5 × upstream", &patch),
+        ("new ConfigMap", "≥ 6 × upstream", &create),
     ] {
         for clients in [1, CLIENTS_MAX] {
-            compare((servers, rows), (what, "≥ 5 × upstream"), clients, request).await;
+            compare((servers, rows), (what, budget), clients, request).await;
         }
     }
 }
@@ -112,7 +116,7 @@ pub async fn reads(servers: &[Server], rows: &mut Rows) {
     for (what, clients, request) in [
         (("GET", budget), 1, &get as Request),
         (("GET", budget), CLIENTS_MAX, &get),
-        (("LIST of 1,000 ConfigMaps", budget), 1, &list),
+        (("LIST of 1,000 ConfigMaps", "≥ 15 × upstream"), 1, &list),
         (("LIST that selects none of them", ""), 1, &select),
     ] {
         compare((servers, rows), what, clients, request).await;

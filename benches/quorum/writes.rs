@@ -12,7 +12,7 @@ const KEYS: usize = 64;
 const VALUE_BYTES: usize = 1024;
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(2);
-const WRITERS: [(usize, &str); 2] = [(1, "≥ 1.5 × etcd"), (16, "≥ 2 × etcd")];
+const WRITERS: [(usize, &str); 2] = [(1, "≥ 2 × etcd"), (16, "≥ 3 × etcd")];
 
 /// Adds a round's writes per second, its median and 99th percentile of latency, and the machine's CPU time per write.
 async fn round(figures: &mut [Comparison; 4], index: usize, clients: Vec<WriteClient>) {
