@@ -23,7 +23,7 @@ pub use builder::{Builder, NewList, NewObject};
 pub use built_in::{kind, pod_template};
 pub use field_error::FieldError;
 pub use model::{Field, Keys, ListKind, Merge, Scalar, Schema, Shape, Struct, Type, TypeId};
-pub use normalize::{Problems, empty, normalize};
+pub use normalize::{Problems, ZERO_MICRO_TIME, empty, normalize, round_up_to_milli};
 
 /// Largest stored object, the same as etcd's default request limit (1.5 MiB).
 pub const OBJECT_BYTES_MAX: usize = 1536 * 1024;

@@ -8,6 +8,7 @@ use crate::status::ApiResult;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_fields::{list, map, text};
 use coracle_object::quantity::Quantity;
+use coracle_schema::round_up_to_milli;
 use coracle_store::{Key, Store};
 use serde_json::{Map, Value, json};
 
@@ -28,7 +29,8 @@ pub fn admit(store: &Store, pod: &mut Value) -> ApiResult<Result<(), String>> {
 
 /// `class` is null if the pod has none.
 fn complete(pod: &mut Value, class: &Value) -> Result<(), String> {
-    let overhead = map(class, "/overhead/podFixed");
+    let mut overhead = map(class, "/overhead/podFixed").clone();
+    overhead.values_mut().for_each(round_up_to_milli);
     let pod_overhead = map(pod, "/spec/overhead");
     if class["overhead"].is_null() && !pod_overhead.is_empty() {
         return Err(
@@ -36,7 +38,7 @@ fn complete(pod: &mut Value, class: &Value) -> Result<(), String> {
                 .to_owned(),
         );
     }
-    if !pod_overhead.is_empty() && !same_amounts(pod_overhead, overhead) {
+    if !pod_overhead.is_empty() && !same_amounts(pod_overhead, &overhead) {
         return Err(
             "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead".to_owned(),
         );

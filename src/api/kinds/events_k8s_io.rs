@@ -6,6 +6,7 @@ use super::errors::{Errors, IMMUTABLE};
 use super::{FieldError, Strategy};
 use coracle_object::json_fields::{Fields, integer, map, present, text};
 use coracle_object::names;
+use coracle_schema::ZERO_MICRO_TIME;
 use serde_json::Value;
 
 pub struct EventsK8sIo;
@@ -20,7 +21,7 @@ impl Strategy for EventsK8sIo {
             names::check_subdomain,
         );
         validate_series(event, &mut errors);
-        if !present(event, "/eventTime") {
+        if is_unset(event, "/eventTime") {
             errors.push(FieldError::required("eventTime", ""));
         }
         let severity = text(event, "/type");
@@ -74,6 +75,11 @@ impl Strategy for EventsK8sIo {
     }
 }
 
+/// Decoding gives a required time its zero value.
+fn is_unset(event: &Value, time: &str) -> bool {
+    matches!(text(event, time), "" | ZERO_MICRO_TIME)
+}
+
 fn validate_series(event: &Value, errors: &mut Errors) {
     if !present(event, "/series") {
         return;
@@ -85,9 +91,7 @@ fn validate_series(event: &Value, errors: &mut Errors) {
             "should be at least 2",
         ));
     }
-    if !present(event, "/series/lastObservedTime")
-        || text(event, "/series/lastObservedTime").starts_with("0001-")
-    {
+    if is_unset(event, "/series/lastObservedTime") {
         errors.push(FieldError::required("series.lastObservedTime", ""));
     }
 }

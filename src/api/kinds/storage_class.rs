@@ -92,7 +92,10 @@ impl Strategy for StorageClass {
             errors.check_rule("provisioner", &lower, names::check_qualified);
         }
         let policies = ["Delete", "Retain"];
-        errors.check_supported("reclaimPolicy", text(object, "/reclaimPolicy"), &policies);
+        let policy = text(object, "/reclaimPolicy");
+        if !policy.is_empty() {
+            errors.check_supported("reclaimPolicy", policy, &policies);
+        }
         let modes = ["Immediate", "WaitForFirstConsumer"];
         errors.check_supported(
             "volumeBindingMode",

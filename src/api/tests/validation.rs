@@ -1,4 +1,4 @@
-//! Objects that were stored under laxer rules, and the rules for statuses.
+//! Objects that were stored under laxer rules, the rules for statuses, and those that depend on decoding.
 
 use super::{PODS, pod, server};
 use coracle_store::{Expect, Key, Op, Txn};
@@ -96,5 +96,67 @@ async fn statuses_are_validated() {
             .request_ok(&format!("DELETE {all}/a"), Value::Null)
             .await;
     }
+    server.raft.close().await;
+}
+
+#[tokio::test]
+async fn absent_and_empty_values_are_told_apart() {
+    let server = server().await;
+    let events = "/apis/events.k8s.io/v1/namespaces/default/events";
+    let event = |time: Value, series: Value| {
+        json!({"eventTime": time, "series": series, "reportingController": "c",
+        "reportingInstance": "i", "action": "A", "reason": "R", "type": "Normal"})
+    };
+    let time = || json!("2026-01-01T00:00:00.000000Z");
+    let autoscalers = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers";
+    let autoscaler = |policies: Value| {
+        json!({"spec": {"maxReplicas": 2, "behavior": {"scaleUp": {"policies": policies}},
+        "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "a"}}})
+    };
+    let confined = |by: &str, name: Value| {
+        let mut pod = pod("");
+        pod["spec"]["securityContext"] =
+            json!({by: {"type": "Localhost", "localhostProfile": name}});
+        pod
+    };
+    for (all, mut object, is_valid) in [
+        (events, event(time(), Value::Null), true),
+        (events, event(Value::Null, Value::Null), false),
+        (events, event(time(), json!({"count": 2})), false),
+        (autoscalers, autoscaler(Value::Null), true),
+        (autoscalers, autoscaler(json!([])), false),
+        (PODS, confined("seccompProfile", "".into()), true),
+        (PODS, confined("seccompProfile", Value::Null), false),
+        (PODS, confined("appArmorProfile", "".into()), false),
+        (
+            "/apis/storage.k8s.io/v1/storageclasses",
+            json!({"provisioner": "a", "reclaimPolicy": ""}),
+            true,
+        ),
+    ] {
+        object["metadata"] = json!({"generateName": "a"});
+        if is_valid {
+            server.request_ok(&format!("POST {all}"), object).await;
+        } else {
+            server
+                .request_error(&format!("POST {all}"), object, 422)
+                .await;
+        }
+    }
+    server.raft.close().await;
+}
+
+#[tokio::test]
+async fn an_overhead_is_rounded_in_pods_but_not_in_its_class() {
+    let server = server().await;
+    let class = json!({"metadata": {"name": "a"}, "handler": "a", "overhead": {"podFixed": {"cpu": "0.0001"}}});
+    let class = server
+        .request_ok("POST /apis/node.k8s.io/v1/runtimeclasses", class)
+        .await;
+    assert_eq!(class["overhead"]["podFixed"]["cpu"], "100u");
+    let mut pod = pod("a");
+    pod["spec"]["runtimeClassName"] = "a".into();
+    let pod = server.request_ok(&format!("POST {PODS}"), pod).await;
+    assert_eq!(pod["spec"]["overhead"]["cpu"], "1m");
     server.raft.close().await;
 }

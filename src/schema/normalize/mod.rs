@@ -28,7 +28,7 @@ const NAME_CHARS_MAX: usize = 320;
 /// Go's zero time. Go writes it as null, which the types of `k8s-openapi` refuse for a required time and in a map, and
 /// reads both forms alike.
 const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
-const ZERO_MICRO_TIME: &str = "0001-01-01T00:00:00.000000Z";
+pub const ZERO_MICRO_TIME: &str = "0001-01-01T00:00:00.000000Z";
 /// The start of the year 0. RFC 3339 has no earlier times.
 const TIME_MIN: Timestamp = Timestamp::constant(-62_167_219_200, 0);
 
@@ -67,6 +67,25 @@ enum Path<'a> {
     Root,
     Field(&'a Path<'a>, &'a str),
     Item(&'a Path<'a>, usize),
+}
+
+impl Path<'_> {
+    /// Lists that get a default only if they are absent. An empty one stays, and validation refuses it.
+    fn must_not_be_empty(&self) -> bool {
+        matches!(
+            self,
+            Path::Field(Path::Field(_, "scaleUp" | "scaleDown"), "policies")
+        )
+    }
+
+    /// The maps of quantities outside the core group, which upstream does not round.
+    fn has_exact_amounts(&self) -> bool {
+        matches!(
+            self,
+            Path::Field(_, "podFixed" | "consumedCapacity")
+                | Path::Field(Path::Field(_, "capacity"), "requests")
+        )
+    }
 }
 
 impl fmt::Display for Path<'_> {
@@ -133,7 +152,9 @@ impl Problems {
                 }
             }
             // Upstream's store keeps no empty lists and maps. Where Go always writes the field, it becomes null.
-            (shape, value) if is_empty(shape, value) => *value = Value::Null,
+            (shape, value) if is_empty(shape, value) && !at.must_not_be_empty() => {
+                *value = Value::Null;
+            }
             (Shape::List(item, _), Value::Array(items)) => {
                 for (index, value) in items.iter_mut().enumerate() {
                     self.value(item, value, &Path::Item(at, index));
@@ -142,7 +163,9 @@ impl Problems {
             (Shape::Map(inner), Value::Object(entries)) => {
                 for (key, value) in entries.iter_mut() {
                     self.value(inner, value, &Path::Field(at, key));
-                    if matches!(inner.shape(), Shape::Scalar(Scalar::Quantity)) {
+                    if matches!(inner.shape(), Shape::Scalar(Scalar::Quantity))
+                        && !at.has_exact_amounts()
+                    {
                         round_up_to_milli(value);
                     }
                 }
@@ -320,7 +343,7 @@ fn normalize_base64(value: &mut Value) -> bool {
 }
 
 /// Amounts of resources are rounded up to thousandths.
-fn round_up_to_milli(value: &mut Value) {
+pub fn round_up_to_milli(value: &mut Value) {
     const MILLI: i128 = 1_000_000;
     let amount = value.as_str().and_then(FormattedQuantity::parse);
     if let Some(mut amount) = amount.filter(|amount| amount.quantity.nano % MILLI != 0) {

@@ -138,7 +138,7 @@ fn validate_profiles(context: &Value, at: &str, errors: &mut Errors) {
                 let detail = format!("can only be set when {label} type is Localhost");
                 errors.push(FieldError::invalid(at, &name.into(), detail));
             }
-        } else if name.trim().is_empty() {
+        } else if !is_set || field == "appArmorProfile" && name.trim().is_empty() {
             let detail = format!("must be set when {label} type is Localhost");
             errors.push(FieldError::required(at, &detail));
         } else if let Some(detail) = profile_name_error(field, name) {
