@@ -80,11 +80,13 @@ boards() {
 # beside NAME COMMAND…: runs it in the background; `join` prints its output.
 declare -A background
 beside() {
-  "${@:2}" > "$logs/$1.beside" 2>&1 &
+  { "${@:2}" && touch "$logs/$1.passed"; } > "$logs/$1.beside" 2>&1 &
   background[$1]=$!
 }
 join() {
-  wait "${background[$1]}" || echo "$1" >> "$logs/failed"
+  # Bash forgets the status of an ended job when a later child gets its process ID.
+  wait "${background[$1]}" 2> /dev/null || true
+  [ -e "$logs/$1.passed" ] || echo "$1" >> "$logs/failed"
   cat "$logs/$1.beside"
 }
 at_low_priority() {
