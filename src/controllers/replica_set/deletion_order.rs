@@ -5,7 +5,7 @@ use crate::cluster_state::{ContainerStatusView, PodView};
 use coracle_object::pod::ContainerSpec;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,13 +25,8 @@ pub fn select_for_deletion(
             *crowd.entry(node).or_default() += 1;
         }
     }
-    pods.sort_by(|a, b| order(a, b, &crowd, now));
-    pods.truncate(count);
-    pods
-}
-
-fn order(a: &PodView, b: &PodView, crowd: &BTreeMap<&str, usize>, now: Timestamp) -> Ordering {
-    let firsts = |pod: &PodView| {
+    // Upstream's comparison of two pods is not transitive, and a sort with it could panic.
+    pods.sort_by_cached_key(|pod| {
         let neighbours = node(pod).and_then(|n| crowd.get(n)).copied().unwrap_or(0);
         (
             node(pod).is_some(),
@@ -39,17 +34,14 @@ fn order(a: &PodView, b: &PodView, crowd: &BTreeMap<&str, usize>, now: Timestamp
             pod.is_ready(),
             cost(pod),
             Reverse(neighbours),
+            age_class(ready_since(pod).filter(|_| pod.is_ready()), now),
+            Reverse(restarts(pod)),
+            age_class(created(pod), now),
+            pod.metadata.uid.clone(),
         )
-    };
-    firsts(a)
-        .cmp(&firsts(b))
-        .then_with(|| match (a.is_ready(), b.is_ready()) {
-            (true, true) => by_age(ready_since(a), ready_since(b), now, a, b),
-            _ => Ordering::Equal,
-        })
-        .then_with(|| Reverse(restarts(a)).cmp(&Reverse(restarts(b))))
-        .then_with(|| by_age(created(a), created(b), now, a, b))
-        .then_with(|| uid(a).cmp(uid(b)))
+    });
+    pods.truncate(count);
+    pods
 }
 
 fn node(pod: &PodView) -> Option<&str> {
@@ -99,29 +91,37 @@ fn created(pod: &PodView) -> Option<Timestamp> {
     Some(*at)
 }
 
-fn uid(pod: &PodView) -> &str {
-    pod.metadata.uid.as_deref().unwrap_or_default()
-}
-
 /// Younger pods first, by the logarithm of their age. Among pods of similar age the uid decides, so that they do not
 /// all come from one failure domain (KEP 2185). Pods without a time count as youngest.
-fn by_age(
-    a_since: Option<Timestamp>,
-    b_since: Option<Timestamp>,
-    now: Timestamp,
-    a: &PodView,
-    b: &PodView,
-) -> Ordering {
-    if a_since == b_since {
-        return Ordering::Equal;
+fn age_class(since: Option<Timestamp>, now: Timestamp) -> Option<u32> {
+    now.duration_since(since?).as_nanos().checked_ilog2()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_choice_does_not_depend_on_the_order_of_the_pods() {
+        let pod = |number: usize| {
+            let since = format!("2026-01-01T00:00:0{}Z", number % 2);
+            let pod = json!({"metadata": {"uid": (number * 37 % 101).to_string()}, "status": {
+                "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": since}],
+                "containerStatuses": [{"name": "a", "restartCount": number}]}});
+            Arc::new(serde_json::from_str::<PodView>(&pod.to_string()).unwrap())
+        };
+        let mut pods: Vec<_> = (0..60).map(pod).collect();
+        for _ in 0..pods.len() {
+            pods.rotate_left(1);
+            let chosen = select_for_deletion(
+                pods.clone(),
+                &[],
+                3,
+                "2026-01-02T00:00:00Z".parse().unwrap(),
+            );
+            let counts: Vec<i32> = chosen.iter().map(|pod| restarts(pod).0).collect();
+            assert_eq!(counts, [59, 58, 57]);
+        }
     }
-    let age = |since: Option<Timestamp>| {
-        let nanoseconds = since.map_or(0, |at| now.duration_since(at).as_nanos());
-        u128::try_from(nanoseconds)
-            .ok()
-            .and_then(u128::checked_ilog2)
-    };
-    age(a_since)
-        .cmp(&age(b_since))
-        .then_with(|| uid(a).cmp(uid(b)))
 }

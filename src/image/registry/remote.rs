@@ -100,7 +100,8 @@ impl RemoteImage {
     pub async fn fetch_manifest(&self) -> Result<ResolvedManifest, ImageError> {
         let mut failures = BTreeMap::new();
         let mut sessions: Vec<_> = self.sessions.iter().enumerate().collect();
-        sessions.sort_by_key(|(at, _)| *at != self.active());
+        let active = self.active();
+        sessions.sort_by_key(|(at, _)| *at != active);
         for (at, session) in sessions {
             match self.fetch_manifest_from(session).await {
                 Ok(manifest) => {

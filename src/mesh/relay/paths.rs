@@ -45,14 +45,19 @@ pub async fn dial(
 
 /// Servers first: they know most peers and have the best connections.
 fn candidates(shared: &MeshState, id: PeerId) -> Vec<Arc<PeerConnection>> {
-    let mut links: Vec<_> = shared
+    let links: Vec<_> = shared
         .table()
         .members
         .values()
         .filter_map(PeerEntry::link)
         .filter(|link| link.via.is_none() && link.peer.id != id && !link.is_suspected())
         .collect();
-    links.sort_by_key(|link| (!link.peer.server, link.connection.rtt()));
+    cheapest(links, |link| (!link.peer.server, link.connection.rtt()))
+}
+
+/// Reads each cost once: round-trip times change during the sort, which would make it panic.
+fn cheapest<T, K: Ord>(mut links: Vec<T>, cost: impl FnMut(&T) -> K) -> Vec<T> {
+    links.sort_by_cached_key(cost);
     links.truncate(CANDIDATES_MAX);
     links
 }
@@ -282,5 +287,22 @@ async fn accept_relayed(
     // The relayed peer is authenticated by the handshake on this path.
     if let Some(stream) = stream.accept(bytes::Bytes::new()).await {
         let _ = attach(shared, relay.peer.id, stream);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn round_trip_times_may_change_while_relays_are_chosen() {
+        let mut time = 1;
+        for peers in 20..60 {
+            let chosen = cheapest((0..peers).collect(), |peer: &u32| {
+                time = time * 37 % 101;
+                (*peer != 7, time)
+            });
+            assert_eq!((chosen[0], chosen.len()), (7, CANDIDATES_MAX));
+        }
     }
 }

@@ -69,13 +69,11 @@ fn quantity(value: &Value) -> Option<Quantity> {
 }
 
 fn numbers(left: &Value, right: &Value) -> Ordering {
-    match (left.as_i64(), right.as_i64()) {
-        (Some(left), Some(right)) => left.cmp(&right),
-        _ => left
-            .as_f64()
-            .partial_cmp(&right.as_f64())
-            .unwrap_or(Ordering::Equal),
-    }
+    // Large integers can have the same float.
+    let key = |value: &Value| (value.as_f64(), value.as_i64());
+    key(left)
+        .partial_cmp(&key(right))
+        .unwrap_or(Ordering::Equal)
 }
 
 fn quantities(left: &Value, right: &Value) -> Ordering {
