@@ -435,7 +435,8 @@ async fn align(
     Ok(())
 }
 
-/// Flushes the state when changes have waited for `wait`, so that a restart replays little. Sleeps while idle.
+/// Flushes the state when changes have waited for `wait`, so that a restart replays little, and before their buffer is
+/// full. Sleeps while idle.
 async fn run_flusher(
     disk: Arc<dyn Disk>,
     applier: Arc<Applier>,
@@ -443,11 +444,15 @@ async fn run_flusher(
     wait: Duration,
     stop: CancellationToken,
 ) {
-    let mut changes = applier.subscribe();
+    let (mut changes, mut has_failed) = (applier.subscribe(), false);
     loop {
         let waited = async {
             changes.changed().await.is_ok() && {
-                tokio::time::sleep(wait).await;
+                tokio::select! {
+                    biased;
+                    () = applier.half_full(), if !has_failed => {}
+                    () = tokio::time::sleep(wait) => {}
+                }
                 true
             }
         };
@@ -467,7 +472,9 @@ async fn run_flusher(
             }
             Ok(())
         };
-        if let Err(e) = blocking(&*disk, flush).await {
+        let flushed = blocking(&*disk, flush).await;
+        has_failed = flushed.is_err();
+        if let Err(e) = flushed {
             // Acknowledged writes are safe: the log keeps them until a flush succeeds.
             tracing::warn!("cannot flush the state, keeping it in the log: {e}");
         }

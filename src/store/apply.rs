@@ -8,6 +8,7 @@ use super::{Change, Expect, Key, Op, Revision, Store, StoreState, Txn, TxnOutcom
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
+use tokio::sync::Notify;
 
 /// Rows per batch when the whole state is replaced.
 const REPLACE_ROWS: usize = 256;
@@ -16,6 +17,9 @@ const REPLACE_ROWS: usize = 256;
 #[derive(Debug)]
 pub struct Applier {
     shared: Arc<StoreState>,
+    /// Held while the engine is written. Lock it before `applying`.
+    writing: Mutex<()>,
+    half_full: Notify,
 }
 
 /// The state of keys changed by earlier transactions of the same batch.
@@ -39,7 +43,12 @@ impl Applier {
             is_closed: false.into(),
             usage: super::usage::Usage::default(),
         });
-        Ok((Applier { shared }, head.tag))
+        let applier = Applier {
+            shared,
+            writing: Mutex::new(()),
+            half_full: Notify::new(),
+        };
+        Ok((applier, head.tag))
     }
 
     /// The store for readers.
@@ -55,14 +64,20 @@ impl Applier {
         txns: impl IntoIterator<Item = &'a Txn>,
         tag: &[u8],
     ) -> Result<Vec<TxnOutcome>, EngineError> {
-        self.while_paused(|| {
-            let outcomes = self.apply_in_memory(txns, tag)?;
-            // On a full disk changes stay in memory. They cannot exceed the log, which waits for space as well.
-            if self.shared.dirty().full() && self.shared.engine.has_space() {
+        let outcomes = {
+            let _applying = self.shared.applying.lock();
+            self.apply_in_memory(txns, tag)?
+        };
+        let is_full = || self.shared.dirty().full();
+        // On a full disk changes stay in memory. They cannot exceed the log, which waits for space as well.
+        if is_full() && self.shared.engine.has_space() {
+            let _writing = self.writing.lock();
+            // A flush may have made room meanwhile.
+            if is_full() {
                 self.write_buffer_out(Batch::default())?;
             }
-            Ok(outcomes)
-        })
+        }
+        Ok(outcomes)
     }
 
     /// Like [`Applier::apply`], but never waits for a write to the disk. `None`: it would have to, and has done nothing.
@@ -72,8 +87,9 @@ impl Applier {
         tag: &[u8],
     ) -> Option<Result<Vec<TxnOutcome>, EngineError>> {
         let _applying = self.shared.applying.try_lock()?;
-        let is_full = self.shared.dirty().full();
-        (!is_full).then(|| self.apply_in_memory(txns, tag))
+        // Reads from sled wait for its batch.
+        let may_wait = self.writing.is_locked() || self.shared.dirty().full();
+        (!may_wait).then(|| self.apply_in_memory(txns, tag))
     }
 
     /// The caller holds `applying`.
@@ -94,6 +110,13 @@ impl Applier {
                     continue;
                 }
             };
+            for (op, row) in txn.ops.iter().zip(&before) {
+                if let (Op::Check { key, .. }, Some(row)) = (op, row)
+                    && !touched.contains_key(key)
+                {
+                    self.shared.dirty().keep_checked(&key.0, row.clone());
+                }
+            }
             let next = Revision(revision.0 + 1);
             let changes = changes(txn, before, next, &mut touched)?;
             if !changes.is_empty() {
@@ -112,6 +135,9 @@ impl Applier {
                 dirty.set(key.0, row);
             }
             dirty.set_head(revision, tag);
+            if dirty.half_full() {
+                self.half_full.notify_waiters();
+            }
         }
         let changed = self.shared.window().publish(revision);
         // Outside the lock, which each watch takes.
@@ -130,6 +156,7 @@ impl Applier {
         revision: Revision,
         tag: &[u8],
     ) -> Result<(), EngineError> {
+        let _writing = self.writing.lock();
         let _applying = self.shared.applying.lock();
         let engine = &self.shared.engine;
         *self.shared.dirty() = WriteBuffer::default();
@@ -168,8 +195,9 @@ impl Applier {
         self.announce(revision);
     }
 
-    /// Runs `work` while no transaction is applied.
+    /// Runs `work` while no transaction is applied or written to the engine.
     pub fn while_paused<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _writing = self.writing.lock();
         let _applying = self.shared.applying.lock();
         work()
     }
@@ -184,19 +212,28 @@ impl Applier {
 
     /// Makes all applied changes durable, in one atomic batch with the owner's `rows`. The caller checks for free space.
     pub fn flush_with(&self, rows: Batch) -> Result<(), EngineError> {
-        self.while_paused(|| self.write_buffer_out(rows))?;
+        {
+            let _writing = self.writing.lock();
+            self.write_buffer_out(rows)?;
+        }
         self.shared.engine.flush()
     }
 
-    /// Writes the buffered changes and `more` to the engine. The caller holds `applying`, so none are added meanwhile.
+    /// Writes the buffered changes and `more` to the engine. The caller holds `writing`; transactions are applied meanwhile.
     fn write_buffer_out(&self, more: Batch) -> Result<(), EngineError> {
-        let mut batch = self.shared.dirty().batch()?.unwrap_or_default();
+        let changes = self.shared.dirty().clone();
+        let mut batch = changes.batch()?.unwrap_or_default();
         batch.rows.extend(more.rows);
         if !batch.rows.is_empty() {
             self.shared.engine.write(batch)?;
-            *self.shared.dirty() = WriteBuffer::default();
+            self.shared.dirty().remove_written(&changes);
         }
         Ok(())
+    }
+
+    /// Waits for a change that leaves the buffer at least half full. A flush that starts then does not hold up later changes.
+    pub async fn half_full(&self) {
+        self.half_full.notified().await;
     }
 
     /// Notifies of every applied change.

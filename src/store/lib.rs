@@ -40,6 +40,8 @@ mod write_buffer;
 mod tests;
 #[cfg(test)]
 mod usage_tests;
+#[cfg(test)]
+mod write_buffer_tests;
 
 pub use apply::Applier;
 pub use list::PAGE_BYTES_MAX;
@@ -201,7 +203,7 @@ struct StoreState {
     /// Applied changes that are not in the engine yet. Read this before the engine: rows are removed only after the
     /// engine has them.
     write_buffer: Mutex<WriteBuffer>,
-    /// Held by the applier while it writes, so that a reader can block writes as a last resort.
+    /// Held while transactions are applied, so that a reader can block writes as a last resort.
     applying: Mutex<()>,
     /// The revision, for those who follow all changes.
     changes: tokio::sync::watch::Sender<Revision>,
@@ -222,9 +224,14 @@ impl StoreState {
     }
 
     fn row(&self, key: &Key) -> Result<Option<Row>, EngineError> {
-        let dirty = self.dirty().rows.get(&key.0).cloned();
-        if let Some(row) = dirty {
-            return Ok(row);
+        {
+            let dirty = self.dirty();
+            if let Some(row) = dirty.rows.get(&key.0) {
+                return Ok(row.clone());
+            }
+            if let Some(row) = dirty.checked(&key.0) {
+                return Ok(Some(row.clone()));
+            }
         }
         let bytes = self.engine.get(&rows::object_key(&key.0))?;
         bytes.map(Row::decode).transpose()

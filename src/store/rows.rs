@@ -13,7 +13,7 @@ pub const HEAD: &[u8] = b"m/head";
 pub const OWNER: u8 = b'x';
 
 /// The row under [`HEAD`].
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     pub revision: Revision,
     /// Data that the owner stores with the revision; opaque here.

@@ -9,18 +9,39 @@ use std::collections::BTreeMap;
 const ROWS_MAX: usize = 2048;
 /// Limit of buffered keys and JSON, in bytes.
 const BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Limits of the rows that are kept because transactions check them: their number, and the size of each.
+const CHECKED_MAX: usize = 16;
+const CHECKED_BYTES_MAX: usize = 4096;
 
 /// The newest state of every key changed since the last write to the engine.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct WriteBuffer {
     /// `None`: deleted.
     pub rows: BTreeMap<String, Option<Row>>,
     bytes: usize,
     head: Option<Head>,
+    /// Unchanged rows that transactions have checked, such as the namespace of each new object. A read from sled would wait
+    /// while a batch is written.
+    checked: BTreeMap<String, Row>,
 }
 
 impl WriteBuffer {
+    pub fn checked(&self, key: &str) -> Option<&Row> {
+        self.checked.get(key)
+    }
+
+    /// Keeps the current row of a key until it changes.
+    pub fn keep_checked(&mut self, key: &str, row: Row) {
+        if row.json.len() <= CHECKED_BYTES_MAX && !self.checked.contains_key(key) {
+            if self.checked.len() == CHECKED_MAX {
+                self.checked.clear();
+            }
+            self.checked.insert(key.to_owned(), row);
+        }
+    }
+
     pub fn set(&mut self, key: String, row: Option<Row>) {
+        self.checked.remove(&key);
         self.bytes += weight(&key, row.as_ref());
         let length = key.len();
         if let Some(old) = self.rows.insert(key, row) {
@@ -37,6 +58,25 @@ impl WriteBuffer {
 
     pub fn full(&self) -> bool {
         self.rows.len() >= ROWS_MAX || self.bytes >= BYTES_MAX
+    }
+
+    pub fn half_full(&self) -> bool {
+        self.rows.len() >= ROWS_MAX / 2 || self.bytes >= BYTES_MAX / 2
+    }
+
+    /// Drops the changes of an earlier copy of this buffer, which the engine now has. Later changes stay.
+    pub fn remove_written(&mut self, written: &WriteBuffer) {
+        let revision = |row: &Option<Row>| row.as_ref().map(|row| row.revision);
+        self.rows
+            .retain(|key, row| written.rows.get(key).map(revision) != Some(revision(row)));
+        self.bytes = self
+            .rows
+            .iter()
+            .map(|(key, row)| weight(key, row.as_ref()))
+            .sum();
+        if self.head == written.head {
+            self.head = None;
+        }
     }
 
     /// All changes as one batch; `None` if there are none.
