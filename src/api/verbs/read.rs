@@ -27,6 +27,9 @@ struct Continue {
     /// When the first page was read, in Unix seconds; 0 in tokens that do not expire.
     #[serde(default)]
     since: i64,
+    /// The objects after `start`, if the first page has counted them. Counting again would read them for each page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    remaining: Option<u64>,
 }
 
 /// How long the pages of a list stay consistent at most, like upstream's interval of compaction.
@@ -42,6 +45,7 @@ fn expired(start: String) -> ApiError {
                 rv: 0,
                 start,
                 since: 0,
+                remaining: None,
             }
             .encode(),
         ),
@@ -144,6 +148,7 @@ impl Api {
             .query
             .number::<usize>("limit")?
             .filter(|&limit| limit > 0);
+        let mut remaining = None;
         let options = match call.query.text("continue") {
             Some(token) => {
                 // The token contains the revision of all pages. Older clients also send "0".
@@ -162,12 +167,13 @@ impl Api {
                 {
                     return Err(expired(token.start));
                 }
+                remaining = token.remaining;
                 ListOptions {
                     prefix,
                     at: Some(Revision(token.rv)).filter(|revision| revision.0 > 0),
                     after: Some(Key(token.start)),
                     limit,
-                    counts_remaining: selectors.is_empty(),
+                    counts_remaining: selectors.is_empty() && token.rv == 0,
                 }
             }
             None => ListOptions {
@@ -191,6 +197,8 @@ impl Api {
         })?;
         if !selectors.is_empty() {
             page.remaining = None;
+        } else if let Some(remaining) = remaining {
+            page.remaining = remaining.checked_sub(page.items.len() as u64);
         }
         Ok(page)
     }
@@ -252,6 +260,7 @@ impl Api {
                 rv: page.revision.0,
                 start: last.key.0.clone(),
                 since: since.unwrap_or_else(|| Timestamp::now().as_second()),
+                remaining: page.remaining,
             }
             .encode()
         });
@@ -405,6 +414,7 @@ mod tests {
     fn continue_tokens_are_valid_for_their_collection_only() {
         let token = Continue {
             since: 1,
+            remaining: Some(3),
             rv: 7,
             start: "pods/default/web".into(),
         };
