@@ -122,6 +122,7 @@ impl Node {
         );
         let renewing = certificates::renew_in_time(
             membership.mesh.clone(),
+            config.metered.is_some(),
             membership.identity.clone(),
             None,
             move |now| {

@@ -487,6 +487,7 @@ impl Node {
         );
         let renewing = certificates::renew_in_time(
             mesh.clone(),
+            false,
             identity.clone(),
             Some((authority.clone(), subject)),
             |_| {},

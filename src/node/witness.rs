@@ -173,8 +173,15 @@ impl Witness {
             Arc::new(server_discovery::RouterHandler(own)),
         );
         let (identity, on) = (membership.identity.clone(), mesh.clone());
-        let renewing =
-            certificates::renew_in_time(on, identity, None, |_| {}, notify, stop.child_token());
+        let renewing = certificates::renew_in_time(
+            on,
+            false,
+            identity,
+            None,
+            |_| {},
+            notify,
+            stop.child_token(),
+        );
         witness.run("certificate", renewing);
         await_rejoin(&witness.raft, &data_dir.join("store")).await;
         let status = control.status();

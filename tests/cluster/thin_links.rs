@@ -140,6 +140,15 @@ fn an_idle_agent_is_quiet() {
     assert!(first.elapsed() > Duration::from_secs(15));
     await_renewal(1);
 
+    // Its first check of the authorities may have found no server; the next one then came after a minute.
+    while await_renewal(metered) < first + Duration::from_mins(1) {}
+    let checks = || [1, metered].map(|node| usage(node)["identity"].clone());
+    let (before, since) = (checks(), Instant::now());
+    while await_renewal(metered) < since + Duration::from_secs(65) {}
+    let after = checks();
+    assert_ne!(after[0], before[0]);
+    assert_eq!(after[1], before[1]);
+
     // Routine checks spare it, and still see its problems.
     let asks = |path: &str| {
         let before = usage(metered)["kubelet"].clone();

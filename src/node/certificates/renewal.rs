@@ -13,6 +13,8 @@ use tokio_util::sync::CancellationToken;
 /// Interval between checks of the own certificate, which is renewed months before it expires, and of the servers'
 /// trusted authorities.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
+/// A check each minute costs 0.4 MB a day.
+const METERED_CHECK_INTERVAL: Duration = Duration::from_mins(10);
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// Requests a new certificate for the caller's existing key and name.
@@ -129,6 +131,7 @@ fn renew(
 /// other nodes ask a server. Notifies `renewed` after each renewal; `look` starts a check early.
 pub async fn renew_in_time(
     mesh: Mesh,
+    is_metered: bool,
     identity: NodeIdentity,
     own: Option<(Arc<Authority>, NodeSubject)>,
     renewed: impl Fn(&MeshIdentity) + Send,
@@ -137,7 +140,11 @@ pub async fn renew_in_time(
 ) {
     let mut changes = own.as_ref().map(|(authority, _)| authority.changes());
     loop {
+        // Without a server the node may have missed an announcement, so it checks again soon.
+        let may_wait = is_metered && !servers(&mesh).is_empty();
+        let mut pause = CHECK_INTERVAL;
         match renew_if_due(&mesh, &identity, own.as_ref()).await {
+            Ok(None) if may_wait => pause = METERED_CHECK_INTERVAL,
             Ok(None) => {}
             Ok(Some(now)) => {
                 tracing::info!("renewed this node's certificate");
@@ -157,7 +164,7 @@ pub async fn renew_in_time(
             }
         };
         tokio::select! {
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            () = tokio::time::sleep(pause) => {}
             () = look.notified() => {}
             _ = changed => {}
             () = stop.cancelled() => return,

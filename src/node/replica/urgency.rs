@@ -20,7 +20,7 @@ impl Urgency {
         }
     }
 
-    /// A pod that has run to its end does not start again.
+    /// A finished pod does not start again once its status is on the disk, which takes until the next flush at most.
     pub fn of_deleted_pod(pod: &[u8]) -> Urgency {
         if is_finished(&json_text::text(pod, "/status/phase")) {
             Urgency::of_new_pod(pod)
