@@ -67,6 +67,11 @@ fn main() {
         mib(rss_bytes(pid)),
         "≤ 32 MiB",
     ));
+    rows.push((
+        "… of it not from files".into(),
+        mib(gauge::anonymous_bytes(pid)),
+        "",
+    ));
     let shims = shim_pids(&node);
     let private: u64 =
         shims.iter().map(|&pid| private_bytes(pid)).sum::<u64>() / shims.len().max(1) as u64;
@@ -89,6 +94,11 @@ fn main() {
         "CPU, idle, 10 pods".into(),
         format!("{:.2} % of one core", ticks as f64 / watched.as_secs_f64()),
         "≤ 0.3 %",
+    ));
+    rows.push((
+        "RSS of the node, 10 pods, a minute later".into(),
+        mib(rss_bytes(pid)),
+        "≤ 32 MiB",
     ));
     node.kubectl(&["delete", "pods", "--all", "--grace-period=1"])
         .must();
