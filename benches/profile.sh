@@ -2,10 +2,14 @@
 # Where the machine's time goes while a command runs: by program, and for Coracle by crate or system call. As root, with linux-perf.
 #
 #   profile.sh COMMAND...      the nodes' binary needs its symbols: CARGO_PROFILE_RELEASE_STRIP=false
+#   profile.sh --pid PID COMMAND...      only that process, in percent of its own time
 set -euo pipefail
+target=(--all-cpus)
+if [ "$1" = --pid ]; then target=("$1" "$2") && shift 2; fi
 samples=$(mktemp)
 trap 'rm -f "$samples" "$samples.old"' EXIT
-perf record --quiet --all-cpus --event cpu-clock --freq 999 -g --output "$samples" -- "$@"
+# perf ends the command, and then itself, by SIGTERM if the process ends first.
+perf record --quiet "${target[@]}" --event cpu-clock --freq 999 -g --output "$samples" -- "$@" || [ $? = 143 ]
 perf script --input "$samples" --fields comm,ip,sym,dso --no-inline | c++filt | awk -v RS= -F '\n' '
   function symbol(frame) { sub(/^[ \t]*[0-9a-f]+ /, "", frame); sub(/ \([^ ]*\)$/, "", frame); return frame }
   function part(  frame, name, entry) {
