@@ -1,5 +1,5 @@
 //! Stores pod statuses that were not yet written to the API on disk, so that restart counts and exit codes survive a
-//! power cut while no server is reachable. A file exists only while a status is unreported.
+//! power cut before a server has them. A file exists only while a status is unreported.
 
 use k8s_openapi::api::core::v1::{ContainerStatus, PodStatus};
 use std::fs;

@@ -4,6 +4,9 @@ use crate::busybox::IMAGE;
 use crate::common::eventually;
 use crate::manifests::{self, container};
 use crate::namespace;
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 tests![
     sidecars_start_first_and_do_not_hold_the_pod_open,
@@ -285,8 +288,23 @@ fn a_changed_image_is_run() {
         .contains(
             "Container main definition changed, will be restarted"
         )));
-    // A changed image is tried without a back-off.
+    let mut watch = node
+        .kubectl_command()
+        .args("-n renewed get pod/p --watch --request-timeout=60s".split(' '))
+        .arg(r#"-o=jsonpath={.status.observedGeneration}{"\n"}"#)
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut generations = BufReader::new(watch.stdout.take().unwrap()).lines();
+    assert_eq!(generations.next().unwrap().unwrap(), "2");
+    // A changed image is tried without a back-off. No status gets between this edit and one that follows at once.
+    let edited = Instant::now();
     set(IMAGE);
+    assert!(generations.any(|generation| generation.unwrap() == "3"));
+    let reported_after = edited.elapsed();
+    watch.kill().unwrap();
+    watch.wait().unwrap();
+    assert!(reported_after > Duration::from_millis(249));
     node.wait_for(
         "renewed",
         "pod/p",

@@ -275,17 +275,21 @@ impl Worker {
         let shutdown_deadline_ms = desired.shutdown_deadline_ms;
         drop(desired);
         if let Some(pod) = newer {
-            let is_edited = pod.metadata.generation > self.pod.metadata.generation
-                && pod.metadata.deletion_timestamp.is_none();
-            if is_edited {
-                self.edit_report_ms
-                    .get_or_insert(super::now_ms() + EDIT_REPORT_DELAY_MS);
-            }
-            self.update_pod(pod);
+            self.take_newer(pod);
         }
         self.start_eviction(eviction);
         self.start_shutdown(shutdown_deadline_ms);
         self.must_reclaim |= std::mem::replace(&mut self.reclaims, reclaims) != reclaims;
+    }
+
+    fn take_newer(&mut self, pod: Arc<Pod>) {
+        let is_edited = pod.metadata.generation > self.pod.metadata.generation
+            && pod.metadata.deletion_timestamp.is_none();
+        if is_edited {
+            self.edit_report_ms
+                .get_or_insert(super::now_ms() + EDIT_REPORT_DELAY_MS);
+        }
+        self.update_pod(pod);
     }
 
     async fn observe(&mut self) {
@@ -320,12 +324,16 @@ impl Worker {
         } else {
             String::new()
         };
-        if matches!(
-            action,
-            Action::RemoveContainer { .. } | Action::ResetContainers | Action::RemoveSandbox
-        ) {
-            // Only the shim knows how the containers exited: report that to the API before the shim forgets it.
-            self.report().await;
+        // Only the shim knows how the containers exited: save or report that before the shim forgets it.
+        match action {
+            Action::RemoveContainer { .. } if self.edit_report_ms.is_some() => {
+                let status = pod_status(&self.pod, &self.state, &self.ctx.facts, super::now_ms());
+                self.save_unreported(status).await;
+            }
+            Action::RemoveContainer { .. } | Action::ResetContainers | Action::RemoveSandbox => {
+                self.report().await;
+            }
+            _ => {}
         }
         crash::point(|| format!("before {name}"));
         match action {
@@ -400,7 +408,7 @@ impl Worker {
         match result {
             Ok(pod) => {
                 if version(&pod) > version(&self.pod) {
-                    self.update_pod(Arc::new(pod));
+                    self.take_newer(Arc::new(pod));
                 }
                 self.written = Some(desired);
                 self.api_unreachable = false;
