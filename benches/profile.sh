@@ -9,7 +9,8 @@ if [ "$1" = --pid ]; then target=("$1" "$2") && shift 2; fi
 samples=$(mktemp)
 trap 'rm -f "$samples" "$samples.old"' EXIT
 # perf ends the command, and then itself, by SIGTERM if the process ends first.
-perf record --quiet "${target[@]}" --event cpu-clock --freq 999 -g --output "$samples" -- "$@" || [ $? = 143 ]
+perf record --quiet "${target[@]}" --event cpu-clock --freq 999 -g --output "$samples" -- "$@" ||
+  [[ $? = 143 && ${target[0]} = --pid ]]
 perf script --input "$samples" --fields comm,ip,sym,dso --no-inline | c++filt | awk -v RS= -F '\n' '
   function symbol(frame) { sub(/^[ \t]*[0-9a-f]+ /, "", frame); sub(/ \([^ ]*\)$/, "", frame); return frame }
   function part(  frame, name, entry) {
