@@ -450,7 +450,15 @@ impl Node {
             }
         }
         if let Some(raft) = self.raft {
-            raft.close().await;
+            // A failed store may never finish a flush. Its log has all acknowledged writes.
+            let has_failed = async {
+                storage_health::restart_is_due().await;
+                tracing::warn!("the failed store did not close in time; abandoning it");
+            };
+            tokio::select! {
+                () = raft.close() => {}
+                () = has_failed => {}
+            }
         }
         self.mesh.stop().await;
     }

@@ -164,7 +164,10 @@ impl DigestEngine {
 
     /// The first error of the engine or of a verification. sled recovers from none before it is opened again.
     pub fn failure(&self) -> Option<EngineError> {
-        self.failure.get().cloned()
+        self.failure
+            .get()
+            .cloned()
+            .or_else(|| self.inner.write_error())
     }
 
     fn record<T>(&self, result: Result<T, EngineError>) -> Result<T, EngineError> {

@@ -57,6 +57,11 @@ pub trait Engine: std::fmt::Debug + Send + Sync + 'static {
         true
     }
 
+    /// The error after which the engine writes no more, even if no call has returned it yet. Never blocks.
+    fn write_error(&self) -> Option<EngineError> {
+        None
+    }
+
     /// Forgets all cached data and opens the files again, as after a reboot. The caller excludes writes.
     fn reload(&self) -> Result<(), EngineError> {
         Ok(())

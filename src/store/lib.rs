@@ -29,6 +29,9 @@ mod rows;
 mod scan;
 mod sled_database;
 mod sled_engine;
+#[cfg(test)]
+mod sled_error_tests;
+mod sled_handle;
 mod small_disk;
 mod std_disk;
 mod subscriptions;

@@ -1,9 +1,10 @@
-//! An open sled database; no other file uses sled.
+//! An open sled database; only this file and `sled_handle` use sled.
 
 use super::StdDisk;
 use super::cache_estimate::{Access, CacheEstimate};
 use super::disk::{Disk, DiskFile};
 use super::engine::{Batch, Engine, EngineError, Rows};
+use super::sled_handle::{BLOBS, SledHandle};
 use bytes::Bytes;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -12,6 +13,7 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -43,12 +45,11 @@ const UNLOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A sled database with one tree.
 #[derive(Debug)]
 pub struct SledDatabase {
-    db: sled::Db,
+    db: Arc<SledHandle>,
     /// sled's data file, opened for fsync. On Linux sled itself uses sync_file_range(2), which does not sync the file's
     /// metadata or the device's cache, so its flush does not survive a power cut.
     data: File,
-    /// The directory where sled stores pages too large for its log, one file each, without syncing them.
-    blobs: PathBuf,
+    dir: PathBuf,
     /// Locked while a batch is written or synced.
     synced: Mutex<SyncState>,
     resident: CacheEstimate,
@@ -86,9 +87,9 @@ impl SledDatabase {
             .write(true)
             .open(dir.join(DATA))?;
         let engine = SledDatabase {
-            db,
+            db: Arc::new(SledHandle::new(db)),
             data,
-            blobs: dir.join("blobs"),
+            dir: dir.to_owned(),
             synced: Mutex::new(SyncState {
                 all: false,
                 blobs: i64::MIN,
@@ -106,6 +107,11 @@ impl SledDatabase {
         coracle_host::drop_cached_pages(&self.data);
     }
 
+    /// Frees the space of a database that is about to be deleted, because a failed one stays open.
+    pub fn truncate(&self) -> std::io::Result<()> {
+        self.data.set_len(0)
+    }
+
     /// Preallocates space after sled's file when its length has changed.
     fn reserve(&self, synced: &mut SyncState) -> Result<(), EngineError> {
         let length = self.data.metadata()?.len();
@@ -121,10 +127,11 @@ impl SledDatabase {
         if synced.all {
             return Ok(());
         }
-        self.db.flush()?;
-        let blobs = blobs_after(&self.blobs, synced.blobs)?;
+        self.db.call(|db| db.flush())?;
+        let dir = self.dir.join(BLOBS);
+        let blobs = blobs_after(&dir, synced.blobs)?;
         if let Some(highest) = blobs.iter().copied().max() {
-            sync_blobs(&self.blobs, &blobs)?;
+            sync_blobs(&dir, &blobs)?;
             synced.blobs = highest;
         }
         self.reserve(synced)?;
@@ -143,7 +150,7 @@ impl SledDatabase {
 
     /// The row after a key, which is mostly in the same page.
     fn key_after(&self, key: &[u8]) -> Result<Option<sled::IVec>, EngineError> {
-        Ok(self.db.get_gt(key)?.map(|(key, _)| key))
+        Ok(self.db.call(|db| db.get_gt(key))?.map(|(key, _)| key))
     }
 
     /// Evicts beside the writes that waited for a batch: for many rows that takes longer than the batch itself.
@@ -151,7 +158,7 @@ impl SledDatabase {
         if keys.len() >= BACKGROUND_EVICTIONS_MIN {
             let (db, keys) = (self.db.clone(), keys.clone());
             let thread = std::thread::Builder::new().name("sled-evict".to_owned());
-            // An error is dropped here, because sled reports it again at the next read or write.
+            // An error is dropped here, because it is reported again at the next read or write.
             if let Ok(thread) = thread.spawn(move || drop(evict(&db, &keys))) {
                 *self.evicting() = Some(thread);
                 return Ok(());
@@ -183,10 +190,10 @@ impl Drop for SledDatabase {
 }
 
 /// Makes sled check the size of the cache shards that hold these rows.
-fn evict(db: &sled::Db, keys: &[impl AsRef<[u8]>]) -> Result<(), EngineError> {
+fn evict(db: &SledHandle, keys: &[impl AsRef<[u8]>]) -> Result<(), EngineError> {
     for key in keys {
         for _ in 0..ACCESSES_TO_EVICT {
-            db.get(key)?;
+            db.call(|db| db.get(key))?;
         }
     }
     Ok(())
@@ -201,16 +208,28 @@ pub fn range<'a>(
     if from >= to {
         return Box::new(std::iter::empty());
     }
-    Box::new(database.db.range(from..to).map(move |row| {
-        let (k, v) = row?;
-        database.accessed(&k, Access::InOrder(k.len() + v.len()))?;
-        Ok((Bytes::copy_from_slice(&k), Bytes::from_owner(v)))
+    let mut rows = match database.db.call(|db| Ok(db.range(from..to))) {
+        Ok(rows) => rows,
+        Err(error) => return Box::new(std::iter::once(Err(error))),
+    };
+    let mut has_failed = false;
+    Box::new(std::iter::from_fn(move || {
+        if has_failed {
+            return None;
+        }
+        let row = database.db.call(|_| rows.next().transpose()).transpose()?;
+        let row = row.and_then(|(k, v)| {
+            database.accessed(&k, Access::InOrder(k.len() + v.len()))?;
+            Ok((Bytes::copy_from_slice(&k), Bytes::from_owner(v)))
+        });
+        has_failed = row.is_err();
+        Some(row)
     }))
 }
 
 impl Engine for SledDatabase {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let value = self.db.get(key)?.map(Bytes::from_owner);
+        let value = self.db.call(|db| db.get(key))?.map(Bytes::from_owner);
         if let Some(value) = &value {
             self.accessed(key, Access::Single(value.len()))?;
         } else {
@@ -275,12 +294,16 @@ impl Engine for SledDatabase {
 
     fn has_space(&self) -> bool {
         StdDisk
-            .free_bytes(&self.blobs)
+            .free_bytes(&self.dir)
             .is_ok_and(|free| free >= FREE_BYTES_MIN)
     }
 
     fn size_on_disk(&self) -> Result<u64, EngineError> {
-        Ok(self.db.size_on_disk()?)
+        self.db.size_on_disk()
+    }
+
+    fn write_error(&self) -> Option<EngineError> {
+        self.db.write_error()
     }
 }
 
@@ -385,7 +408,7 @@ mod tests {
     /// The worst result of a power cut after the last fsync(2): existing blocks have their new contents, and all
     /// appended ones are lost.
     fn cut_power(engine: &SledDatabase, from: &Path, to: &Path) {
-        engine.db.flush().unwrap();
+        engine.db.call(|db| db.flush()).unwrap();
         for entry in std::fs::read_dir(from).unwrap() {
             let entry = entry.unwrap();
             if entry.file_type().unwrap().is_file() {

@@ -62,6 +62,13 @@ impl SledEngine {
 
     fn copy_to(&self, dir: &Path) -> Result<(), EngineError> {
         let copy = SledDatabase::open(dir, COPY_BYTES as u64)?;
+        self.copy_rows(&copy)
+            .inspect_err(|_| drop(copy.truncate()))?;
+        drop(copy);
+        wait_until_unlocked(dir)
+    }
+
+    fn copy_rows(&self, copy: &SledDatabase) -> Result<(), EngineError> {
         let (mut batch, mut bytes) = (Batch::default(), 0);
         for row in all_rows(self, &[]) {
             let (key, value) = row?;
@@ -76,9 +83,7 @@ impl SledEngine {
             }
         }
         copy.write(batch)?;
-        copy.flush()?;
-        drop(copy);
-        wait_until_unlocked(dir)
+        copy.flush()
     }
 }
 
@@ -121,6 +126,10 @@ impl Engine for SledEngine {
     /// A database that is not open reports its error at the next write.
     fn has_space(&self) -> bool {
         self.database().map_or(true, |open| open.has_space())
+    }
+
+    fn write_error(&self) -> Option<EngineError> {
+        self.database.try_read()?.as_ref().ok()?.write_error()
     }
 
     fn reload(&self) -> Result<(), EngineError> {

@@ -12,6 +12,7 @@ tests![
     every_file_of_a_single_server_and_an_agent_is_damaged,
     a_server_of_three_gets_store_and_keys_from_the_others,
     a_single_server_loses_writes_only_when_told_to,
+    a_store_that_cannot_write_a_large_page_recovers_by_itself,
     a_dying_card_takes_its_server_out_of_service =
         || in_mount_namespace(a_dying_card_takes_its_server_out_of_service),
 ];
@@ -248,6 +249,44 @@ fn a_single_server_loses_writes_only_when_told_to() {
     .must();
     node.up();
     await_secret(&node, "early");
+}
+
+/// sled stores such a page in a file of its own.
+fn a_store_that_cannot_write_a_large_page_recovers_by_itself() {
+    let lab = Lab::cluster(1, 0);
+    let node = &lab.nodes[0];
+    create(node, "early");
+    let shell = |script: &str| {
+        let directory = node.data_dir().join("store/db");
+        run(Command::new("sh")
+            .args(["-c", script])
+            .current_dir(directory))
+        .must();
+    };
+    let starts = || node.log().matches("the node is up").count();
+    let text = "x".repeat(100_000);
+    let data = format!("--from-literal=text={text}");
+    for (name, cause, undo) in [
+        ("refused", "chattr +i blobs", "chattr -i blobs"),
+        ("gone", "rm -r blobs", "true"),
+    ] {
+        let (before, logged) = (starts(), node.log().len());
+        shell(cause);
+        let created = node.kubectl(&["create", "configmap", name, &data]);
+        let has_failed = eventually(|| node.log()[logged..].contains("cannot flush the state"));
+        shell(undo);
+        created.must();
+        assert!(
+            has_failed && eventually(|| starts() > before),
+            "{name}: {}",
+            node.log()
+        );
+        lab.await_ready(0);
+        create(node, name);
+        await_secret(node, "early");
+        assert!(node.value("default", &format!("configmap/{name}"), "{.data.text}") == text);
+        verify(node).must();
+    }
 }
 
 fn a_dying_card_takes_its_server_out_of_service() {
