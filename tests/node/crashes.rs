@@ -2,14 +2,15 @@
 //! in the state that Kubernetes shows, without leaks on the host.
 
 use crate::busybox::IMAGE;
-use crate::common::TestNode;
 use crate::common::leaks::{HostSnapshot, assert_no_leaks};
+use crate::common::{TestNode, eventually};
 use crate::import_busybox;
 use crate::lifecycle::script_pod;
 
 tests![
     at_every_step_of_a_start,
     at_every_step_of_a_restart,
+    at_every_step_of_a_changed_image,
     at_every_step_of_an_end,
     of_a_shim_is_a_crash_of_its_pod,
 ];
@@ -146,6 +147,45 @@ fn at_every_step_of_a_restart() {
             .must();
         assert_no_leaks(&node, &before);
     }
+}
+
+/// The status after an edit is delayed, so the exit must be on the node's disk, or else in the API. Each edit meets a
+/// container that an earlier process has started.
+fn at_every_step_of_a_changed_image() {
+    let (mut node, before) = prepared();
+    let archive = node.data_dir().with_file_name("newer.tar");
+    crate::busybox::write_archive_named(&archive, "test.local/busybox:2", "newer", 0);
+    node.coracle(&["image", "import", &archive.to_string_lossy()])
+        .must();
+    let unreported = node.data_dir().join("unreported");
+    for (name, point, can_save) in [
+        ("running", "before Stop", true),
+        ("saved", "after RemoveContainer", true),
+        ("reported", "after RemoveContainer", false),
+    ] {
+        let pod = format!("pod/{name}");
+        let script = "trap 'exit 7' TERM; echo set; sleep 3600 & wait";
+        node.apply(&script_pod(name, "Always", script));
+        assert!(eventually(
+            || node.kubectl(&["logs", name]).stdout == "set\n"
+        ));
+        if !can_save {
+            coracle_host::remove_if_present(&unreported).unwrap();
+            std::fs::write(&unreported, "").unwrap();
+        }
+        crash_at(&mut node, point, |node| {
+            assert!(eventually(|| node
+                .kubectl(&["exec", name, "--", "true"])
+                .ok));
+            // The node can die before it answers.
+            node.kubectl(&["set", "image", &pod, "main=test.local/busybox:2"]);
+        });
+        let status = "{range .status.containerStatuses[0]}{.image} {.restartCount} {.lastState.terminated.exitCode}{end}";
+        node.wait_for("default", &pod, status, "test.local/busybox:2 1 7");
+        node.kubectl(&["delete", &pod, "--grace-period=1"]).must();
+    }
+    std::fs::remove_file(unreported).unwrap();
+    assert_no_leaks(&node, &before);
 }
 
 fn at_every_step_of_an_end() {

@@ -85,6 +85,7 @@ impl Worker {
                 return;
             }
         };
+        self.save_started_image(name);
         let started = {
             // The request holds copies of the spec, so the allowance lasts until the shim has answered.
             let mut starting = Box::pin(self.ctx.runtime.start_container(&self.uid, &spec));

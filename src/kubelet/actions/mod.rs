@@ -10,6 +10,7 @@ mod mirror;
 mod resize;
 mod sandbox;
 mod sources;
+mod started_images;
 mod stop;
 mod volume_files;
 mod volumes;

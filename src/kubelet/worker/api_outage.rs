@@ -33,22 +33,20 @@ impl Worker {
         }
     }
 
-    /// Saves a status the API has not accepted yet; the write is retried later.
-    pub(super) async fn save_unreported(&mut self, status: PodStatus) {
+    /// Saves a status the API has not accepted yet; the write is retried later. Returns whether it is on disk.
+    pub(super) async fn save_unreported(&mut self, status: PodStatus) -> bool {
         if self.unreported.as_ref() == Some(&status) {
-            return;
+            return true;
         }
         let (all, uid, copy) = (self.all_unreported(), self.uid.clone(), status.clone());
         let keeping = move || unreported::save(&all, &uid, &copy);
-        match coracle_containment::spawn_blocking(keeping).await {
-            Ok(Ok(())) => self.unreported = Some(status),
-            Ok(Err(error)) => {
-                tracing::warn!(pod = %self.name(), %error, "unreported pod status not saved to disk");
-            }
-            Err(error) => {
-                tracing::warn!(pod = %self.name(), %error, "unreported pod status not saved to disk");
-            }
+        let saved = coracle_containment::spawn_blocking(keeping).await;
+        if let Err(error) = saved.map_err(std::io::Error::other).flatten() {
+            tracing::warn!(pod = %self.name(), %error, "unreported pod status not saved to disk");
+            return false;
         }
+        self.unreported = Some(status);
+        true
     }
 
     /// Deletes the saved status: the API has it, or the pod no longer exists.

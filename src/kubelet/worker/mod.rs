@@ -176,6 +176,7 @@ impl Worker {
         let now_ms = super::now_ms();
         let last = self.with_last_status().await;
         self.state = PodState::restore(&last, sandbox.as_ref(), ip.as_deref(), now_ms);
+        self.restore_started_images();
         // A new process does not know the volumes yet. Existing ones are found, not created again.
         if self.pod.spec.as_ref().is_some_and(|s| s.volumes.is_some()) {
             self.state.volumes = Volumes::Absent;
@@ -328,7 +329,9 @@ impl Worker {
         match action {
             Action::RemoveContainer { .. } if self.edit_report_ms.is_some() => {
                 let status = pod_status(&self.pod, &self.state, &self.ctx.facts, super::now_ms());
-                self.save_unreported(status).await;
+                if !self.save_unreported(status).await {
+                    self.report().await;
+                }
             }
             Action::RemoveContainer { .. } | Action::ResetContainers | Action::RemoveSandbox => {
                 self.report().await;
