@@ -99,6 +99,13 @@ fn each_fault_is_named_and_called_once() {
         );
         let named = began.elapsed();
         assert!(named < NAMED_WITHIN, "{code} {words}: {named:?}");
+        // Unasked, the sender finds another server's report only at its next check, in up to a minute. The report of a clone
+        // lasts that long only if a service starts the clone again and again.
+        if matches!(fault, faults::Fault::Clone) {
+            for server in &lab.nodes[..AGENT] {
+                assert!(eventually(|| urgent(server).iter().any(names_it)));
+            }
+        }
         let await_message = |state: &str| {
             let want = ["firing", "resolved"]
                 .into_iter()
