@@ -9,6 +9,7 @@ mkdir -p "$logs"
 # Only tests with real nodes get a second try, and only this many in a run.
 REPEATABLE=(api node cluster)
 REPEATS_MAX=3
+RUNNER=CARGO_TARGET_$(rustc --print host-tuple | tr a-z- A-Z_)_RUNNER
 
 # step NAME COMMAND…: runs the command and records its wall and processor time. `set -e` has no effect in it, so commands
 # are joined by `&&`.
@@ -23,10 +24,12 @@ step() {
 }
 
 # cargo_test SUITE ARGUMENT…: tests that are marked as ignored need root or a program, and have both here.
+# The limit ends a test program that hangs; lib has one program for each crate.
 cargo_test() {
-  local target=(--test "$1")
-  [ "$1" != lib ] || target=(--lib)
-  cargo test --locked --no-fail-fast "${target[@]}" -- --include-ignored "${@:2}" < /dev/null
+  local target=(--test "$1") limit=60m
+  [ "$1" != lib ] || { target=(--lib) && limit=15m; }
+  env "$RUNNER=${!RUNNER:-} timeout --foreground --verbose --kill-after=1m $limit" \
+    cargo test --locked --no-fail-fast "${target[@]}" -- --include-ignored "${@:2}" < /dev/null
 }
 
 # suite SUITE [ARGUMENT…]: runs a suite, and notes the failed tests that `repeat` may try again.
@@ -119,9 +122,7 @@ run_tests_as_root() {
   sudo -v
   uses_sudo=1
   beside sudo bash -c 'while sleep 60; do sudo -n -v; done'
-  local host
-  host=$(rustc --print host-tuple | tr a-z- A-Z_)
-  export "CARGO_TARGET_${host}_RUNNER=$PWD/tests/as_root.sh"
+  export "$RUNNER=$PWD/tests/as_root.sh"
 }
 
 if [ "$1" = board ]; then
