@@ -29,10 +29,15 @@ impl Worker {
     /// A container of an older version has no link, and is taken to run the image of its spec.
     pub(crate) fn restore_started_images(&mut self) {
         for (_, container) in containers(&self.pod) {
-            let link = self.image_link(&container.name);
+            let saved = std::fs::read_link(self.image_link(&container.name));
+            if let Err(error) = &saved
+                && error.kind() != std::io::ErrorKind::NotFound
+            {
+                tracing::warn!(pod = %self.name(), %error, "name of the container's image not read; assuming that of its spec");
+            }
             let record = self.state.containers.get_mut(&container.name);
             if let Some(record) = record.filter(|record| record.is_running()) {
-                record.spec_image = match std::fs::read_link(link) {
+                record.spec_image = match saved {
                     Ok(image) => image.to_string_lossy().into_owned(),
                     Err(_) => container.image.clone().unwrap_or_default(),
                 };
