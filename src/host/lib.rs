@@ -2,14 +2,17 @@
 
 pub mod back_off;
 mod directory_watch;
+mod io_priority;
 mod memory;
 pub mod mirror;
 pub mod mounts;
+pub mod pacing;
 mod page_cache;
 mod remove;
 mod replace;
 
 pub use directory_watch::{DirectoryWatch, WatchState};
+pub use io_priority::UrgentIo;
 pub use memory::{mapped_file_bytes, memory_available, memory_limit};
 pub use page_cache::drop_cached_pages;
 pub use remove::{remove_dir_all, remove_if_present};
