@@ -78,10 +78,17 @@ impl Api {
         }
         // Writing into a String cannot fail.
         let (mut output, mut is_well) = (String::new(), true);
-        for check in checks {
+        // Who excludes the storage asks only about the quorum, and does not wait for this server's disk.
+        let is_about_quorum = excluded.iter().any(|name| name == "storage");
+        for &check in checks {
+            let trial = if check == "etcd" && is_about_quorum {
+                "quorum"
+            } else {
+                check
+            };
             if excluded.iter().any(|name| name == check) {
                 let _ = writeln!(output, "[+]{check} excluded: ok");
-            } else if let Err(error) = self.check(check).await {
+            } else if let Err(error) = self.check(trial).await {
                 // Anybody may read this page, so only the log has the reason.
                 tracing::debug!(check, %error, "a health check failed");
                 let _ = writeln!(output, "[-]{check} failed: reason withheld");
@@ -115,6 +122,12 @@ impl Api {
                 Ok(()) | Err(ReadError::Behind) => Ok(()),
                 Err(error) => Err(error.to_string()),
             },
+            "quorum" => self
+                .inner
+                .writer
+                .confirm_quorum()
+                .await
+                .map_err(|error| error.to_string()),
             // Anybody may read this, so it has no path.
             "storage" => {
                 storage::fault().map_or(Ok(()), |fault| Err(format!("{:?}", fault.reason)))

@@ -31,13 +31,14 @@ impl PendingAppend {
         let links = links.clone();
         let task = tokio::spawn(async move {
             let request = Request::Append(rpc);
-            if entries.is_some() {
-                links
-                    .call_as_leader(to, &request, vote, APPEND_DEADLINE)
-                    .await
+            let deadline = if entries.is_some() {
+                APPEND_DEADLINE
             } else {
-                links.call(to, &request, HEARTBEAT_DEADLINE).await
-            }
+                HEARTBEAT_DEADLINE
+            };
+            // A heartbeat also waits for the member's current flush.
+            let deadline = deadline + links.disk_stall.allowance();
+            links.call_as_leader(to, &request, vote, deadline).await
         });
         PendingAppend {
             vote,

@@ -3,6 +3,7 @@
 use super::disk_space::DiskSpace;
 use super::leader_lease::LeaderLease;
 use super::log::abstention;
+use super::log_view::LogView;
 use super::peer_client::PeerClient;
 use super::pre_vote::is_quorum;
 use super::snapshot_stream::SnapshotStream;
@@ -11,7 +12,9 @@ use super::wire::Position;
 use super::{NodeId, Types};
 use coracle_store::Store;
 use openraft::{LogId, ServerState, Snapshot, SnapshotMeta, Vote};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -44,6 +47,7 @@ pub struct Core {
     peer_message_seen: AtomicBool,
     /// Leadership is being transferred: accept no new writes.
     pub transferring_leadership: AtomicBool,
+    log_view: Arc<Mutex<LogView>>,
     /// Index of the newest log entry when the log was opened.
     initial_last_index: u64,
 }
@@ -81,7 +85,7 @@ impl Core {
         standing: Standing,
         store: Store,
         applied: watch::Receiver<u64>,
-        found: Option<u64>,
+        (found, log_view): (Option<u64>, Arc<Mutex<LogView>>),
     ) -> Core {
         Core {
             raft,
@@ -93,6 +97,7 @@ impl Core {
             applied,
             peer_message_seen: AtomicBool::new(false),
             transferring_leadership: AtomicBool::new(false),
+            log_view,
             initial_last_index: found.unwrap_or(0),
         }
     }
@@ -131,7 +136,8 @@ impl Core {
         let metrics = self.server_metrics();
         metrics.state == ServerState::Leader
             && self.successor(&metrics).is_none()
-            && (is_only_voter(&metrics, self.number()) || self.has_quorum_contact(QUORUM_TIMEOUT))
+            && (is_only_voter(&metrics, self.number())
+                || self.has_quorum_contact(QUORUM_TIMEOUT + self.peers.silence_allowance()))
     }
 
     /// The current usable leader.
@@ -169,7 +175,7 @@ impl Core {
             < if self.has_lost_quorum() {
                 REFUSAL_DELAY
             } else {
-                patience
+                patience + self.peers.disk_stall.allowance()
             }
     }
 
@@ -218,8 +224,9 @@ impl Core {
         matches!(tokio::time::timeout(patience, reached).await, Ok(Ok(_)))
     }
 
-    /// Like [`Core::applied`]; `None`: the disk is full and applies nothing until there is space.
+    /// Like [`Core::applied`], with more time on a slow disk. `None`: the disk is full and applies nothing until there is space.
     pub async fn applied_unless_full(&self, index: u64, patience: Duration) -> Option<bool> {
+        let patience = patience + self.peers.disk_stall.allowance();
         let mut full = self.peers.disk_stall.full();
         tokio::select! {
             biased;
@@ -242,6 +249,22 @@ impl Core {
                 .clone(),
         });
         moment.await.ok()
+    }
+
+    /// Like [`Core::raft_state`], but mostly without waiting for a slow flush.
+    pub async fn state_for_reads(&self) -> Option<RaftState> {
+        let mut exact = std::pin::pin!(self.raft_state());
+        loop {
+            if self.peers.disk_stall.is_slow() {
+                let metrics = self.server_metrics();
+                if let Some(state) = self.log_view.lock().raft_state(&metrics) {
+                    return Some(state);
+                }
+            }
+            if let Ok(state) = tokio::time::timeout(POLL_INTERVAL, &mut exact).await {
+                return state;
+            }
+        }
     }
 
     /// Waits for an append under way, whose entries others may already have.

@@ -1,4 +1,4 @@
-//! Measures how long the log's current flush has taken.
+//! Measures how long the log's flushes take, and adapts timeouts to that.
 //!
 //! A flush may take seconds on a worn SD card, and on a full one until someone frees space. The log reports when a
 //! flush starts and ends and when the disk is full; other parts query this.
@@ -9,13 +9,30 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A leader whose flush takes longer transfers leadership if another member can lead. Well above a healthy SD card's
-/// time for a burst (200 to 500 ms), and well below what clients notice as an outage.
+/// A member whose flush takes longer lets the leader answer its clients. Well above a healthy SD card's time for a burst
+/// (200 to 500 ms), and well below what clients notice as an outage.
 pub const STALL_AFTER: Duration = Duration::from_secs(1);
+/// A disk whose flush takes longer has failed. A busy or worn card pauses for some seconds.
+pub const FLUSH_TIME_MAX: Duration = Duration::from_secs(20);
+/// The fixed timeouts already allow for flushes of this length.
+const ORDINARY_FLUSH: Duration = Duration::from_millis(50);
+/// A request may wait for the current flush and for its own, on the leader and on a follower.
+const FLUSHES_PER_REQUEST: u32 = 4;
+/// Older flushes say nothing about the load on the disk.
+pub const HISTORY_AGE_MAX: Duration = Duration::from_mins(1);
+
+#[derive(Debug, Clone, Copy)]
+struct History {
+    /// Exponentially weighted: the last flush counts a quarter.
+    average: Duration,
+    last: Duration,
+    ended: Instant,
+}
 
 #[derive(Debug, Default)]
 pub struct DiskStall {
     since: Mutex<Option<Instant>>,
+    history: Mutex<Option<History>>,
     /// Whether the disk is full and the flush waits for space.
     full: watch::Sender<bool>,
     over: CancellationToken,
@@ -35,6 +52,43 @@ impl DiskStall {
     /// The start of the current flush.
     pub fn flushing_since(&self) -> Option<Instant> {
         *self.since()
+    }
+
+    /// How long the current flush has taken; zero if there is none.
+    pub fn current_flush(&self) -> Duration {
+        self.flushing_since()
+            .map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Whether the current flush takes long, but can be expected to end.
+    pub fn is_slow(&self) -> bool {
+        self.flushing_since().is_some()
+            && self.flush_time() >= ORDINARY_FLUSH
+            && self.current_flush() < FLUSH_TIME_MAX
+            && !*self.full.borrow()
+    }
+
+    fn history(&self) -> Option<History> {
+        self.history
+            .lock()
+            .filter(|history| history.ended.elapsed() < HISTORY_AGE_MAX)
+    }
+
+    /// The recent average, or the time of the current flush if that is longer.
+    pub fn flush_time(&self) -> Duration {
+        let average = self
+            .history()
+            .map_or(Duration::ZERO, |history| history.average);
+        average.max(self.current_flush())
+    }
+
+    /// What to add to a timeout for the recent flushes; zero on a quick disk. This member's disk stands in for the
+    /// others', because a site's boards mostly have the same cards and pull the same images.
+    pub fn allowance(&self) -> Duration {
+        let slowest = self
+            .history()
+            .map_or(Duration::ZERO, |history| history.average.max(history.last));
+        (slowest.saturating_sub(ORDINARY_FLUSH) * FLUSHES_PER_REQUEST).min(FLUSH_TIME_MAX)
     }
 
     /// Stops waiting for a full disk: the member is closing, or a user waits for the result.
@@ -66,8 +120,7 @@ impl DiskStall {
     }
 
     pub fn is_stalled(&self) -> bool {
-        self.flushing_since()
-            .is_some_and(|since| since.elapsed() > STALL_AFTER)
+        self.current_flush() > STALL_AFTER
     }
 }
 
@@ -77,6 +130,14 @@ pub struct FlushGuard<'a>(&'a DiskStall);
 
 impl Drop for FlushGuard<'_> {
     fn drop(&mut self) {
+        let last = self.0.current_flush().min(FLUSH_TIME_MAX);
+        let before = self.0.history().map_or(last, |history| history.average);
+
+        *self.0.history.lock() = Some(History {
+            average: (before * 3 + last) / 4,
+            last,
+            ended: Instant::now(),
+        });
         *self.0.since() = None;
     }
 }

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Time for the others to answer a pre-vote.
 const ASK_DEADLINE: Duration = Duration::from_millis(400);
-/// Time for an election before the next attempt: two flushes of a slow card at every voter.
+/// Time for an election before the next attempt, if the disks are quick.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a witness waits for a lagging member that requested a pre-vote.
 const LAGGING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -56,9 +56,12 @@ async fn elections(core: &Core) {
                     () = tokio::time::sleep(wait) => {}
                 }
             }
+            ElectionStep::RequestPreVotes if core.peers.activity.is_electing() => {
+                tokio::time::sleep(pre_vote::retry_delay(core.number(), tries)).await;
+            }
             ElectionStep::RequestPreVotes => {
                 tries += 1;
-                if request_pre_votes(core).await {
+                if request_pre_votes(core).await && !core.peers.activity.is_electing() {
                     let _voting = core.peers.activity.begin_voting();
                     // The leader may have been heard meanwhile, and have this member's promise.
                     if core.peers.activity.leader_silence() >= pre_vote::SILENCE_MIN
@@ -72,6 +75,7 @@ async fn elections(core: &Core) {
                 }
             }
             ElectionStep::StartElection => {
+                let _voting = core.peers.activity.begin_voting();
                 start_election(core).await;
                 core.peers.activity.clear_transfer_request();
             }
@@ -103,6 +107,7 @@ fn view(core: &Core, tries: u32) -> ElectionView {
         leading: metrics.state == ServerState::Leader,
         witness: core.peers.local_member.member.witness,
         leader_silence: contacts.leader_silence(),
+        allowance: core.peers.silence_allowance(),
         transfer_requested: handed_over,
         lagging_member_seen: contacts.lagging_within(LAGGING_TIMEOUT),
         tries,
@@ -144,7 +149,14 @@ async fn start_election(core: &Core) {
     if core.raft.trigger().elect().await.is_err() {
         return;
     }
+    // openraft answers when it has stored the vote. Only then does it ask the others.
+    core.raft_state().await;
+
     let mut metrics = core.raft.server_metrics();
     let decided = metrics.wait_for(|m| m.vote.leader_id.term > term && m.vote.is_committed());
-    let _ = tokio::time::timeout(ELECTION_TIMEOUT, decided).await;
+    let timeout = ELECTION_TIMEOUT + core.peers.disk_stall.allowance();
+    if tokio::time::timeout(timeout, decided).await.is_err() {
+        // It may have won, and still be storing that.
+        core.raft_state().await;
+    }
 }

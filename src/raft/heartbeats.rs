@@ -1,6 +1,7 @@
 //! Sends the leader's heartbeats. openraft's own timer would also wake followers and a server that is alone.
 //!
 //! In an idle cluster most heartbeats bypass openraft on both sides, and only keep followers from starting an election.
+//! So do those that the leader sends while openraft waits for a slow flush.
 
 use super::NodeId;
 use super::append::HEARTBEAT_DEADLINE;
@@ -9,6 +10,7 @@ use super::peer_client::HEARTBEAT_INTERVAL;
 use super::wire::Request;
 use openraft::{LogId, ServerState, Vote};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -38,7 +40,7 @@ impl IdleLeader {
             |id: &NodeId| core.peers.activity.silence(*id) < HEARTBEAT_INTERVAL * 3 / 2;
         let is_idle = metrics.state == ServerState::Leader
             && metrics.last_log_index == Some(last.index)
-            // The metrics do not show a flush, and heartbeats must end if it stalls.
+            // The metrics do not show a flush, and heartbeats must end if it never does.
             && core.peers.disk_stall.flushing_since().is_none()
             && matched.values().all(|matched| *matched == Some(last))
             && followers.iter().all(has_answered);
@@ -51,20 +53,64 @@ impl IdleLeader {
 }
 
 pub async fn run(core: Arc<Core>, stop: CancellationToken) {
-    stop.run_until_cancelled(beat(&core)).await;
+    let beating = async { tokio::join!(beat(&core), beat_during_flushes(&core)) };
+    stop.run_until_cancelled(beating).await;
+}
+
+/// Waits for the next heartbeat of a leader with followers. `None`: openraft has ended.
+async fn next_round(core: &Core) -> Option<()> {
+    let mut metrics = core.raft.server_metrics();
+    let has_followers = metrics.wait_for(|metrics| {
+        let mut members = metrics.membership_config.nodes();
+        metrics.state == ServerState::Leader && members.any(|(id, _)| *id != core.number())
+    });
+    drop(has_followers.await.ok()?);
+
+    core.peers.activity.tick(HEARTBEAT_INTERVAL).await;
+    metrics.has_changed().is_ok().then_some(())
+}
+
+/// A failure shows in the next round, as silence.
+fn send_beat(core: &Core, calls: &mut JoinSet<()>, to: NodeId, vote: Vote<NodeId>) {
+    let peers = core.peers.clone();
+    calls.spawn(async move {
+        drop(
+            peers
+                .call(to, &Request::Beat { vote }, HEARTBEAT_DEADLINE)
+                .await,
+        );
+    });
+}
+
+/// openraft sends nothing while it waits for the disk. A slow leader keeps its followers; one whose disk has failed or
+/// is full falls silent.
+async fn beat_during_flushes(core: &Core) -> Option<()> {
+    let mut calls = JoinSet::new();
+    loop {
+        next_round(core).await?;
+        while calls.try_join_next().is_some() {}
+
+        if !core.peers.disk_stall.is_slow()
+            || !core.leads()
+            || core.transferring_leadership.load(Ordering::SeqCst)
+        {
+            continue;
+        }
+
+        let metrics = core.server_metrics();
+        for (&to, _) in metrics.membership_config.nodes() {
+            if to != core.number() {
+                send_beat(core, &mut calls, to, metrics.vote);
+            }
+        }
+    }
 }
 
 /// Ends with openraft.
 async fn beat(core: &Core) -> Option<()> {
-    let mut metrics = core.raft.server_metrics();
     let (mut idle, mut rounds, mut calls) = (None, 0, JoinSet::new());
     loop {
-        let has_followers = metrics.wait_for(|metrics| {
-            let mut members = metrics.membership_config.nodes();
-            metrics.state == ServerState::Leader && members.any(|(id, _)| *id != core.number())
-        });
-        drop(has_followers.await.ok()?);
-        core.peers.activity.tick(HEARTBEAT_INTERVAL).await;
+        next_round(core).await?;
         while calls.try_join_next().is_some() {}
         let before = std::mem::replace(&mut idle, IdleLeader::of(core));
         rounds = if before == idle { rounds + 1 } else { 1 };
@@ -80,15 +126,7 @@ async fn beat(core: &Core) -> Option<()> {
             continue;
         };
         for &to in &leader.followers {
-            let (peers, vote) = (core.peers.clone(), leader.vote);
-            // A failure shows in the next round, as silence.
-            calls.spawn(async move {
-                drop(
-                    peers
-                        .call(to, &Request::Beat { vote }, HEARTBEAT_DEADLINE)
-                        .await,
-                );
-            });
+            send_beat(core, &mut calls, to, leader.vote);
         }
     }
 }

@@ -7,6 +7,7 @@ use super::NodeId;
 use super::core::{Core, Metrics};
 use super::disk_stall::STALL_AFTER;
 use super::peer_client::HEARTBEAT_INTERVAL;
+use super::slow_leader::{SlowDisk, quicker_voters};
 use super::wire::{Answer, Request};
 use openraft::ServerState;
 use std::sync::Arc;
@@ -110,7 +111,7 @@ async fn transfer_to(core: &Core, successor: Successor) -> TransferOutcome {
             || Some(matched(metrics, successor.number)) >= metrics.last_log_index
     });
     let caught_up = matches!(
-        tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await,
+        tokio::time::timeout(CATCH_UP_TIMEOUT + core.peers.silence_allowance(), caught_up).await,
         Ok(Ok(_))
     );
     // A witness may be the only one with the entries that the successor lacks.
@@ -121,7 +122,7 @@ async fn transfer_to(core: &Core, successor: Successor) -> TransferOutcome {
     }
     let number = core.number();
     let elected = updates.wait_for(|m| m.current_leader.is_some_and(|leader| leader != number));
-    match tokio::time::timeout(ELECTION_TIMEOUT, elected).await {
+    match tokio::time::timeout(ELECTION_TIMEOUT + core.peers.silence_allowance(), elected).await {
         Ok(Ok(_)) => TransferOutcome::Taken,
         _ => TransferOutcome::Lost,
     }
@@ -152,6 +153,7 @@ pub async fn watch_disk(core: Arc<Core>, stop: CancellationToken) {
 
 async fn disk(core: &Core) {
     let mut metrics = core.raft.server_metrics();
+    let mut slow_disk = SlowDisk::default();
     loop {
         metrics.mark_unchanged();
         let leading = core.server_metrics().state == ServerState::Leader;
@@ -160,14 +162,15 @@ async fn disk(core: &Core) {
             core.disk_space.set_no_better_leader(true);
         }
         if !leading || alone {
+            slow_disk = SlowDisk::default();
             if metrics.changed().await.is_err() {
                 return;
             }
             continue;
         }
         core.peers.activity.tick(HEARTBEAT_INTERVAL * 2).await;
-        if core.peers.disk_stall.is_stalled() {
-            transfer_during_stall(core).await;
+        if slow_disk.check(&core.peers.disk_stall) && transfer_to_quicker(core).await {
+            slow_disk = SlowDisk::default();
         } else if core.disk_space.is_low() {
             tracing::warn!("the disk takes no writes; transferring leadership to another member");
             let handed = transfer_leadership(core).await;
@@ -181,19 +184,29 @@ async fn disk(core: &Core) {
     }
 }
 
-/// While openraft waits for the flush it reports nothing, so this uses its last state.
-async fn transfer_during_stall(core: &Core) {
-    let Some(successor) = successors(core).first().copied() else {
-        return;
-    };
-    tracing::warn!(
-        "the disk has not flushed for {STALL_AFTER:?}; transferring leadership to another member"
-    );
-    let _leaving = WriteBlockGuard::begin(core);
-    request_takeover(core, successor).await;
-    while core.peers.disk_stall.is_stalled() {
+/// Returns whether a member has accepted. While openraft waits for the flush it reports nothing, so this uses its last state.
+async fn transfer_to_quicker(core: &Core) -> bool {
+    let quicker = quicker_voters(core).await;
+    for successor in successors(core)
+        .into_iter()
+        .filter(|successor| quicker.contains(&successor.number))
+    {
+        let _leaving = WriteBlockGuard::begin(core);
+        if !request_takeover(core, successor).await {
+            continue;
+        }
+        tracing::warn!(
+            "a flush takes {:.1?} on this disk; transferring leadership to a quicker member",
+            core.peers.disk_stall.flush_time()
+        );
+
         tokio::time::sleep(STALL_AFTER / 2).await;
+        while core.peers.disk_stall.is_stalled() {
+            tokio::time::sleep(STALL_AFTER / 2).await;
+        }
+        return true;
     }
+    false
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@
 //! - A proposed transaction is never proposed again; its outcome may be [`WriteError::Unknown`].
 //! - Applied state is written unflushed, together with its log position. The purge position is written in one batch
 //!   with the state that it relies on, and files of the log are removed only after that is flushed.
-//! - A returning member does not depose the leader (`pre_vote`). A leader that stops, or whose disk stalls or fills up,
-//!   transfers leadership (`leadership_transfer`).
+//! - A returning member does not depose the leader (`pre_vote`). A leader that stops, or whose disk fills up,
+//!   transfers leadership (`leadership_transfer`). One with a slow disk does so only if others are quicker (`slow_leader`).
 //! - The leader chooses the voters, one safe step at a time (`voter_selection`).
 //! - An idle member writes nothing: heartbeats are not entries, the committed position is not saved, and a start
 //!   applies the log again from the last applied position.
@@ -48,6 +48,7 @@ mod leadership_watch;
 mod local_snapshot;
 mod log;
 mod log_salvage;
+mod log_view;
 mod member;
 mod member_activity;
 mod membership;
@@ -68,6 +69,7 @@ mod replication_progress;
 mod scrub;
 mod segments;
 mod set_aside;
+mod slow_leader;
 mod snapshot_frames;
 mod snapshot_receiver;
 mod snapshot_sender;
@@ -89,6 +91,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use disk_space::FREE_BYTES_MIN;
+pub use disk_stall::FLUSH_TIME_MAX;
 pub use encryption_at_rest::{EncryptionAtRest, EncryptionStatus, KeyUsage};
 pub use leadership_watch::LeadershipWatch;
 pub use member::{LocalMember, Member};

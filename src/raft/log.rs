@@ -3,12 +3,14 @@
 
 use super::compaction::LogExtent;
 use super::disk_stall::DiskStall;
+use super::log_view::LogView;
 use super::records;
 use super::repair::State;
 use super::replication_progress::ReplicationProgress;
 use super::segments::{AppendOutcome, Segments};
 use super::watermark::Watermark;
 use super::{NodeId, Types};
+use coracle_host::UrgentIo;
 use coracle_store::disk::{Disk, blocking};
 use coracle_store::encryption_keys::EncryptionKeys;
 use coracle_store::engine::{Batch, Engine, EngineError};
@@ -48,6 +50,7 @@ pub struct Log {
     segments: Arc<Mutex<Segments>>,
     watermark: Arc<Watermark>,
     tail: Arc<Mutex<Tail>>,
+    pub(super) view: Arc<Mutex<LogView>>,
     stall: Arc<DiskStall>,
     replication_progress: Arc<ReplicationProgress>,
     /// This member's ID, if it must not resume an earlier leadership.
@@ -63,8 +66,6 @@ pub struct Log {
 struct Tail {
     last: Option<LogId<NodeId>>,
     purged: Option<LogId<NodeId>>,
-    /// The last committed position from openraft; only reported to others.
-    committed: Option<LogId<NodeId>>,
     newest: Vec<Entry<Types>>,
     /// Size of all entries in the files.
     bytes: u64,
@@ -111,6 +112,7 @@ impl Log {
             segments: Arc::new(Mutex::new(segments)),
             watermark: Arc::new(watermark),
             tail: Arc::new(Mutex::new(tail)),
+            view: Arc::default(),
             stall,
             replication_progress: Arc::default(),
             stepped_down: None,
@@ -194,16 +196,16 @@ impl Log {
     pub async fn append_flushed(&self, entries: Vec<Entry<Types>>) -> Result<(), EngineError> {
         let mut records = Vec::with_capacity(entries.len());
         for entry in &entries {
-            if let EntryPayload::Normal(proposal) = &entry.payload {
-                proposal.mark.set();
+            match &entry.payload {
+                EntryPayload::Normal(proposal) => proposal.mark.set(),
+                EntryPayload::Membership(_) => self.view.lock().membership = Some(entry.log_id),
+                EntryPayload::Blank => {}
             }
             records.push((entry.log_id.index, records::write(&self.keys, entry)?));
         }
         let bytes: u64 = records.iter().map(|(_, record)| record.len() as u64).sum();
-        let (prev, committed) = {
-            let tail = self.tail();
-            (tail.last, tail.committed)
-        };
+        let prev = self.tail().last;
+        let committed = self.view.lock().committed;
         self.replication_progress.send(prev, committed, &entries);
         let flushing = self.stall.begin();
         self.append_when_space(records).await?;
@@ -223,6 +225,7 @@ impl Log {
         loop {
             let (again, watermark) = (Arc::clone(&records), Arc::clone(&self.watermark));
             let append = move |files: &mut Segments| {
+                let _priority = UrgentIo::begin();
                 let outcome = files.append(&again)?;
                 if let (AppendOutcome::Flushed, Some((last, _))) = (outcome, again.last()) {
                     watermark.raise_end(last + 1);
@@ -371,13 +374,20 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote<NodeId>) -> Result<(), StorageError<NodeId>> {
+        {
+            let mut view = self.view.lock();
+            (view.vote, view.membership) = (Some(*vote), None);
+        }
+
         let mut batch = Batch::default();
         let bytes =
             encode(&Some(vote)).map_err(|e| StorageIOError::write_vote(AnyError::new(&e)))?;
         batch.put(VOTE.to_vec(), bytes);
         let (engine, watermark) = (Arc::clone(&self.engine), Arc::clone(&self.watermark));
         let term = vote.leader_id.term;
+        let _flushing = self.stall.begin();
         let done = blocking(&*self.disk, move || {
+            let _priority = UrgentIo::begin();
             engine.write(batch)?;
             engine.flush()?;
             Ok(watermark.set_term(term)?)
@@ -389,6 +399,7 @@ impl RaftLogStorage<Types> for Log {
     async fn read_vote(&mut self) -> Result<Option<Vote<NodeId>>, StorageError<NodeId>> {
         let vote =
             stored_vote(&*self.engine).map_err(|e| StorageIOError::read_vote(AnyError::new(&e)))?;
+        self.view.lock().vote = vote;
         Ok(vote.map(|vote| match self.stepped_down {
             // A vote for itself, as it was before others had confirmed it.
             Some(own) if vote.leader_id.voted_for() == Some(own) => {
@@ -403,7 +414,7 @@ impl RaftLogStorage<Types> for Log {
         &mut self,
         committed: Option<LogId<NodeId>>,
     ) -> Result<(), StorageError<NodeId>> {
-        self.tail().committed = committed;
+        self.view.lock().committed = committed;
         Ok(())
     }
 
@@ -426,6 +437,7 @@ impl RaftLogStorage<Types> for Log {
     async fn truncate(&mut self, from: LogId<NodeId>) -> Result<(), StorageError<NodeId>> {
         let keys = Arc::clone(&self.keys);
         let (first, watermark) = (self.extent().first, Arc::clone(&self.watermark));
+        let _flushing = self.stall.begin();
         let (last, bytes) = self
             .with_segments(move |files| {
                 watermark.lower_end(from.index)?;
@@ -460,6 +472,7 @@ impl RaftLogStorage<Types> for Log {
         }
         let (engine, applier) = (Arc::clone(&self.engine), Arc::clone(&self.applier));
         let may_wait = !self.stall.has_stopped_waiting();
+        let _flushing = self.stall.begin();
         let purging = self.with_segments(move |files| {
             if !engine.has_space() {
                 if !may_wait {

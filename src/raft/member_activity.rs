@@ -29,6 +29,8 @@ struct State {
     handed_over: Option<Vote<NodeId>>,
     /// Votes and candidacies that are being decided.
     voting: usize,
+    /// The candidate with this member's vote has until then to send its first heartbeat.
+    awaits_candidate_until: Option<Instant>,
     /// When a member with state but a lagging log asked for a pre-vote: a witness may have to bring it up to date.
     behind: Option<Instant>,
     /// For each member, the last entry covered by the newest snapshot sent to it.
@@ -92,6 +94,9 @@ impl MemberActivity {
     pub fn record_leader(&self, vote: Vote<NodeId>) {
         let mut state = self.state();
         if state.leader.is_none_or(|(current, _)| current <= vote) {
+            if state.leader.is_none_or(|(current, _)| current < vote) {
+                state.awaits_candidate_until = None;
+            }
             state.leader = Some((vote, Instant::now()));
         }
     }
@@ -100,6 +105,20 @@ impl MemberActivity {
     pub fn begin_voting(&self) -> VotingGuard<'_> {
         self.state().voting += 1;
         VotingGuard(self)
+    }
+
+    /// Gives the candidate with this member's vote time to store its result.
+    pub fn await_candidate(&self, time: Duration) {
+        self.state().awaits_candidate_until = Some(Instant::now() + time);
+    }
+
+    /// Whether this member takes part in an election. On slow disks that lasts seconds, and a second one would undo it.
+    pub fn is_electing(&self) -> bool {
+        let state = self.state();
+        state.voting > 0
+            || state
+                .awaits_candidate_until
+                .is_some_and(|until| Instant::now() < until)
     }
 
     /// Records a heartbeat, and returns whether all votes from now on will respect it.

@@ -121,6 +121,9 @@ impl Inner {
                 request,
                 handed_over,
             } if is_from_candidate(&request.vote, from) => self.vote(request, handed_over).await,
+            Request::PreVote { .. } if core.peers.activity.is_electing() => {
+                Answer::PreVote(pre_vote::Verdict::LeaderLives)
+            }
             Request::PreVote { last } => {
                 let state = self.voter_state(from);
                 let verdict = pre_vote::answer(&state, last);
@@ -196,6 +199,7 @@ impl Inner {
                 }
                 Answer::Yes
             }
+            Request::FlushTime => Answer::FlushTime(core.peers.disk_stall.flush_time()),
             Request::Digest(revision) => Answer::Digest(super::scrub::digest(core, revision).await),
             _ => Answer::Refused(Refusal::NotUnderstood),
         }
@@ -223,7 +227,7 @@ impl Inner {
 
     /// Whether this member still follows the leader with `vote`.
     async fn confirm(&self, vote: Vote<NodeId>) -> Answer {
-        match self.core.raft_state().await {
+        match self.core.state_for_reads().await {
             Some(moment) if moment.vote == vote => {
                 self.core.peers.activity.record_leader(vote);
                 Answer::Yes
@@ -241,6 +245,11 @@ impl Inner {
 
     async fn append(&self, from: NodeId, rpc: AppendEntriesRequest<super::Types>) -> Answer {
         self.core.record_peer_message();
+        // The answer may have to wait for the disk, but the leader is alive now.
+        if rpc.vote >= self.core.raft.server_metrics().borrow().vote {
+            self.core.peers.activity.record_leader(rpc.vote);
+        }
+
         let _writing = if rpc.entries.is_empty() {
             None
         } else {
@@ -311,7 +320,19 @@ impl Inner {
             return Answer::Refused(Refusal::Closed);
         }
         match core.raft.vote(request).await {
-            Ok(response) => Answer::Vote(response),
+            Ok(response) => {
+                let is_awaited = core
+                    .peers
+                    .activity
+                    .leader()
+                    .is_none_or(|leader| leader < response.vote);
+                if response.vote_granted && is_awaited {
+                    core.peers
+                        .activity
+                        .await_candidate(core.peers.disk_stall.allowance());
+                }
+                Answer::Vote(response)
+            }
             Err(e) => closed(e),
         }
     }

@@ -6,6 +6,7 @@
 //! ([`replication_progress`](super::replication_progress)).
 
 use super::append::{HEARTBEAT_DEADLINE, PendingAppend};
+use super::disk_stall::FLUSH_TIME_MAX;
 use super::peer_client::PeerClient;
 use super::peer_transport::PeerError;
 use super::replication_progress::ReplicationProgress;
@@ -28,8 +29,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// How long openraft waits for one append. A late heartbeat holds up new entries for as long.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
-/// Timeout of a vote: two flushes of a slow card.
-const VOTE_DEADLINE: Duration = Duration::from_secs(2);
 /// How long the news of a commit waits for the next entries, which carry it too.
 const COMMIT_DELAY: Duration = Duration::from_millis(1);
 /// A member that has forwarded a write or a read this recently gets the news at once, because its clients wait for it.
@@ -301,7 +300,7 @@ impl RaftNetwork<Types> for PeerNetwork {
             request,
             handed_over,
         };
-        match self.links.call(self.to, &request, VOTE_DEADLINE).await {
+        match self.links.call(self.to, &request, FLUSH_TIME_MAX).await {
             Ok(Answer::Vote(response)) => Ok(response),
             Ok(other) => Err(self.unexpected(other).unreachable().into()),
             Err(e) => Err(Failed::from(e).unreachable().into()),

@@ -45,7 +45,7 @@ use tokio_util::sync::CancellationToken;
 const TIMER_MS: u64 = 1000;
 /// How long openraft waits for votes, and roughly its leader lease, in milliseconds. `pre_vote` decides when to start
 /// an election, `message_handler` whether a leader may be replaced.
-const ELECTION_TIMEOUT_MS: u64 = 2000;
+const ELECTION_TIMEOUT_MS: u64 = super::FLUSH_TIME_MAX.as_millis() as u64;
 
 /// This node's raft member.
 #[derive(Debug)]
@@ -207,7 +207,7 @@ impl Raft {
             standing,
             store.clone(),
             applied,
-            found,
+            (found, Arc::clone(&files.view)),
         ));
         let has_other_voters = !core.other_voters().is_empty();
         // A repaired log may show voters that no record has named.

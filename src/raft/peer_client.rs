@@ -17,6 +17,9 @@ use tokio::sync::watch;
 /// Heartbeats are most of an idle server's work. The transport repeats lost ones.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 
+/// A leader that dies while the disks are busy is replaced at most this much later.
+const SILENCE_ALLOWANCE_MAX: Duration = Duration::from_secs(3);
+
 /// The slowest supported link, 64 KiB/s: long messages get more time.
 const BYTES_PER_MS_MIN: u64 = 64;
 
@@ -60,6 +63,11 @@ impl PeerClient {
         let _ = self.metrics.set(metrics);
     }
 
+    /// How much longer others may be silent while disks are busy: their processes wait for page faults and files too.
+    pub fn silence_allowance(&self) -> Duration {
+        self.disk_stall.allowance().min(SILENCE_ALLOWANCE_MAX)
+    }
+
     /// Whether this member has had no contact with a quorum for so long that it must stop acting as the leader: when
     /// packets are lost in one direction only, its heartbeats would prevent the others from electing a new one.
     pub fn has_lost_quorum(&self) -> bool {
@@ -72,8 +80,9 @@ impl PeerClient {
             membership.get_joint_config().clone()
         };
         let mut reachable: BTreeSet<NodeId> = configs.iter().flatten().copied().collect();
+        let timeout = QUORUM_TIMEOUT + self.silence_allowance();
         reachable.retain(|voter| {
-            *voter == self.local_member.number || self.activity.silence(*voter) < QUORUM_TIMEOUT
+            *voter == self.local_member.number || self.activity.silence(*voter) < timeout
         });
         !is_quorum(&configs, &reachable)
     }
@@ -108,8 +117,8 @@ impl PeerClient {
     }
 
     /// Like [`PeerClient::call`], for the leader with `vote`. While it waits for the answer it also sends heartbeats,
-    /// so that a slow link or disk of the peer does not look like a dead leader. It sends none while this member's own
-    /// disk stalls or it has no contact with a quorum, because then another member should lead.
+    /// so that a slow link or disk of the peer does not look like a dead leader. It sends none without contact with a
+    /// quorum, because then another member should lead. While this member's own disk stalls, `heartbeats` decides.
     pub async fn call_as_leader(
         &self,
         to: NodeId,

@@ -32,6 +32,8 @@ pub struct ElectionView {
     pub witness: bool,
     /// Time since the last heartbeat of a leader.
     pub leader_silence: Duration,
+    /// Additional wait while this member's disk is slow.
+    pub allowance: Duration,
     /// Whether the leader asked this member to take over.
     pub transfer_requested: bool,
     /// Whether a member with state recently requested a pre-vote, with a log behind this one's.
@@ -77,7 +79,7 @@ pub fn silence_limit(view: &ElectionView) -> Duration {
     } else {
         Duration::ZERO
     };
-    SILENCE_MIN + spread + extra
+    SILENCE_MIN + spread + extra + view.allowance
 }
 
 /// The delay after a failed attempt.
@@ -92,7 +94,7 @@ pub fn retry_delay(number: NodeId, tries: u32) -> Duration {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
     Yes,
-    /// A leader was heard recently.
+    /// A leader was heard recently, or is being elected.
     LeaderLives,
     /// The candidate lacks entries that this member has.
     LogBehind,
@@ -158,6 +160,7 @@ mod tests {
             leading: false,
             witness: false,
             leader_silence: Duration::ZERO,
+            allowance: Duration::ZERO,
             transfer_requested: false,
             lagging_member_seen: false,
             tries: 0,

@@ -125,6 +125,16 @@ impl Writer {
         self.reads.wait_fresh(&self.core).await
     }
 
+    /// Has a quorum confirm the leader, without waiting for this server's disk.
+    pub async fn confirm_quorum(&self) -> Result<(), ReadError> {
+        self.reads.confirm_quorum(&self.core).await
+    }
+
+    /// Whether this server's disk has room for new writes.
+    pub fn has_space(&self) -> bool {
+        !self.core.disk_space.is_low()
+    }
+
     /// Whether this server leads or hears a leader.
     pub fn has_leader(&self) -> bool {
         self.core.route() != Route::NoLeader
@@ -392,7 +402,7 @@ async fn propose_here(core: &Core, txns: Arc<Vec<Txn>>) -> Result<CommittedGroup
 async fn no_quorum(core: &Core) {
     loop {
         tokio::time::sleep(QUORUM_TIMEOUT).await;
-        if !core.has_quorum_contact(QUORUM_TIMEOUT) {
+        if !core.has_quorum_contact(QUORUM_TIMEOUT + core.peers.silence_allowance()) {
             return;
         }
     }

@@ -79,6 +79,14 @@ impl ReadIndexClient {
         self.index(true).await
     }
 
+    /// Has a quorum confirm the leader, without waiting for this replica's disk.
+    pub async fn confirm_quorum(&self, core: &Core) -> Result<(), ReadError> {
+        if !core.is_single_node() {
+            self.index(false).await?;
+        }
+        Ok(())
+    }
+
     /// Waits until this replica has every write acknowledged before the call.
     pub async fn wait_fresh(&self, core: &Core) -> Result<(), ReadError> {
         if core.is_single_node() {
@@ -128,6 +136,10 @@ impl ReadIndexWorker {
     }
 }
 
+fn round_deadline(core: &Core) -> Duration {
+    ROUND_DEADLINE + core.peers.disk_stall.allowance()
+}
+
 /// The read index, and whether this member confirmed it itself. `once`: do not wait for a leader.
 async fn round(core: &Core, once: bool) -> (Result<u64, ReadError>, bool) {
     let began = Instant::now();
@@ -140,7 +152,7 @@ async fn round(core: &Core, once: bool) -> (Result<u64, ReadError>, bool) {
             }
             Route::Remote(leader) if !once => {
                 let response = tokio::select! {
-                    answer = core.peers.call(leader, &Request::ReadPoint, ROUND_DEADLINE) => answer.ok(),
+                    answer = core.peers.call(leader, &Request::ReadPoint, round_deadline(core)) => answer.ok(),
                     () = core.leader_replaced(leader) => None,
                 };
                 if let Some(Answer::ReadPoint { index }) = response {
@@ -158,7 +170,7 @@ async fn round(core: &Core, once: bool) -> (Result<u64, ReadError>, bool) {
 
 /// The commit index, after a quorum confirmed that this member was the leader when it was taken.
 async fn confirm(core: &Core) -> Option<u64> {
-    let moment = core.raft_state().await?;
+    let moment = core.state_for_reads().await?;
     let committed = moment.committed?;
     let vote = moment.vote;
     // A leader knows the commit index only after committing an entry of its own term (Ongaro's thesis, 6.4, step 1).
@@ -178,7 +190,7 @@ async fn confirm(core: &Core) -> Option<u64> {
         .into_iter()
         .filter(|voter| *voter != core.number())
         .map(|to| async move {
-            let call = async |request| core.peers.call(to, &request, ROUND_DEADLINE).await;
+            let call = async |request| core.peers.call(to, &request, round_deadline(core)).await;
             match call(Request::Promise { vote }).await {
                 Ok(Answer::Refused(Refusal::NotUnderstood)) => {
                     (to, call(Request::Confirm { vote }).await, false)

@@ -53,8 +53,7 @@ impl StoreScrub {
 
     /// How long the log's current write has taken.
     pub fn stalled_for(&self) -> Duration {
-        let since = self.core.peers.disk_stall.flushing_since();
-        since.map_or(Duration::ZERO, |since| since.elapsed())
+        self.core.peers.disk_stall.current_flush()
     }
 
     /// With a fault, this member refuses to lead.

@@ -62,6 +62,8 @@ pub enum Request {
     Reverted { vote: Vote<NodeId> },
     /// Asks for the digest of all objects at a revision.
     Digest(Revision),
+    /// Asks how long the receiver's flushes take. Older versions do not understand it.
+    FlushTime,
 }
 
 /// How far a member has come.
@@ -84,6 +86,7 @@ impl Request {
             | Request::ReadPoint
             | Request::HandOver { .. }
             | Request::Position
+            | Request::FlushTime
             | Request::Reverted { .. }
             | Request::Held { .. } => true,
             // As another kind of member it would be sent all objects.
@@ -132,6 +135,7 @@ pub enum Answer {
     Refused(Refusal),
     Position(Position),
     Digest(Option<Digest>),
+    FlushTime(std::time::Duration),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

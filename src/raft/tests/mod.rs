@@ -3,6 +3,7 @@ mod cluster;
 mod damage;
 mod net;
 mod purge;
+mod slow_disks;
 
 use super::log::encode;
 use super::segments::Segments;

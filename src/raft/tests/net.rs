@@ -6,7 +6,8 @@ use crate::{
 };
 use bytes::Bytes;
 use coracle_profile::StoreProfile;
-use coracle_store::{Body, Expect, Key, Op, Txn, TxnOutcome};
+use coracle_store::disk::Disk;
+use coracle_store::{Body, Expect, Key, Op, StdDisk, Txn, TxnOutcome};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -135,6 +136,10 @@ impl Cluster {
     }
 
     pub async fn start_as(&mut self, number: NodeId, witness: bool) {
+        self.start_on(number, witness, Arc::new(StdDisk)).await;
+    }
+
+    pub async fn start_on(&mut self, number: NodeId, witness: bool, disk: Arc<dyn Disk>) {
         let me = LocalMember {
             number,
             member: Member {
@@ -148,7 +153,7 @@ impl Cluster {
             own: number,
         });
         let dir = self.dir.path().join(number.to_string());
-        let raft = Raft::open(&dir, &self.profile, me, transport)
+        let raft = Raft::open_on(disk, &dir, &self.profile, me, transport)
             .await
             .unwrap();
         self.net

@@ -1,0 +1,177 @@
+//! Three voters on slow disks, in virtual time.
+
+use super::net::{Cluster, put};
+use crate::NodeId;
+use coracle_store::disk::{Disk, DiskFile, DiskPool, IncomingFile, Lock};
+use coracle_store::engine::{Engine, EngineError};
+use coracle_store::{Expect, StdDisk};
+use parking_lot::Mutex;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Each use takes the next of these times, in milliseconds.
+#[derive(Debug)]
+struct SlowDisk(Mutex<Vec<u64>>);
+
+impl Disk for SlowDisk {
+    fn pool(&self) -> DiskPool {
+        let mut times = self.0.lock();
+        times.rotate_left(1);
+        DiskPool::Here {
+            before: Duration::from_millis(times[0]),
+            after: Duration::ZERO,
+        }
+    }
+    fn make_dir(&self, dir: &Path) -> io::Result<()> {
+        StdDisk.make_dir(dir)
+    }
+    fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        StdDisk.list(dir)
+    }
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        StdDisk.exists(path)
+    }
+    fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        StdDisk.create(path)
+    }
+    fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        StdDisk.open(path)
+    }
+    fn receive(&self, path: &Path) -> io::Result<Box<dyn IncomingFile>> {
+        StdDisk.receive(path)
+    }
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        StdDisk.rename(from, to)
+    }
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        StdDisk.remove(path)
+    }
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        StdDisk.sync_dir(dir)
+    }
+    fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
+        StdDisk.free_bytes(dir)
+    }
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
+        StdDisk.lock(path)
+    }
+    fn engine(&self, dir: &Path, cache_bytes: u64) -> Result<Arc<dyn Engine>, EngineError> {
+        StdDisk.engine(dir, cache_bytes)
+    }
+    fn set_engine_aside(&self, dir: &Path, aside: &Path) -> Result<(), EngineError> {
+        StdDisk.set_engine_aside(dir, aside)
+    }
+}
+
+/// Member 11 leads. The disks become slow when all members vote.
+async fn cluster_with(times: [&[u64]; 3]) -> Cluster {
+    let mut cluster = Cluster::new();
+    let disks = times.map(|_| Arc::new(SlowDisk(Mutex::new(vec![1]))));
+    for (number, disk) in (11..).zip(&disks) {
+        cluster.start_on(number, false, disk.clone()).await;
+        if number == 11 {
+            cluster[11].create_cluster().await.unwrap();
+        } else {
+            cluster.join(number).await;
+        }
+    }
+    cluster.voters(3).await;
+    assert_eq!(write_for(&cluster, 11, 1).await, 0);
+
+    for (disk, times) in disks.iter().zip(times) {
+        *disk.0.lock() = times.to_vec();
+    }
+    cluster
+}
+
+fn term(cluster: &Cluster) -> u64 {
+    let members = cluster.members.values();
+    members
+        .map(|raft| raft.core.server_metrics().vote.leader_id.term)
+        .max()
+        .unwrap()
+}
+
+/// Writes and reads through one member, and returns how often that failed.
+async fn write_for(cluster: &Cluster, member: NodeId, seconds: u64) -> usize {
+    let end = Instant::now() + Duration::from_secs(seconds);
+    let mut failures = 0;
+    while Instant::now() < end {
+        let written = cluster[member]
+            .writer
+            .commit(put("key", "x", Expect::Absent))
+            .await;
+        failures += usize::from(written.is_err() || cluster[member].read_index().await.is_err());
+        sleep(Duration::from_millis(500)).await;
+    }
+    failures
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_stays_unless_a_quorum_is_quicker() {
+    let busy: &[u64] = &[400, 900, 4000, 700, 2500];
+    for times in [
+        [busy, &[1500, 600, 3500], &[800, 2000]],
+        [busy, busy, &[1]],
+        [&[1], busy, busy],
+        [&[800], &[1], &[1]],
+    ] {
+        let cluster = cluster_with(times).await;
+        let before = term(&cluster);
+
+        let failures = write_for(&cluster, 12, 150).await;
+
+        assert_eq!((term(&cluster), failures), (before, 0), "{times:?}");
+        cluster.close().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_leader_hands_over_once() {
+    for (flush_ms, seconds) in [(15_000, 4), (1500, 150)] {
+        let cluster = cluster_with([&[flush_ms], &[5], &[5]]).await;
+        let before = term(&cluster);
+        let began = Instant::now();
+
+        write_for(&cluster, 12, seconds).await;
+
+        assert!(began.elapsed().as_secs() <= seconds + 1);
+        assert_eq!(term(&cluster), before + 1, "{flush_ms}");
+        assert_ne!(cluster.leader().await, 11);
+        cluster.close().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_voters_elect_a_leader() {
+    for (second, third) in [(3000, 3000), (1, 5000), (2500, 600)] {
+        let cluster = cluster_with([&[1], &[second], &[third]]).await;
+        let before = term(&cluster);
+
+        cluster.net.isolate(11);
+        write_for(&cluster, 12, 40).await;
+
+        assert_eq!(write_for(&cluster, 12, 10).await, 0, "{second} {third}");
+        assert_eq!(term(&cluster), before + 1, "{second} {third}");
+        cluster.close().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_quorum_is_confirmed_during_a_flush() {
+    let cluster = cluster_with([&[4000]; 3]).await;
+    let confirming = async {
+        sleep(Duration::from_secs(1)).await;
+        for raft in cluster.members.values() {
+            let confirmed =
+                tokio::time::timeout(Duration::from_millis(200), raft.writer.confirm_quorum());
+            assert_eq!(confirmed.await, Ok(Ok(())));
+        }
+    };
+
+    tokio::join!(write_for(&cluster, 11, 1), confirming);
+    cluster.close().await;
+}
