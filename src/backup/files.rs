@@ -2,6 +2,7 @@
 
 use super::BackupError;
 use super::snapshot_file::{MAGIC, SnapshotHeader, read_header};
+use coracle_host::pacing::PacedFile;
 use coracle_raft::FREE_BYTES_MIN;
 use coracle_store::StdDisk;
 use coracle_store::disk::Disk;
@@ -60,7 +61,7 @@ const UNFINISHED: &str = ".unfinished-";
 
 /// A file that appears under its name only when it is complete.
 pub struct AtomicFile {
-    file: File,
+    out: PacedFile,
     unfinished: PathBuf,
     paths: Vec<PathBuf>,
     kept: bool,
@@ -96,7 +97,7 @@ impl AtomicFile {
         options.write(true).create_new(true).mode(0o600);
         let file = options.open(&unfinished).map_err(failed)?;
         Ok(AtomicFile {
-            file,
+            out: PacedFile::new(file),
             unfinished,
             paths,
             kept: false,
@@ -125,7 +126,7 @@ impl AtomicFile {
     }
 
     fn commit_as(&self, path: &Path) -> io::Result<()> {
-        self.file.sync_all()?;
+        self.out.file.sync_all()?;
         // Unlike a rename, a link never replaces a file.
         std::fs::hard_link(&self.unfinished, path).or_else(|e| match e.kind() {
             // File systems of cards and sticks (FAT) have no links.
@@ -144,10 +145,10 @@ impl AtomicFile {
 
 impl Write for &mut AtomicFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.write(bytes)
+        self.out.write(bytes)
     }
     fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
+        self.out.flush()
     }
 }
 

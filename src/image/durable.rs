@@ -21,11 +21,12 @@ pub(super) fn sync_parent(path: &Path) -> Result<(), ImageError> {
 /// Syncs everything below `directory` with one syncfs(2). It also flushes the rest of that file system, but is much
 /// cheaper than one fsync per file of a layer.
 pub(super) fn sync_tree(directory: &Path) -> Result<(), ImageError> {
-    let flush = || -> std::io::Result<()> {
-        let open = File::open(directory)?;
-        nix::unistd::syncfs(open.as_raw_fd()).map_err(Into::into)
-    };
-    flush().map_err(|error| ImageError::io("flush", directory, error))
+    sync_file_system(directory).map_err(|error| ImageError::io("flush", directory, error))
+}
+
+pub(super) fn sync_file_system(directory: &Path) -> std::io::Result<()> {
+    let open = File::open(directory)?;
+    Ok(nix::unistd::syncfs(open.as_raw_fd())?)
 }
 
 /// Disk space that images leave free, so that a full card still takes the cluster's log. On small disks 1/50 of the

@@ -5,12 +5,13 @@
 
 pub(super) use super::entry::{LAYER_BYTES_MAX, UnpackError};
 
-use super::durable::free_bytes;
+use super::durable::{free_bytes, sync_file_system};
 use super::entry::{self, EntryAction, PlannedEntry};
 use super::sparse::SparseFile;
 use super::tar_record::TarRecorder;
 use super::tree::{self, LayerPath, LayerTree};
 use super::xattr;
+use coracle_host::pacing::Pacer;
 use nix::errno::Errno;
 use nix::fcntl::AtFlags;
 use nix::sys::stat::{FchmodatFlags, Mode, SFlag, UtimensatFlags, fchmodat, utimensat};
@@ -33,6 +34,9 @@ const HOLE_BYTES: usize = 4096;
 
 /// The disk's free space is checked each time this much was written.
 const DISK_CHECK_BYTES: u64 = 16 * 1024 * 1024;
+
+/// What an entry costs the disk besides its content: an inode, a name, and the rest of its last block.
+const ENTRY_BYTES: u64 = 4096;
 
 /// Result of unpacking a layer.
 #[derive(Debug)]
@@ -57,6 +61,7 @@ pub(super) fn unpack(
         bytes: 0,
         bytes_max,
         checked_bytes: 0,
+        pacer: Pacer::default(),
         directory_times: Vec::new(),
         buffer: vec![0; COPY_BUFFER_BYTES],
         recorder,
@@ -81,6 +86,7 @@ struct Unpacker<'a> {
     bytes_max: u64,
     /// `bytes` at the last check of the disk's free space.
     checked_bytes: u64,
+    pacer: Pacer,
     /// Times to set at the end, in reverse order, because creating files changes their directory's time.
     directory_times: Vec<(LayerPath, i64)>,
     buffer: Vec<u8>,
@@ -100,6 +106,8 @@ impl Unpacker<'_> {
             EntryAction::Skip | EntryAction::Root => return Ok(()),
             _ => {}
         }
+        self.pace(ENTRY_BYTES)?;
+
         let parent = self.tree.directory(path.parent()).map_err(at)?;
         match &planned.action {
             EntryAction::Opaque => {
@@ -178,6 +186,15 @@ impl Unpacker<'_> {
         }
     }
 
+    fn pace(&mut self, written_bytes: u64) -> Result<(), UnpackError> {
+        self.pacer.count(written_bytes);
+        let paced = self.pacer.pace(|| sync_file_system(&self.root));
+        paced.map_err(|source| UnpackError::Disk {
+            path: self.root.clone(),
+            source,
+        })
+    }
+
     fn count_bytes(&mut self, bytes: u64, path: &LayerPath) -> Result<(), UnpackError> {
         self.bytes = self.bytes.saturating_add(bytes);
         if self.bytes > self.bytes_max {
@@ -225,6 +242,9 @@ impl Unpacker<'_> {
             }
             self.recorder.borrow_mut().copied(&real_path, offset, count);
             offset += count as u64;
+            if !ends_in_hole {
+                self.pace(count as u64)?;
+            }
         }
         if ends_in_hole {
             let end = file.stream_position().map_err(failed)?;

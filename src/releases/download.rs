@@ -5,6 +5,7 @@ use crate::files;
 use crate::source::Visit;
 use anyhow::ensure;
 use coracle_containment::spawn_blocking;
+use coracle_host::pacing::AsyncPacedFile;
 use futures::TryStreamExt;
 use jiff::civil::Time;
 use std::path::Path;
@@ -109,17 +110,18 @@ impl Download<'_> {
 
     async fn fetch(&self, blob: &Blob) -> Result<(), anyhow::Error> {
         let path = self.directory.join(blob.name());
-        let mut file = tokio::fs::File::options()
+        let file = tokio::fs::File::options()
             .create(true)
             .append(true)
             .open(&path)
             .await?;
         let mut have = file.metadata().await?.len();
+        let mut out = AsyncPacedFile::new(file.into_std().await)?;
         while have < blob.bytes {
             self.await_window().await;
-            let result = self.append(blob, have, &mut file).await;
-            file.sync_all().await?;
-            if std::mem::replace(&mut have, file.metadata().await?.len()) >= have {
+            let result = self.append(blob, have, &mut out).await;
+            out.file.sync_all().await?;
+            if std::mem::replace(&mut have, out.file.metadata().await?.len()) >= have {
                 result?;
                 ensure!(!self.is_allowed(), "a file ends too early");
             } else if result.is_err() {
@@ -137,7 +139,7 @@ impl Download<'_> {
         &self,
         blob: &Blob,
         have: u64,
-        file: &mut tokio::fs::File,
+        file: &mut AsyncPacedFile,
     ) -> Result<(), anyhow::Error> {
         let ((mut at, mut chunks), mut next) = (self.visit.blob(blob, have).await?, Instant::now());
         while at < blob.bytes

@@ -2,6 +2,7 @@
 
 use crate::channel::Blob;
 use coracle_delta::{Base, CHUNK_BYTES, ENCODED_BYTES_MAX, Encoder};
+use coracle_host::pacing::PacedFile;
 use ring::digest::{Context, SHA256};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -65,12 +66,13 @@ pub fn is_intact(directory: &Path, blob: &Blob) -> bool {
 /// Writes a file that is named by its content.
 pub fn store(
     directory: &Path,
-    write: impl FnOnce(&mut File) -> io::Result<()>,
+    write: impl FnOnce(&mut PacedFile) -> io::Result<()>,
 ) -> io::Result<Blob> {
     let path = directory.join(UNFINISHED);
-    let stored = File::create(&path).and_then(|mut file| {
-        write(&mut file)?;
-        file.sync_all()?;
+    let stored = File::create(&path).and_then(|file| {
+        let mut out = PacedFile::new(file);
+        write(&mut out)?;
+        out.file.sync_all()?;
         let blob = describe(&path)?;
         fs::rename(&path, directory.join(blob.name()))?;
         File::open(directory)?.sync_all()?;
@@ -82,7 +84,7 @@ pub fn store(
     stored
 }
 
-pub fn encode(file: &Path, base: Option<&Path>, out: &mut File) -> io::Result<()> {
+pub fn encode(file: &Path, base: Option<&Path>, out: &mut impl Write) -> io::Result<()> {
     let (file, mut encoder, mut chunk) = (
         File::open(file)?,
         Encoder::new(FileBase::open(base)?, &mut || Ok(()))?,
@@ -96,7 +98,7 @@ pub fn encode(file: &Path, base: Option<&Path>, out: &mut File) -> io::Result<()
     Ok(())
 }
 
-pub fn decode(blob: &Path, base: Option<&Path>, out: &mut File) -> io::Result<()> {
+pub fn decode(blob: &Path, base: Option<&Path>, out: &mut impl Write) -> io::Result<()> {
     let (mut blob, mut base) = (BufReader::new(File::open(blob)?), FileBase::open(base)?);
     while !blob.fill_buf()?.is_empty() {
         let mut length = [0; 4];

@@ -3,18 +3,34 @@
 use super::SledEngine;
 use super::disk::{Disk, DiskFile, IncomingFile, Lock};
 use super::engine::{Engine, EngineError};
+use coracle_host::pacing::AsyncPacedFile;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, Flock, FlockArg, fallocate};
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, statfs};
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// ext4 counts these as free, but keeps them for its own metadata.
+const EXT4_OWN_BLOCKS_MAX: u64 = 4096;
+
+static MAY_USE_ROOT_BLOCKS: AtomicBool = AtomicBool::new(false);
 
 /// The operating system's files, with sled as the storage engine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct StdDisk;
+
+impl StdDisk {
+    /// Sets whether the blocks that ext4 reserves for root count as free, in the whole process. A start on a full disk
+    /// needs that, because freed space refills that reserve first.
+    pub fn use_root_blocks(may_use: bool) {
+        MAY_USE_ROOT_BLOCKS.store(may_use, Ordering::Relaxed);
+    }
+}
 
 impl Disk for StdDisk {
     fn make_dir(&self, dir: &Path) -> io::Result<()> {
@@ -49,7 +65,7 @@ impl Disk for StdDisk {
     }
 
     fn receive(&self, path: &Path) -> io::Result<Box<dyn IncomingFile>> {
-        Ok(Box::new(tokio::fs::File::from_std(create(path)?)))
+        Ok(Box::new(AsyncPacedFile::new(create(path)?)?))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -72,6 +88,14 @@ impl Disk for StdDisk {
         #[allow(clippy::useless_conversion)] // 32 bits wide on some targets
         let free =
             u64::from(stat.blocks_available()).saturating_mul(u64::from(stat.fragment_size()));
+        if MAY_USE_ROOT_BLOCKS.load(Ordering::Relaxed)
+            && statfs(dir)?.filesystem_type() == EXT4_SUPER_MAGIC
+        {
+            #[allow(clippy::useless_conversion)] // 32 bits wide on some targets
+            let for_root = u64::from(stat.blocks_free()).saturating_sub(EXT4_OWN_BLOCKS_MAX)
+                * u64::from(stat.fragment_size());
+            return Ok(free.max(for_root));
+        }
         Ok(free)
     }
 
@@ -120,7 +144,7 @@ fn create(path: &Path) -> io::Result<File> {
 }
 
 impl Lock for Flock<File> {}
-impl IncomingFile for tokio::fs::File {}
+impl IncomingFile for AsyncPacedFile {}
 
 impl DiskFile for File {
     fn len(&self) -> io::Result<u64> {
