@@ -151,7 +151,12 @@ impl Process {
             // SAFETY: the pointer and the length are those of `waits`. After an error no event is set.
             let _ = unsafe { libc::poll(waits.as_mut_ptr(), waits.len() as libc::nfds_t, timeout) };
             for ready in waits.iter().filter(|wait| wait.revents != 0) {
+                let began = Instant::now();
                 self.handle(ready.fd)?;
+                // No answer is read while this process waits for its own disk.
+                self.replica
+                    .stall_timeout
+                    .record(began.elapsed(), self.started.elapsed());
             }
         }
         self.report();

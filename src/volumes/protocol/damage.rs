@@ -2,7 +2,7 @@
 
 use super::message::Message;
 use super::regions::{Disk, Entry, File, UNKNOWN};
-use super::{GRACE, Link, Links, Peer, Replica, STALL_MAX};
+use super::{GRACE, Link, Links, Peer, Replica};
 use std::io;
 use std::time::Duration;
 
@@ -66,7 +66,9 @@ impl<D: Disk> Replica<D> {
             return Ok(());
         };
         if let Some((name, since)) = repair.asking.clone() {
-            if now >= since + STALL_MAX || self.peers.get(&name).and_then(Peer::session).is_none() {
+            if now >= since + self.stall_timeout.get(now)
+                || self.peers.get(&name).and_then(Peer::session).is_none()
+            {
                 self.close(&name, links, now);
             }
             return Ok(());

@@ -10,6 +10,7 @@ mod regions;
 mod secondary;
 #[cfg(test)]
 mod simulation;
+mod stall;
 mod sweep;
 
 pub use message::{Message, fuzz_messages};
@@ -20,6 +21,7 @@ use damage::Repair;
 use primary::Session;
 use regions::Regions;
 use serde::{Deserialize, Serialize};
+use stall::StallTimeout;
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
@@ -27,8 +29,6 @@ use sweep::Sweep;
 
 /// How long a flush waits for a copy without a link, as during a restart of its node process.
 const GRACE: Duration = Duration::from_secs(2);
-/// How long a copy may owe an answer. SD cards stall for seconds when they collect garbage.
-const STALL_MAX: Duration = Duration::from_secs(5);
 
 /// What a copy keeps beside its data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +84,7 @@ pub struct Replica<D> {
     used_at: Option<Duration>,
     repair: Option<Repair>,
     sweep: Sweep,
+    pub stall_timeout: StallTimeout,
     /// Damaged regions that were replaced with those of another copy.
     pub repaired: u64,
 }
@@ -99,6 +100,7 @@ impl<D: Disk> Replica<D> {
             used_at: None,
             repair: None,
             sweep: Sweep::new(now),
+            stall_timeout: StallTimeout::default(),
             repaired: 0,
         };
         replica.add_peers(now);

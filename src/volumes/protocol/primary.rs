@@ -2,13 +2,15 @@
 
 use super::message::{CHECKSUMS_MAX, Message};
 use super::regions::{Disk, Entry, File, UNKNOWN};
-use super::{GRACE, Links, Outcome, Peer, Replica, STALL_MAX};
+use super::{GRACE, Links, Outcome, Peer, Replica};
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
 /// While the volume was used this recently, copying regions takes only half of the time.
 const IN_USE: Duration = Duration::from_secs(1);
+/// If a region takes longer, the disks are slow, and copying leaves a quarter of the time to their other users.
+const SLOW_REGION: Duration = Duration::from_millis(80);
 /// A copy that reports more damaged regions at once gets a new comparison instead.
 const DIFFERING_MAX: usize = 4 * CHECKSUMS_MAX as usize;
 
@@ -181,6 +183,10 @@ impl<D: Disk> Replica<D> {
         let Some(session) = self.peers.get_mut(name).and_then(Peer::session_mut) else {
             return Ok(false);
         };
+        if session.owes_answer() {
+            self.stall_timeout
+                .record(now.saturating_sub(session.heard_at), now);
+        }
         session.heard_at = now;
         match (message, &session.question) {
             (Message::Flushed { number }, _) if number <= session.flush_sent => {
@@ -196,8 +202,11 @@ impl<D: Disk> Replica<D> {
                 session.question = None;
             }
             (Message::Replaced, Some(Question::Replace { began, .. })) => {
+                let took = now.saturating_sub(*began);
                 if is_in_use {
-                    session.paused_until = now + now.saturating_sub(*began);
+                    session.paused_until = now + took;
+                } else if took > SLOW_REGION {
+                    session.paused_until = now + took / 3;
                 }
                 session.question = None;
             }
@@ -252,7 +261,7 @@ impl<D: Disk> Replica<D> {
         let Some(session) = self.peers.get_mut(name).and_then(Peer::session_mut) else {
             return Ok(());
         };
-        if session.owes_answer() && now >= session.heard_at + STALL_MAX {
+        if session.owes_answer() && now >= session.heard_at + self.stall_timeout.get(now) {
             let heard_at = session.heard_at;
             self.close(name, links, heard_at);
         } else if session.question.is_some() || now < session.paused_until || self.repair.is_some()
