@@ -1,17 +1,20 @@
 //! Tries whether the disk takes a write. That wears a card, so it only happens on request, and after a failure.
 
+use crate::stats::daily_writes::written_sectors;
 use coracle_containment::host_problems::{self, HostProblem};
 use coracle_containment::storage;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const CODE: &str = "DiskRefusesWrites";
 const FILE: &str = "write-trial";
-/// Above the pauses of a busy card.
+/// Above the pauses of a card.
 const STALLED_AFTER: Duration = Duration::from_secs(8);
+/// How long the write may queue behind others that the disk completes.
+const BUSY_TIME_MAX: Duration = Duration::from_mins(1);
 const RETRY: Duration = Duration::from_secs(3);
 
 /// Held until a write has succeeded, so that a hanging disk blocks one thread.
@@ -40,6 +43,7 @@ pub async fn run(data_dir: &Path) {
 }
 
 async fn attempt(path: PathBuf) -> io::Result<()> {
+    let directory = path.with_file_name("");
     let mut writing = tokio::task::spawn_blocking(move || {
         let mut file = std::fs::File::create(&path)?;
         // Removed first, so that nothing stays behind.
@@ -47,10 +51,24 @@ async fn attempt(path: PathBuf) -> io::Result<()> {
         file.write_all(b"coracle")?;
         file.sync_data()
     });
-    if let Ok(written) = timeout(STALLED_AFTER, &mut writing).await {
-        return written?;
+
+    let began = Instant::now();
+    let mut sectors = None;
+    loop {
+        if let Ok(written) = timeout(STALLED_AFTER / 2, &mut writing).await {
+            return written?;
+        }
+        let before = std::mem::replace(&mut sectors, written_sectors(&directory));
+        let patience = if before == sectors {
+            STALLED_AFTER
+        } else {
+            BUSY_TIME_MAX
+        };
+        if began.elapsed() >= patience {
+            break;
+        }
     }
-    report(&format!("no answer for {} s", STALLED_AFTER.as_secs()));
+    report(&format!("no answer for {} s", began.elapsed().as_secs()));
     writing.await?
 }
 

@@ -17,29 +17,39 @@ fn per_day(bytes: u64, seconds: u64) -> u64 {
     (u128::from(bytes) * u128::from(DAY_SECONDS) / u128::from(seconds.max(DAY_SECONDS))) as u64
 }
 
+fn block_device(directory: &Path) -> Option<PathBuf> {
+    let number = fs::metadata(directory).ok()?.dev();
+    Some(format!("/sys/dev/block/{}:{}", major(number), minor(number)).into())
+}
+
+fn word(path: &Path, at: usize) -> Option<String> {
+    Some(
+        fs::read_to_string(path)
+            .ok()?
+            .split_whitespace()
+            .nth(at)?
+            .to_owned(),
+    )
+}
+
+fn sectors_of(device: &Path) -> Option<u64> {
+    word(&device.join("stat"), 6)?.parse().ok()
+}
+
+/// The sectors written to the directory's file system since the boot.
+pub fn written_sectors(directory: &Path) -> Option<u64> {
+    sectors_of(&block_device(directory)?)
+}
+
 /// `None`: the file system has no single block device, like tmpfs and btrfs.
 pub fn read(directory: &Path, sample: &Sample, reader: &mut CgroupReader) -> Option<Value> {
-    let number = fs::metadata(directory).ok()?.dev();
-    let mut disk = PathBuf::from(format!(
-        "/sys/dev/block/{}:{}",
-        major(number),
-        minor(number)
-    ));
+    let mut disk = block_device(directory)?;
     // Cgroups count by whole disks.
     if disk.join("partition").exists() {
         disk.push("..");
     }
-    let word = |path: &Path, at| {
-        Some(
-            fs::read_to_string(path)
-                .ok()?
-                .split_whitespace()
-                .nth(at)?
-                .to_owned(),
-        )
-    };
     let number = word(&disk.join("dev"), 0)?;
-    let sectors: u64 = word(&disk.join("stat"), 6)?.parse().ok()?;
+    let sectors = sectors_of(&disk)?;
     let uptime = word(Path::new("/proc/uptime"), 0)?.parse::<f64>().ok()? as u64;
     let mut pods = Vec::new();
     for pod in &sample.pods {
