@@ -52,6 +52,15 @@ pub fn node_limits(
     }
 }
 
+/// The cgroups directly below the root that together contain all containers, and no shim.
+pub fn top_pod_cgroups(limiter: &Limiter) -> std::io::Result<Vec<String>> {
+    let mut names = limiter.freezable_children()?;
+    names.retain(|name| {
+        [BURSTABLE, BEST_EFFORT].contains(&name.as_str()) || name.starts_with("pod")
+    });
+    Ok(names)
+}
+
 impl Cgroups {
     pub fn new(
         limiter: Limiter,

@@ -132,6 +132,18 @@ impl Devices {
         Ok(paths)
     }
 
+    /// The path, with the name of its resource if it has one.
+    pub fn describe(&self, path: &Path) -> String {
+        match self
+            .0
+            .iter()
+            .find(|(_, device)| device.paths.iter().any(|own| own == path))
+        {
+            Some((name, _)) => format!("{name} ({})", path.display()),
+            None => path.display().to_string(),
+        }
+    }
+
     /// Resources whose device nodes are all present.
     pub fn plugged_in(&self) -> Vec<String> {
         let present = |path: &PathBuf| is_device(path);

@@ -29,6 +29,7 @@ mod exec_output;
 mod gc;
 mod hooks;
 mod host_changes;
+mod hotplug;
 mod http;
 mod images;
 mod lease;
@@ -126,10 +127,11 @@ pub struct ResolverConfig {
     pub cluster_dns: IpAddr,
 }
 
+pub use cgroups::top_pod_cgroups;
 pub use devices::{DeviceFlag, Devices};
 pub use eviction::{Flags as EvictionFlags, Settings};
 pub use lease::Heartbeat;
-pub use node_conditions::fault_conditions;
+pub use node_conditions::{SHUTDOWN_MESSAGE, fault_conditions};
 pub use node_ips::NodeIps;
 pub use power_status::{FIRMWARE_FILE, PowerStatus, Sensors};
 pub use volumes::{HELPER_VERB, helper_main, unmount};

@@ -65,7 +65,9 @@ const STORAGE_WORKS: (&str, &str) = ("StorageWorks", "the data directory can be 
 /// A node has this condition once `coracle status` has had an urgent problem of its host.
 const HOST_PROBLEM: &str = "HostProblem";
 const HOST_WORKS: (&str, &str) = ("HostWorks", "the host has no known problem");
-const SHUTTING_DOWN: (&str, &str) = ("KubeletNotReady", "node is shutting down");
+/// The message of the Ready condition while the node stops its pods, and afterwards.
+pub const SHUTDOWN_MESSAGE: &str = "node is shutting down";
+const SHUTTING_DOWN: (&str, &str) = ("KubeletNotReady", SHUTDOWN_MESSAGE);
 const READY: (&str, &str) = ("KubeletReady", "kubelet is posting ready status");
 
 /// Only the conditions that a fault sets.

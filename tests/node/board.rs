@@ -1,12 +1,13 @@
 //! Host integration: devices for pods, options from a file, readiness and watchdog messages for systemd.
 
 use crate::busybox::IMAGE;
-use crate::common::{TestNode, WAIT_TIMEOUT, eventually};
+use crate::common::{TestNode, WAIT_TIMEOUT, eventually, seen};
 use crate::import_busybox;
 use std::os::unix::net::UnixDatagram;
 
 tests![
     devices_are_for_pods_that_ask_for_them,
+    a_device_that_returns_reaches_its_containers,
     options_come_from_a_file_and_systemd_gets_notifications,
 ];
 
@@ -77,6 +78,54 @@ fn devices_are_for_pods_that_ask_for_them() {
         .contains("Insufficient coracle.dev/loop-control")));
     node.kubectl(&["delete", "pod", "has"]).must();
     node.wait_for("default", "pod/waits", "{.status.phase}", "Running");
+    node.reset().must();
+}
+
+fn a_device_that_returns_reaches_its_containers() {
+    let directory = tempfile::tempdir_in("/dev").unwrap();
+    let link = directory.path().join("by-id").display().to_string();
+    std::os::unix::fs::symlink("/dev/zero", &link).unwrap();
+    let mut node = TestNode::prepare();
+    node.options = vec![format!("--device=stick={link}")];
+    node.up();
+    import_busybox(&node);
+    node.apply(&opener("offered", "{coracle.dev/stick: 1}"));
+    node.apply(&format!(
+        "{}    volumeMounts: [{{name: stick, mountPath: /stick}}]\n  volumes: [{{name: stick, hostPath: {{path: {link}}}}}]\n",
+        opener("mounted", "{}")
+    ));
+    let minor_numbers = |node: &TestNode| {
+        let read = |(pod, path)| {
+            node.coracle(&["exec", pod, "--", "busybox", "stat", "-Lc%T", path])
+                .stdout
+        };
+        [("offered", link.as_str()), ("mounted", "/stick")]
+            .map(read)
+            .concat()
+    };
+    assert!(eventually(|| seen(minor_numbers(&node)) == "5\n5\n"));
+
+    std::fs::remove_file(&link).unwrap();
+    let status = |node: &TestNode| seen(node.coracle(&["status", "-o", "json"]).stdout);
+    assert!(eventually(|| {
+        let status = status(&node);
+        ["DeviceMissing", "coracle.dev/stick", "default/mounted"]
+            .iter()
+            .all(|text| status.contains(text))
+    }));
+
+    // It returns while no node process runs.
+    node.kill_hard();
+    std::os::unix::fs::symlink("/dev/full", &link).unwrap();
+    node.up();
+    assert!(eventually(|| seen(minor_numbers(&node)) == "7\n7\n"));
+    assert!(eventually(|| !status(&node).contains("DeviceMissing")));
+    node.wait_for(
+        "default",
+        "pods",
+        "{.items[*].status.containerStatuses[0].restartCount}",
+        "1 1",
+    );
     node.reset().must();
 }
 

@@ -86,6 +86,7 @@ impl Worker {
             }
         };
         self.save_started_image(name);
+        self.watch_devices(name, crate::hotplug::UsedDevice::all_of(&spec));
         let started = {
             // The request holds copies of the spec, so the allowance lasts until the shim has answered.
             let mut starting = Box::pin(self.ctx.runtime.start_container(&self.uid, &spec));

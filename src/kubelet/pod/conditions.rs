@@ -19,7 +19,15 @@ pub fn conditions(pod: &Pod, state: &PodState, phase: Phase, now: &Time) -> Vec<
         .unwrap_or_default();
     let generation = pod.metadata.generation;
     let containers_ready = containers_ready(pod, state, phase);
-    let ready = ready(pod, &list, containers_ready.clone());
+    let mut ready = ready(pod, &list, containers_ready.clone());
+    // Services must drop the pod during its `preStop` hook, as they do when it is deleted.
+    if ready.is_true && state.shutdown_deadline_ms.is_some() {
+        ready = ConditionStatus::of(
+            false,
+            "NodeShutdown",
+            "the node is shutting down".to_owned(),
+        );
+    }
     // A finished pod loses its sandbox next, which would cost another status.
     let address = matches!(phase, Phase::Pending | Phase::Running)
         && matches!(&state.sandbox, Sandbox::Alive { ip } if !ip.is_empty());

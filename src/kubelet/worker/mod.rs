@@ -73,6 +73,7 @@ pub struct Worker {
     /// A static pod's mirror pod in the API.
     pub(super) mirror: Option<Mirror>,
     probes: Probes,
+    pub(super) devices: crate::hotplug::DeviceWatch,
     /// Volume paths, and updates of their content.
     pub(super) volume_updates: VolumeUpdates,
     /// Requests for disk space seen so far, and whether the newest is pending.
@@ -120,6 +121,7 @@ impl Worker {
             hooks: JoinSet::new(),
             hook_handles: BTreeMap::new(),
             probes: Probes::default(),
+            devices: crate::hotplug::DeviceWatch::default(),
             volume_updates: VolumeUpdates::default(),
             reclaims: 0,
             must_reclaim: false,
@@ -160,6 +162,7 @@ impl Worker {
                 }
                 Some(ended) = self.hooks.join_next(), if !self.hooks.is_empty() => self.hook_finished(ended),
                 () = self.probes.changed() => {}
+                () = self.devices.needs_check() => {}
                 // The content of a volume changed; `sync` updates it.
                 () = self.volume_updates.changed() => {}
                 () = tokio::time::sleep(sleep.unwrap_or(Duration::MAX)), if sleep.is_some() => {}
@@ -177,6 +180,7 @@ impl Worker {
         let last = self.with_last_status().await;
         self.state = PodState::restore(&last, sandbox.as_ref(), ip.as_deref(), now_ms);
         self.restore_started_images();
+        self.restore_devices();
         // A new process does not know the volumes yet. Existing ones are found, not created again.
         if self.pod.spec.as_ref().is_some_and(|s| s.volumes.is_some()) {
             self.state.volumes = Volumes::Absent;
@@ -316,6 +320,7 @@ impl Worker {
         let now_ms = super::now_ms();
         self.probes
             .sync(&self.ctx, &self.pod, &mut self.state, ends, now_ms);
+        self.follow_devices(ends);
     }
 
     async fn act(&mut self, action: Action) {

@@ -208,6 +208,24 @@ impl Limiter {
         Ok(())
     }
 
+    /// The cgroups directly below the root that can be frozen.
+    pub fn freezable_children(&self) -> io::Result<Vec<String>> {
+        let entries = match self.directory("freezer", "").map(fs::read_dir) {
+            Some(Ok(entries)) => entries,
+            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => return Ok(Vec::new()),
+        };
+
+        let mut names = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                names.push(entry.file_name().to_string_lossy().into_owned());
+            }
+        }
+        Ok(names)
+    }
+
     /// Begins to freeze a cgroup and all in it. Returns whether that is complete; one that does not exist is.
     pub fn freeze(&self, below: &str) -> io::Result<bool> {
         let (file, done) = match self.layout {
