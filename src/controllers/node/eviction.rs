@@ -43,7 +43,8 @@ impl Controller for TaintEviction {
                         .collect()
                 };
                 match &diff.new {
-                    Some(node) if taints(&diff.old) != taints(&diff.new) => {
+                    // A node that was lost already has its taint when it fails.
+                    Some(node) if taints(&diff.old) != taints(&diff.new) || has_failed(node) => {
                         pods_of(state, node.metadata.name.as_deref().unwrap_or_default())
                     }
                     _ => Vec::new(),
@@ -110,11 +111,15 @@ fn fails_over_fast(state: &ClusterState, pod: &PodView, node: &Node) -> bool {
         "StatefulSet" => can_be_fenced(),
         _ => false,
     };
-    super::condition(node, "Ready")
-        .is_some_and(|ready| ready.reason.as_deref() == Some(FAILED_REASON))
+    has_failed(node)
         && crate::cluster_state::controller(&pod.metadata)
             .is_some_and(|owner| may_move(&owner.kind))
         && super::failover(&pod.metadata).is_empty()
+}
+
+fn has_failed(node: &Node) -> bool {
+    super::condition(node, "Ready")
+        .is_some_and(|ready| ready.reason.as_deref() == Some(FAILED_REASON))
 }
 
 fn evict(pod: &PodView, now: Timestamp) -> Vec<Action> {

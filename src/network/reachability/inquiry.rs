@@ -88,6 +88,11 @@ async fn ask(mesh: &Mesh, peer: PeerId, time: Duration) -> Finding {
     }
 }
 
+/// Whether the node's process answers, and has finished its start.
+pub async fn is_serving(mesh: &Mesh, peer: PeerId) -> bool {
+    ask(mesh, peer, INQUIRY_TIME).await == Finding::Serving
+}
+
 /// `None`: the helper does not say.
 pub async fn is_reached_by(
     mesh: &Mesh,

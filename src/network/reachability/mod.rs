@@ -12,7 +12,7 @@ mod inquiry;
 #[cfg(test)]
 mod simulation;
 
-pub use inquiry::{is_reached_by, serve, tell_agents_of_failure};
+pub use inquiry::{is_reached_by, is_serving, serve, tell_agents_of_failure};
 
 use crate::catalog::{Catalog, View};
 use crate::overlay::RemoteNode;

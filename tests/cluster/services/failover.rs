@@ -242,3 +242,27 @@ pub fn fast() {
     lab.nodes[agent].up_unready();
     lab.await_ready(agent);
 }
+
+/// Its kernel goes on answering pings, as on a UPS.
+pub fn shutdown() {
+    let mut lab = Lab::new();
+    lab.options = vec!["--fast-failover".to_owned()];
+    lab.start_first_server();
+    lab.options.clear();
+    lab.join_nodes(1, 1);
+    import_busybox(&lab, &[0, 1]);
+    let server = lab.nodes[0].name.clone();
+    lab.nodes[0].kubectl(&["cordon", &server]).must();
+    lab.nodes[0].apply(&servers("web", 1));
+    await_servers(&lab.nodes[0], "web", 1);
+    lab.nodes[0].kubectl(&["uncordon", &server]).must();
+
+    let agent = nix::unistd::Pid::from_raw(lab.nodes[1].pid() as i32);
+    nix::sys::signal::kill(agent, nix::sys::signal::Signal::SIGPWR).unwrap();
+    lab.nodes[1].wait_for_crash();
+
+    let places = || lab.nodes[0].value("default", "pods", "{.items[*].spec.nodeName}");
+    assert!(eventually(|| seen(places())
+        .split(' ')
+        .any(|node| node == server)));
+}

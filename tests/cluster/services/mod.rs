@@ -31,6 +31,7 @@ tests![
     addresses_and_requests_go_on_without_any_server = failover::without_servers,
     a_node_that_loses_only_the_cluster_yields_its_address = failover::rivals,
     the_api_address_and_pods_follow_the_survivors = failover::fast,
+    pods_leave_a_board_that_has_shut_down = failover::shutdown,
 ];
 
 /// Like [`servers`], with one pod on each node.

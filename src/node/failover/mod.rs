@@ -1,12 +1,15 @@
 //! What servers add to the nodes' own detection of outages: the cluster's settings for it, and fast failover.
 //! `docs/failover.md` has the course of events.
 
+mod candidates;
+
 use super::Node;
 use super::overlay::place;
+use candidates::Candidates;
 use coracle_client::informer::{Event, Scope, informer};
-use coracle_client::{Client, ClientError, ListParams, PatchType, object_path};
+use coracle_client::{Client, ClientError, PatchType, object_path};
 use coracle_mesh::{Mesh, PeerId};
-use coracle_network::reachability::{Outages, is_reached_by, tell_agents_of_failure};
+use coracle_network::reachability::{Outages, is_reached_by, is_serving, tell_agents_of_failure};
 use coracle_object::annotations::{API_ADDRESS_CLASS, FAILED_REASON, FAILOVER};
 use coracle_raft::MembershipControl;
 use futures::StreamExt;
@@ -17,7 +20,7 @@ use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const NAMESPACE: &str = "kube-system";
 const SETTINGS: &str = "coracle-failover";
@@ -77,10 +80,16 @@ impl Node {
         let (client, is_fast) = (client.clone(), self.is_failover_fast.clone());
         let (mesh, outages) = (self.mesh.clone(), self.outages.subscribe());
         self.run_until_stop("fast failover", async move {
-            tokio::join!(
-                follow_setting(&client, &is_fast),
-                fail_nodes(&client, (&mesh, &control), is_fast.subscribe(), outages)
-            );
+            let mut setting = is_fast.subscribe();
+            let while_fast = async {
+                while setting.wait_for(|is_fast| *is_fast).await.is_ok() {
+                    tokio::select! {
+                        () = Box::pin(fail_nodes(&client, (&mesh, &control), outages.clone())) => return,
+                        _ = setting.wait_for(|is_fast| !*is_fast) => {}
+                    }
+                }
+            };
+            tokio::join!(follow_setting(&client, &is_fast), while_fast);
         });
     }
 }
@@ -137,55 +146,34 @@ async fn follow_setting(client: &Client, is_fast: &watch::Sender<bool>) {
 async fn fail_nodes(
     client: &Client,
     (mesh, control): (&Mesh, &MembershipControl),
-    mut is_fast: watch::Receiver<bool>,
     mut outages: watch::Receiver<Outages>,
 ) {
-    while is_fast.wait_for(|is_fast| *is_fast).await.is_ok()
-        && outages
-            .wait_for(|outages| !outages.gone.is_empty())
-            .await
-            .is_ok()
-    {
-        sleep(CHECK_INTERVAL).await;
-        let now = outages.borrow().clone();
-        let is_overdue = |since: tokio::time::Instant| since.elapsed() >= FAILED_AFTER;
-        if !*is_fast.borrow()
-            || !control.status().leads
-            || !now.gone.values().copied().any(is_overdue)
-        {
-            continue;
-        }
-        let failing = async {
-            let (nodes, _) = client
-                .list::<v1::Node>(None, &ListParams::default())
-                .await?;
-            let nodes: Vec<v1::Node> = nodes.into_iter().filter(is_ready).collect();
-            let gone_since =
-                |node: &v1::Node| now.gone.get(node.metadata.name.as_deref()?).copied();
-            // If most nodes seem gone, the fault is more likely here.
-            if nodes.iter().filter_map(gone_since).count() * 2 > nodes.len() {
-                return Ok(());
+    let mut events = informer::<v1::Node>(&client.clone().with_cached_reads(), Scope::default());
+    let mut candidates = Candidates::default();
+    let mut next_check = Instant::now();
+    loop {
+        let has_absent = candidates.has_absent(&outages.borrow_and_update());
+        tokio::select! {
+            Some(event) = events.next() => {
+                candidates.apply(event, Instant::now());
+                continue;
             }
-            for node in nodes {
-                if gone_since(&node).is_some_and(is_overdue) {
-                    fail(client, (mesh, control), node).await?;
-                }
-            }
-            Ok::<(), ClientError>(())
-        };
-        if let Ok(Err(error)) = timeout(FAILED_AFTER, Box::pin(failing)).await {
-            tracing::warn!("cannot mark a node as failed: {error}");
+            Ok(()) = outages.changed() => continue,
+            () = sleep_until(next_check), if has_absent => {}
+            else => return,
         }
-        sleep(RETRY_DELAY).await;
-    }
-}
 
-fn is_ready(node: &v1::Node) -> bool {
-    let mut conditions = node
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+        next_check = Instant::now() + CHECK_INTERVAL;
+        let overdue = candidates.overdue(&outages.borrow(), Instant::now());
+        for name in overdue.iter().filter(|_| control.status().leads) {
+            let failing =
+                async { fail(client, (mesh, control), client.get(None, name).await?).await };
+            if let Ok(Err(error)) = timeout(FAILED_AFTER, Box::pin(failing)).await {
+                tracing::warn!("cannot mark a node as failed: {error}");
+            }
+            next_check = Instant::now() + RETRY_DELAY;
+        }
+    }
 }
 
 /// Marks a node as failed if a majority of the voters cannot reach it, and none can. The node controller does the rest.
@@ -199,10 +187,16 @@ async fn fail(
         .annotations
         .as_ref()
         .is_some_and(|all| all.get(FAILOVER).is_some_and(|value| !value.is_empty()));
+    let is_shutting_down = candidates::is_shutting_down(&node);
     let version = node.metadata.resource_version.clone();
     let Some(node) = place(node).filter(|_| !is_exempt) else {
         return Ok(());
     };
+    // A node that shuts down answers until its pods have stopped.
+    if is_shutting_down && (node.peer == mesh.id() || is_serving(mesh, node.peer).await) {
+        return Ok(());
+    }
+
     let voters: Vec<PeerId> = control
         .status()
         .members
@@ -220,9 +214,17 @@ async fn fail(
     if answers.contains(&Some(true)) || (1 + answers.iter().flatten().count()) * 2 <= voters.len() {
         return Ok(());
     }
+    let message = if is_shutting_down {
+        "It has shut down.".to_owned()
+    } else {
+        format!(
+            "A majority of the voters has not reached it for {} s.",
+            FAILED_AFTER.as_secs()
+        )
+    };
     let condition = json!({
         "type": "Ready", "status": "Unknown", "reason": FAILED_REASON, "lastTransitionTime": format!("{:.0}", jiff::Timestamp::now()),
-        "message": format!("A majority of the voters has not reached it for {} s.", FAILED_AFTER.as_secs()),
+        "message": message,
     });
     let patch =
         json!({"metadata": {"resourceVersion": version}, "status": {"conditions": [condition]}});
