@@ -49,6 +49,7 @@ mod ranges;
 mod ready;
 mod removal;
 pub mod replica;
+mod run_dir_health;
 pub mod scrub;
 mod server;
 mod server_discovery;
@@ -373,6 +374,14 @@ impl Node {
         self.run_until_stop(
             "disk check",
             storage_health::watch(data_dir.clone(), store.clone()),
+        );
+        self.run_until_stop(
+            "disk reserve",
+            storage_health::fill_reserve(data_dir.clone()),
+        );
+        self.run_until_stop(
+            "run directory check",
+            run_dir_health::watch(config.run_dir.clone()),
         );
         let scrub = scrub::Scrub { data_dir, store };
         self.run_until_stop("scrub", scrub.clone().run_daily());

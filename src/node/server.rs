@@ -109,8 +109,8 @@ impl Node {
         let control = raft.control();
         let status = control.status();
         // Only in a cluster of one: in others the objects exist already, this node may not lead any more or may lack
-        // a quorum, and the leader recreates them.
-        if status.leads && status.members.len() == 1 {
+        // a quorum, and the leader recreates them. On a full disk the kubelet has to start first, to make room.
+        if status.leads && status.members.len() == 1 && raft.writer.has_space() {
             create_default_objects(&api).await?;
         }
         self.serve_api("API server", &api, listener, &tls);

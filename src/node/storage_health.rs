@@ -15,8 +15,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// Far above a worn card's longest pauses, which last some seconds.
-const STALLED_AFTER: Duration = Duration::from_secs(20);
+const STALLED_AFTER: Duration = coracle_raft::FLUSH_TIME_MAX;
+const RESERVE_RETRY: Duration = Duration::from_secs(30);
 /// A store that fails again at once restarts the node this often.
 const RESTART_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -106,6 +106,22 @@ pub async fn watch(data_dir: PathBuf, store: ObjectStore) {
         };
         publish(&store, checked.ok().flatten().or_else(|| store.fault()));
         sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Makes the reserve for a start on a full disk, as soon as there is room. Only a start uses it up.
+pub async fn fill_reserve(data_dir: PathBuf) {
+    let mut has_failed = false;
+    loop {
+        let path = data_dir.clone();
+        match tokio::task::spawn_blocking(move || super::data_dir::reserve::fill(&path)).await {
+            Ok(Ok(true)) => return,
+            Ok(Err(error)) if !std::mem::replace(&mut has_failed, true) => {
+                tracing::warn!(%error, "cannot reserve space for a start on a full disk; retrying");
+            }
+            _ => {}
+        }
+        sleep(RESERVE_RETRY).await;
     }
 }
 

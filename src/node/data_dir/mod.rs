@@ -1,11 +1,14 @@
 //! The data directory as a whole: its format, the repair of its small files, and its disk.
 
 mod format;
+mod full_disk;
 mod presence;
+pub(crate) mod reserve;
 pub(crate) mod small_files;
 
 pub use format::check as check_format;
 pub(crate) use format::{FORMAT, write as write_format};
+pub use full_disk::FullDiskStart;
 pub use presence::remove_mark;
 pub(crate) use presence::{check_never_used, leave_mark};
 
