@@ -2,8 +2,9 @@
 
 use crate::busybox;
 use crate::common::seen;
-use crate::common::{TestNode, eventually, in_mount_namespace, tail};
+use crate::common::{TestNode, eventually, files_below, in_mount_namespace, run, tail};
 use crate::lifecycle::script_pod;
+use std::process::Command;
 
 tests![
     while_containers_log = || {
@@ -11,6 +12,9 @@ tests![
     },
     while_an_image_is_unpacked = || {
         in_mount_namespace(while_an_image_is_unpacked);
+    },
+    at_a_restart = || {
+        in_mount_namespace(at_a_restart);
     },
     where_the_node_logs_to,
 ];
@@ -154,6 +158,48 @@ fn while_an_image_is_unpacked() {
     node.grow_disk(disk_mib + 2 * SPACE_MIB);
     node.wait_for("default", "pod/large", "{.status.phase}", "Running");
     assert_unharmed(&node);
+    node.reset().must();
+}
+
+/// The pod fills the disk while no node process runs, and takes all space that becomes free.
+fn at_a_restart() {
+    let mut node = TestNode::prepare();
+    node.use_ext4_disk(1024);
+    node.options = vec!["--eviction-hard=nodefs.available<10%".to_owned()];
+    node.up();
+    crate::import_busybox(&node);
+    let script = "echo > /food; touch /crumbs; while [ -s /food ]; do sleep 0.1; done; while :; do cat /dev/zero >> /crumbs; sleep 0.05; done 2> /dev/null";
+    node.apply(&script_pod("eater", "Always", script));
+    let find = |node: &TestNode, name: &str| {
+        files_below(&node.data_dir())
+            .into_iter()
+            .find(|path| path.ends_with(name))
+    };
+    assert!(eventually(
+        || find(&node, "food").is_some() && find(&node, "reserve/511").is_some()
+    ));
+    node.wait_for("default", "pod/eater", "{.status.phase}", "Running");
+    node.kubectl(&["create", "configmap", "before"]).must();
+
+    node.kill_hard();
+    let food = node.data_dir().join(find(&node, "food").unwrap());
+    let _ = run(Command::new("fallocate")
+        .args(["-l", "1G"])
+        .arg(food.with_file_name("bulk")));
+    std::fs::write(&food, "").unwrap();
+    assert!(eventually(|| std::fs::write(
+        food.with_file_name("trial"),
+        vec![1; 65_536]
+    )
+    .is_err()));
+    node.up_unready();
+
+    node.wait_for("default", "pod/eater", "{.status.reason}", "Evicted");
+    assert!(eventually(|| node
+        .kubectl(&["create", "configmap", "after"])
+        .ok));
+    node.kubectl(&["get", "configmap", "before"]).must();
+    assert!(node.coracle(&["status"]).stdout.contains("of its reserve"));
     node.reset().must();
 }
 

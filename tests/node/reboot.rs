@@ -209,6 +209,13 @@ fn a_shutdown_stops_pods_by_priority_with_their_hooks() {
         "{}",
         node.log()
     );
+    // The service starts the node again, but it waits for the power cut.
+    node.up_unready();
+    assert!(eventually(|| node.log().contains("the power is failing")));
+    assert!(!node.coracle(&["get", "pods"]).ok);
+    node.stop();
+    assert_eq!(node.log().matches("the node is up").count(), 1);
+
     crate::common::power::forget_memory(&node);
     node.up();
     let database = "{.status.containerStatuses[0].ready} {.status.containerStatuses[0].lastState.terminated.exitCode}";

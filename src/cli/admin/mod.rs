@@ -18,6 +18,7 @@ pub mod member_args;
 pub mod net;
 pub mod node;
 pub mod node_args;
+mod power_hold;
 pub mod pressure_args;
 pub mod profile;
 pub mod ps;

@@ -6,6 +6,7 @@ use super::node_args::{
     self, OptionalAddress, parse_bridge, parse_cluster_cidr, parse_file_name, parse_label,
     parse_pod_cidr, parse_sysctl,
 };
+use super::power_hold::PowerHold;
 use super::pressure_args::PressureArgs;
 use super::stop_signals::{StopReason, StopSignals};
 use super::{config_file, host, upgrade};
@@ -14,6 +15,7 @@ use coracle_kubelet::DeviceFlag;
 use coracle_mesh::join::Role;
 use coracle_network::overlay::Mode;
 use coracle_network::{ClusterCidr, PodCidr};
+use coracle_node::data_dir::FullDiskStart;
 use coracle_node::host_record::{self, HostRecord};
 use coracle_node::process::{allocator, heap, memory_trim, notify, watchdog};
 use coracle_node::{ClusterConfig, IngressListeners, JoinPlan, Node, NodeConfig, cluster_seed};
@@ -281,6 +283,7 @@ fn start(
     let settings = args.pressure.settings(&profile)?;
     host::require_root("up")?;
     log_to_stderr("info");
+    let full_disk = FullDiskStart::begin(&data_dir);
     coracle_node::data_dir::prepare(&data_dir)?;
     let cluster = ClusterConfig::read(&data_dir)?;
     let node_name = args.member.node_name(cluster.as_ref())?;
@@ -372,7 +375,7 @@ fn start(
     let work = watchdog::run_with_watchdogs(
         args.member.watchdog()?,
         &data_dir,
-        serve(config, args.shutdown_grace_period),
+        serve(config, args.shutdown_grace_period, full_disk),
     );
     let ended = runtime.block_on(work)?;
     runtime.shutdown_background();
@@ -446,15 +449,25 @@ impl HostNames {
     }
 }
 
-async fn serve(config: NodeConfig, shutdown_grace: Duration) -> Result<StopReason, anyhow::Error> {
+async fn serve(
+    config: NodeConfig,
+    shutdown_grace: Duration,
+    full_disk: Option<FullDiskStart>,
+) -> Result<StopReason, anyhow::Error> {
     // Before the start, so that a signal during the start also stops the node cleanly.
     let mut stop = StopSignals::new()?;
+    let hold = PowerHold::new(&config.run_dir);
+    if hold.wait(&mut stop, &config.data_dir).await.is_break() {
+        return Ok(StopReason::Requested);
+    }
+
     let waiting = upgrade::ReadyNotifier::new(&config.data_dir);
     let (name, data_dir) = (config.node_name.clone(), config.data_dir.clone());
     let node = tokio::select! {
         node = Node::start(config) => node?,
         () = stop.wait() => anyhow::bail!("stopped before the node was up"),
     };
+    drop(full_disk);
     tracing::info!(node = name, "the node is up");
     memory_trim::trim();
     if node.is_server() {
@@ -475,7 +488,10 @@ async fn serve(config: NodeConfig, shutdown_grace: Duration) -> Result<StopReaso
     };
     let is_shutdown = match ended {
         Ok(StopReason::Requested) => host::is_shutting_down().await,
-        Ok(StopReason::PowerFailure) => true,
+        Ok(StopReason::PowerFailure) => {
+            hold.begin();
+            true
+        }
         _ => false,
     };
     let stopping = async {
