@@ -3,17 +3,19 @@
 
 use crate::spec::volumes::{SourceKey, TokenRequirement, required_tokens};
 use coracle_client::{Client, ClientError};
-use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequestSpec};
+use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeMap;
 
 /// Renew a token after this share of its lifetime, and at the latest after a day (upstream's token manager).
 const RENEW_AT_PERCENT: i64 = 80;
 const AGE_MS_MAX: i64 = 24 * 60 * 60 * 1000;
+/// The least pause between requests for one token, whatever the server answers.
+const PAUSE_MS_MIN: i64 = 10_000;
 /// Charged for each token. More than its size, because each also takes a request and a signature.
 const TOKEN_BYTES: usize = 16 * 1024;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy)]
 struct Token {
     expires_ms: i64,
     renew_ms: i64,
@@ -35,21 +37,24 @@ impl Tokens {
         now_ms: i64,
     ) -> Result<&BTreeMap<SourceKey, String>, ClientError> {
         for required in required_tokens(pod) {
-            let existing = self.tokens.get(&required.key);
+            let existing = self.tokens.get(&required.key).copied();
             if existing.is_some_and(|token| now_ms < token.renew_ms) {
                 continue;
             }
             match request(client, pod, &required).await {
-                Ok((text, expires_ms)) => {
+                Ok((text, life_ms)) => {
                     let token = Token {
-                        expires_ms,
-                        renew_ms: renew_ms(now_ms, expires_ms),
+                        expires_ms: now_ms.saturating_add(life_ms),
+                        renew_ms: renew_ms(now_ms, life_ms),
                     };
                     self.tokens.insert(required.key.clone(), token);
                     self.texts.insert(required.key, text);
                 }
                 Err(error) if existing.is_some_and(|token| now_ms < token.expires_ms) => {
                     tracing::warn!(pod = pod.metadata.name.as_deref(), %error, "service account token not renewed; trying again");
+                    if let Some(token) = self.tokens.get_mut(&required.key) {
+                        token.renew_ms = now_ms + PAUSE_MS_MIN;
+                    }
                 }
                 Err(error) => return Err(error),
             }
@@ -71,10 +76,20 @@ pub fn token_bytes(pod: &Pod) -> usize {
         .sum()
 }
 
-fn renew_ms(now_ms: i64, expires_ms: i64) -> i64 {
-    let life_ms = expires_ms.saturating_sub(now_ms).max(0);
+fn renew_ms(now_ms: i64, life_ms: i64) -> i64 {
     let used_ms = life_ms / 100 * RENEW_AT_PERCENT;
-    now_ms.saturating_add(used_ms.min(AGE_MS_MAX))
+    now_ms.saturating_add(used_ms.clamp(PAUSE_MS_MIN, AGE_MS_MAX))
+}
+
+/// A token and its lifetime. Both ends of the lifetime come from the server's clock, which may differ from this node's.
+fn token_with_life_ms(answer: TokenRequest) -> Option<(String, i64)> {
+    let status = answer.status?;
+    let issued = answer.metadata.creation_timestamp?.0;
+    let expires = status.expiration_timestamp?.0;
+    Some((
+        status.token?,
+        expires.as_millisecond() - issued.as_millisecond(),
+    ))
 }
 
 async fn request(
@@ -101,13 +116,9 @@ async fn request(
     };
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let answer = client.request_token(namespace, account, &spec).await?;
-    let status = answer.status.unwrap_or_default();
-    match (status.token, status.expiration_timestamp) {
-        (Some(token), Some(expires)) => Ok((token, expires.0.as_millisecond())),
-        _ => Err(ClientError::Decode(
-            "a TokenRequest without token and expirationTimestamp in its status".to_string(),
-        )),
-    }
+    token_with_life_ms(answer).ok_or_else(|| {
+        ClientError::Decode("a TokenRequest without a token or its times".to_string())
+    })
 }
 
 #[cfg(test)]
@@ -120,10 +131,22 @@ mod tests {
         for (life, want) in [
             (hour, hour / 100 * 80),
             (100 * hour, 24 * hour),
-            (0, 0),
-            (-5, 0),
+            (0, PAUSE_MS_MIN),
+            (-5, PAUSE_MS_MIN),
         ] {
-            assert_eq!(renew_ms(1000, 1000 + life), 1000 + want);
+            assert_eq!(renew_ms(1000, life), 1000 + want);
+        }
+    }
+
+    #[test]
+    fn the_lifetime_does_not_depend_on_the_servers_clock() {
+        for year in [1970, 2090] {
+            let answer = serde_json::json!({
+                "metadata": {"creationTimestamp": format!("{year}-01-01T00:00:00Z")},
+                "status": {"token": "t", "expirationTimestamp": format!("{year}-01-01T01:00:00Z")},
+            });
+            let token = token_with_life_ms(serde_json::from_value(answer).unwrap());
+            assert_eq!(token, Some(("t".to_owned(), 3_600_000)));
         }
     }
 }

@@ -9,6 +9,7 @@ use super::{references, responses};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_client::ClientError;
+use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_text;
 use coracle_store::Key;
 use data_encoding::HEXLOWER;
@@ -89,6 +90,7 @@ fn with_short_expiry(json: &Bytes, now: Timestamp) -> Option<Bytes> {
     let status = answer.get_mut("status")?.as_object_mut()?;
     let expiry = Timestamp::from_second(until.as_second()).ok()?;
     status.insert("expirationTimestamp".to_owned(), expiry.to_string().into());
+    answer.set(["metadata", "creationTimestamp"], format!("{now:.0}"));
     Some(Bytes::from(answer.to_string()))
 }
 
@@ -122,8 +124,10 @@ mod tests {
         let now = Timestamp::from_second(1000).unwrap();
         let response = with_short_expiry(&Bytes::from(stored.to_string()), now).unwrap();
         let shown: Value = serde_json::from_slice(&response).unwrap();
-        let expected =
-            json!({"status": {"token": "t", "expirationTimestamp": "1970-01-01T00:21:40Z"}});
+        let expected = json!({
+            "metadata": {"creationTimestamp": "1970-01-01T00:16:40Z"},
+            "status": {"token": "t", "expirationTimestamp": "1970-01-01T00:21:40Z"},
+        });
         assert_eq!(shown, expected);
     }
 }
