@@ -4,7 +4,7 @@ use super::connection::{self, Duplex, PeerConnection, Purpose};
 use super::datagrams::{self, DatagramConnection};
 use super::state::PeerEntry;
 use super::usage::Account;
-use super::wire::{Header, Kind};
+use super::wire::{CloseCode, Header, Kind};
 use super::{CallError, Mesh, PeerId, Service};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -16,6 +16,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// How long opening a stream may take, dialling included.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The least time between handshakes with a peer that keeps refusing this node's certificate.
+const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
 impl Mesh {
     /// Opens a new datagram connection to a peer, dialling it if it is not connected.
@@ -59,8 +61,9 @@ impl Mesh {
                 let cause = error.to_string();
                 Err(CallError::Lost { to, service, cause })
             });
-            if answer.is_ok() {
-                link.record_answer();
+            match &answer {
+                Ok(_) => link.record_answer(),
+                Err(error) => self.close_if_outdated(&link, error),
             }
             answer
         };
@@ -98,13 +101,27 @@ impl Mesh {
         let opening = async {
             let link = self.shared.reach(to, service).await?;
             let bytes_max = self.shared.limits.message_bytes_max;
-            connection::open(&link, (service, purpose), head, Bytes::new(), bytes_max).await
+            connection::open(&link, (service, purpose), head, Bytes::new(), bytes_max)
+                .await
+                .inspect_err(|error| self.close_if_outdated(&link, error))
         };
         if let Ok(outcome) = timeout(OPEN_TIMEOUT, opening).await {
             return outcome.map(|(duplex, _)| duplex.counted_as(Account::Service(service)));
         }
         self.record_unanswered_by(to);
         Err(self.shared.unreachable(to))
+    }
+
+    /// Closes a connection that was made with an expired certificate, once this node has a valid one. The peer learns of
+    /// the renewal only from a new handshake.
+    fn close_if_outdated(&self, link: &PeerConnection, error: &CallError) {
+        if let CallError::Refused { refusal, .. } = error
+            && refusal.message == connection::EXPIRED
+            && link.since.elapsed() >= RECONNECT_PAUSE
+            && !self.is_certificate_expired()
+        {
+            link.close(CloseCode::Superseded, "the certificate was renewed");
+        }
     }
 
     /// Whether the peer's connection seems dead.

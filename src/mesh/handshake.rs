@@ -187,13 +187,18 @@ fn judge(
     }
     let parts = ConnectionDeps {
         connection,
-        expired: shared.time.now() > certificate.not_after,
+        expired: shared
+            .time
+            .has_expired(certificate.not_after, shared.is_server()),
         peer: certificate.peer,
         facts,
         version,
         via,
         windows: shared.windows.clone(),
     };
+    if parts.expired {
+        tracing::warn!(peer = %parts.peer.name, "mesh: the peer's certificate has expired, so it may only renew it");
+    }
     Ok(PeerConnection::new(parts, &shared.limits, Instant::now()))
 }
 

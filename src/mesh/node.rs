@@ -248,6 +248,7 @@ impl Mesh {
         self.shared.banned.send_replace(banned.clone());
         let mut changed = false;
         for id in banned {
+            self.shared.time.forget(id);
             changed |= table.book.forget(id);
             if let Some(member) = table.members.get_mut(&id) {
                 member.keep_connected = false;
@@ -413,7 +414,16 @@ impl Mesh {
 
     /// Whether this node's certificate is due for renewal by the time floor. See also [`identity::is_renewal_due`].
     pub fn renewal_due(&self, certificate_pem: &str) -> bool {
-        identity::is_renewal_due(certificate_pem, self.shared.time.for_renewal())
+        identity::is_renewal_due(certificate_pem, self.renewal_time())
+    }
+
+    /// Whether a server takes this node's current certificate for expired.
+    pub fn is_certificate_expired(&self) -> bool {
+        self.shared.credentials().facts.not_after < self.renewal_time()
+    }
+
+    fn renewal_time(&self) -> super::time_floor::UnixSeconds {
+        self.shared.time.for_renewal(self.shared.is_server())
     }
 
     /// Closes the connection to a peer that is known to be dead, so that its streams end before the idle timeout.

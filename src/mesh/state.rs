@@ -163,6 +163,11 @@ impl MeshState {
         self.credentials.read().clone()
     }
 
+    /// Whether this node is a server.
+    pub fn is_server(&self) -> bool {
+        self.identify(&self.credentials().facts.peer).server
+    }
+
     pub fn served(&self, service: Service) -> Option<Arc<RegisteredHandler>> {
         self.services.read().get(&service).cloned()
     }

@@ -10,7 +10,6 @@
 //! lowers it. The owner persists the values from [`TimeFloor::watch`].
 
 use crate::peer::PeerId;
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -62,8 +61,8 @@ fn system_clock() -> UnixSeconds {
 #[derive(Debug, Clone)]
 pub struct TimeFloor {
     mark: Arc<watch::Sender<Mark>>,
-    /// The floor of each server at its last handshake.
-    servers: Arc<Mutex<BTreeMap<PeerId, Mark>>>,
+    /// The floor of each server when it was last heard.
+    servers: watch::Sender<BTreeMap<PeerId, Mark>>,
 }
 
 impl TimeFloor {
@@ -75,7 +74,7 @@ impl TimeFloor {
                 floor,
                 at: Instant::now(),
             })),
-            servers: Arc::default(),
+            servers: watch::Sender::default(),
         }
     }
 
@@ -90,25 +89,66 @@ impl TimeFloor {
         self.now().max(system_clock())
     }
 
-    /// The floor, or the lowest of the servers' floors if that is later: they check this node's certificate against theirs.
-    pub fn for_renewal(&self) -> UnixSeconds {
+    /// The highest floor of the other servers.
+    fn of_servers(&self) -> Option<UnixSeconds> {
         let now = Instant::now();
-        let lowest = self.servers.lock().values().map(|mark| mark.at(now)).min();
-        self.now().max(lowest.unwrap_or(0))
+        self.servers
+            .borrow()
+            .values()
+            .map(|mark| mark.at(now))
+            .max()
+    }
+
+    /// The time at which a node's certificate must be valid for every server to accept it.
+    pub fn for_renewal(&self, is_server: bool) -> UnixSeconds {
+        match self.of_servers() {
+            Some(highest) if !is_server => highest,
+            highest => self.now().max(highest.unwrap_or(0)),
+        }
+    }
+
+    /// The time from which a server counts a node's new certificate, so that the other servers accept it too.
+    pub fn for_signing(&self) -> UnixSeconds {
+        self.best_known().max(self.for_renewal(true))
+    }
+
+    /// Whether a peer's certificate has expired. An agent or witness is never stricter than the servers, because nobody
+    /// renews a certificate for its floor.
+    pub fn has_expired(&self, not_after: UnixSeconds, is_server: bool) -> bool {
+        self.now().min(self.for_renewal(is_server)) > not_after
+    }
+
+    /// Waits until `condition` holds. Checks it whenever this floor or a server's has changed.
+    pub async fn wait_for(&self, condition: impl Fn() -> bool) {
+        let (mut own, mut servers) = (self.mark.subscribe(), self.servers.subscribe());
+        while !condition() {
+            tokio::select! {
+                _ = own.changed() => {}
+                _ = servers.changed() => {}
+            }
+        }
+    }
+
+    /// Forgets the floor of a removed server.
+    pub(crate) fn forget(&self, server: PeerId) {
+        self.servers
+            .send_if_modified(|servers| servers.remove(&server).is_some());
     }
 
     /// Notes a server's floor, and raises this one as far as a second source confirms. Returns whether it rose.
     pub fn hear(&self, server: PeerId, floor: UnixSeconds) -> bool {
         let at = Instant::now();
-        let mut servers = self.servers.lock();
-        servers.insert(
-            server,
-            Mark {
-                floor: floor.min(CREDIBLE_SECONDS_MAX),
-                at,
-            },
-        );
-        let mut times: Vec<UnixSeconds> = servers.values().map(|mark| mark.at(at)).collect();
+        let floor = floor.min(CREDIBLE_SECONDS_MAX);
+        self.servers.send_modify(|servers| {
+            servers.insert(server, Mark { floor, at });
+        });
+
+        let mut times: Vec<UnixSeconds> = self
+            .servers
+            .borrow()
+            .values()
+            .map(|mark| mark.at(at))
+            .collect();
         times.push(system_clock());
         times.sort_unstable();
         times
@@ -119,7 +159,7 @@ impl TimeFloor {
 
     /// Lowers a wrong floor to an operator's time, and forgets those of the servers.
     pub fn lower(&self, time: UnixSeconds) {
-        self.servers.lock().clear();
+        self.servers.send_modify(BTreeMap::clear);
         let at = Instant::now();
         self.mark.send_modify(|mark| {
             *mark = Mark {
@@ -202,6 +242,23 @@ mod tests {
         assert!(time.hear(PeerId(2), far - 500));
         assert!(time.now().abs_diff(far - 500) < NOTABLE_SECONDS);
         time.lower(EPOCH_SECONDS + 7);
-        assert!(time.for_renewal() < EPOCH_SECONDS + NOTABLE_SECONDS);
+        assert!(time.for_renewal(true) < EPOCH_SECONDS + NOTABLE_SECONDS);
+    }
+
+    #[test]
+    fn certificates_suit_the_strictest_server_and_agents_are_no_stricter() {
+        let far = CREDIBLE_SECONDS_MAX - 1000;
+        let behind = TimeFloor::new(0);
+        behind.hear(PeerId(1), EPOCH_SECONDS);
+        behind.hear(PeerId(2), far);
+        assert!(behind.for_renewal(false) >= far && behind.for_signing() >= far);
+        behind.forget(PeerId(2));
+        assert!(behind.for_signing() < far);
+
+        let ahead = TimeFloor::new(far);
+        ahead.hear(PeerId(1), EPOCH_SECONDS);
+        assert!(ahead.has_expired(far - 1, true));
+        assert!(!ahead.has_expired(far - 1, false));
+        assert!(ahead.has_expired(EPOCH_SECONDS - 1, false));
     }
 }

@@ -69,7 +69,7 @@ impl JoinPolicy {
             name: claim.ask.name.clone(),
             server: role == Role::Server,
         };
-        let now = self.mesh.time().best_known();
+        let now = self.mesh.time().for_signing();
         let (authority, request) = (&self.authority, &claim.ask.request);
         let signed = if role == Role::Witness {
             authority.sign_witness(request, &subject.name, now)
@@ -101,7 +101,7 @@ impl JoinPolicy {
             trusted_pem: self.authority.trusted_pem(),
             members: (self.servers)(),
             keys,
-            time: now,
+            time: self.mesh.time().best_known(),
             settings,
         })
     }

@@ -50,6 +50,8 @@ impl Node {
             .authority
             .clone()
             .context("the cluster's authority is missing on this server")?;
+        // Raft may wait for the other servers, which refuse an expired certificate.
+        let renewal = self.renew_own_certificate(&membership, &authority);
         let raft = self.open_raft(&config, &membership).await?;
         let (store, writer) = (raft.store.clone(), raft.writer.clone());
         let listener = bind(config.listen)?;
@@ -152,6 +154,7 @@ impl Node {
             certificates::follow_token_keys(masters.clone(), token_keys.clone(), stop),
         );
         self.start_certificates(&config, &membership, &authority, serving, &masters, port);
+        serve_identity(&config, &membership, &authority, renewal);
         let ranges = pod_networks(&config, &membership.cluster_config, chosen, &masters).await?;
         let cluster = ClusterRanges {
             pods: ranges.cluster,
@@ -442,7 +445,7 @@ impl Node {
         announcements
     }
 
-    /// Renews the certificates of the API and this node, and follows rotations of the authority.
+    /// Renews the API's certificate, and follows rotations of the authority.
     fn start_certificates(
         &mut self,
         config: &NodeConfig,
@@ -453,7 +456,6 @@ impl Node {
         port: u16,
     ) {
         let stop = self.stop.child_token();
-        let pki = pki_dir(&config.data_dir);
         let (path, by, config) = (self.kubeconfig.clone(), authority.clone(), config.clone());
         let member = membership.mesh.id();
         let addresses = self.addresses.clone();
@@ -463,37 +465,55 @@ impl Node {
                 tracing::warn!("cannot update {}: {error}", path.display());
             }
         };
-        let subject = NodeSubject {
-            name: membership.cluster_config.node_name.clone(),
-            server: true,
-        };
         self.run(
             "API certificate",
             serving.keep_current(client.clone(), rewrite, stop.clone()),
         );
-        let following = certificates::follow(client.clone(), authority.clone(), stop.clone());
+        let following = certificates::follow(client.clone(), authority.clone(), stop);
         self.run("certificate authority", following);
-        let (mesh, identity) = (&membership.mesh, &membership.identity);
-        let router = certificates::serve(Router::new(), mesh, authority.clone());
-        let router = certificates::serve_own_certificate(router, identity.clone());
+    }
+
+    /// Renews this node's certificate in time. Returns the trigger of an early check.
+    fn renew_own_certificate(
+        &mut self,
+        membership: &ClusterMembership,
+        authority: &Arc<Authority>,
+    ) -> Arc<Notify> {
+        let subject = NodeSubject {
+            name: membership.cluster_config.node_name.clone(),
+            server: true,
+        };
         let notify = Arc::new(Notify::new());
-        let router = certificates::on_authority_change(router, notify.clone());
-        let router = removal::accept_list(router, membership.removals.clone());
-        let router = super::time_reset::accept(router, mesh.clone());
-        let router = certificates::serve_keys(router, pki);
-        mesh.serve(
-            Service::Identity,
-            Arc::new(server_discovery::RouterHandler(router)),
-        );
         let renewing = certificates::renew_in_time(
-            mesh.clone(),
+            membership.mesh.clone(),
             false,
-            identity.clone(),
+            membership.identity.clone(),
             Some((authority.clone(), subject)),
             |_| {},
-            notify,
-            stop,
+            notify.clone(),
+            self.stop.child_token(),
         );
         self.run("node certificate", renewing);
+        notify
     }
+}
+
+/// Answers other members' requests about certificates and keys.
+fn serve_identity(
+    config: &NodeConfig,
+    membership: &ClusterMembership,
+    authority: &Arc<Authority>,
+    renewal: Arc<Notify>,
+) {
+    let mesh = &membership.mesh;
+    let router = certificates::serve(Router::new(), mesh, authority.clone());
+    let router = certificates::serve_own_certificate(router, membership.identity.clone());
+    let router = certificates::on_authority_change(router, renewal);
+    let router = removal::accept_list(router, membership.removals.clone());
+    let router = super::time_reset::accept(router, mesh.clone());
+    let router = certificates::serve_keys(router, pki_dir(&config.data_dir));
+    mesh.serve(
+        Service::Identity,
+        Arc::new(server_discovery::RouterHandler(router)),
+    );
 }

@@ -105,8 +105,7 @@ fn find_handler(
         Refusal::new(Reason::Unsupported, words)
     })?;
     if link.expired && service != Service::Identity {
-        let words = "your certificate has expired; renew it or join again";
-        return Err(Refusal::new(Reason::Forbidden, words));
+        return Err(Refusal::new(Reason::Forbidden, super::EXPIRED));
     }
     let peer = shared.identify(&link.peer);
     if !service.is_open_to(peer.role()) {

@@ -26,6 +26,9 @@ use std::time::{Duration, Instant};
 use stream_limits::StreamLimit;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+/// The refusal of a peer that has connected with an expired certificate. Peers recognise it by its text, so never change it.
+pub const EXPIRED: &str = "your certificate has expired; renew it or join again";
+
 /// A connection with a peer, for calls and streams.
 pub struct PeerConnection {
     pub connection: Connection,

@@ -16,7 +16,10 @@ pub fn accept(
 ) -> Result<(), (CloseCode, &'static str)> {
     let certificate =
         certificate_of(&connection).map_err(|_| (CloseCode::Forbidden, "no certificate"))?;
-    if shared.time.now() > certificate.not_after {
+    if shared
+        .time
+        .has_expired(certificate.not_after, shared.is_server())
+    {
         return Err((CloseCode::Forbidden, "your certificate has expired"));
     }
     if shared.identify(&certificate.peer).witness {

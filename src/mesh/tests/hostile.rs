@@ -135,7 +135,6 @@ async fn expired_members_may_only_renew_and_wrong_clocks_lock_nobody_out() {
     drawer.renew(&renewed).unwrap();
     let other = cluster.identity_at("other", true, expired_from());
     assert!(drawer.renew(&other).is_err());
-    drawer.reconnect(server.id());
     within_timeout(async {
         while say(&drawer, &server, "hi").await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,5 +1,6 @@
 //! Renews a node's own certificate before it expires and when the authority changes.
 
+use coracle_host::back_off::exponential;
 use coracle_mesh::identity::{Authority, NodeIdentity, NodeSubject, read_facts_pem};
 use coracle_mesh::rpc::{self, Message, Router};
 use coracle_mesh::{Mesh, MeshIdentity, Peer, PeerId, PeerState, Reason, Refusal, Service};
@@ -15,6 +16,10 @@ use tokio_util::sync::CancellationToken;
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// A check each minute costs 0.4 MB a day.
 const METERED_CHECK_INTERVAL: Duration = Duration::from_mins(10);
+/// The least pause before an expired certificate is renewed. It doubles with each failure.
+const RETRY_MIN: Duration = Duration::from_millis(250);
+/// A certificate that lasts less than a day longer is not worth a write.
+const GAIN_SECONDS_MIN: u64 = 24 * 3600;
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// Requests a new certificate for the caller's existing key and name.
@@ -84,7 +89,7 @@ pub fn serve(router: Router, mesh: &Mesh, authority: Arc<Authority>) -> Router {
     let trusted = authority.clone();
     router
         .on(move |from: Peer, message: RenewCertificate| {
-            let renewed = renew(&authority, &from, &message.request, time.best_known());
+            let renewed = renew(&authority, &from, &message.request, time.for_signing());
             async move { renewed }
         })
         .on(move |_, _: TrustedAuthoritiesHash| {
@@ -139,6 +144,7 @@ pub async fn renew_in_time(
     stop: CancellationToken,
 ) {
     let mut changes = own.as_ref().map(|(authority, _)| authority.changes());
+    let mut attempts = 0_u32;
     loop {
         // Without a server the node may have missed an announcement, so it checks again soon.
         let may_wait = is_metered && !servers(&mesh).is_empty();
@@ -157,6 +163,16 @@ pub async fn renew_in_time(
                 tracing::warn!("cannot renew this node's certificate, trying again: {error}");
             }
         }
+
+        attempts = if mesh.is_certificate_expired() {
+            attempts.saturating_add(1)
+        } else {
+            0
+        };
+        let expired = async {
+            tokio::time::sleep(exponential(RETRY_MIN, attempts, CHECK_INTERVAL)).await;
+            mesh.time().wait_for(|| mesh.is_certificate_expired()).await;
+        };
         let changed = async {
             match &mut changes {
                 Some(changes) => changes.changed().await.is_ok(),
@@ -165,6 +181,7 @@ pub async fn renew_in_time(
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
+            () = expired => {}
             () = look.notified() => {}
             _ = changed => {}
             () = stop.cancelled() => return,
@@ -181,8 +198,7 @@ async fn renew_if_due(
         return Ok(None);
     };
     let due = mesh.renewal_due(&credential.certificate_pem);
-    let expired =
-        read_facts_pem(&credential.certificate_pem)?.not_after < mesh.time().for_renewal();
+    let expired = mesh.is_certificate_expired();
     let renewed = match own {
         Some((authority, subject)) => {
             let trusted_now = authority.trusted_pem();
@@ -194,7 +210,7 @@ async fn renew_if_due(
                 certificate_pem: authority.sign_request(
                     &request,
                     subject,
-                    mesh.time().best_known().max(mesh.time().for_renewal()),
+                    mesh.time().for_signing(),
                 )?,
                 trusted_pem: trusted_now,
             }
@@ -204,6 +220,14 @@ async fn renew_if_due(
         }
         None => return Ok(None),
     };
+
+    let end = |pem: &str| read_facts_pem(pem).map(|facts| facts.not_after);
+    let gain = end(&renewed.certificate_pem)?.saturating_sub(end(&credential.certificate_pem)?);
+    anyhow::ensure!(
+        gain >= GAIN_SECONDS_MIN || renewed.trusted_pem != trusted_pem,
+        "the server's time is behind, so a new certificate would not last longer"
+    );
+
     identity.install(&renewed.certificate_pem, &renewed.trusted_pem)?;
     let (credential, trusted_pem) = identity
         .credential()?
@@ -215,8 +239,8 @@ async fn renew_if_due(
     mesh.renew(&now)?;
     if expired {
         // Peers allow a connection with an expired certificate to do nothing but renew it, so reconnect.
-        for server in servers(mesh) {
-            mesh.reconnect(server);
+        for peer in mesh.peers() {
+            mesh.reconnect(peer.id);
         }
     }
     Ok(Some(now))
