@@ -1,0 +1,70 @@
+"""Endurance tests of a coracle binary, on boards that are namespaces. Needs root; see docs/testing.md."""
+
+import argparse
+import io
+import logging
+import signal
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import lab
+import slow_cards
+from checks import FAILURES, log
+
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+def parse_arguments() -> argparse.Namespace:
+    common = argparse.ArgumentParser(add_help=False)
+    common.add_argument("binary", type=Path)
+    common.add_argument("--logs", type=Path, help="the directory for logs (default: a new one in /tmp)")
+
+    parser = argparse.ArgumentParser(prog="tests/endurance", description=__doc__)
+    scenarios = parser.add_subparsers(dest="scenario", required=True)
+
+    options = scenarios.add_parser("slow-cards", parents=[common], help=slow_cards.__doc__)
+    options.add_argument("--megabytes", type=int, default=300, help="of the image, and of each pod's file")
+
+    return parser.parse_args()
+
+
+def run(entered: lab.Lab, arguments: argparse.Namespace) -> bool:
+    return slow_cards.run(entered, arguments.megabytes)
+
+
+def interrupt(*_: object) -> None:
+    """Ends the test, and lets no further signal disturb the clean-up."""
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+    sys.exit("interrupted")
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    for number in STOP_SIGNALS:
+        signal.signal(number, interrupt)
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)
+
+    logs = Path(arguments.logs or tempfile.mkdtemp(prefix=f"coracle-{arguments.scenario}-")).resolve()
+    logs.mkdir(parents=True, exist_ok=True)
+    logging.basicConfig(filename=logs / "test.log", level=logging.INFO, format="%(asctime)s %(message)s")
+    print(f"{arguments.scenario}: the logs are in {logs}")
+
+    start = time.monotonic()
+    try:
+        with lab.enter(arguments.binary, logs) as entered:
+            passed = run(entered, arguments)
+    except FAILURES as error:
+        log.exception("the test has ended early")
+        print(error)
+        passed = False
+
+    print(f"{arguments.scenario}: {'passed' if passed else 'FAILED'} after {time.monotonic() - start:.0f} s")
+    return 0 if passed else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

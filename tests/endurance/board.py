@@ -1,0 +1,125 @@
+"""A board: namespaces with a card, a clock and a link to the lab's switch."""
+
+import fcntl
+import os
+import signal
+import struct
+import subprocess
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+
+import cgroups
+from card import FAST, Card
+from checks import TIMEOUT_SECONDS, require, shell
+from clock import Clock
+from lab import GATEWAY, NETWORK, Lab
+
+INIT = Path(__file__).resolve().with_name("init.sh")
+EXT4_IOC_SHUTDOWN = 0x8004587D
+EXT4_GOING_FLAGS_NOLOGFLUSH = struct.pack("I", 2)
+
+
+class Board:
+    def __init__(self, lab: Lab, number: int, role: str, cleanup: ExitStack) -> None:
+        self.lab = lab
+        self.number = number
+        self.role = role
+        self.name = f"node{number}"
+        self.address = f"{NETWORK}.{number}"
+        self.cgroup = f"{lab.name}-{number}"
+        self.log = lab.logs / f"{self.name}.log"
+        self.card = Card(lab.work / f"card{number}", cleanup)
+        self.clock = Clock(lab.work / f"clock{number}")
+        self.options = ""
+
+        self._unshare: subprocess.Popen[bytes] | None = None
+        self._init_pid = 0
+        cleanup.callback(self.switch_off)
+
+    @property
+    def is_on(self) -> bool:
+        return self._init_pid != 0
+
+    @property
+    def root(self) -> Path:
+        return Path(f"/proc/{self._init_pid}/root")
+
+    @property
+    def data(self) -> Path:
+        return self.root / "var/lib/coracle"
+
+    def node_pid(self) -> str:
+        return (self.root / "run/node.pid").read_text().strip()
+
+    def run(self, command: str, *, check: bool = True) -> str:
+        return shell(f"nsenter --target {self._init_pid} --mount --net --pid {command}", check=check)
+
+    def coracle(self, arguments: str, *, check: bool = True) -> str:
+        return self.run(f"{self.lab.binary} {arguments}", check=check)
+
+    def signal_node(self, name: str) -> None:
+        # The node may be between two starts.
+        self.run(f"sh -c 'kill -{name} $(cat /run/node.pid)'", check=False)
+
+    def configure_link(self) -> None:
+        self.run(f"""ip -batch - <<END
+            link set lo up
+            link set eth0 up
+            address flush eth0 scope global
+            address add {self.address}/24 dev eth0
+            route replace default via {GATEWAY}\nEND""")
+
+    def switch_on(self, before_start: Callable[[], object] = lambda: None) -> None:
+        """Boots the board. `before_start` runs when the card is mounted."""
+        node = f"""{self.lab.binary} up --node-name {self.name} --cgroup-root {self.cgroup} --profile pi-4
+            --image-dir {self.lab.work}/images --eviction-pressure-transition-period 10s {self.options}"""
+        with self.log.open("a") as log, self.card.at_speed(FAST):
+            unshare = subprocess.Popen(
+                ["unshare", "--net", "--pid", "--kill-child", "--mount-proc", INIT, self.card.device, *node.split()],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                bufsize=0,
+                cwd="/",
+                start_new_session=True,
+            )
+            assert unshare.stdin and unshare.stdout
+            require(unshare.stdout.readline(), f"{self.name} cannot mount its card")
+        self._unshare = unshare
+        self._init_pid = int(shell(f"pgrep --parent {unshare.pid}"))
+
+        cgroups.account_memory(self.cgroup, self._init_pid)
+        self.clock.attach(self.root)
+        peer = f"eth0 address 02:00:00:00:00:{self.number:02x} netns {self._init_pid}"
+        shell(f"ip link add {self.name} up master switch type veth peer {peer}")
+        self.configure_link()
+
+        before_start()
+        unshare.stdin.write(b"\n")
+
+    def switch_off(self) -> None:
+        """Cuts the power: the card loses what was not synced."""
+        if self._unshare is None:
+            return
+
+        shell(f"ip link set {self.name} nomaster", check=False)
+        self._stop_file_system()
+        os.kill(self._init_pid, signal.SIGKILL)
+        self._init_pid = 0
+
+        with self.card.at_speed(FAST):
+            self._unshare.communicate(timeout=TIMEOUT_SECONDS)
+            self._unshare = None
+            shell(f"ip link delete {self.name}", check=False)
+            cgroups.remove(self.cgroup)
+            self.card.wait_until_unmounted()
+
+    def _stop_file_system(self) -> None:
+        mount = os.open(self.data.parent, os.O_RDONLY)
+        try:
+            # Any other file system must be spared.
+            require(os.fstat(mount).st_dev == self.card.device.stat().st_rdev, f"{self.name} has no card")
+            fcntl.ioctl(mount, EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH)
+        finally:
+            os.close(mount)

@@ -1,0 +1,97 @@
+"""An SD card: a throttled loop device in memory, below another one that queues and merges requests."""
+
+import fcntl
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from checks import CheckError, eventually, require, shell
+
+BLKIO = Path("/sys/fs/cgroup/blkio")
+LOOP_CTL_ADD = 0x4C80
+LOOP_CTL_REMOVE = 0x4C81
+# Far above the devices that `losetup --find` gives to other programs.
+LOOP_NUMBERS = range(30_000, 31_000)
+QUEUE_SETTINGS = {"scheduler": "none", "max_sectors_kb": "512", "nr_requests": "8", "nomerges": "0"}
+
+
+@dataclass(frozen=True)
+class Speed:
+    """Limits of writes in a second; 0 means none."""
+
+    bytes: int
+    requests: int
+
+
+FAST = Speed(0, 0)
+ORDINARY = Speed(10_000_000, 100)
+WORN = Speed(1_000_000, 20)
+
+
+def control_loop(request: int, number: int) -> None:
+    with Path("/dev/loop-control").open("rb") as control:
+        fcntl.ioctl(control, request, number)
+
+
+@contextmanager
+def loop_device(backing: Path, options: str = "") -> Iterator[Path]:
+    """A new device, which is removed afterwards because its settings would outlast its use."""
+    for number in LOOP_NUMBERS:
+        try:
+            control_loop(LOOP_CTL_ADD, number)
+            break
+        except FileExistsError:
+            continue
+    else:
+        raise CheckError("no loop device is free")
+
+    device = Path(f"/dev/loop{number}")
+    with ExitStack() as undo:
+        undo.callback(eventually, lambda: control_loop(LOOP_CTL_REMOVE, number), 20, 0.1)
+        shell(f"losetup {options} {device} {backing}")
+        undo.callback(shell, f"losetup --detach {device}")
+        yield device
+
+
+class Card:
+    def __init__(self, file: Path, cleanup: ExitStack) -> None:
+        shell(f"truncate --size 2G {file}")
+        self._flash = cleanup.enter_context(loop_device(file))
+        file.unlink()
+
+        self.device = cleanup.enter_context(loop_device(self._flash, "--direct-io=on"))
+        for name, value in QUEUE_SETTINGS.items():
+            Path("/sys/block", self.device.name, "queue", name).write_text(value)
+        self.speed = FAST
+
+    def set_speed(self, speed: Speed) -> None:
+        if speed == self.speed:
+            return
+        require(BLKIO.is_dir(), f"slow cards need {BLKIO} of cgroup v1")
+
+        number = Path("/sys/block", self._flash.name, "dev").read_text().strip()
+        (BLKIO / "blkio.throttle.write_bps_device").write_text(f"{number} {speed.bytes}")
+        (BLKIO / "blkio.throttle.write_iops_device").write_text(f"{number} {speed.requests}")
+        self.speed = speed
+
+    @contextmanager
+    def at_speed(self, speed: Speed) -> Iterator[None]:
+        before = self.speed
+        self.set_speed(speed)
+        try:
+            yield
+        finally:
+            self.set_speed(before)
+
+    def format(self) -> None:
+        with self.at_speed(FAST):
+            shell(f"mkfs.ext4 -qF -m0 -E lazy_itable_init=0 {self.device}")
+
+    def wait_until_unmounted(self) -> None:
+        eventually(lambda: os.close(os.open(self.device, os.O_RDONLY | os.O_EXCL)), pause=0.1)
+
+    def bytes_written(self) -> int:
+        sectors = Path("/sys/block", self._flash.name, "stat").read_text().split()[6]
+        return int(sectors) * 512
