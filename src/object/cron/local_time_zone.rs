@@ -6,6 +6,21 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 const LOCALTIME: &str = "/etc/localtime";
+const ZONEINFO: &str = "/usr/share/zoneinfo";
+
+/// A zone by its name. The host's rules come before the built-in ones, because its updates bring changes of summer time.
+pub fn named(name: &str) -> Option<TimeZone> {
+    named_in(Path::new(ZONEINFO), name)
+}
+
+fn named_in(directory: &Path, name: &str) -> Option<TimeZone> {
+    // Only known names become paths.
+    let built_in = TimeZone::get(name).ok()?;
+    let of_host = built_in
+        .iana_name()
+        .and_then(|name| TimeZone::tzif(name, &std::fs::read(directory.join(name)).ok()?).ok());
+    Some(of_host.unwrap_or(built_in))
+}
 
 pub fn host_time_zone() -> TimeZone {
     find(std::env::var_os("TZ").as_deref(), Path::new(LOCALTIME))
@@ -21,7 +36,7 @@ fn find(variable: Option<&OsStr>, localtime: &Path) -> TimeZone {
             if name.starts_with('/') {
                 read(Path::new(name))
             } else {
-                TimeZone::get(name).ok()
+                named(name)
             }
         }
     };
@@ -74,5 +89,21 @@ mod tests {
             let offset = zone.to_offset(now).seconds();
             assert_eq!(offset, hours * 3600, "{variable:?}");
         }
+    }
+
+    #[test]
+    fn the_hosts_rules_come_before_the_built_in_ones() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["Japan", "other"] {
+            std::fs::write(dir.path().join(name), two_hours_ahead()).unwrap();
+        }
+        let hours = |name| {
+            named_in(dir.path(), name)
+                .map(|zone| zone.to_offset(Timestamp::UNIX_EPOCH).seconds() / 3600)
+        };
+        assert_eq!(
+            ["Japan", "Asia/Tokyo", "other"].map(hours),
+            [Some(2), Some(9), None]
+        );
     }
 }

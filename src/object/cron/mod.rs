@@ -162,7 +162,9 @@ impl Cron {
     ) -> Result<Cron, CronError> {
         let zone = match zone {
             None => default.clone(),
-            Some(name) => TimeZone::get(name).map_err(|_| CronError::Zone(name.to_owned()))?,
+            Some(name) => {
+                local_time_zone::named(name).ok_or_else(|| CronError::Zone(name.to_owned()))?
+            }
         };
         Cron::in_zone(schedule, zone)
     }

@@ -2,7 +2,7 @@
 
 use super::{Authority, SERVER};
 use crate::identity::IdentityError;
-use crate::identity::certificate::certificates;
+use crate::identity::certificate::{certificates, not_after};
 use crate::identity::files::Credential;
 use crate::time_floor::TimeFloor;
 use rustls::pki_types::pem::PemObject;
@@ -26,7 +26,10 @@ impl Authority {
         };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut roots = rustls::RootCertStore::empty();
+        let mut last_valid = u64::MAX;
         for certificate in certificates(&self.trusted_pem()).map_err(broken)? {
+            let end = not_after(&certificate).and_then(|end| u64::try_from(end).ok());
+            last_valid = last_valid.min(end.unwrap_or(u64::MAX));
             roots
                 .add(certificate)
                 .map_err(|error| broken(error.to_string()))?;
@@ -40,7 +43,10 @@ impl Authority {
             .map_err(|error| broken(error.to_string()))?;
         let mut config = rustls::ServerConfig::builder_with_details(
             provider,
-            Arc::new(FloorTimeProvider(time.clone())),
+            Arc::new(FloorTimeProvider {
+                floor: time.clone(),
+                last_valid,
+            }),
         )
         .with_safe_default_protocol_versions()
         .map_err(|error| broken(error.to_string()))?
@@ -55,16 +61,17 @@ impl Authority {
     }
 }
 
-/// 2049-12-30. A floor after the end of all certificates must not lock out the administrator who corrects it.
-const LAST_VALID_SECONDS: u64 = 2_524_435_200;
-
 /// A clock for rustls that returns the time floor.
 #[derive(Debug)]
-struct FloorTimeProvider(TimeFloor);
+struct FloorTimeProvider {
+    floor: TimeFloor,
+    /// The end of the authority. A floor beyond it must not lock out the administrator who corrects it.
+    last_valid: u64,
+}
 
 impl TimeProvider for FloorTimeProvider {
     fn current_time(&self) -> Option<UnixTime> {
-        let now = Duration::from_secs(self.0.now().min(LAST_VALID_SECONDS));
+        let now = Duration::from_secs(self.floor.now().min(self.last_valid));
         Some(UnixTime::since_unix_epoch(now))
     }
 }

@@ -1,7 +1,7 @@
 //! The cluster's certificate authority and the certificates it signs.
 //!
-//! Boards without a clock may start in 1970, so certificates are valid from then until 2049 (the last year of X.509's
-//! short date format): a wrong clock must never lock anyone out. Nodes' certificates expire after a year of the
+//! Boards without a clock may start in 1970, so certificates are valid from then until 2199:
+//! a wrong clock must never lock anyone out. Nodes' certificates expire after a year of the
 //! signer's time, and are checked against the time floor instead of a clock.
 
 mod api_tls;

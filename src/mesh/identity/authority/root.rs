@@ -54,7 +54,7 @@ fn root_params(key: &KeyPair) -> Result<CertificateParams, IdentityError> {
 
 pub(super) fn set_validity(params: &mut CertificateParams) {
     params.not_before = date_time_ymd(1970, 1, 1);
-    params.not_after = date_time_ymd(2049, 12, 31);
+    params.not_after = date_time_ymd(2199, 12, 31);
 }
 
 /// Shortens a certificate's validity to `end`.
