@@ -142,7 +142,11 @@ impl Schedule {
             .flatten()
             .max();
         // If the clock was ahead at the last snapshot, the next one must not be delayed.
-        let last = last.unwrap_or(now).min(now);
+        let last = [last, looked]
+            .into_iter()
+            .flatten()
+            .find(|at| *at <= now)
+            .unwrap_or(now);
         match self.cron.next(last) {
             None => ScheduleAction::Never,
             Some(at) if at > now => ScheduleAction::Wait { until: at },
@@ -237,6 +241,13 @@ mod tests {
                 wait("2026-01-10T00:00:00Z"),
             ),
             // A clock that was years ahead, and one that is years behind.
+            (
+                "2026-01-10T00:00:01Z",
+                Some("2026-01-09T08:00:00Z"),
+                Some(&ahead),
+                8,
+                ScheduleAction::Take,
+            ),
             (
                 "2026-01-09T08:00:00Z",
                 None,

@@ -84,12 +84,17 @@ async fn run_once(
 ) -> Duration {
     let (source, directory, schedule) = (source.clone(), directory.to_owned(), schedule.clone());
     let last = *looked;
+    let schedule_next = schedule.cron.next(now);
     let done = tokio::task::spawn_blocking(move || {
         check_schedule(&source, &directory, &schedule, now, last)
     })
     .await;
     match done {
         Ok(Ok(ScheduleAction::Wait { until })) => {
+            // After the clock was set back, the schedule counts from now. Without this note it would never become due.
+            if schedule_next == Some(until) {
+                *looked = Some(now);
+            }
             let wait = until.duration_since(now).unsigned_abs();
             wait.min(CHECK_INTERVAL)
         }
@@ -136,7 +141,9 @@ pub fn check_schedule(
         path.display(),
         head.revision
     );
-    let found = scheduled_by(list(directory)?, &source.node);
+    let mut found = scheduled_by(list(directory)?, &source.node);
+    // Snapshots from the future were taken before the clock was set back, so they are the oldest.
+    found.sort_by_key(|snapshot| snapshot.head.created <= now);
     for one in schedule.expired(&found) {
         std::fs::remove_file(&one.path).map_err(BackupError::file(&one.path))?;
         tracing::info!("removed the old snapshot {}", one.path.display());
