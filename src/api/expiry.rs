@@ -24,22 +24,22 @@ const PAUSE: std::ops::RangeInclusive<i64> = 30..=3600;
 
 const RETRY_SECONDS: i64 = 60;
 
-/// When an object expires.
-type ExpiresAt = fn(&Value) -> Timestamp;
+/// When an object expires, given the present time.
+type ExpiresAt = fn(&Value, Timestamp) -> Timestamp;
 
 /// The expiring kinds by the prefix of their keys.
 const KINDS: [(&str, ExpiresAt); 2] = [
     ("events/", event_expires_at),
     (
         "certificatesigningrequests.certificates.k8s.io/",
-        request_expires_at,
+        |request, _| request_expires_at(request),
     ),
 ];
 
 /// Deletes expired objects until `stop`. It sleeps until the next one expires.
 pub async fn run(api: Api, stop: CancellationToken) {
     loop {
-        let next = expire_all(&api, Timestamp::now()).await;
+        let next = expire_all(&api, coracle_object::clock::now()).await;
         let next = next.unwrap_or_else(|why| {
             tracing::warn!("cannot delete expired objects, trying again later: {why}");
             Some(RETRY_SECONDS)
@@ -63,11 +63,15 @@ pub(super) async fn expire_all(api: &Api, now: Timestamp) -> Result<Option<i64>,
     Ok(next)
 }
 
-/// An hour after it was last seen. Without a time it is broken, and expired.
-fn event_expires_at(event: &Value) -> Timestamp {
-    let mut times = ["/lastTimestamp", "/metadata/creationTimestamp"].into_iter();
-    let seen = times.find_map(|time| text(event, time).parse().ok());
-    after(seen.unwrap_or(Timestamp::MIN), EVENT_SECONDS)
+/// An hour after it was last seen. A time far in the future comes from a wrong clock, and would keep it for that long. Without
+/// a usable time it is expired.
+fn event_expires_at(event: &Value, now: Timestamp) -> Timestamp {
+    let times = ["/lastTimestamp", "/metadata/creationTimestamp"].into_iter();
+    times
+        .filter_map(|time| text(event, time).parse().ok())
+        .map(|seen| after(seen, EVENT_SECONDS))
+        .find(|end| end.duration_since(now).as_secs() <= 2 * EVENT_SECONDS)
+        .unwrap_or(Timestamp::MIN)
 }
 
 fn request_expires_at(request: &Value) -> Timestamp {
@@ -93,7 +97,8 @@ fn request_expires_at(request: &Value) -> Timestamp {
 }
 
 fn after(time: Timestamp, seconds: i64) -> Timestamp {
-    time.checked_add(SignedDuration::from_secs(seconds))
+    coracle_object::clock::adjusted(time)
+        .checked_add(SignedDuration::from_secs(seconds))
         .unwrap_or(time)
 }
 
@@ -131,7 +136,7 @@ async fn expire(
                     continue;
                 }
             };
-            let at = expires_at(&object);
+            let at = expires_at(&object, now);
             if at > now {
                 let left = at.duration_since(now).as_secs();
                 next = Some(next.map_or(left, |next: i64| next.min(left)));
@@ -197,5 +202,16 @@ mod tests {
             request["metadata"]["finalizers"] = json!(["example.com/wait"]);
             assert_eq!(request_expires_at(&request), Timestamp::MAX);
         }
+    }
+
+    #[test]
+    fn an_event_from_the_future_expires() {
+        let (now, future) = ("2026-01-01T00:00:00Z", "2036-01-01T00:00:00Z");
+        let end = |created| {
+            let event = serde_json::json!({"lastTimestamp": future, "metadata": {"creationTimestamp": created}});
+            event_expires_at(&event, now.parse().unwrap())
+        };
+        assert_eq!(end(now).to_string(), "2026-01-01T01:00:00Z");
+        assert_eq!(end(future), Timestamp::MIN);
     }
 }

@@ -44,7 +44,7 @@ fn lease_revision(base: Revision, number: u64) -> Revision {
 const STEP_MS: i64 = 125;
 
 fn next_number(last: u64) -> u64 {
-    let now = jiff::Timestamp::now().as_millisecond() / STEP_MS;
+    let now = coracle_object::clock::now().as_millisecond() / STEP_MS;
     let now = u64::try_from(now).unwrap_or_default() % RENEWAL_NUMBERS;
     ((last + 1).max(now) % RENEWAL_NUMBERS).max(1)
 }

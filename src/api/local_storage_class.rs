@@ -14,7 +14,6 @@ use coracle_object::storage::{
     DEFAULT_CLASS, LOCAL_PATH_ALIAS, LOCAL_PATH_CLASS, LOCAL_PATH_PROVISIONER,
 };
 use coracle_store::{Expect, Key, ListOptions, Op, Txn};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 const CLASSES: &str = "storageclasses.storage.k8s.io/";
@@ -93,7 +92,7 @@ fn put_class(name: &str, is_default: bool) -> ApiResult<Op> {
     if is_default {
         class.set(["metadata", "annotations"], json!({DEFAULT_CLASS: "true"}));
     }
-    metadata::prepare_create(&mut class, Timestamp::now());
+    metadata::prepare_create(&mut class, coracle_object::clock::now());
     Ok(Op::Put {
         key: class_key(name),
         body: encode::encode(&class)?,

@@ -15,7 +15,6 @@ use coracle_schema::ownership::{
 };
 use coracle_schema::{Type, empty};
 use http::header;
-use jiff::Timestamp;
 use serde_json::Value;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -320,7 +319,7 @@ impl Call<'_> {
             manager: &manager(self),
             api_version: &self.requested_kind.api_version(),
             subresource: part.map_or("", |part| discovery::subresource(self.kind, part).0),
-            seconds: Timestamp::now().as_second(),
+            seconds: coracle_object::clock::now().as_second(),
             ignored: &ignored,
         })
     }

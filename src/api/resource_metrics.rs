@@ -95,7 +95,7 @@ impl Api {
         let core = discovery::find(self.inner.kinds, "", "v1", call.kind.plural)
             .ok_or_else(ApiError::no_resource)?;
         let objects = self.measured_objects(call, core).await?;
-        let now = metadata::timestamp(jiff::Timestamp::now());
+        let now = metadata::timestamp(coracle_object::clock::now());
         let on_nodes = call.kind.namespaced;
         let nodes: BTreeSet<String> = objects
             .iter()

@@ -238,6 +238,17 @@ async fn serve_connection(
     client.connection.close();
 }
 
+/// The console and the command line take the cluster time from this header. hyper would send the system clock.
+fn set_date(response: &mut Response<Body>) {
+    if coracle_object::clock::skew_seconds() == 0 {
+        return;
+    }
+    let date = coracle_object::clock::now().strftime("%a, %d %b %Y %H:%M:%S GMT");
+    if let Ok(date) = date.to_string().try_into() {
+        response.headers_mut().insert(header::DATE, date);
+    }
+}
+
 impl Client {
     fn set_authenticated(&self) {
         if !self.is_authenticated.swap(true, Ordering::Relaxed) {
@@ -273,10 +284,11 @@ impl Client {
             return error.into_response();
         }
         let token = request.extensions_mut().remove::<BearerToken>();
-        let response = match &self.interface {
+        let mut response = match &self.interface {
             Interface::Api => api.handle(user, request).await,
             Interface::Kubelet(node) => api.handle_for_kubelet(node, user, request).await,
         };
+        set_date(&mut response);
         match token {
             Some(token) => self.end_with_token(response, token),
             None => response,

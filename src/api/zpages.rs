@@ -4,13 +4,14 @@ use super::health::text;
 use super::{Api, GIT_VERSION, tokens};
 use axum::body::Body;
 use http::{Response, StatusCode};
-use jiff::Timestamp;
 
 impl Api {
     pub(super) fn statusz(&self) -> Response<Body> {
         let uptime = self.inner.started.elapsed();
         // Counted back from now, because a board's clock may have been set since the start.
-        let started = Timestamp::now().checked_sub(uptime).unwrap_or_default();
+        let started = coracle_object::clock::now()
+            .checked_sub(uptime)
+            .unwrap_or_default();
         let page = format!(
             "coracle statusz\n\n\
              Started: {started:.0}\n\

@@ -26,9 +26,10 @@ pub fn trusted_from(then: Timestamp) -> Timestamp {
     then.saturating_sub(SKEW_MAX).unwrap_or(Timestamp::MIN)
 }
 
-/// `seconds` after `then`, limited to the end of the calendar.
+/// `seconds` after `then`, limited to the end of the calendar. Steps of the cluster time since `then` do not count.
 pub fn after(then: Timestamp, seconds: i64) -> Timestamp {
-    then.saturating_add(SignedDuration::from_secs(seconds))
+    coracle_object::clock::adjusted(then)
+        .saturating_add(SignedDuration::from_secs(seconds))
         .unwrap_or(Timestamp::MAX)
 }
 

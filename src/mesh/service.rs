@@ -33,10 +33,12 @@ pub enum Service {
     Reachability = 12,
     /// Writes from the primary of a replicated volume to another copy.
     Volume = 13,
+    /// The cluster time.
+    Clock = 14,
 }
 
 impl Service {
-    pub const ALL: [Service; 13] = [
+    pub const ALL: [Service; 14] = [
         Service::Raft,
         Service::Write,
         Service::Read,
@@ -50,13 +52,14 @@ impl Service {
         Service::KubeletPort,
         Service::Reachability,
         Service::Volume,
+        Service::Clock,
     ];
 
     /// Whether a node with this role may use the service. Any member may relay and be relayed, because relayed
     /// connections are encrypted from end to end.
     pub fn is_open_to(self, role: Role) -> bool {
         let roles: &[Role] = match self {
-            Service::Identity | Service::Reachability => {
+            Service::Identity | Service::Reachability | Service::Clock => {
                 &[Role::Server, Role::Agent, Role::Witness]
             }
             // Raft refuses a witness's writes, snapshots and changes of the membership.
@@ -103,6 +106,7 @@ impl fmt::Display for Service {
             Service::KubeletPort => "kubelet port",
             Service::Reachability => "reachability",
             Service::Volume => "volume",
+            Service::Clock => "clock",
         })
     }
 }
@@ -118,6 +122,6 @@ mod tests {
             assert_eq!(Service::from_number(service.number()), Some(service));
         }
         assert_eq!(Service::from_number(0), None);
-        assert_eq!(Service::from_number(14), None);
+        assert_eq!(Service::from_number(15), None);
     }
 }

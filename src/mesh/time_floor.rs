@@ -27,6 +27,9 @@ pub const CREDIBLE_SECONDS_MAX: UnixSeconds = 4_102_444_800;
 /// Watchers are not notified of smaller raises: floors are compared over the network and drift slightly.
 const NOTABLE_SECONDS: u64 = 60;
 
+/// A power cut sets the floor back by at most this.
+const PERSIST_SECONDS: u64 = 24 * 3600;
+
 #[derive(Debug, Clone, Copy)]
 struct Mark {
     floor: UnixSeconds,
@@ -47,9 +50,12 @@ impl Mark {
     }
 }
 
-/// 0 if it is not credible.
 fn system_clock() -> UnixSeconds {
-    let clock = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
+    credible(UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs()))
+}
+
+/// 0 if it is not credible.
+fn credible(clock: UnixSeconds) -> UnixSeconds {
     if clock <= CREDIBLE_SECONDS_MAX {
         clock
     } else {
@@ -83,10 +89,11 @@ impl TimeFloor {
         self.mark.borrow().at(Instant::now())
     }
 
-    /// The floor, or the system clock if that is later and credible. It may be ahead of the true time, so nothing is
+    /// The floor, or the cluster time if that is later and credible. It may be ahead of the true time, so nothing is
     /// refused by it. New certificates count from it, because other programs check them against their own clocks.
     pub fn best_known(&self) -> UnixSeconds {
-        self.now().max(system_clock())
+        let cluster = u64::try_from(coracle_object::clock::now().as_second()).unwrap_or(0);
+        self.now().max(credible(cluster))
     }
 
     /// The highest floor of the other servers.
@@ -184,15 +191,16 @@ impl TimeFloor {
         is_notable
     }
 
-    /// Waits until the floor was changed notably, not just by the passing of time: the moment to persist it.
+    /// Waits until the floor was changed notably, or a day has passed: the moment to persist it.
     pub async fn watch(&self, last: UnixSeconds) -> UnixSeconds {
         let mut marks = self.mark.subscribe();
         let enough = |mark: &Mark| mark.at(Instant::now()).abs_diff(last) >= NOTABLE_SECONDS;
-        // Never fails: `self` holds the sender.
-        match marks.wait_for(enough).await {
-            Ok(mark) => mark.at(Instant::now()),
-            Err(_) => last,
-        }
+        let _ = tokio::time::timeout(
+            self.until(last.saturating_add(PERSIST_SECONDS)),
+            marks.wait_for(enough),
+        )
+        .await;
+        self.now()
     }
 
     /// How long until the floor reaches `time` if it is not raised.
@@ -260,5 +268,12 @@ mod tests {
         assert!(ahead.has_expired(far - 1, true));
         assert!(!ahead.has_expired(far - 1, false));
         assert!(ahead.has_expired(EPOCH_SECONDS - 1, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unchanged_floor_is_persisted_daily() {
+        let (floor, start) = (TimeFloor::new(0), tokio::time::Instant::now());
+        let _ = tokio::time::timeout(Duration::from_hours(48), floor.watch(floor.now())).await;
+        assert!(start.elapsed().as_secs().abs_diff(PERSIST_SECONDS) < NOTABLE_SECONDS);
     }
 }

@@ -18,7 +18,6 @@ use coracle_raft::{EncryptionAtRest, MembershipControl};
 use coracle_store::engine::EngineError;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, header};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -113,6 +112,9 @@ impl AdminApi for ServerAdminApi {
                 "/coracle/snapshot" | "/coracle/encryption" | "/coracle/encryption/rotate" => {
                     ApiError::method_not_allowed().into_response()
                 }
+                "/coracle/time" if method == Method::GET => answer(Ok(
+                    serde_json::json!({"latest": report.mesh.time().for_signing()}),
+                )),
                 "/coracle/time" if method == Method::POST => {
                     super::time_reset::answer(&report.mesh, request.uri()).await
                 }
@@ -181,7 +183,7 @@ fn snapshot(source: Source, permit: tokio::sync::OwnedSemaphorePermit) -> Respon
     let (sender, receiver) = mpsc::channel(CHUNKS_WAITING);
     tokio::task::spawn_blocking(move || {
         let out = ChannelWriter(sender.clone());
-        if let Err(why) = source.write(out, Timestamp::now(), None) {
+        if let Err(why) = source.write(out, coracle_object::clock::now(), None) {
             tracing::warn!("cannot send a complete snapshot: {why}");
             let _ = sender.blocking_send(Err(io::Error::other(why)));
         }

@@ -73,7 +73,7 @@ impl Health {
         let status = timeout(TIMEOUT, collecting).await.unwrap_or_else(late);
         let status = status.unwrap_or_else(|error| ClusterStatus::unknown(&error));
         let mut newest = self.newest.lock();
-        newest.verdict = Some((jiff::Timestamp::now().as_second(), status.well));
+        newest.verdict = Some((coracle_object::clock::now().as_second(), status.well));
         newest.volumes.clone_from(&status.volumes);
         newest.counts.clear();
         for problem in &status.problems {

@@ -38,7 +38,7 @@ pub fn serve(router: Router, client: Client, control: MembershipControl) -> Rout
     router.on(move |from: Peer, Renew| {
         let (client, patch) = (
             client.clone(),
-            json!({"spec": {"renewTime": MicroTime(jiff::Timestamp::now())}}),
+            json!({"spec": {"renewTime": MicroTime(coracle_object::clock::now())}}),
         );
         let done = control
             .other_leader()

@@ -152,11 +152,9 @@ impl JoinPolicy {
         ))
     }
 
-    /// The best known time: this board's clock may be years behind.
+    /// The latest time that any server knows, so that all judge a token alike. New tokens count from it too.
     fn now(&self) -> Timestamp {
-        let floor = i64::try_from(self.mesh.time().now()).unwrap_or(i64::MAX);
-        Timestamp::from_second(floor)
-            .map_or_else(|_| Timestamp::now(), |floor| floor.max(Timestamp::now()))
+        Timestamp::from_second(self.mesh.time().for_signing() as i64).unwrap_or(Timestamp::MAX)
     }
 
     /// Checks that the name is free. A name belongs to the first key that used it until its Node object is deleted.

@@ -76,7 +76,6 @@ use coracle_profile::Profile;
 use coracle_raft::Raft;
 use futures::future::BoxFuture;
 use host_record::HostRecord;
-use jiff::Timestamp;
 use pod_networks::PodNetworks;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -250,8 +249,9 @@ pub struct Node {
     stop: CancellationToken,
     /// Tasks with names for log messages.
     tasks: Vec<(&'static str, JoinHandle<()>)>,
-    /// The start time by this board's clock, which its heartbeats use too.
-    started: Timestamp,
+    clock: std::sync::Arc<clock::ClockSync>,
+    /// The start in steady time.
+    started_ms: i64,
     _lock: std::sync::Arc<cluster_membership::DirectoryLock>,
 }
 
@@ -306,7 +306,8 @@ impl Node {
             kubelet_client: None,
             stop: CancellationToken::new(),
             tasks: Vec::new(),
-            started: Timestamp::now(),
+            clock: clock::ClockSync::start(&membership.mesh),
+            started_ms: coracle_object::clock::steady_ms(),
             _lock: membership.lock.clone(),
         };
         match node.start_parts(config, membership).await {
@@ -331,11 +332,6 @@ impl Node {
                 self.stop.child_token(),
             ),
         );
-        let time = membership.mesh.time().clone();
-        self.run(
-            "clock",
-            clock::follow_system_clock(time, self.stop.child_token()),
-        );
         let following = addresses::update_mesh(
             self.addresses.clone(),
             self.mesh.clone(),
@@ -343,6 +339,8 @@ impl Node {
         );
         self.run_until_stop("addresses", following);
         self.rule_out_clone().await?;
+        self.clock.synchronise_once().await;
+        self.run_until_stop("clock", self.clock.clone().run());
         match membership.cluster_config.role {
             Role::Server => self.start_server(config, membership).await,
             Role::Agent => self.start_agent(config, membership).await,
@@ -405,7 +403,7 @@ impl Node {
     /// Waits until the cluster reports this node as Ready.
     pub async fn ready(&self) {
         if let Some((client, name)) = &self.kubelet_client {
-            ready::await_ready(client, name, self.started).await;
+            ready::await_ready(client, name, self.started_ms).await;
         }
     }
 
@@ -448,6 +446,7 @@ impl Node {
     /// Stops all parts in reverse order and closes the store. Containers keep running.
     pub async fn stop(mut self) {
         self.stop.cancel();
+        self.clock.set_raft(None);
         while let Some((name, mut task)) = self.tasks.pop() {
             match tokio::time::timeout(STOP_TIMEOUT, &mut task).await {
                 Ok(Ok(())) => {}

@@ -1,6 +1,7 @@
 //! Waits until the cluster reports this node as Ready after its start.
 
 use coracle_client::Client;
+use coracle_object::clock;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
@@ -10,17 +11,22 @@ const LEASES: &str = "kube-node-lease";
 /// Interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits until the node's heartbeat is newer than `started` and its condition Ready is true. An older heartbeat belongs
-/// to the previous process.
-pub async fn await_ready(client: &Client, name: &str, started: Timestamp) {
+/// Waits until the node's heartbeat is from this process, which started at the steady time `started_ms`, and its condition Ready
+/// is true. A heartbeat from another clock counts once it has changed.
+pub async fn await_ready(client: &Client, name: &str, started_ms: i64) {
+    let mut first = None;
     loop {
         let node = client.get::<Node>(None, name).await;
         let lease = client.get::<Lease>(Some(LEASES), name).await;
         if let (Ok(node), Ok(lease)) = (node, lease)
-            && is_ready(&node)
-            && renewed(&lease).is_some_and(|at| at >= started)
+            && let Some(at) = renewed(&lease)
         {
-            return;
+            let has_changed = *first.get_or_insert(at) != at;
+            let is_recent = (started_ms..=clock::steady_ms())
+                .contains(&(at.as_millisecond() - clock::offset_ms()));
+            if is_ready(&node) && (has_changed || is_recent) {
+                return;
+            }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -53,6 +53,7 @@ impl Node {
         // Raft may wait for the other servers, which refuse an expired certificate.
         let renewal = self.renew_own_certificate(&membership, &authority);
         let raft = self.open_raft(&config, &membership).await?;
+        self.clock.set_raft(Some(raft.control()));
         let (store, writer) = (raft.store.clone(), raft.writer.clone());
         let listener = bind(config.listen)?;
         let port = listener.local_addr()?.port();
@@ -423,7 +424,8 @@ impl Node {
         );
         self.run("announcing memory budgets", sharing);
         let stop = self.stop.child_token();
-        let snapshots = coracle_backup::run(source, directory, jiff::Timestamp::now, stop.clone());
+        let snapshots =
+            coracle_backup::run(source, directory, coracle_object::clock::now, stop.clone());
         self.run("snapshots", snapshots);
         self.run(
             "encryption key cleanup",

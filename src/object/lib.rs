@@ -1,11 +1,12 @@
 //! The Kubernetes object model: names, selectors, quantities.
 //!
 //! Parses strings and JSON into validated types. Pure functions without storage, HTTP or nodes; the cache in `interner`
-//! only saves memory.
+//! only saves memory. The exception is `clock`, which holds the time for timestamps.
 
 pub mod address_pool;
 pub mod annotations;
 pub mod backup;
+pub mod clock;
 pub mod cron;
 pub mod decode;
 pub mod documents;

@@ -7,6 +7,13 @@ pub fn unix_seconds(text: &str) -> Option<i64> {
     text.parse::<Timestamp>().ok().map(Timestamp::as_second)
 }
 
+/// Parses the value of HTTP's `Date` header.
+pub fn parse_http_date(value: &[u8]) -> Option<jiff::Timestamp> {
+    jiff::fmt::rfc2822::DateTimeParser::new()
+        .parse_timestamp(value)
+        .ok()
+}
+
 /// Formats a duration with at most two units, as upstream's `duration.HumanDuration`. Tolerates one second of clock
 /// skew into the future.
 pub fn human_duration(duration_seconds: i64) -> String {

@@ -50,8 +50,13 @@ pub struct Download<'a> {
 
 impl Download<'_> {
     fn is_allowed(&self) -> bool {
-        self.window
-            .is_none_or(|window| window.contains(jiff::Zoned::now().time()))
+        self.window.is_none_or(|window| {
+            window.contains(
+                coracle_object::clock::now()
+                    .to_zoned(jiff::tz::TimeZone::system())
+                    .time(),
+            )
+        })
     }
 
     pub async fn await_window(&self) {

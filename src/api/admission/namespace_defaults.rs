@@ -7,7 +7,6 @@ use crate::kinds::Kind;
 use crate::status::ApiResult;
 use crate::{Api, metadata};
 use coracle_store::{Expect, Key, Op};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 /// The ConfigMap with the CA certificate, in every namespace.
@@ -44,7 +43,7 @@ impl Api {
         if self.inner.store.get(&key)?.is_some() {
             return Ok(None);
         }
-        metadata::prepare_create(&mut object, Timestamp::now());
+        metadata::prepare_create(&mut object, coracle_object::clock::now());
         Ok(Some(Op::Put {
             key,
             body: encode(&object)?,

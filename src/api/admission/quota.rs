@@ -12,7 +12,6 @@ use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_object::pod::{ResourceAmounts, parse_amounts};
 use coracle_object::quota;
 use coracle_store::{Expect, ListOptions, Op, Page, Stored};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 const QUOTAS: &str = "resourcequotas/";
@@ -87,7 +86,7 @@ impl Api {
             return Ok(ops);
         }
         let namespace = text(object, "/metadata/namespace");
-        let now = Timestamp::now().as_second();
+        let now = coracle_object::clock::now().as_second();
         let used_before = before.map(|before| quota::usage(kind.group, kind.plural, before, now));
         let used = quota::usage(kind.group, kind.plural, object, now);
         for stored in self.inner.store.list(&quotas_of(namespace))?.items {

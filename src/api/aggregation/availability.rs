@@ -15,7 +15,6 @@ use axum::body::Body;
 use coracle_object::json_fields::{FieldsMut, at, list, text};
 use coracle_store::{Key, ListOptions, Watch};
 use futures::future::{join_all, select_all};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -138,7 +137,7 @@ async fn check(api: &Api, object: &Value) -> Result<(), String> {
 fn with_condition(object: &Value, status: &str, reason: &str, message: &str) -> Option<Vec<Value>> {
     let mut conditions = list(object, "/status/conditions").to_vec();
     let mut condition = json!({
-        "type": "Available", "status": status, "lastTransitionTime": timestamp(Timestamp::now()),
+        "type": "Available", "status": status, "lastTransitionTime": timestamp(coracle_object::clock::now()),
         "reason": reason, "message": message,
     });
     match conditions

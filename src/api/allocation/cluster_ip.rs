@@ -13,7 +13,6 @@ use crate::{Api, decode_stored};
 use coracle_object::json_fields::{Fields, FieldsMut, list, map, text};
 use coracle_store::{Body, Expect, Key, ListOptions, Op, Store, Txn};
 use futures::future::try_join_all;
-use jiff::Timestamp;
 use rand::Rng;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -188,7 +187,7 @@ fn ip_address(address: IpAddr, service: &Value) -> Value {
         "kind": "IPAddress", "apiVersion": "networking.k8s.io/v1",
         "metadata": {
             "name": address.to_string(), "uid": uuid::Uuid::new_v4().to_string(),
-            "creationTimestamp": timestamp(Timestamp::now()),
+            "creationTimestamp": timestamp(coracle_object::clock::now()),
             "labels": {"ipaddress.kubernetes.io/ip-family": family, MANAGED_BY: MANAGER},
         },
         "spec": {"parentRef": {

@@ -12,7 +12,6 @@ use crate::{Api, decode_stored};
 use coracle_object::json_fields::{FieldsMut, text};
 use coracle_store::{Expect, ListOptions, Op, Store, Stored, Txn};
 use ipnet::IpNet;
-use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
@@ -101,7 +100,7 @@ impl Api {
             let mut object = before.clone();
             if held.iter().any(|address| has_address(&object, *address)) {
                 let message = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
-                let since = timestamp(Timestamp::now());
+                let since = timestamp(coracle_object::clock::now());
                 let condition = ready_condition(false, "Terminating", message, &since);
                 if text(&object, "/status/conditions/0/reason") != text(&condition, "/reason") {
                     object.set("status", json!({"conditions": [condition]}));

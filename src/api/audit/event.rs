@@ -47,7 +47,7 @@ pub fn write(
         "objectRef": object(attributes, info),
         "responseStatus": status,
         "annotations": violation.map(|Violation(text)| json!({AUDIT_VIOLATIONS: truncate(text)})),
-        "requestReceivedTimestamp": micro_time(info.received), "stageTimestamp": micro_time(Timestamp::now()),
+        "requestReceivedTimestamp": micro_time(info.received), "stageTimestamp": micro_time(coracle_object::clock::now()),
     });
     // As upstream's `omitempty`.
     if let Some(fields) = event.as_object_mut() {
@@ -61,7 +61,10 @@ pub fn of_policies(
     request: &coracle_admission::Attributes<'_>,
     annotations: &BTreeMap<String, String>,
 ) -> Box<str> {
-    let (resource, now) = (&request.requested.resource, micro_time(Timestamp::now()));
+    let (resource, now) = (
+        &request.requested.resource,
+        micro_time(coracle_object::clock::now()),
+    );
     let user = &request.user;
     let groups = user.groups.iter().take(GROUPS_MAX);
     let event = json!({

@@ -84,7 +84,7 @@ impl RequestInfo {
             agent: headers.get(header::USER_AGENT).cloned(),
             source: request.extensions().get::<Source>().map(|source| source.0),
             impersonated: impersonate::impersonated_user(headers).ok().flatten(),
-            received: Timestamp::now(),
+            received: coracle_object::clock::now(),
         }
     }
 }
@@ -146,7 +146,7 @@ impl Audit {
         let event = event::of_policies(request, annotations);
         file::write(&event);
         let mut ring = self.policies.lock();
-        ring.push(Timestamp::now(), event);
+        ring.push(coracle_object::clock::now(), event);
     }
 
     /// All events in memory, the oldest first.

@@ -10,7 +10,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use coracle_mesh::PeerId;
 use coracle_mesh::identity::{is_trusted, members, not_after, read_facts, read_subject};
 use http::{HeaderMap, HeaderValue, Method, Request, header};
-use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 use std::collections::BTreeSet;
 use tokio::sync::watch;
@@ -58,7 +57,8 @@ impl ClientCertificate {
             user,
             members: members(certificate),
             is_witness: node.is_some_and(|node| node.witness),
-            expires_at: not_after(certificate).filter(|at| *at >= Timestamp::now().as_second()),
+            expires_at: not_after(certificate)
+                .filter(|at| *at >= coracle_object::clock::now().as_second()),
             chain: chain.to_vec(),
         }
     }
@@ -164,7 +164,7 @@ impl Api {
             .map(|(_, token)| token.trim())
             .filter(|token| !token.is_empty())
             .ok_or_else(ApiError::unauthorized)?;
-        let now = Timestamp::now().as_second();
+        let now = coracle_object::clock::now().as_second();
         if let Some(verified) = self.verify_oidc(token, now) {
             let (user, expires_at) = verified.map_err(|why| {
                 tracing::debug!("rejected an ID token: {why}");

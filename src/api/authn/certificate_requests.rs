@@ -82,7 +82,7 @@ impl Api {
         if !is_changed || kind.plural != "certificatesigningrequests" {
             return Ok(object);
         }
-        let now = Timestamp::now();
+        let now = coracle_object::clock::now();
         set_condition_times(before, &mut object, now);
         if approves && !call.query.dry_run()? {
             self.sign(&mut object, now);
@@ -133,7 +133,7 @@ impl Api {
                 path: String::new(),
             };
             if applies && self.decide(user, &attributes)?.allowed {
-                let now = Timestamp::now();
+                let now = coracle_object::clock::now();
                 object.set("status", json!({"conditions": [{
                     "type": APPROVED, "status": "True", "reason": "AutoApproved", "message": message,
                     "lastUpdateTime": timestamp(now), "lastTransitionTime": timestamp(now),

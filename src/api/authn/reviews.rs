@@ -11,7 +11,6 @@ use axum::body::Body;
 use bytes::Bytes;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use http::Response;
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 impl Api {
@@ -69,7 +68,7 @@ impl Api {
         if audiences.is_empty() {
             audiences = api_audiences();
         }
-        let now = Timestamp::now().as_second();
+        let now = coracle_object::clock::now().as_second();
         // An ID token counts only for the API itself.
         if let Some(verified) = self
             .verify_oidc(token, now)

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use coracle_admission::Operation;
 use coracle_object::json_fields::{Fields, FieldsMut, integer, list, text};
 use http::Response;
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 const SECONDS_DEFAULT: i64 = 3600;
@@ -50,7 +49,7 @@ impl Api {
         if !errors.is_empty() {
             return Err(ApiError::invalid(kind, name, &errors));
         }
-        let now = Timestamp::now();
+        let now = coracle_object::clock::now();
         let mut claims = new_claims(&request, &api_audiences(), now.as_second());
         namespace.clone_into(&mut claims.namespace);
         claims.account = Object::new(name, text(&account, "/metadata/uid"));

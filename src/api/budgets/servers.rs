@@ -7,7 +7,6 @@ use crate::status::ApiResult;
 use crate::{Api, decode_stored, metadata};
 use coracle_object::json_fields::{FieldsMut, map};
 use coracle_store::{Expect, Key, Op, Txn};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -52,7 +51,7 @@ impl Api {
             )
         } else {
             let mut new = json!({"kind": "ConfigMap", "apiVersion": "v1", "metadata": {"name": NAME, "namespace": NAMESPACE}});
-            metadata::prepare_create(&mut new, Timestamp::now());
+            metadata::prepare_create(&mut new, coracle_object::clock::now());
             (new, Expect::Absent)
         };
         let announced = |name: &str| -> Option<Limits> {

@@ -7,7 +7,6 @@ use crate::status::ApiError;
 use crate::{Api, decode_stored};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_store::{Change, Key, Watch};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -172,7 +171,7 @@ impl Definitions {
         let others = others
             .filter(|(other, known)| **other != name && *known.field(["spec", "group"]) == *group);
         let others: Vec<&Value> = others.map(|(_, known)| known).collect();
-        let now = crate::metadata::timestamp(Timestamp::now());
+        let now = crate::metadata::timestamp(coracle_object::clock::now());
         let Some(status) = coracle_custom_resources::next_status(&definition, &others, &now) else {
             return Ok(true);
         };

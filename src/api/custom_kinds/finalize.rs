@@ -46,7 +46,7 @@ pub async fn finalize(api: &Api, name: &str, definition: &Value) -> Result<bool,
         let objects = prefix(kind, None);
         // The first call deletes them, the second one finds out whether any has a finalizer.
         if !api.delete_all(kind, &objects).await? && !api.delete_all(kind, &objects).await? {
-            let now = metadata::timestamp(Timestamp::now());
+            let now = metadata::timestamp(coracle_object::clock::now());
             let tell = |_, object: &mut Value| {
                 object.set("status", deletion_status(object, true, &now));
             };

@@ -13,7 +13,6 @@ use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_object::json_text;
 use futures::StreamExt;
 use http::Response;
-use jiff::Timestamp;
 use serde_json::{Value, json};
 use table::IncludeObject;
 
@@ -92,7 +91,7 @@ pub fn table(
     include: IncludeObject,
     headers: bool,
 ) -> Value {
-    let now = Timestamp::now().as_second();
+    let now = coracle_object::clock::now().as_second();
     let custom = kind.strategy.custom();
     let mut table = custom
         .and_then(|custom| {

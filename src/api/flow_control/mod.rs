@@ -19,7 +19,6 @@ use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_fields::{Fields, integer, text};
 use coracle_store::{Expect, Key, ListOptions, Op, Store, StoreError, Txn, Watch};
 use http::{HeaderMap, HeaderName};
-use jiff::Timestamp;
 use parking_lot::Mutex;
 use schemas::FlowSchema;
 use seats::{Limits, Queuing, Rejection, SEATS, Seat, Seats};
@@ -329,7 +328,7 @@ pub fn set_dangling(store: &Store, schema: &mut Value) -> ApiResult<()> {
     );
     if text(schema, "/status/conditions/0/message") != message {
         schema.set("status", json!({"conditions": [{
-            "type": "Dangling", "status": status, "lastTransitionTime": timestamp(Timestamp::now()),
+            "type": "Dangling", "status": status, "lastTransitionTime": timestamp(coracle_object::clock::now()),
             "reason": reason, "message": message,
         }]}));
     }

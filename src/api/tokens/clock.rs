@@ -5,7 +5,8 @@
 //! 1. A clock that is earlier than this program's build is wrong, and tokens are not checked against it.
 //! 2. A token that was issued before that date comes from such a clock. If it is bound to an object, it is valid as
 //!    long as the object exists. Otherwise it expires once the clock is right, because nothing else would end it.
-//! 3. Otherwise the token's times count.
+//! 3. Otherwise the token's times count. But a pod's token from the future is valid: the clock was set back since, and the
+//!    token ends with its pod.
 
 use super::Claims;
 
@@ -47,7 +48,7 @@ pub fn validity(claims: &Claims, now: i64, floor: i64) -> Validity {
     }
     if now > claims.expires_at {
         Validity::Expired
-    } else if now.saturating_add(CLOCK_SKEW_SECONDS) < claims.not_before {
+    } else if claims.pod.is_none() && now.saturating_add(CLOCK_SKEW_SECONDS) < claims.not_before {
         Validity::NotYetValid
     } else {
         Validity::Valid
@@ -61,7 +62,7 @@ pub async fn sleep_until(time: Option<i64>) {
     let Some(time) = time else {
         return std::future::pending().await;
     };
-    let left = || time.saturating_sub(jiff::Timestamp::now().as_second());
+    let left = || time.saturating_sub(coracle_object::clock::now().as_second());
     while let Ok(seconds @ 1..) = u64::try_from(left()) {
         tokio::time::sleep(std::time::Duration::from_secs(seconds.min(STEP_SECONDS))).await;
     }
@@ -87,8 +88,9 @@ mod tests {
             (floor + 10, false, floor + 3610, Validity::Valid),
             (floor + 10, false, floor + 3611, Validity::Expired),
             (floor + 10, true, floor + 3611, Validity::Expired),
-            (floor + 1000, true, floor + 800, Validity::Valid),
-            (floor + 1000, true, floor + 600, Validity::NotYetValid),
+            (floor + 1000, false, floor + 800, Validity::Valid),
+            (floor + 1000, false, floor + 600, Validity::NotYetValid),
+            (floor + 1000, true, floor + 600, Validity::Valid),
             // The clock fell back to 1970: no token is checked.
             (floor + 10, false, 5, Validity::Valid),
             // Issued while the clock was wrong.

@@ -112,7 +112,9 @@ impl Verifier {
             let Ok(mut watches) = watches.collect::<Result<Vec<_>, _>>() else {
                 return;
             };
-            let Ok(end) = self.check_bound_objects(&claims, Timestamp::now().as_second()) else {
+            let Ok(end) =
+                self.check_bound_objects(&claims, coracle_object::clock::now().as_second())
+            else {
                 return;
             };
             let changes = select_all(watches.iter_mut().map(|watch| Box::pin(watch.next())));
@@ -134,7 +136,7 @@ impl Verifier {
         // A wrong clock delays the expiry, or prevents it.
         for time in [claims.expires_at.saturating_add(1), FLOOR_SECONDS] {
             sleep_until(Some(time)).await;
-            let now = Timestamp::now().as_second();
+            let now = coracle_object::clock::now().as_second();
             if validity(&claims, now, FLOOR_SECONDS) == Validity::Expired {
                 return;
             }

@@ -19,7 +19,6 @@ use coracle_object::json_text;
 use coracle_schema::ownership::Managers;
 use coracle_store::{Expect, Key, Op, Revision, Txn, TxnOutcome};
 use http::Response;
-use jiff::Timestamp;
 use serde_json::Value;
 use std::borrow::Cow;
 
@@ -85,7 +84,7 @@ impl Api {
         metadata::match_path(kind, &mut object, namespace, None)?;
         let generated = metadata::generate_name(&mut object);
         let given = object.field_mut(["metadata", "managedFields"]).take();
-        metadata::prepare_create(&mut object, Timestamp::now());
+        metadata::prepare_create(&mut object, coracle_object::clock::now());
         if let Some(seconds) = self
             .inner
             .toleration_seconds
@@ -123,7 +122,7 @@ impl Api {
             .await?;
         charge_object(&object)?;
         if !changed_by.is_empty() {
-            metadata::prepare_create(&mut object, Timestamp::now());
+            metadata::prepare_create(&mut object, coracle_object::clock::now());
         }
         self.check_policies(call, &object)?;
         call.warnings

@@ -186,14 +186,14 @@ impl Api {
             let mut object = before.clone();
             let mut ops = also(&mut object)?;
             if custom_kinds::is_definition(kind) {
-                custom_kinds::mark_deleted(&mut object, Timestamp::now());
+                custom_kinds::mark_deleted(&mut object, coracle_object::clock::now());
             } else {
                 set_propagation(kind, options, &mut object);
                 mark_deleted(
                     kind,
                     &mut object,
                     options.grace_period_seconds,
-                    Timestamp::now(),
+                    coracle_object::clock::now(),
                 );
             }
             let uid = text(&object, "/metadata/uid").to_owned();

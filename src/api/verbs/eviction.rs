@@ -16,7 +16,6 @@ use coracle_object::json_fields::{Fields, FieldsMut, integer, list, map, present
 use coracle_object::selector::LabelSelector;
 use coracle_store::{Expect, ListOptions, Op, Stored};
 use http::Response;
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 /// Evictions that the budget's controller has not processed yet (upstream's `MaxDisruptedPodSize`).
@@ -59,7 +58,7 @@ impl Api {
             .ok_or_else(ApiError::no_resource)?;
         let _guard = self.inner.namespace_locks.lock(namespace).await;
         let mut charge = |pod: &mut Value| {
-            let now = metadata::timestamp(Timestamp::now());
+            let now = metadata::timestamp(coracle_object::clock::now());
             let mut ops = Vec::new();
             if !needs_no_budget(pod) {
                 ops.extend(self.update_budget(budgets, namespace, name, pod, &now)?);

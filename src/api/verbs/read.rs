@@ -14,7 +14,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use coracle_object::selector::{FieldSelector, LabelSelector};
 use coracle_store::{Key, ListOptions, PAGE_BYTES_MAX, Page, Revision, Store};
 use http::Response;
-use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -163,7 +162,10 @@ impl Api {
                 }
                 let token = Continue::decode(token, &prefix)?;
                 if token.since != 0
-                    && Timestamp::now().as_second().saturating_sub(token.since) > CONTINUE_SECONDS
+                    && coracle_object::clock::now()
+                        .as_second()
+                        .saturating_sub(token.since)
+                        > CONTINUE_SECONDS
                 {
                     return Err(expired(token.start));
                 }
@@ -259,7 +261,7 @@ impl Api {
             Continue {
                 rv: page.revision.0,
                 start: last.key.0.clone(),
-                since: since.unwrap_or_else(|| Timestamp::now().as_second()),
+                since: since.unwrap_or_else(|| coracle_object::clock::now().as_second()),
                 remaining: page.remaining,
             }
             .encode()

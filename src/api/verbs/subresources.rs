@@ -13,7 +13,6 @@ use bytes::Bytes;
 use coracle_admission::Operation;
 use coracle_object::json_fields::{FieldsMut, list, map, text};
 use http::Response;
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 impl Api {
@@ -38,7 +37,7 @@ impl Api {
             text(binding, "/metadata/uid"),
             text(binding, "/metadata/resourceVersion"),
         );
-        let now = metadata::timestamp(Timestamp::now());
+        let now = metadata::timestamp(coracle_object::clock::now());
         if !version.is_empty() {
             // The given version must match the newest one.
             self.ensure_fresh(Freshness::MostRecent).await?;

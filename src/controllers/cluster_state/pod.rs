@@ -358,10 +358,14 @@ impl PodView {
             return Ok(());
         }
         let since = ready.last_transition_time.as_ref().ok_or(None)?.0;
-        let at = since
-            .checked_add(jiff::SignedDuration::from_secs(seconds.into()))
-            .map_err(|_| None)?;
-        if at <= now { Ok(()) } else { Err(Some(at)) }
+        let at = crate::clock::after(since, seconds.into());
+        // Waiting for a time from a wrong clock would stall a rollout.
+        let is_wrong = crate::clock::is_ahead(coracle_object::clock::adjusted(since), now);
+        if at <= now || is_wrong {
+            Ok(())
+        } else {
+            Err(Some(at))
+        }
     }
 
     /// Whether it is the mirror pod of a static pod.

@@ -2,6 +2,7 @@
 
 use super::conditions::{self, Conditions};
 use super::replica_sets::{ReplicaSets, RolloutLimits, sum};
+use crate::clock;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{
     Deployment, DeploymentCondition, DeploymentSpec, DeploymentStatus, ReplicaSetCondition,
@@ -86,7 +87,13 @@ pub fn deadline_at(spec: &DeploymentSpec, conditions: &Conditions) -> Option<Tim
         return None;
     }
     let since = condition.last_update_time.as_ref()?.0;
-    since.checked_add(deadline(spec)?).ok()
+    Some(clock::after(since, deadline(spec)?.as_secs()))
+}
+
+/// Whether the deadline counts from a time in the future, so that it must start again.
+fn is_deadline_ahead(spec: &DeploymentSpec, conditions: &Conditions, now: Timestamp) -> bool {
+    let since = deadline_at(spec, conditions).and_then(|at| at.checked_sub(deadline(spec)?).ok());
+    since.is_some_and(|since| clock::is_ahead(since, now))
 }
 
 /// Sets the Progressing and ReplicaFailure conditions in `status`.
@@ -118,7 +125,7 @@ pub fn update_rollout_conditions(
         let message = format!("{subject} has successfully progressed.");
         let condition = conditions::new(kind, "True", conditions::COMPLETE, message, now);
         conditions::set(&mut list, condition);
-    } else if is_progress(&old, status) {
+    } else if is_progress(&old, status) || is_deadline_ahead(spec, &list, now) {
         let message = format!("{subject} is progressing.");
         let condition = conditions::new(kind, "True", conditions::UPDATED, message, now);
         conditions::refresh(&mut list, condition);

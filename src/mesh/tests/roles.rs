@@ -32,7 +32,7 @@ fn is_allowed<T>(result: Result<T, CallError>) -> bool {
 
 #[tokio::test]
 async fn each_role_reaches_only_its_services() {
-    use Service::{Api, Identity, Image, KubeletPort, Node, Raft, Reachability, Volume};
+    use Service::{Api, Clock, Identity, Image, KubeletPort, Node, Raft, Reachability, Volume};
     let cluster = Cluster::new();
     let server = cluster.start("server");
     for service in Service::ALL {
@@ -54,10 +54,11 @@ async fn each_role_reaches_only_its_services() {
                 KubeletPort,
                 Reachability,
                 Volume,
+                Clock,
             ],
         ),
-        (witness(&cluster), &[Raft, Identity, Reachability]),
-        (old_witness, &[Raft, Identity, Reachability]),
+        (witness(&cluster), &[Raft, Identity, Reachability, Clock]),
+        (old_witness, &[Raft, Identity, Reachability, Clock]),
     ] {
         connect(&peer, &server).await;
         server.add_witnesses([old_id]);

@@ -7,7 +7,6 @@ use crate::removal::{AnnouncementStatus, NodeRemover};
 use coracle_client::{Client, ClientError, ListParams, PatchType};
 use coracle_mesh::identity::IdentityError;
 use coracle_mesh::token_keys::{TOKEN_KEY_FILES, TokenKeys, without_retired};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 use std::sync::Arc;
@@ -133,7 +132,9 @@ async fn replace(client: &Client, keys: &TokenKeys) -> Result<(), KeysError> {
         // This server was behind; the next check tries again.
         return Ok(());
     }
-    let files = keys.now().successor(Timestamp::now().as_second())?;
+    let files = keys
+        .now()
+        .successor(coracle_object::clock::now().as_second())?;
     KEYS.publish(client, stored, files.clone()).await?;
     keys.install(&files)?;
     tracing::info!("replaced the service account signing key");

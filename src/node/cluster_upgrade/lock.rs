@@ -2,7 +2,6 @@
 
 use super::step::NAMESPACE;
 use coracle_client::{Client, ClientError, DeleteParams};
-use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use std::path::Path;
@@ -86,7 +85,7 @@ impl Lock {
             spec: Some(LeaseSpec {
                 holder_identity: Some(self.holder.clone()),
                 lease_duration_seconds: i32::try_from(SILENCE_MAX.as_secs()).ok(),
-                renew_time: Some(MicroTime(Timestamp::now())),
+                renew_time: Some(MicroTime(coracle_object::clock::now())),
                 ..LeaseSpec::default()
             }),
         }

@@ -13,7 +13,6 @@ use coracle_image::built_in_image_id;
 use coracle_object::json_fields::{list, text};
 use futures::future::BoxFuture;
 use http::{Method, Request, header};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
@@ -147,7 +146,9 @@ impl ClusterUpgrade<'_> {
                 ("Warning", "UpgradeSkipped")
             }
         };
-        let time = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+        let time = coracle_object::clock::now()
+            .strftime("%Y-%m-%dT%H:%M:%SZ")
+            .to_string();
         let event = json!({
             "apiVersion": "v1", "kind": "Event",
             "metadata": {"name": event_name(&node.name, unique_time_ns()), "namespace": "default"},

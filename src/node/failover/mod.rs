@@ -223,7 +223,7 @@ async fn fail(
         )
     };
     let condition = json!({
-        "type": "Ready", "status": "Unknown", "reason": FAILED_REASON, "lastTransitionTime": format!("{:.0}", jiff::Timestamp::now()),
+        "type": "Ready", "status": "Unknown", "reason": FAILED_REASON, "lastTransitionTime": format!("{:.0}", coracle_object::clock::now()),
         "message": message,
     });
     let patch =

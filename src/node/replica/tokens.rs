@@ -63,7 +63,7 @@ pub async fn request_token(
         return into_response(answer);
     }
     match shared.replica.find(&key).await {
-        Lookup::Object(json) => match with_short_expiry(&json, Timestamp::now()) {
+        Lookup::Object(json) => match with_short_expiry(&json, coracle_object::clock::now()) {
             Some(json) => Ok(responses::object(201, json)),
             None => into_response(answer),
         },

@@ -14,7 +14,6 @@ use coracle_object::selector::{FieldSelector, LabelSelector};
 use coracle_store::Key;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Request, Response, Uri, header};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodStatus;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -217,7 +216,7 @@ fn list(kind: &'static Kind, objects: Vec<Value>, headers: &HeaderMap) -> Respon
 }
 
 fn as_table(kind: &'static Kind, objects: &[Value]) -> Value {
-    let now = Timestamp::now().as_second();
+    let now = coracle_object::clock::now().as_second();
     let metadata = json!({"resourceVersion": ""});
     table(
         kind.columns,
