@@ -79,7 +79,11 @@ impl ClientArgs {
     pub fn connect(&self) -> Result<Session, anyhow::Error> {
         let endpoint = self.endpoint()?;
         Ok(Session {
-            client: self.impersonation.client(HttpsTransport::new(&endpoint)?)?,
+            client: self
+                .impersonation
+                .client(crate::server_time::WithServerTime(HttpsTransport::new(
+                    &endpoint,
+                )?))?,
             certificate_authority: endpoint.certificate_authority,
             namespace: self
                 .namespace

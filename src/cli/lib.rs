@@ -24,6 +24,7 @@ mod object_watch;
 mod remote;
 mod resource_args;
 mod select;
+mod server_time;
 mod switches;
 mod temp_dir;
 mod terminal;

@@ -103,7 +103,7 @@ impl Recorder {
             kind,
             reason,
             message,
-            at_ms: jiff::Timestamp::now().as_millisecond(),
+            at_ms: coracle_object::clock::now().as_millisecond(),
             name_time_ns: unique_time_ns(),
         };
         if self.queue.try_send(note).is_err() {
@@ -347,7 +347,7 @@ pub fn event_name(object: &str, time_ns: u64) -> String {
 /// Nanoseconds since the epoch; strictly increasing in this process, even if the clock is coarse.
 pub fn unique_time_ns() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
-    let now = u64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or_default();
+    let now = u64::try_from(coracle_object::clock::now().as_nanosecond()).unwrap_or_default();
     let next = |last: u64| now.max(last + 1);
     let last = LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
         Some(next(last))

@@ -261,7 +261,8 @@ fn release(
     let Some(since) = silent_since else {
         return Release::WhenUnmounted;
     };
-    let silence = Duration::try_from(now.duration_since(since.0)).unwrap_or_default();
+    let silence = Duration::try_from(now.duration_since(coracle_object::clock::adjusted(since.0)))
+        .unwrap_or_default();
     match SILENCE_MAX.checked_sub(silence) {
         Some(left) if !left.is_zero() => Release::After(left),
         _ => Release::Now,

@@ -195,7 +195,7 @@ fn replace_placeholder(value: &mut Value, mark: &str, text: &str) {
 }
 
 async fn empty_namespace(client: &Client, namespace: &Namespace) -> Outcome {
-    match super::namespace::delete_contents(client, namespace, jiff::Timestamp::now()).await {
+    match super::namespace::delete_contents(client, namespace, coracle_object::clock::now()).await {
         Ok(emptied) => Outcome {
             effects: emptied
                 .written

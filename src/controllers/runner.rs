@@ -249,7 +249,7 @@ async fn run_loop(client: Client, recorder: Recorder, mut runner: Runner, stop: 
                 .next_free(Instant::now())
                 .is_some_and(|at| at <= Instant::now())
         {
-            match runner.next_plan(Instant::now(), Timestamp::now()) {
+            match runner.next_plan(Instant::now(), coracle_object::clock::now()) {
                 NextPlan::Execute(key, plan) => {
                     slots.begin(key.clone(), Instant::now());
                     let recorder = recorder.with_component(runner.name(key.0));

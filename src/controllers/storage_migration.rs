@@ -67,7 +67,7 @@ async fn perform(client: &Client, name: &str) -> Result<(), ClientError> {
             "StorageVersionMigration{}",
             name.replace("Running", "InProgress")
         );
-        json!({"type": name, "status": status, "reason": reason, "message": message, "lastTransitionTime": crate::clock::to_time(jiff::Timestamp::now())})
+        json!({"type": name, "status": status, "reason": reason, "message": message, "lastTransitionTime": crate::clock::to_time(coracle_object::clock::now())})
     };
     patch(
         client,

@@ -22,7 +22,7 @@ pub async fn gather(client: &Client, namespace: &str, name: &str) -> Result<PodF
             &format!("involvedObject.name={name},involvedObject.uid={uid}"),
         )
         .await,
-        now: jiff::Timestamp::now().as_second(),
+        now: coracle_object::clock::now().as_second(),
         ..PodFacts::default()
     };
     if node.is_empty() {

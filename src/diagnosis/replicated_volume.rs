@@ -63,7 +63,9 @@ pub fn problems(volume: &Value, nodes: &[Value], now: i64) -> Vec<Problem> {
         .copies
         .iter()
         .filter_map(|(node, state)| match state {
-            CopyState::Stale(since) if is_ready(node) => Some((node, now.saturating_sub(*since))),
+            CopyState::Stale(since) if is_ready(node) => {
+                Some((node, coracle_object::clock::age_seconds(*since, now)))
+            }
             _ => None,
         });
     let current = record.current().filter(|node| is_ready(node)).count();

@@ -38,7 +38,7 @@ impl UsageTimes {
 }
 
 pub(super) fn now_ms() -> i64 {
-    jiff::Timestamp::now().as_millisecond()
+    coracle_object::clock::steady_ms()
 }
 
 /// Whether one of the image's names is pinned. A pattern without a tag matches every tag.

@@ -99,7 +99,7 @@ pub async fn run(client: Client, stop: CancellationToken) {
     let mut synced = [false; 9];
     loop {
         cache.tick(began.elapsed());
-        cache.devices.now = jiff::Timestamp::now().as_second();
+        cache.devices.now = coracle_object::clock::now().as_second();
         let is_synced = synced == [true; 9] && cache.devices.is_synced();
         if is_synced {
             writes.extend(write_claims(&client, cache.devices.take_writes()));

@@ -195,7 +195,7 @@ async fn create_event(
 }
 
 fn now() -> String {
-    whole_seconds(Timestamp::now())
+    whole_seconds(coracle_object::clock::now())
 }
 
 /// In the format of `metav1.Time`, truncated to whole seconds.

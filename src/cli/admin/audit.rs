@@ -27,7 +27,7 @@ pub async fn run(args: AuditArgs, client: ClientArgs) -> Outcome {
     } else if list(&events, "/items").is_empty() {
         eprintln!("No denied requests and no changes to access rights since this server started.");
     } else {
-        let now = jiff::Timestamp::now().as_second();
+        let now = coracle_object::clock::now().as_second();
         let lines = lines(&events, args.table.has_headers(), now);
         print!("{}", render(&lines, &mut Vec::new()));
     }

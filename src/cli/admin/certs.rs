@@ -42,7 +42,7 @@ pub async fn run(args: CertsArgs, client: ClientArgs) -> Outcome {
             print!("{}", render(&certificates));
         }
         Some(CertsVerb::ResetTime) => {
-            let now = jiff::Timestamp::now();
+            let now = coracle_object::clock::now();
             let path = format!("/coracle/time?now={}", now.as_second());
             let answer = client.send_value(Method::POST, &path, None).await?;
             let count = |key: &str| answer.get(key).and_then(Value::as_u64).unwrap_or(0);

@@ -9,7 +9,6 @@ use crate::print::object_format::ObjectFormat;
 use crate::select::{SelectArgs, SelectedObject, select};
 use clap::Subcommand;
 use coracle_object::json_fields::{FieldsMut, list, text};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 /// Attempts if others change the request at the same time.
@@ -139,7 +138,7 @@ fn add_condition(object: &mut Value, decision: Decision) -> Result<bool, anyhow:
         "status": "True",
         "reason": decision.reason,
         "message": format!("This CSR was {} by coracle certificate.", decision.done),
-        "lastUpdateTime": Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+        "lastUpdateTime": coracle_object::clock::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
     }));
     object.set(["status", "conditions"], conditions);
     Ok(true)

@@ -56,7 +56,7 @@ pub async fn run(args: DescribeArgs, client: ClientArgs) -> Outcome {
             print!("\n\n");
         }
         first = false;
-        let now = jiff::Timestamp::now().as_second();
+        let now = coracle_object::clock::now().as_second();
         print!("{}", describe::describe(kind, object, &related, now));
         Ok(())
     });

@@ -217,7 +217,7 @@ impl EventPrinter<'_> {
         if events.is_empty() {
             return Ok(());
         }
-        let now = jiff::Timestamp::now().as_second();
+        let now = coracle_object::clock::now().as_second();
         let headers = !std::mem::replace(&mut self.headed, true);
         let lines = lines(&events, self.args.all_namespaces, headers, now);
         print!("{}", render(&lines, &mut self.widths));

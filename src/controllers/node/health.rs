@@ -89,7 +89,14 @@ fn unknown_conditions(node: &Node, now: Timestamp) -> Option<Vec<NodeCondition>>
     let mut new = old.clone();
     for kind in KUBELET_CONDITIONS {
         match new.iter_mut().find(|condition| condition.type_ == kind) {
-            Some(condition) if condition.status == "Unknown" => {}
+            Some(condition) if condition.status == "Unknown" => {
+                // Volumes wait from this time on, so it must not stay in the future.
+                if let Some(since) = &mut condition.last_transition_time
+                    && clock::is_ahead(since.0, now)
+                {
+                    *since = clock::to_time(now);
+                }
+            }
             Some(condition) => {
                 "Unknown".clone_into(&mut condition.status);
                 condition.reason = Some("NodeStatusUnknown".to_owned());

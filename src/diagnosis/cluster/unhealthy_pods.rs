@@ -7,6 +7,7 @@ use crate::object_facts::ObjectFacts;
 use crate::pod::diagnose;
 use crate::pod_facts::{PodFacts, condition};
 use coracle_object::backup::PAUSING_CONTAINER;
+use coracle_object::clock::age_seconds;
 use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object::time::unix_seconds;
 use serde_json::Value;
@@ -68,12 +69,13 @@ fn workload(pod: &Value) -> ObjectName {
 }
 
 fn needs_attention(pod: &Value, now: i64) -> bool {
-    let is_past = |pointer: &str, seconds: i64| {
-        unix_seconds(text(pod, pointer)).is_none_or(|then| now - then > seconds)
+    let is_old = |time: &str| {
+        unix_seconds(time).is_none_or(|then| age_seconds(then, now) > PATIENCE_SECONDS)
     };
     if present(pod, "/metadata/deletionTimestamp") {
         // It is the time at which the pod should be gone.
-        return is_past("/metadata/deletionTimestamp", PATIENCE_SECONDS);
+        let end = unix_seconds(text(pod, "/metadata/deletionTimestamp"));
+        return end.is_none_or(|end| now - end > PATIENCE_SECONDS);
     }
     let ready = condition(pod, "Ready");
     match text(pod, "/status/phase") {
@@ -93,10 +95,9 @@ fn needs_attention(pod: &Value, now: i64) -> bool {
         }
         "Running" if text(ready, "/status") == "True" => false,
         _ => {
-            let since = unix_seconds(text(ready, "/lastTransitionTime"));
             is_stuck(pod)
-                || is_past("/metadata/creationTimestamp", PATIENCE_SECONDS)
-                    && since.is_none_or(|then| now - then > PATIENCE_SECONDS)
+                || is_old(text(pod, "/metadata/creationTimestamp"))
+                    && is_old(text(ready, "/lastTransitionTime"))
         }
     }
 }

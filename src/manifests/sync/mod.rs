@@ -545,7 +545,7 @@ impl Sync {
 
     /// Writes the status if it differs from the cluster's. Returns whether it did.
     async fn write(&mut self, name: &str, mut status: Status) -> Result<bool, ClientError> {
-        let now = jiff::Timestamp::now().as_second();
+        let now = coracle_object::clock::now().as_second();
         let now = jiff::Timestamp::from_second(now).unwrap_or_default();
         status.summarize(&now.to_string());
         let present = self.manifests.get(name);

@@ -136,7 +136,7 @@ impl Volumes {
             if let Some(stored) = stored.filter(|stored| {
                 (stored.record.epoch, stored.record.version) == (base.epoch, base.version)
             }) {
-                let mut patch = next.patch(jiff::Timestamp::now());
+                let mut patch = next.patch(coracle_object::clock::now());
                 patch.set(["metadata", "resourceVersion"], stored.resource_version);
                 // A node may write only the status, which includes the annotations.
                 match client

@@ -10,6 +10,7 @@ use coracle_mesh::join::Token;
 use coracle_node::cluster_seed::ClusterSeed;
 use coracle_object::duration::parse_non_negative_ms;
 use coracle_object::join_token::{JoinToken, NAMESPACE};
+use coracle_object::json_fields::integer;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
 use std::path::PathBuf;
@@ -88,14 +89,34 @@ pub async fn run(args: CreateArgs, client: ClientArgs) -> Outcome {
     let authority = session.certificate_authority.as_deref().context(
         "the kubeconfig has no certificate authority, which a token needs; use the kubeconfig from `coracle kubeconfig` on a server",
     )?;
-    let (token, stored) = args.generate(authority, now)?;
+
+    // Servers judge the token by their time, and may soon learn the later time of this computer.
+    let of_servers = servers_time(&session.client).await?.unwrap_or(now);
+    if !args.ttl.is_zero() && of_servers.duration_since(now) > SignedDuration::from_hours(1) {
+        eprintln!(
+            "warning: the token's lifetime counts from {of_servers}, the servers' time, which is ahead of this computer's"
+        );
+    }
+    let (token, stored) = args.generate(authority, now.max(of_servers))?;
     let _: Secret = session
         .client
         .create(Some(NAMESPACE), &stored.write(None))
         .await?;
     println!("{token}");
-    delete_expired(&session.client, now).await;
+    delete_expired(&session.client, now.min(of_servers)).await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The time by which servers judge tokens. `None`: the server is of an older version, or the user may not ask.
+async fn servers_time(client: &Client) -> Result<Option<Timestamp>, anyhow::Error> {
+    match client
+        .send_value(http::Method::GET, "/coracle/time", None)
+        .await
+    {
+        Ok(time) => Ok(Some(Timestamp::from_second(integer(&time, "/latest"))?)),
+        Err(error) if matches!(error.code(), Some(403..=405)) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// The fingerprint of the first certificate in a PEM text.

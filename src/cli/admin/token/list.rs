@@ -23,7 +23,10 @@ pub async fn run(args: ListArgs, client: ClientArgs) -> Outcome {
         eprintln!("No tokens found; create one with `coracle token create`");
         return Ok(ExitCode::SUCCESS);
     }
-    print!("{}", table(&tokens, Timestamp::now(), !args.no_headers));
+    print!(
+        "{}",
+        table(&tokens, coracle_object::clock::now(), !args.no_headers)
+    );
     Ok(ExitCode::SUCCESS)
 }
 

@@ -36,6 +36,8 @@ pub async fn acquire(
     let Some(client) = own_client(data_dir)? else {
         return Ok(None);
     };
+    // The Lease has the cluster time. A server that does not answer is reported by the next step.
+    let _ = crate::server_time::ask(&client).await;
     acquire_with(&client, node, longest, QUORUM_TIMEOUT).await?;
     Ok(Some(UpgradeLease(client)))
 }
@@ -64,7 +66,7 @@ async fn acquire_with(
 ) -> Result<(), anyhow::Error> {
     let started = Instant::now();
     loop {
-        let now = Timestamp::now();
+        let now = coracle_object::clock::now();
         let mut desired = lease(node, longest, now);
         let Err(refused) = client.create(Some(NAMESPACE), &desired).await else {
             return Ok(());

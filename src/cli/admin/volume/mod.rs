@@ -139,7 +139,7 @@ pub async fn replicated(
 }
 
 async fn list(client: &Client) -> Result<(), anyhow::Error> {
-    let now = jiff::Timestamp::now().as_second();
+    let now = crate::server_time::ask(client).await?.as_second();
     let mut lines = vec![
         [
             "CLAIM",
@@ -213,7 +213,7 @@ async fn change(
         let record = Record::of(&volume)
             .with_context(|| format!("{name} is not replicated"))?
             .map_err(anyhow::Error::msg)?;
-        let mut patch = change(&record)?.patch(jiff::Timestamp::now());
+        let mut patch = change(&record)?.patch(coracle_object::clock::now());
         patch.set(
             ["metadata", "resourceVersion"],
             volume.metadata.resource_version,

@@ -41,7 +41,7 @@ pub async fn gather_object(
     let mut case = ObjectFacts {
         kind_name: resource.singular.clone(),
         events: events(&session.client, namespace, &about).await,
-        now: jiff::Timestamp::now().as_second(),
+        now: coracle_object::clock::now().as_second(),
         ..ObjectFacts::default()
     };
     match resource.kind.as_str() {

@@ -120,7 +120,7 @@ async fn drain(
     let pods = pods(args, session, discovery, &node.reference.name).await?;
     let mut leaving = Vec::new();
     let (mut warnings, mut refusals) = (Vec::new(), Vec::new());
-    let now = jiff::Timestamp::now().as_second();
+    let now = coracle_object::clock::now().as_second();
     for pod in pods {
         let owner_exists = daemon_set_exists(session, discovery, &pod).await?;
         let name = format!("{}/{}", pod.reference.namespace, pod.reference.name);
