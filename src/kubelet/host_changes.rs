@@ -1,8 +1,9 @@
-//! Wakes the pods' workers when the node's addresses or the host's resolvers change.
+//! Wakes the pods' workers when the node's addresses or the host's resolvers change, or the cluster time is stepped.
 
 use super::Context;
 use coracle_host::DirectoryWatch;
 use coracle_network::dns::resolvers;
+use coracle_object::clock;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ const SETTLE_TIME: Duration = Duration::from_millis(200);
 pub async fn follow(ctx: &Context) {
     let (file, mut addresses) = (&ctx.resolver.file, ctx.facts.ip.changes());
     let (mut text, watch) = (resolvers::text(file), DirectoryWatch::new().ok());
+    let mut offset_ms = clock::offset_ms();
     loop {
         let files = [
             file.clone(),
@@ -40,7 +42,8 @@ pub async fn follow(ctx: &Context) {
             () = written => false,
             () = tokio::time::sleep(CHECK_INTERVAL) => false,
         };
-        if std::mem::replace(&mut text, resolvers::text(file)) != text || is_moved {
+        let is_stepped = std::mem::replace(&mut offset_ms, clock::offset_ms()) != offset_ms;
+        if std::mem::replace(&mut text, resolvers::text(file)) != text || is_moved || is_stepped {
             ctx.pods.host_changed();
         }
     }

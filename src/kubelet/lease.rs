@@ -69,7 +69,7 @@ async fn renew(
     held: Option<Lease>,
 ) -> Result<Lease, ClientError> {
     if let Some(held) = held {
-        let renewed = with_renew_time(held, seconds, Timestamp::now());
+        let renewed = with_renew_time(held, seconds, coracle_object::clock::now());
         match client.replace(Some(NAMESPACE), node, &renewed).await {
             Err(ClientError::Status {
                 code: 404 | 409, ..
@@ -83,11 +83,12 @@ async fn renew(
     match client.get::<Lease>(Some(NAMESPACE), node).await {
         Ok(mut lease) => {
             lease.metadata.owner_references = Some(vec![owner_reference(node, uid)]);
-            let renewed = with_renew_time(lease, seconds, Timestamp::now());
+            let renewed = with_renew_time(lease, seconds, coracle_object::clock::now());
             client.replace(Some(NAMESPACE), node, &renewed).await
         }
         Err(ClientError::Status { code: 404, .. }) => {
-            let lease = with_renew_time(new_lease(node, uid), seconds, Timestamp::now());
+            let lease =
+                with_renew_time(new_lease(node, uid), seconds, coracle_object::clock::now());
             client.create(Some(NAMESPACE), &lease).await
         }
         Err(error) => Err(error),

@@ -16,6 +16,7 @@ mod admit_security;
 pub mod board;
 mod cgroups;
 mod claim_pause;
+mod clock;
 pub mod collected_logs;
 mod counters;
 mod crash;
@@ -432,7 +433,7 @@ impl Kubelet {
     }
 }
 
-/// Milliseconds since the epoch.
+/// The steady time, which never jumps. `clock.rs` converts it for the API.
 fn now_ms() -> i64 {
-    jiff::Timestamp::now().as_millisecond()
+    coracle_object::clock::steady_ms()
 }

@@ -206,7 +206,7 @@ async fn reject(ctx: &Context, claim: &PersistentVolumeClaim, why: &str) {
         meta.namespace.as_deref(),
         meta.name.as_deref().unwrap_or_default(),
     );
-    let now = jiff::Timestamp::now()
+    let now = coracle_object::clock::now()
         .strftime("%Y-%m-%dT%H:%M:%SZ")
         .to_string();
     let event = json!({

@@ -119,7 +119,8 @@ impl Worker {
             record.crash_backoff.next(ended_ms, now_ms);
         }
         match started {
-            Ok(status) => {
+            Ok(mut status) => {
+                crate::clock::correct_shim_times(&mut status, Some(record), crate::now_ms());
                 record.started(&status);
                 let hook = container
                     .lifecycle

@@ -66,6 +66,7 @@ pub async fn report(State(server): State<Server>, request: Request<Body>) -> Res
         "dailyWrites": daily_writes::read(&server.ctx.dirs.pods, &sample, &mut server.ctx.runtime.usage_reader()),
         "unreachableGateways": probed.as_ref().and_then(|probed| probed.as_ref().ok()),
         "probeError": probed.as_ref().and_then(|probed| probed.as_ref().err()),
+        "clockSkewSeconds": coracle_object::clock::skew_seconds(),
         "metered": server.ctx.is_metered,
         "isDiskSlow": late_write.is_some(),
         "history": flag(&query, "history").then(history::read),

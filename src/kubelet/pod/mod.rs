@@ -3,7 +3,7 @@
 //! Inputs: the pod object, the runtime's container states, and the time. Outputs: [`decide::Action`]s for the worker,
 //! and the status to report.
 //!
-//! Nothing here waits, reads a clock or does I/O; the same state and time give the same actions. A container's attempt
+//! Nothing here waits or does I/O, and only `clock.rs` converts times; the same state and time give the same actions. A container's attempt
 //! number is its restart count.
 
 pub mod backoff;
@@ -15,6 +15,7 @@ pub mod patch;
 pub mod phase;
 mod rebuild;
 pub mod record;
+mod reported_times;
 pub mod resize;
 pub mod restart;
 pub mod state;

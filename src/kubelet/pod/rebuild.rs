@@ -3,6 +3,7 @@
 use super::record::{ContainerRecord, Ended, RESTARTING_ALL, Run};
 use super::state::{PodFailure, PodState, Sandbox, Volumes, containers};
 use super::{ephemeral, resize};
+use crate::clock::past_ms;
 use coracle_runtime::{Exit, SandboxStatus};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
@@ -17,7 +18,7 @@ impl PodState {
     ) -> PodState {
         let status = pod.status.clone().unwrap_or_default();
         let mut state = PodState {
-            started_ms: status.start_time.as_ref().map(|t| t.0.as_millisecond()),
+            started_ms: status.start_time.as_ref().map(past_ms),
             ..PodState::default()
         };
         if matches!(status.phase.as_deref(), Some("Failed"))
@@ -106,7 +107,7 @@ fn record_from_status(status: &ContainerStatus) -> ContainerRecord {
         record.run = Run::Running {
             attempt,
             id: strip_id(status.container_id.as_deref()),
-            started_ms: running.started_at.map_or(0, |t| t.0.as_millisecond()),
+            started_ms: running.started_at.as_ref().map_or(0, past_ms),
         };
         record.previous = last
             .terminated
@@ -137,8 +138,8 @@ fn ended_from_status(
             code: terminated.exit_code,
             signal: terminated.signal,
             oom_killed: terminated.reason.as_deref() == Some("OOMKilled"),
-            started_at_ms: terminated.started_at.map_or(0, |t| t.0.as_millisecond()),
-            finished_at_ms: terminated.finished_at.map_or(0, |t| t.0.as_millisecond()),
+            started_at_ms: terminated.started_at.as_ref().map_or(0, past_ms),
+            finished_at_ms: terminated.finished_at.as_ref().map_or(0, past_ms),
             message: None,
         },
         reason: terminated.reason.unwrap_or_default(),

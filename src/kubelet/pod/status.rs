@@ -11,6 +11,7 @@ use super::record::{
 use super::resize;
 use super::restart::should_run;
 use super::state::{PodState, Sandbox, containers};
+pub use crate::clock::time;
 use crate::spec::NodeInfo;
 use coracle_object::pod::ContainerSpec;
 use k8s_openapi::api::core::v1::{
@@ -18,7 +19,6 @@ use k8s_openapi::api::core::v1::{
     ContainerStateWaiting, ContainerStatus, ContainerUser, HostIP, LinuxContainerUser, Pod, PodIP,
     PodStatus, VolumeMount, VolumeMountStatus,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 /// How long a failed pull is reported as `ErrImagePull` before `ImagePullBackOff`: about the time until upstream's next
 /// sync.
@@ -30,11 +30,6 @@ pub const END_SHOWN_MS: i64 = 2_000;
 pub const FAILURE_SHOWN_MS: i64 = 4_000;
 /// Maximum size of a pod's termination messages together (upstream's `MaxPodTerminationMessageLogLength`).
 const MESSAGES_BYTES_MAX: usize = 12 * 1024;
-
-/// Converts Unix milliseconds to the API's time, which has whole seconds.
-pub fn time(ms: i64) -> Time {
-    Time(jiff::Timestamp::from_second(ms.div_euclid(1000)).unwrap_or(jiff::Timestamp::UNIX_EPOCH))
-}
 
 /// The status to report. Fields owned by others (nominated node, foreign conditions…) are kept.
 pub fn pod_status(pod: &Pod, state: &PodState, node: &NodeInfo, now_ms: i64) -> PodStatus {
@@ -85,6 +80,9 @@ pub fn pod_status(pod: &Pod, state: &PodState, node: &NodeInfo, now_ms: i64) -> 
         .collect();
     status.ephemeral_container_statuses = (!debug.is_empty()).then_some(debug);
     limit_messages(&mut status);
+    if let Some(reported) = &pod.status {
+        super::reported_times::keep(&mut status, reported);
+    }
     status
 }
 

@@ -78,7 +78,7 @@ pub fn parse(
     let annotations = pod.metadata.annotations.get_or_insert_default();
     annotations.insert(SOURCE.to_string(), "file".to_string());
     annotations.insert(HASH.to_string(), uid);
-    annotations.insert(SEEN.to_string(), jiff::Timestamp::now().to_string());
+    annotations.insert(SEEN.to_string(), coracle_object::clock::now().to_string());
     if let Some(spec) = &mut pod.spec {
         // Static pods tolerate all taints.
         spec.tolerations.get_or_insert_default().push(Toleration {

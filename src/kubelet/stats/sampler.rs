@@ -116,7 +116,7 @@ impl Stats {
             take_sample(&views, &runtime, &mut readers)
         });
         let mut sample = taking.await.unwrap_or_default();
-        sample.at_ms = crate::now_ms();
+        sample.at_ms = coracle_object::clock::now().as_millisecond();
         sample.monotonic_ms = monotonic_ms;
         if let Some(before) = newest {
             set_rates(&mut sample, before);
@@ -206,7 +206,7 @@ fn pod_usage(view: &PodView, runtime: &Runtime, reader: &mut CgroupReader) -> Op
                 id: container.id.clone(),
                 image: container.image.clone(),
                 attempt: container.attempt.unwrap_or(0),
-                started_ms: container.started_ms,
+                started_ms: crate::clock::cluster_ms(container.started_ms),
                 usage: reader.read(&format!("{cgroup}/{}", container.id))?,
                 cpu_rate: None,
             })
@@ -217,7 +217,9 @@ fn pod_usage(view: &PodView, runtime: &Runtime, reader: &mut CgroupReader) -> Op
         uid,
         namespace: meta.namespace.clone().unwrap_or_default(),
         name: meta.name.clone().unwrap_or_default(),
-        started_ms: started.map_or(0, |time| time.0.as_millisecond()),
+        started_ms: started.map_or(0, |time| {
+            coracle_object::clock::adjusted(time.0).as_millisecond()
+        }),
         cgroup: format!("/{cgroup}"),
         usage,
         cpu_rate: None,

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_client::object_path;
 use coracle_object::json_fields::text;
+use coracle_object::{clock, time};
 use http::Method;
 use k8s_openapi::api::core::v1::{Pod, PodCertificateProjection};
 use rcgen::{CertificateParams, KeyPair};
@@ -146,13 +147,22 @@ impl Source {
             .key
             .take()
             .map(|key| key + text(&request, "/status/certificateChain"));
-        let refresh_ms =
-            coracle_object::time::unix_seconds(text(&request, "/status/beginRefreshAt"))
-                .unwrap_or_default()
-                .saturating_mul(1000);
-        self.refresh_ms = refresh_ms.max(crate::now_ms() + POLL_MS);
+        self.refresh_ms = crate::now_ms() + refresh_after_ms(&request, clock::now().as_second());
         Ok(())
     }
+}
+
+/// How long a new certificate is used. If the signer's times do not fit `now`, its clock differs, and their span counts from the
+/// receipt.
+fn refresh_after_ms(request: &Value, now: i64) -> i64 {
+    let [start, refresh] = ["/status/notBefore", "/status/beginRefreshAt"]
+        .map(|field| time::unix_seconds(text(request, field)).unwrap_or(now));
+    let from = if (start..refresh).contains(&now) {
+        now
+    } else {
+        start
+    };
+    ((refresh - from) * 1000).max(POLL_MS)
 }
 
 /// A new key as PEM, and the request for it.
@@ -201,4 +211,16 @@ async fn new_request(
         },
     });
     Ok((key.serialize_pem(), request))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_signers_clock_neither_hurries_nor_prevents_a_refresh() {
+        let request = json!({"status": {"notBefore": "1970-01-01T01:00:00Z", "beginRefreshAt": "1970-01-01T02:00:00Z"}});
+        let seconds = [0, 3700, 999_999].map(|now| refresh_after_ms(&request, now) / 1000);
+        assert_eq!(seconds, [3600, 3500, 3600]);
+    }
 }

@@ -3,6 +3,7 @@
 
 use crate::spec::volumes::{SourceKey, TokenRequirement, required_tokens};
 use coracle_client::{Client, ClientError};
+use coracle_object::clock;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeMap;
@@ -12,6 +13,8 @@ const RENEW_AT_PERCENT: i64 = 80;
 const AGE_MS_MAX: i64 = 24 * 60 * 60 * 1000;
 /// The least pause between requests for one token, whatever the server answers.
 const PAUSE_MS_MIN: i64 = 10_000;
+/// The shortest token has two minutes left at its renewal, so it outlasts a step of this size.
+const STEP_MS_MAX: u64 = 60_000;
 /// Charged for each token. More than its size, because each also takes a request and a signature.
 const TOKEN_BYTES: usize = 16 * 1024;
 
@@ -19,6 +22,19 @@ const TOKEN_BYTES: usize = 16 * 1024;
 struct Token {
     expires_ms: i64,
     renew_ms: i64,
+    /// The offset of the cluster time when the token was last requested.
+    offset_ms: i64,
+}
+
+impl Token {
+    /// Servers check a token by the cluster time, so it is due at once after a step.
+    fn due_ms(&self) -> i64 {
+        if self.offset_ms.abs_diff(clock::offset_ms()) > STEP_MS_MAX {
+            0
+        } else {
+            self.renew_ms
+        }
+    }
 }
 
 /// The tokens of one pod.
@@ -38,14 +54,16 @@ impl Tokens {
     ) -> Result<&BTreeMap<SourceKey, String>, ClientError> {
         for required in required_tokens(pod) {
             let existing = self.tokens.get(&required.key).copied();
-            if existing.is_some_and(|token| now_ms < token.renew_ms) {
+            if existing.is_some_and(|token| now_ms < token.due_ms()) {
                 continue;
             }
+            let offset_ms = clock::offset_ms();
             match request(client, pod, &required).await {
                 Ok((text, life_ms)) => {
                     let token = Token {
                         expires_ms: now_ms.saturating_add(life_ms),
                         renew_ms: renew_ms(now_ms, life_ms),
+                        offset_ms,
                     };
                     self.tokens.insert(required.key.clone(), token);
                     self.texts.insert(required.key, text);
@@ -54,6 +72,7 @@ impl Tokens {
                     tracing::warn!(pod = pod.metadata.name.as_deref(), %error, "service account token not renewed; trying again");
                     if let Some(token) = self.tokens.get_mut(&required.key) {
                         token.renew_ms = now_ms + PAUSE_MS_MIN;
+                        token.offset_ms = offset_ms;
                     }
                 }
                 Err(error) => return Err(error),
@@ -64,7 +83,7 @@ impl Tokens {
 
     /// When the first token is due for renewal.
     pub fn renew_ms(&self) -> Option<i64> {
-        self.tokens.values().map(|token| token.renew_ms).min()
+        self.tokens.values().map(Token::due_ms).min()
     }
 }
 

@@ -171,7 +171,13 @@ impl Worker {
     }
 
     async fn recover(&mut self, refused: Option<PodFailure>) {
-        let sandbox = self.ctx.runtime.sandbox(&self.uid).await;
+        let mut sandbox = self.ctx.runtime.sandbox(&self.uid).await;
+        for status in sandbox
+            .iter_mut()
+            .flat_map(|sandbox| &mut sandbox.containers)
+        {
+            crate::clock::correct_shim_times(status, None, super::now_ms());
+        }
         let ip = match &sandbox {
             Some(sandbox) => self.adopt_address(sandbox).await,
             None => None,
@@ -298,7 +304,14 @@ impl Worker {
     }
 
     async fn observe(&mut self) {
-        let sandbox = self.ctx.runtime.sandbox(&self.uid).await;
+        let mut sandbox = self.ctx.runtime.sandbox(&self.uid).await;
+        for status in sandbox
+            .iter_mut()
+            .flat_map(|sandbox| &mut sandbox.containers)
+        {
+            let record = self.state.record(&status.run.container);
+            crate::clock::correct_shim_times(status, record, super::now_ms());
+        }
         if sandbox.is_none()
             && matches!(self.state.sandbox, Sandbox::Alive { .. })
             && let Err(error) = self.ctx.runtime.remove_sandbox(&self.uid).await
