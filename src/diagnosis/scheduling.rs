@@ -358,7 +358,7 @@ pub fn node_problems(facts: &PodFacts) -> Vec<Cause> {
                 status => {
                     let silent = status == "Unknown";
                     let summary = if silent {
-                        format!("its node {name} has not reported since {}, so the pod's status may be outdated", text(ready, "/lastHeartbeatTime"))
+                        format!("its node {name} has not reported since {} or a little earlier, so the pod's status may be outdated", text(ready, "/lastTransitionTime"))
                     } else {
                         format!("its node {name} is not ready{}", super::pod::in_parentheses(text(ready, "/reason")))
                     };

@@ -95,7 +95,7 @@ pub async fn collect(
     remote: &RemoteAgents,
 ) -> Result<ClusterStatus, ClientError> {
     let (now, began, client) = (
-        Timestamp::now(),
+        coracle_object::clock::now(),
         Instant::now(),
         &client.clone().with_cached_reads(),
     );

@@ -173,7 +173,7 @@ impl ClusterStatus {
     /// The status of a cluster about which nothing is known.
     pub fn unknown(error: &ClientError) -> ClusterStatus {
         ClusterStatus {
-            time: collect::time(jiff::Timestamp::now()),
+            time: collect::time(coracle_object::clock::now()),
             problems: vec![Problem::unknown("the cluster", error)],
             ..ClusterStatus::default()
         }
@@ -221,6 +221,9 @@ pub struct NodeLoad {
     /// Used part of the flash device's expected lifetime; SD cards do not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub card_wear_percent: Option<u64>,
+    /// How far its system clock is ahead of the cluster time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock_skew_seconds: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub daily_writes: Option<DailyWrites>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -18,6 +18,8 @@ const HOT_CELSIUS: f64 = 80.0;
 /// Used part of a flash device's expected lifetime, in percent.
 const WORN_PERCENT: u64 = 90;
 const WORN_OUT_PERCENT: u64 = 100;
+/// Clocks that were set by hand differ by less.
+const CLOCK_SKEW_SECONDS: i64 = 60;
 
 pub const CHECK_THE_BOARD: &str =
     "check its power, its network and its card, and that firewalls let UDP 7443 pass";
@@ -217,6 +219,18 @@ fn load_causes(name: &str, load: &NodeLoad) -> Vec<Finding> {
             Severity::Watch,
             cause.mend("add a heat sink or a fan, or move it out of the sun"),
         ));
+    }
+    if let Some(skew) = load
+        .clock_skew_seconds
+        .filter(|skew| skew.saturating_abs() >= CLOCK_SKEW_SECONDS)
+    {
+        let size = time::human_duration(skew.saturating_abs());
+        let direction = if skew > 0 { "ahead of" } else { "behind" };
+        let cause = Cause::new(format!(
+            "the clock of node {name} is {size} {direction} the cluster time, which the servers keep"
+        ));
+        let advice = "its pods and their logs use that clock: run an NTP client on all nodes, or correct the wrong clock with `date -s`";
+        found.push(("ClockSkew", Severity::Watch, cause.mend(advice)));
     }
     if let Some(worn) = load.card_wear_percent.filter(|worn| *worn >= WORN_PERCENT) {
         let cause = Cause::new(format!(

@@ -20,7 +20,7 @@ pub fn situations() -> Vec<Situation> {
     let sick = |status: &str| {
         let mut facts = facts(healthy());
         facts.node = Some(Lookup::Found(json!({"status": {"conditions": [
-            {"type": "Ready", "status": status, "reason": "KubeletNotReady", "message": "no network", "lastHeartbeatTime": "then"}]}})));
+            {"type": "Ready", "status": status, "reason": "KubeletNotReady", "message": "no network", "lastHeartbeatTime": "its start", "lastTransitionTime": "then"}]}})));
         facts
     };
     vec![
