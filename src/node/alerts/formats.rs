@@ -8,8 +8,10 @@ use serde_json::json;
 
 /// ntfy turns longer messages into attachments.
 const TEXT_BYTES_MAX: usize = 3500;
-/// Alertmanager would take silence for the alarm's end.
-const ALERT_LIFE: SignedDuration = SignedDuration::from_hours(365 * 24);
+/// Alertmanager would take silence for the alarm's end. It is this long because the board's clock may be in 1970.
+const ALERT_LIFE: SignedDuration = SignedDuration::from_hours(100 * 365 * 24);
+/// An alert may start or end this much too late.
+const SKEW_MAX: SignedDuration = SignedDuration::from_mins(1);
 const TEST_LIFE: SignedDuration = SignedDuration::from_mins(5);
 
 /// Headers are constants, so users' texts only get into the body.
@@ -54,6 +56,26 @@ fn text(notification: &Notification, cluster: &str) -> String {
     let mut text = lines.join("\n");
     text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
     text
+}
+
+/// Alertmanager ends an alert by its own clock. Returns the notification with that time, if it differs from the board's.
+pub fn at_receivers_time(notification: &Notification, receiver: Timestamp) -> Option<Notification> {
+    let own: Timestamp = notification
+        .time
+        .as_str()
+        .max(&notification.since)
+        .parse()
+        .ok()?;
+    let ahead = own.duration_since(receiver);
+    let is_misread = match notification.state {
+        State::Firing | State::Resolved => ahead > SKEW_MAX,
+        State::Test => ahead.abs() > SKEW_MAX,
+    };
+    is_misread.then(|| Notification {
+        time: receiver.to_string(),
+        since: receiver.to_string(),
+        ..notification.clone()
+    })
 }
 
 pub fn post(notification: &Notification, format: Format, cluster: &str) -> Post {
@@ -152,7 +174,22 @@ mod tests {
         assert_eq!(firing[0]["labels"], resolved[0]["labels"]);
         assert_eq!(
             [&firing[0]["endsAt"], &resolved[0]["endsAt"]],
-            ["2027-01-01T01:00:00Z", "2026-01-01T01:00:00Z"]
+            ["2125-12-08T01:00:00Z", "2026-01-01T01:00:00Z"]
+        );
+    }
+
+    #[test]
+    fn an_alert_ends_by_the_receivers_clock() {
+        let time = "2036-01-01T00:00:00Z";
+        let resolved = json!({"state": "resolved", "time": time, "since": time, "problems": [], "problemCount": 0});
+        let resolved = serde_json::from_value(resolved).unwrap();
+        assert!(at_receivers_time(&resolved, time.parse().unwrap()).is_none());
+
+        let corrected = at_receivers_time(&resolved, "2026-01-01T00:00:00Z".parse().unwrap());
+        let body = post(&corrected.unwrap(), Format::Alertmanager, "boat").body;
+        assert!(
+            body.contains(r#""endsAt":"2026-01-01T00:00:00Z""#),
+            "{body}"
         );
     }
 }

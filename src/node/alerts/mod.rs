@@ -262,11 +262,7 @@ impl Alerts {
                     .cloned()
             };
             let Some(next) = next else { continue };
-            let sent = webhook::send(
-                url,
-                Some(formats::post(&next, settings.format, &settings.name)),
-            )
-            .await;
+            let sent = webhook::notify(url, &next, settings).await;
             if is_repetition {
                 continue;
             }
@@ -289,7 +285,7 @@ impl Alerts {
     async fn beat(&self, url: &str, interval: Duration) {
         loop {
             self.await_turn().await;
-            let sent = webhook::send(url, None).await;
+            let sent = webhook::heartbeat(url).await;
             report(
                 NO_HEARTBEAT,
                 "cannot send the heartbeat",
@@ -336,7 +332,7 @@ pub(crate) async fn send_test(client: &Client) -> Result<(), String> {
     })?;
     let settings = Settings::read(&secret)?;
     if let Some(url) = &settings.url {
-        let time = jiff::Timestamp::now()
+        let time = coracle_object::clock::now()
             .strftime("%Y-%m-%dT%H:%M:%SZ")
             .to_string();
         let test = Notification {
@@ -346,15 +342,11 @@ pub(crate) async fn send_test(client: &Client) -> Result<(), String> {
             problems: Vec::new(),
             problem_count: 0,
         };
-        let sent = webhook::send(
-            url,
-            Some(formats::post(&test, settings.format, &settings.name)),
-        )
-        .await;
+        let sent = webhook::notify(url, &test, &settings).await;
         sent.map_err(|error| format!("the webhook fails: {error}"))?;
     }
     match &settings.heartbeat_url {
-        Some(url) => webhook::send(url, None)
+        Some(url) => webhook::heartbeat(url)
             .await
             .map_err(|error| format!("the heartbeat fails: {error}")),
         None => Ok(()),

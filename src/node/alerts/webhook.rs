@@ -1,15 +1,40 @@
 //! Requests to the user's webhook and heartbeat. Errors name the host, and never the rest of a URL.
 
-use super::formats::Post;
-use super::settings::host_of;
+use super::alarm::Notification;
+use super::formats::{self, Post};
+use super::settings::{Format, Settings, host_of};
+use coracle_object::time::parse_http_date;
+use jiff::Timestamp;
 use reqwest::{Client, redirect};
 use std::error::Error;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A POST, or a GET for the heartbeat.
-pub async fn send(url: &str, post: Option<Post>) -> Result<(), String> {
+/// Sends a notification. Alertmanager gets it again if the board's time would make it misread the first.
+pub async fn notify(
+    url: &str,
+    notification: &Notification,
+    settings: &Settings,
+) -> Result<(), String> {
+    let post = |notification: &Notification| {
+        Some(formats::post(notification, settings.format, &settings.name))
+    };
+    if let Some(time) = send(url, post(notification)).await?
+        && settings.format == Format::Alertmanager
+        && let Some(corrected) = formats::at_receivers_time(notification, time)
+    {
+        send(url, post(&corrected)).await?;
+    }
+    Ok(())
+}
+
+pub async fn heartbeat(url: &str) -> Result<(), String> {
+    send(url, None).await.map(drop)
+}
+
+/// A POST, or a GET without a body. Returns the receiver's time, if it tells it.
+async fn send(url: &str, post: Option<Post>) -> Result<Option<Timestamp>, String> {
     let host = host_of(url);
     let failed = |error: reqwest::Error| {
         let error = error.without_url();
@@ -42,8 +67,10 @@ pub async fn send(url: &str, post: Option<Post>) -> Result<(), String> {
             .body(body),
         None => client.get(url),
     };
-    match request.send().await.map_err(failed)?.status() {
-        status if status.is_success() => Ok(()),
+    let response = request.send().await.map_err(failed)?;
+    let date = response.headers().get(http::header::DATE);
+    match response.status() {
+        status if status.is_success() => Ok(date.and_then(|date| parse_http_date(date.as_bytes()))),
         status => Err(format!("{host} answers {status}")),
     }
 }
