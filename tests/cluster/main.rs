@@ -13,6 +13,7 @@ mod backups;
 mod busybox;
 mod cards;
 mod certificates;
+mod clocks;
 mod cluster_upgrades;
 mod console;
 mod containment;
@@ -64,6 +65,7 @@ fn main() -> std::process::ExitCode {
         identities,
         hosts,
         certificates,
+        clocks,
         joining,
         failures,
         containment,
