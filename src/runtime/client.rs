@@ -6,6 +6,7 @@ use super::cgroups::limits::Limiter;
 use super::cgroups::{self, Layout};
 use super::connection::Connection;
 use super::exec::ExecSession;
+use super::exec_files::Sweeper;
 use super::protocol::{CONFIG_FILE, PID_FILE, Request, Response, SOCKET_FILE, ShimConfig};
 use super::shim::READY;
 use super::types::{
@@ -50,6 +51,7 @@ pub struct Runtime {
     layout: Layout,
     events: mpsc::Sender<RuntimeEvent>,
     shims: Mutex<HashMap<String, Connection>>,
+    sweeper: Sweeper,
 }
 
 fn error_while(operation: impl std::fmt::Display, error: impl std::fmt::Display) -> RuntimeError {
@@ -68,9 +70,11 @@ impl Runtime {
             .map_err(|e| error_while(format!("creating {}", config.run_dir.display()), e))?;
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
         let mut shims = HashMap::new();
+        let sweeper = Sweeper::default();
         for (uid, path) in list_pods(&config.run_dir)? {
             if let Some(connection) = reconnect(&path, &uid, &events).await? {
                 shims.insert(uid, connection);
+                sweeper.schedule(&path);
                 continue;
             }
             tracing::warn!(
@@ -87,6 +91,7 @@ impl Runtime {
             layout,
             events,
             shims: Mutex::new(shims),
+            sweeper,
         };
         Ok((Arc::new(runtime), receiver))
     }
@@ -345,9 +350,25 @@ impl Runtime {
         container: &str,
         spec: &ExecSpec,
     ) -> Result<ExecSession, RuntimeError> {
+        self.start_exec(pod_uid, container, spec, false).await
+    }
+
+    async fn start_exec(
+        &self,
+        pod_uid: &str,
+        container: &str,
+        spec: &ExecSpec,
+        tethered: bool,
+    ) -> Result<ExecSession, RuntimeError> {
         let socket = self.socket_path(pod_uid)?;
         let pid = self.pid_for_terminal(pod_uid, container, spec).await;
-        ExecSession::start(&socket, pod_uid, container, spec, (pid, false)).await
+
+        // Before the start, because a timeout may cancel it; and afterwards, because it may outlast the first sweep.
+        let directory = self.config.run_dir.join(pod_uid);
+        self.sweeper.schedule(&directory);
+        let session = ExecSession::start(&socket, pod_uid, container, spec, (pid, tethered)).await;
+        self.sweeper.schedule(&directory);
+        session
     }
 
     /// A process of the container, if a terminal has to be opened in it.
@@ -380,9 +401,7 @@ impl Runtime {
         container: &str,
         spec: &ExecSpec,
     ) -> Result<ExecSession, RuntimeError> {
-        let socket = self.socket_path(pod_uid)?;
-        let pid = self.pid_for_terminal(pod_uid, container, spec).await;
-        ExecSession::start(&socket, pod_uid, container, spec, (pid, true)).await
+        self.start_exec(pod_uid, container, spec, true).await
     }
 
     /// Attaches to the running container's latest run.

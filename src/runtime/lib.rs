@@ -15,6 +15,7 @@ pub mod cgroups;
 mod client;
 mod connection;
 mod exec;
+mod exec_files;
 mod inspect;
 pub mod logs;
 mod mount_api;
