@@ -127,8 +127,7 @@ impl HostRuntime<'_> {
 
     /// Deletes the program's state of a container, whose processes have exited or are killed.
     pub fn delete(&self, id: &str) {
-        let log = self.pod_directory.join(STATE).join("delete.log");
-        let mut command = self.command(&log);
+        let mut command = self.command(Path::new("/dev/null"));
         command.args(["delete", "--force", id]);
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let Ok(mut child) = command.spawn() else {

@@ -22,10 +22,7 @@ impl Server {
             .collect();
         for number in gone {
             for (pid, _) in self.execs.iter().filter(|(_, client)| *client == number) {
-                let pid = Pid::from_raw(*pid);
-                // An exec leads its own session, so this kills its children too, unless they left its process group.
-                let _ = killpg(pid, Signal::SIGKILL);
-                let _ = kill(pid, Signal::SIGKILL);
+                self.kill_exec(*pid);
             }
             let starting = self
                 .launches
@@ -36,4 +33,28 @@ impl Server {
             }
         }
     }
+
+    /// With an OCI runtime of the host, `exec` is that program, which cannot pass on SIGKILL. The command is its child.
+    fn kill_exec(&self, exec: i32) {
+        // It must not start the command after the search.
+        let _ = kill(Pid::from_raw(exec), Signal::SIGSTOP);
+
+        let of_host_runtime = self.containers.iter().filter(|c| c.oci_runtime.is_some());
+        let commands = of_host_runtime
+            .flat_map(|container| self.layout.processes(&container.cgroup))
+            .filter(|pid| parent_of(*pid) == Some(exec));
+
+        for pid in commands.chain([exec]).map(Pid::from_raw) {
+            // Each leads its own session, so this kills its children too, unless they left its process group.
+            let _ = killpg(pid, Signal::SIGKILL);
+            let _ = kill(pid, Signal::SIGKILL);
+        }
+    }
+}
+
+/// `None` if the process has ended.
+fn parent_of(pid: i32) -> Option<i32> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+    parent.trim().parse().ok()
 }
