@@ -55,6 +55,22 @@ impl Worker {
     }
 }
 
+/// Removes the files of a container's runs before the previous one from its pod's `directory`.
+pub fn remove_old_files(directory: &Path, container: &str, attempt: u32) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(directory)? {
+        let path = entry?.path();
+        let run = path
+            .extension()
+            .and_then(|number| number.to_str()?.parse::<u32>().ok());
+        let is_old = run.is_some_and(|run| run.saturating_add(1) < attempt);
+
+        if is_old && path.file_stem().is_some_and(|name| name == container) {
+            std::fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}
+
 /// The last `bytes_max` bytes of a file as text.
 fn tail(path: &Path, bytes_max: u64) -> std::io::Result<String> {
     let mut file = File::open(path)?;
@@ -87,6 +103,21 @@ fn log_text(lines: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_last_two_runs_and_other_containers_keep_their_files() {
+        let directory = tempfile::tempdir().unwrap();
+        let names = ["main.0", "main.8", "main.9", "main.10", "main-2.0"];
+        let files = names.map(|name| directory.path().join(name));
+        for file in &files {
+            File::create(file).unwrap();
+        }
+
+        remove_old_files(directory.path(), "main", 10).unwrap();
+
+        let left = files.map(|file| file.exists());
+        assert_eq!(left, [false, false, true, true, true]);
+    }
 
     #[test]
     fn text_of_a_log() {

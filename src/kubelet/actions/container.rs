@@ -12,6 +12,7 @@ use crate::pod_memory::{Allowance, Part};
 use crate::runtime_class;
 use crate::spec::build::{ContainerInputs, container_spec, draft};
 use crate::spec::volumes::referenced_by_container;
+use crate::termination_message::remove_old_files;
 use crate::volumes::{self, VolumeError};
 use crate::worker::Worker;
 use coracle_image::{Image, ImageConfig};
@@ -323,6 +324,11 @@ impl Worker {
             .dirs
             .termination_message(&self.uid, &container.name, attempt);
         volumes::create_world_writable_file(&source)?;
+
+        let directory = self.ctx.dirs.termination_messages(&self.uid);
+        if let Err(error) = remove_old_files(&directory, &container.name, attempt) {
+            tracing::warn!(pod = %self.name(), %error, "old termination messages not removed");
+        }
         Ok(Some(Mount {
             source,
             target: target.into(),
@@ -351,7 +357,7 @@ impl Worker {
             if crate::dirs::log_attempt(&entry.path())
                 .is_some_and(|a| a.saturating_add(1) < attempt)
             {
-                std::fs::remove_file(entry.path())?;
+                logs::memory::remove(&entry.path())?;
             }
         }
         Ok(())

@@ -27,6 +27,17 @@ pub fn is_in_memory(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|found| found.is_symlink())
 }
 
+/// Removes a log. It is still in memory if its container never started, its shim died, or the card was full.
+pub fn remove(path: &Path) -> io::Result<()> {
+    if is_in_memory(path)
+        && let Err(error) = fs::remove_file(file_in_memory(path)?)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        return Err(error);
+    }
+    fs::remove_file(path)
+}
+
 /// Writes the log in memory of `path` to the file `to` on disk, atomically, and frees the memory. `to` may be `path`
 /// itself.
 pub fn move_to_disk(path: &Path, to: &Path) -> io::Result<()> {
@@ -56,4 +67,26 @@ pub fn is_same_log(one: &Metadata, other: &Metadata) -> bool {
     let file = |it: &Metadata| (it.dev(), it.ino());
     let content = |it: &Metadata| (it.len(), it.mtime(), it.mtime_nsec());
     file(one) == file(other) || (one.dev() != other.dev() && content(one) == content(other))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removing_a_log_frees_its_memory() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = directory.path().join("0.log");
+        let memory = directory.path().join("memory/0.log");
+
+        for is_lost in [false, true] {
+            create_in_memory(&memory, &log).unwrap();
+            if !is_lost {
+                fs::write(&log, "line").unwrap();
+            }
+
+            remove(&log).unwrap();
+            assert!(!memory.exists() && !log.is_symlink());
+        }
+    }
 }
