@@ -64,6 +64,32 @@ repeat() {
   return "$code"
 }
 
+lint_scripts() {
+  local python=target/tools/linters/bin/python
+  "$python" -m ruff format --no-cache --check tests/endurance &&
+    "$python" -m ruff check --no-cache tests/endurance &&
+    "$python" -m mypy --strict --cache-dir target/mypy tests/endurance &&
+    shellcheck dev tests/run.sh tests/endurance/*.sh
+}
+
+# endurance SCENARIO OPTION…: runs it with the binary of the tests.
+endurance() {
+  local binary
+  binary=${CARGO_TARGET_DIR:-target}/$(rustc --print host-tuple)/debug/coracle
+  ${!RUNNER:+"${!RUNNER}"} timeout --foreground --verbose --kill-after=2m 15m \
+    python3 -B tests/endurance "$1" "$binary" --logs "$logs/$1" "${@:2}"
+}
+
+short_storm() {
+  local lacking=()
+  [ -d /sys/fs/cgroup/blkio ] || lacking+=(--fast-cards)
+  [ "$(uname -m)" = x86_64 ] || lacking+=(--same-clocks)
+  if [ ${#lacking[@]} -gt 0 ]; then
+    echo "test storm ... ignored in part: this machine needs ${lacking[*]}" > "$logs/storm.log"
+  fi
+  endurance storm --seed 42 --rounds 3 "${lacking[@]}"
+}
+
 arm_binary() {
   cross/build.sh --quick aarch64 &&
     ! file -b dist/coracle-aarch64 | grep 'dynamically linked' &&
@@ -105,7 +131,7 @@ clean_up() {
   local job
   for job in $(jobs -p); do stop "$job"; done
   # The tests have installed these as root.
-  [ -z "${uses_sudo:-}" ] || sudo -n chown -R "$UID" target/helm target/python 2> /dev/null || true
+  [ -z "${uses_sudo:-}" ] || sudo -n chown -R "$UID" target/helm target/python "$logs" 2> /dev/null || true
 }
 trap clean_up EXIT
 
@@ -139,6 +165,7 @@ fi
 
 run_tests_as_root
 step "dependencies: licences, duplicates, sources" cargo-deny --locked check licenses bans sources
+step "lints of Python and shell" lint_scripts
 # It takes the processor time that the rest leaves: most suites wait more than they compute.
 beside armv7 at_low_priority step "armv7: types" cross/build.sh --check armv7
 deny_lints
@@ -154,6 +181,9 @@ done
 step "fuzz targets, 2 s each" fuzz/run.sh --quick 2 || true
 join cluster
 join armv7
+# These have deadlines, so they wait until the other suites have ended.
+step "storm, 3 rounds" short_storm || true
+step "census, short form" endurance census --form short || true
 [ ! -e "$logs/repeat" ] || step "second try" repeat || true
 
 printf '\n== done in %s s; wall and processor time of each step, in seconds\n' "$SECONDS"

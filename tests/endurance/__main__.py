@@ -9,8 +9,12 @@ import tempfile
 import time
 from pathlib import Path
 
+import ageing
+import clock
 import lab
+import plan
 import slow_cards
+import storm
 from checks import FAILURES, log
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -27,11 +31,38 @@ def parse_arguments() -> argparse.Namespace:
     options = scenarios.add_parser("slow-cards", parents=[common], help=slow_cards.__doc__)
     options.add_argument("--megabytes", type=int, default=300, help="of the image, and of each pod's file")
 
+    options = scenarios.add_parser("census", parents=[common], help=ageing.__doc__)
+    options.add_argument("--form", choices=ageing.FORMS, default="full")
+
+    options = scenarios.add_parser("storm", parents=[common], help=storm.__doc__)
+    options.add_argument("--seed", type=int, default=1)
+    options.add_argument("--rounds", type=int, help="default: 10, or one for each plan")
+    options.add_argument(
+        "--plan", type=plan.parse, action="append", default=[], help="FAULT:TARGET:SECONDS,…; may be repeated"
+    )
+    options.add_argument("--fast-cards", action="store_true", help="for a machine without cgroup v1")
+    clocks = options.add_mutually_exclusive_group()
+    clocks.add_argument("--clocks", type=clock.parse_offsets, default=[], help="such as --clocks=-2h,+3m,+40d,-8y")
+    clocks.add_argument("--same-clocks", action="store_true", help="for a machine other than x86_64")
+
     return parser.parse_args()
 
 
 def run(entered: lab.Lab, arguments: argparse.Namespace) -> bool:
-    return slow_cards.run(entered, arguments.megabytes)
+    if arguments.scenario == "slow-cards":
+        return slow_cards.run(entered, arguments.megabytes)
+    if arguments.scenario == "census":
+        return ageing.run(entered, ageing.FORMS[arguments.form])
+
+    options = storm.Options(
+        seed=arguments.seed,
+        rounds=arguments.rounds or len(arguments.plan) or 10,
+        plans=arguments.plan,
+        clocks=arguments.clocks,
+        fast_cards=arguments.fast_cards,
+        same_clocks=arguments.same_clocks,
+    )
+    return storm.run(entered, options)
 
 
 def interrupt(*_: object) -> None:

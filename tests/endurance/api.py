@@ -5,6 +5,7 @@ import json
 import select
 import ssl
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http import HTTPStatus
@@ -12,26 +13,23 @@ from pathlib import Path
 from typing import Any
 
 from board import Board
-from checks import CheckError, require
+from checks import CheckError, eventually, require
 
 CORE = "/api/v1/namespaces/default"
 APPS = "/apis/apps/v1/namespaces/default"
 BATCH = "/apis/batch/v1/namespaces/default"
 PORT = 6443
+# The server closes idle connections, which must not coincide with a request.
+IDLE_SECONDS_MAX = 8
 X509_V_FLAG_NO_CHECK_TIME = 0x200000
 
 Json = dict[str, Any]
 
 
-def anonymous_tls(pki: Path) -> ssl.SSLContext:
+def admin_tls(pki: Path) -> ssl.SSLContext:
     tls = ssl.create_default_context(cafile=pki / "ca.crt")
     # The boards' clocks are not this machine's.
     tls.verify_flags = ssl.VerifyFlags(X509_V_FLAG_NO_CHECK_TIME)
-    return tls
-
-
-def admin_tls(pki: Path) -> ssl.SSLContext:
-    tls = anonymous_tls(pki)
     tls.load_cert_chain(pki / "admin.crt", pki / "admin.key")
     return tls
 
@@ -48,6 +46,7 @@ class Api(threading.local):
         self.board = board
         self._tls = tls
         self._timeout = timeout
+        self._last_used = 0.0
         self._connection = self._connect()
 
     def _connect(self) -> http.client.HTTPSConnection:
@@ -57,11 +56,14 @@ class Api(threading.local):
         self._connection.close()
         self._connection = self._connect()
 
-    def request(self, method: str, path: str, body: Json | None = None) -> str:
+    def request(self, method: str, path: str, body: Json | None = None, accepted: int | None = None) -> str:
+        """`accepted` is a status of failure that counts as success."""
         socket = self._connection.sock
         closed_by_server = socket and select.select([socket], [], [], 0)[0]
-        if closed_by_server or self._connection.host != self.board.address:
+        is_idle = time.monotonic() - self._last_used > IDLE_SECONDS_MAX
+        if closed_by_server or is_idle or self._connection.host != self.board.address:
             self.disconnect()
+        self._last_used = time.monotonic()
 
         content_type = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
         try:
@@ -72,7 +74,8 @@ class Api(threading.local):
             self.disconnect()
             raise CheckError(f"{method} {self.board.name}{path}: {error!r}") from error
 
-        require(response.status < HTTPStatus.MULTIPLE_CHOICES, f"{method} {self.board.name}{path}: {text[:400]}")
+        is_success = response.status < HTTPStatus.MULTIPLE_CHOICES or response.status == accepted
+        require(is_success, f"{method} {self.board.name}{path}: {text[:400]}")
         return text
 
     def get(self, path: str) -> Json:
@@ -81,15 +84,23 @@ class Api(threading.local):
     def create(self, path: str, body: Json) -> Json:
         return dict(json.loads(self.request("POST", path, body)))
 
+    def ensure(self, path: str, body: Json) -> None:
+        """Creates an object, also through an election."""
+        eventually(lambda: self.request("POST", path, body, accepted=HTTPStatus.CONFLICT))
+
+    def delete(self, path: str) -> None:
+        """Deletes an object and its dependents, also through an election."""
+        eventually(lambda: self.request("DELETE", f"{path}?propagationPolicy=Background", None, HTTPStatus.NOT_FOUND))
+
     def by_name(self, path: str) -> dict[str, Json]:
         return {item["metadata"]["name"]: item for item in self.get(path)["items"]}
 
     @contextmanager
-    def stream(self, path: str, headers: dict[str, str] | None = None) -> Iterator[http.client.HTTPResponse]:
+    def stream(self, path: str) -> Iterator[http.client.HTTPResponse]:
         """A response on a connection of its own, which is dropped afterwards."""
         try:
             with closing(self._connect()) as connection:
-                connection.request("GET", path, headers=headers or {})
+                connection.request("GET", path)
                 with connection.getresponse() as response:
                     if response.status != HTTPStatus.OK:
                         raise CheckError(f"GET {self.board.name}{path}: {response.read(400)!r}")

@@ -31,6 +31,7 @@ class Board:
         self.log = lab.logs / f"{self.name}.log"
         self.card = Card(lab.work / f"card{number}", cleanup)
         self.clock = Clock(lab.work / f"clock{number}")
+        self.profile = "pi-4"
         self.options = ""
 
         self._unshare: subprocess.Popen[bytes] | None = None
@@ -72,7 +73,7 @@ class Board:
 
     def switch_on(self, before_start: Callable[[], object] = lambda: None) -> None:
         """Boots the board. `before_start` runs when the card is mounted."""
-        node = f"""{self.lab.binary} up --node-name {self.name} --cgroup-root {self.cgroup} --profile pi-4
+        node = f"""{self.lab.binary} up --node-name {self.name} --cgroup-root {self.cgroup} --profile {self.profile}
             --image-dir {self.lab.work}/images --eviction-pressure-transition-period 10s {self.options}"""
         with self.log.open("a") as log, self.card.at_speed(FAST):
             unshare = subprocess.Popen(

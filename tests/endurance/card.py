@@ -3,7 +3,7 @@
 import fcntl
 import os
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -35,24 +35,26 @@ def control_loop(request: int, number: int) -> None:
         fcntl.ioctl(control, request, number)
 
 
+def attach_new_loop(backing: Path, options: str) -> int:
+    for number in LOOP_NUMBERS:
+        with suppress(FileExistsError):
+            control_loop(LOOP_CTL_ADD, number)
+            shell(f"losetup {options} /dev/loop{number} {backing}")
+            return number
+    raise CheckError("no loop device is free")
+
+
 @contextmanager
 def loop_device(backing: Path, options: str = "") -> Iterator[Path]:
     """A new device, which is removed afterwards because its settings would outlast its use."""
-    for number in LOOP_NUMBERS:
-        try:
-            control_loop(LOOP_CTL_ADD, number)
-            break
-        except FileExistsError:
-            continue
-    else:
-        raise CheckError("no loop device is free")
-
-    device = Path(f"/dev/loop{number}")
-    with ExitStack() as undo:
-        undo.callback(eventually, lambda: control_loop(LOOP_CTL_REMOVE, number), 20, 0.1)
-        shell(f"losetup {options} {device} {backing}")
-        undo.callback(shell, f"losetup --detach {device}")
-        yield device
+    number = eventually(lambda: attach_new_loop(backing, options), seconds=3)
+    try:
+        yield Path(f"/dev/loop{number}")
+    finally:
+        shell(f"losetup --detach /dev/loop{number}")
+        # Another program may take a device whenever it is free.
+        with suppress(OSError):
+            eventually(lambda: control_loop(LOOP_CTL_REMOVE, number), seconds=3, pause=0.1)
 
 
 class Card:

@@ -8,6 +8,7 @@ instruction on. The machine's clock, the programs in pods and the times of files
 import ctypes
 import mmap
 import os
+import re
 import struct
 from pathlib import Path
 from typing import NamedTuple
@@ -60,6 +61,13 @@ class Clock:
 
     def attach(self, root: Path) -> None:
         (root / OFFSET_FILE).symlink_to(self._file)
+
+
+def parse_offsets(text: str) -> list[str]:
+    offsets = text.split(",")
+    if not all(re.fullmatch(r"[-+]\d+[mhdy]", offset) for offset in offsets):
+        raise ValueError(text)
+    return offsets
 
 
 def kernel_clock_offset() -> int:

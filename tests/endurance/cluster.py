@@ -29,9 +29,9 @@ class Cluster:
         self.install(self.admin, first_options)
         eventually(lambda: self.sign_in(self.admin), pause=0.2)
 
+        for board in self.boards[1:]:
+            self.install(board)
         for board in self.boards:
-            if not board.is_on:
-                self.install(board)
             eventually(partial(self._require_ready, board), pause=0.3)
 
     def _require_ready(self, board: Board) -> None:
@@ -46,7 +46,7 @@ class Cluster:
 
         def configure() -> None:
             board.data.mkdir()
-            (board.data / "registries.yaml").write_text(registry.MIRRORS)
+            (board.data / "registries.yaml").write_text(registry.NODE_CONFIG)
             board.run("sync --file-system /var/lib")
 
         board.options = options

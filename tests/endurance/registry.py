@@ -3,25 +3,32 @@
 import gzip
 import json
 import re
+import ssl
 import threading
 from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import images
-from checks import log
-from lab import GATEWAY
+from checks import log, shell
+from lab import GATEWAY, Lab
 
-HOST = "registry.test"
 PORT = 5000
-MIRRORS = json.dumps({"mirrors": {HOST: {"endpoint": [f"http://{GATEWAY}:{PORT}"]}}})
+HOST = f"{GATEWAY}:{PORT}"
+NODE_CONFIG = json.dumps({"configs": {HOST: {"tls": {"insecure_skip_verify": True}}}})
 MANIFEST_TYPE = "application/vnd.oci.image.manifest.v1+json"
 
 
 class Registry(ThreadingHTTPServer):
-    def __init__(self) -> None:
+    def __init__(self, lab: Lab) -> None:
         super().__init__((GATEWAY, PORT), Handler, bind_and_activate=False)
         self.contents = {"": b"{}"}  # By tag or digest.
+
+        shell(f"""cd {lab.work}; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
+            -subj /CN=registry -keyout registry.key -out registry.crt""")
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(lab.work / "registry.crt", lab.work / "registry.key")
+        self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
 
         # `server_bind` would look up the host's name.
         self.socket.bind(self.server_address)
@@ -51,6 +58,11 @@ class Registry(ThreadingHTTPServer):
 class Handler(BaseHTTPRequestHandler):
     server: Registry
 
+    def handle(self) -> None:
+        # A node may drop its connection at any time.
+        with suppress(OSError):
+            super().handle()
+
     def do_GET(self) -> None:
         reference = self.path.partition("?")[0].rpartition("/")[2]
         data = self.server.contents.get(reference)
@@ -70,8 +82,7 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
 
         if self.command == "GET":
-            with suppress(ConnectionError):
-                self.wfile.write(memoryview(data)[start:])
+            self.wfile.write(memoryview(data)[start:])
 
     def do_HEAD(self) -> None:
         self.do_GET()

@@ -76,7 +76,7 @@ def longest_pause(writes: list[Write], start: float, end: float) -> float:
 
 
 def run(lab: Lab, megabytes: int) -> bool:
-    image = Registry().publish("large", images.shell_files() | large_files(megabytes))
+    image = Registry(lab).publish("large", images.shell_files() | large_files(megabytes))
     with ExitStack() as cleanup:
         cluster = Cluster(lab, cleanup, request_timeout=60)
         cluster.start("--fast-failover")

@@ -65,8 +65,8 @@ class Workload:
 
     def delete_jobs(self, names: set[str]) -> None:
         self.jobs -= names
-        for name in names & set(self.cluster.api().by_name(f"{BATCH}/jobs")):
-            self.cluster.api().request("DELETE", f"{BATCH}/jobs/{name}?propagationPolicy=Background")
+        for name in names:
+            self.cluster.api().delete(f"{BATCH}/jobs/{name}")
 
     @contextmanager
     def without_new_jobs(self) -> Iterator[None]:
@@ -80,14 +80,14 @@ class Workload:
         api = self.cluster.api()
         web = template("web", container("httpd -f -h /www"))
         service = {"selector": {"app": "web"}, "ports": [{"port": 80}]}
-        api.create(f"{APPS}/deployments", controller(web, replicas=WEB_REPLICAS))
-        api.create(f"{CORE}/services", {"metadata": {"name": "web"}, "spec": service})
-        api.create(f"{APPS}/daemonsets", controller(template("probe", container(IDLE))))
+        api.ensure(f"{APPS}/deployments", controller(web, replicas=WEB_REPLICAS))
+        api.ensure(f"{CORE}/services", {"metadata": {"name": "web"}, "spec": service})
+        api.ensure(f"{APPS}/daemonsets", controller(template("probe", container(IDLE))))
 
         notes = {"name": "notes", "hostPath": {"path": str(self._notes)}}
         database = template("db", container(WRITE_ROWS, ("data", "notes")), volumes=[notes])
         claim = {"metadata": {"name": "data"}, "spec": REPLICATED_CLAIM}
-        api.create(f"{APPS}/statefulsets", controller(database, volumeClaimTemplates=[claim]))
+        api.ensure(f"{APPS}/statefulsets", controller(database, volumeClaimTemplates=[claim]))
 
     def _write_through(self, board: Board) -> None:
         job = {"backoffLimit": 99, "template": template("job", container("sleep 1"), restartPolicy="Never")}
