@@ -88,6 +88,13 @@ fn await_cluster_time(server: &TestNode, seconds: i32) {
     );
 }
 
+fn join_agent(lab: &mut Lab) {
+    let token = lab.token(&["--role=agent"]);
+    let number = lab.add_node();
+    lab.join(number, 1, &token, "agent");
+    lab.await_ready(number);
+}
+
 fn wrong_clocks_and_a_new_leader_do_not_move_the_cluster_time() {
     let mut lab = Lab::cluster(3, 0);
     lab.await_voters(0, 3);
@@ -95,7 +102,7 @@ fn wrong_clocks_and_a_new_leader_do_not_move_the_cluster_time() {
         shift_clock(node, seconds);
     }
 
-    lab.join_nodes(0, 1);
+    join_agent(&mut lab);
     shift_clock(&lab.nodes[3], 5 * HOUR);
     let pod = format!("pod/{}", Pod::on(&lab, 3).name);
     assert!(is_shifted_by(
@@ -183,6 +190,6 @@ fn a_site_returns_after_its_certificates_have_expired() {
     for server in &lab.nodes[..3] {
         await_cluster_time(server, 0);
     }
-    lab.join_nodes(0, 1);
+    join_agent(&mut lab);
     assert!(Pod::on(&lab, 3).reaches(&Pod::on(&lab, 4)));
 }
