@@ -22,14 +22,14 @@ const TOKEN_BYTES: usize = 16 * 1024;
 struct Token {
     expires_ms: i64,
     renew_ms: i64,
-    /// The offset of the cluster time when the token was last requested.
-    offset_ms: i64,
+    /// The offset of the cluster time, in milliseconds, when the token was last requested.
+    clock_offset: i64,
 }
 
 impl Token {
     /// Servers check a token by the cluster time, so it is due at once after a step.
     fn due_ms(&self) -> i64 {
-        if self.offset_ms.abs_diff(clock::offset_ms()) > STEP_MS_MAX {
+        if self.clock_offset.abs_diff(clock::offset_ms()) > STEP_MS_MAX {
             0
         } else {
             self.renew_ms
@@ -57,13 +57,13 @@ impl Tokens {
             if existing.is_some_and(|token| now_ms < token.due_ms()) {
                 continue;
             }
-            let offset_ms = clock::offset_ms();
+            let clock_offset = clock::offset_ms();
             match request(client, pod, &required).await {
                 Ok((text, life_ms)) => {
                     let token = Token {
                         expires_ms: now_ms.saturating_add(life_ms),
                         renew_ms: renew_ms(now_ms, life_ms),
-                        offset_ms,
+                        clock_offset,
                     };
                     self.tokens.insert(required.key.clone(), token);
                     self.texts.insert(required.key, text);
@@ -72,7 +72,7 @@ impl Tokens {
                     tracing::warn!(pod = pod.metadata.name.as_deref(), %error, "service account token not renewed; trying again");
                     if let Some(token) = self.tokens.get_mut(&required.key) {
                         token.renew_ms = now_ms + PAUSE_MS_MIN;
-                        token.offset_ms = offset_ms;
+                        token.clock_offset = clock_offset;
                     }
                 }
                 Err(error) => return Err(error),

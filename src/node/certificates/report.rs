@@ -6,7 +6,7 @@ use axum::body::Body;
 use coracle_api::status::{ApiError, json_response};
 use coracle_client::{Client, ListParams};
 use coracle_mesh::identity::{
-    Authority, NodeIdentity, certificates, fingerprint, is_signed_by, read_facts_pem,
+    Authority, NodeIdentity, certificates, fingerprint, is_signed_by, not_after, read_facts_pem,
 };
 use coracle_mesh::rpc::{self, Message, Router};
 use coracle_mesh::{Mesh, Path, PeerId, Service};
@@ -49,7 +49,7 @@ struct CertificateStatus {
     name: String,
     /// The first bytes of the signing key's hash; for an authority, of its own key.
     authority: Option<String>,
-    /// `None`: valid until 2049.
+    /// `None`: unknown. Older servers leave it out for authorities, which then end in 2049.
     expires: Option<String>,
     /// `signs`, `trusted`, `current`, `by the previous authority`, `not reached`, `expired`.
     state: &'static str,
@@ -121,7 +121,9 @@ impl CertificatesApi {
                     .map(|holder| holder.common_name)
                     .unwrap_or_default(),
                 authority: fingerprint(one).map(|hash| short(&hash)),
-                expires: None,
+                expires: not_after(one)
+                    .and_then(|end| Timestamp::from_second(end).ok())
+                    .map(|end| end.to_string()),
                 state: if index == 0 { "signs" } else { "trusted" },
             });
         lines.collect()
