@@ -29,6 +29,7 @@ fn pods_come_back_after_a_reboot() {
     let runs = node.data_dir().join(format!("pods/{uid}/containers/main"));
     std::fs::rename(runs.join("0"), runs.join("1")).unwrap();
     assert!(runs.join("1/work/work/incompat/volatile").exists());
+    std::fs::create_dir_all(runs.join("0/upper")).unwrap();
     node.up();
     node.wait_for(
         "default",
@@ -46,6 +47,7 @@ fn pods_come_back_after_a_reboot() {
     );
     let events = node.kubectl(&["get", "events"]).must().stdout;
     assert!(!events.contains("mounting the root"), "{events}");
+    assert!(!runs.join("0").exists(), "the old writable layer stays");
     assert_eq!(
         node.value("default", "pod/keeper", "{.spec.containers[0].image}"),
         IMAGE

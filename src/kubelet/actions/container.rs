@@ -273,8 +273,14 @@ impl Worker {
             .and_then(|()| self.keep_log_in_memory(&log_path, &container.name, attempt))
             .map_err(|e| create(e.to_string()))?;
         let writable = ctx.dirs.writable(&self.uid, &container.name, attempt);
-        // A power cut may have left one, whose files can be torn.
-        self.remove_dirs(vec![writable.clone()]).await;
+        // A power cut leaves the layers of earlier runs, and perhaps one of this run with torn files.
+        let unused = match self.state.record(&container.name) {
+            Some(record) if record.removed_from_runtime => {
+                ctx.dirs.containers(&self.uid).join(&container.name)
+            }
+            _ => writable.clone(),
+        };
+        self.remove_dirs(vec![unused]).await;
         // The sync at the end of other containers makes a Job's results durable, also if its program never syncs them.
         let is_volatile = draft.mounts.iter().all(|mount| mount.read_only);
         let root_fs = ctx
