@@ -2,6 +2,7 @@
 
 import dataclasses
 import random
+import re
 import time
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -15,7 +16,7 @@ import tolerances
 from api import BATCH, CORE
 from board import Board
 from card import FAST, ORDINARY
-from checks import FAILURES, CheckError, eventually, log, require
+from checks import FAILURES, eventually, log, require
 from cluster import Cluster
 from faults import Fault
 from lab import Lab
@@ -67,7 +68,8 @@ class Storm:
             require(len(offsets) == len(cluster.boards), "--clocks needs an offset for each board")
             for board, offset in zip(cluster.boards, offsets, strict=True):
                 board.clock.set(offset)
-            eventually(lambda: require_shifted_clocks(cluster))
+            require_shifted_clock(cluster.agent)
+            eventually(lambda: health.check(workload, set()))
         return workload
 
     def play_until_failure(self, workload: Workload) -> None:
@@ -104,15 +106,18 @@ class Storm:
         return True
 
 
-def require_shifted_clocks(cluster: Cluster) -> None:
-    """Guards against a binary that reads the time in a way that clock.c misses."""
-    for server in cluster.servers:
-        created = cluster.api(server).create(f"{CORE}/configmaps?dryRun=All", {"metadata": {"name": "clock"}})
-        stamp = datetime.fromisoformat(created["metadata"]["creationTimestamp"])
-        error = stamp.timestamp() - time.time() - server.clock.seconds
-        if abs(error) < CLOCK_ERROR_SECONDS_MAX:
-            return
-    raise CheckError("no server shows the time of its board")
+def require_shifted_clock(board: Board) -> None:
+    """Restarts the node and reads the time in its log, in case the binary has a clock that clock.c misses."""
+    logged_before = board.log.stat().st_size
+    board.signal_node("TERM")
+
+    def logged_start() -> float:
+        stamps = re.findall(rb"(\S+Z) .* the node is up", board.log.read_bytes()[logged_before:])
+        require(stamps, f"{board.name} has not restarted")
+        return datetime.fromisoformat(stamps[-1].decode()).timestamp()
+
+    error = eventually(logged_start) - time.time() - board.clock.seconds
+    require(abs(error) < CLOCK_ERROR_SECONDS_MAX, f"{board.name} logs a time {error:+.0f} s from its board's")
 
 
 def find_targets(workload: Workload) -> dict[str, Board]:
