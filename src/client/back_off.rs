@@ -28,6 +28,13 @@ impl BackOff {
         pause
     }
 
+    /// Like [`BackOff::next_pause`], between other bounds and without jitter.
+    pub fn next_between(&mut self, first: Duration, longest: Duration) -> Duration {
+        let pause = exponential(first, self.attempts, longest);
+        self.attempts = (self.attempts + 1).min(31);
+        pause
+    }
+
     /// Whether an attempt has failed since the last success.
     pub fn has_failed(&self) -> bool {
         self.attempts > 0
@@ -57,5 +64,16 @@ mod tests {
                 Duration::from_millis(milliseconds)
             );
         }
+    }
+
+    #[test]
+    fn pauses_grow_between_given_bounds() {
+        let mut back_off = BackOff::default();
+        let pauses = [(); 4].map(|()| {
+            back_off
+                .next_between(Duration::from_secs(2), Duration::from_secs(9))
+                .as_secs()
+        });
+        assert_eq!(pauses, [2, 4, 8, 9]);
     }
 }

@@ -13,7 +13,11 @@ use k8s_openapi::Resource;
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Servers end watches after some minutes. After one that ends within this time, the next request waits.
+const SHORT_WATCH: Duration = Duration::from_secs(1);
 
 /// A change of the watched objects.
 #[derive(Debug, Clone)]
@@ -128,6 +132,10 @@ struct Informer {
     listed: bool,
     watch: Option<Watch>,
     back_off: BackOff,
+    /// When the server last accepted a watch or called its version expired.
+    watched_at: Option<Instant>,
+    /// Unlike `back_off`, it is not reset by events.
+    short_watches: BackOff,
 }
 
 struct Watch {
@@ -162,11 +170,17 @@ impl Informer {
             listed: false,
             watch: None,
             back_off: BackOff::default(),
+            watched_at: None,
+            short_watches: BackOff::default(),
         }
     }
 
     async fn next<K: DeserializeOwned>(&mut self) -> Event<Result<K, Unreadable>> {
         loop {
+            if self.watch.is_none() {
+                self.pause_after_short_watch().await;
+            }
+
             let failure = if self.version.is_none() {
                 match self.list().await {
                     Ok(items) => return Event::Restarted(items),
@@ -176,6 +190,7 @@ impl Informer {
                 match self.open_watch().await {
                     Ok(()) => continue,
                     Err(error) if error.code() == Some(410) => {
+                        self.watched_at = Some(Instant::now());
                         self.version = None;
                         continue;
                     }
@@ -198,6 +213,16 @@ impl Informer {
                 tracing::warn!(collection, pause_ms, "informer: {failure}; retrying");
             }
             tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn pause_after_short_watch(&mut self) {
+        match self.watched_at.take() {
+            Some(at) if at.elapsed() < SHORT_WATCH => {
+                tokio::time::sleep(self.short_watches.next_pause()).await
+            }
+            Some(_) => self.short_watches.reset(),
+            None => {}
         }
     }
 
@@ -236,6 +261,7 @@ impl Informer {
         let uri = path::with_query(self.collection.clone(), &pairs);
         let request = typed::build(Method::GET, &uri, None)?;
         let response = self.client.request(request).await?;
+        self.watched_at = Some(Instant::now());
         self.watch = Some(Watch {
             lines: Lines::new(response.into_body()),
             opened: Instant::now(),
@@ -253,11 +279,11 @@ impl Informer {
         };
         match watch.lines.next().await {
             None => {
-                // Servers end watches after some minutes; a watch that ends at once without any event is an error.
-                const SHORT_MS: u128 = 1000;
-                let short = watch.opened.elapsed().as_millis() < SHORT_MS && !watch.has_received;
+                let short = watch.opened.elapsed() < SHORT_WATCH && !watch.has_received;
                 self.watch = None;
                 if short {
+                    // The pause after an error is enough.
+                    self.watched_at = None;
                     return Err("the watch ended immediately".to_owned());
                 }
                 Ok(None)

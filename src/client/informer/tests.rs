@@ -188,3 +188,28 @@ async fn failures_are_tried_again() {
         .await;
     assert_eq!(events, ["restarted a", "restarted "]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn watches_that_end_at_once_are_repeated_with_a_growing_pause() {
+    let added = format!(r#"{{"type":"ADDED","object":{}}}"#, item("a", 2));
+    let expired = r#"{"type":"ERROR","object":{"code":410}}"#.to_owned();
+    for round in [
+        vec![(200, added)],
+        vec![(200, expired), list(&[], 1, "")],
+        vec![(410, String::new()), list(&[], 1, "")],
+    ] {
+        let script = ScriptedTransport::default();
+        script.answers.lock().push_back(list(&[], 1, ""));
+        script
+            .answers
+            .lock()
+            .extend(round.into_iter().cycle().take(200));
+
+        let events = informer::<ConfigMap>(&Client::new(script), Scope::default());
+        let count = events
+            .take_until(tokio::time::sleep(Duration::from_mins(1)))
+            .count()
+            .await;
+        assert!((10..=20).contains(&count), "{count}");
+    }
+}

@@ -1,10 +1,13 @@
-//! Writes Events about objects in the background, and combines repeated ones.
+//! Writes Events about objects in the background, as far as the correlator admits them.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/event-v1/>
 
+mod correlator;
+
 use super::{Client, ClientError, PatchType};
+use correlator::{Correlator, EventKey, WriteAction};
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -17,14 +20,12 @@ const QUEUE_MAX: usize = 256;
 const UNSENT_MAX: usize = 256;
 /// Pause between attempts to write them.
 const RETRY: Duration = Duration::from_secs(10);
-/// Different events whose repeats are counted. If the oldest one is forgotten, its next repeat creates a new event.
-const REMEMBERED_MAX: usize = 512;
-/// A repeat is written if the count is a power of two, or if the last write is at least this long ago.
-const REPEAT_WRITE_MS: i64 = 300_000;
+/// Begins the message of an event that stands for many similar ones, as in client-go.
+pub const COMBINED_PREFIX: &str = "(combined from similar events): ";
 /// Longest message; upstream's limit.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
     Normal,
     Warning,
@@ -86,23 +87,14 @@ impl Recorder {
         about: ObjectReference,
         kind: Kind,
         reason: &'static str,
-        mut message: String,
+        message: String,
     ) {
-        if message.len() > MESSAGE_BYTES_MAX {
-            let mut end = MESSAGE_BYTES_MAX - 3;
-            while !message.is_char_boundary(end) {
-                end -= 1;
-            }
-            message.truncate(end);
-            message.push_str("...");
-            message.shrink_to_fit();
-        }
         let note = PendingEvent {
             component: self.component,
             about,
             kind,
             reason,
-            message,
+            message: shortened(message),
             at_ms: coracle_object::clock::now().as_millisecond(),
             name_time_ns: unique_time_ns(),
         };
@@ -117,69 +109,13 @@ fn time(ms: i64) -> Time {
     Time(jiff::Timestamp::from_second(ms.div_euclid(1000)).unwrap_or(jiff::Timestamp::UNIX_EPOCH))
 }
 
-/// Events with the same key are repeats.
-type EventKey = (String, String, &'static str, String);
-
-/// The number of repeats, and what was last written to the API.
-#[derive(Debug, Clone)]
-struct WrittenEvent {
-    name: String,
-    count: i32,
-    written_ms: i64,
-}
-
-/// Counts repeats and decides when to write them. Does no I/O.
-#[derive(Default)]
-struct RepeatCounter {
-    seen: HashMap<EventKey, WrittenEvent>,
-    order: VecDeque<EventKey>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum WriteAction {
-    Create { name: String },
-    UpdateCount { name: String, count: i32 },
-    Skip,
-}
-
-impl RepeatCounter {
-    fn count(&mut self, key: EventKey, name: impl FnOnce() -> String, now_ms: i64) -> WriteAction {
-        if let Some(event) = self.seen.get_mut(&key) {
-            event.count = event.count.saturating_add(1);
-            if event.count.count_ones() == 1 || now_ms - event.written_ms >= REPEAT_WRITE_MS {
-                event.written_ms = now_ms;
-                return WriteAction::UpdateCount {
-                    name: event.name.clone(),
-                    count: event.count,
-                };
-            }
-            return WriteAction::Skip;
-        }
-        let name = name();
-        self.insert(key, name.clone(), 1, now_ms);
-        WriteAction::Create { name }
+fn shortened(mut message: String) -> String {
+    if message.len() > MESSAGE_BYTES_MAX {
+        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX - 3));
+        message.push_str("...");
+        message.shrink_to_fit();
     }
-
-    /// Remembers an event that exists in the API with this count.
-    fn insert(&mut self, key: EventKey, name: String, count: i32, written_ms: i64) {
-        if self.order.len() >= REMEMBERED_MAX
-            && let Some(oldest) = self.order.pop_front()
-        {
-            self.seen.remove(&oldest);
-        }
-        self.order.push_back(key.clone());
-        let event = WrittenEvent {
-            name,
-            count,
-            written_ms,
-        };
-        self.seen.insert(key, event);
-    }
-
-    fn forget(&mut self, key: &EventKey) {
-        self.seen.remove(key);
-        self.order.retain(|k| k != key);
-    }
+    message
 }
 
 /// An event that could not be written because no server was available, with its repeats.
@@ -198,8 +134,8 @@ struct RetryQueue(VecDeque<(EventKey, UnsentEvent)>);
 
 impl RetryQueue {
     /// Counts a repeat of a queued event; returns false if it is not queued.
-    fn repeat(&mut self, key: &EventKey, at_ms: i64) -> bool {
-        let Some((_, waiting)) = self.0.iter_mut().find(|(one, _)| one == key) else {
+    fn repeat(&mut self, key: EventKey, at_ms: i64) -> bool {
+        let Some((_, waiting)) = self.0.iter_mut().find(|(one, _)| *one == key) else {
             return false;
         };
         waiting.count = waiting.count.saturating_add(1);
@@ -207,7 +143,7 @@ impl RetryQueue {
         true
     }
 
-    fn push(&mut self, key: EventKey, name: String, note: PendingEvent) {
+    fn push(&mut self, key: EventKey, name: String, count: i32, note: PendingEvent) {
         if self.0.len() >= UNSENT_MAX {
             self.0.pop_front();
         }
@@ -215,7 +151,7 @@ impl RetryQueue {
         let waiting = UnsentEvent {
             name,
             note,
-            count: 1,
+            count,
             last_ms,
         };
         self.0.push_back((key, waiting));
@@ -233,7 +169,8 @@ fn is_unavailable(error: &ClientError) -> bool {
 struct Writer {
     client: Client,
     host: Option<String>,
-    counter: RepeatCounter,
+    correlator: Correlator,
+    start: Instant,
     queue: RetryQueue,
 }
 
@@ -246,7 +183,8 @@ async fn write_all(
     let mut writer = Writer {
         client,
         host,
-        counter: RepeatCounter::default(),
+        correlator: Correlator::default(),
+        start: Instant::now(),
         queue: RetryQueue::default(),
     };
     let mut again = Instant::now();
@@ -272,34 +210,48 @@ async fn write_all(
 }
 
 impl Writer {
-    async fn write(&mut self, note: PendingEvent) {
-        let key: EventKey = (
-            note.about.uid.clone().unwrap_or_default(),
-            note.about.field_path.clone().unwrap_or_default(),
-            note.reason,
-            note.message.clone(),
-        );
-        if self.queue.repeat(&key, note.at_ms) {
+    async fn write(&mut self, mut note: PendingEvent) {
+        let now = self.start.elapsed();
+        let key = self.correlator.combine(&mut note, now);
+        if self.queue.repeat(key, note.at_ms) {
             return;
         }
-        let name = || new_event_name(&note);
-        let mut write = self.counter.count(key.clone(), name, note.at_ms);
-        let host = self.host.as_deref();
-        let mut result = write_one(&self.client, host, &note, &write).await;
-        if result.is_err() && matches!(write, WriteAction::UpdateCount { .. }) {
-            // The existing event is gone or unreachable: create a new one.
-            self.counter.forget(&key);
-            write = self.counter.count(key.clone(), name, note.at_ms);
-            result = write_one(&self.client, host, &note, &write).await;
-        }
-        let Err(error) = result else { return };
-        tracing::debug!(reason = note.reason, %error, "event not written");
-        self.counter.forget(&key);
-        if let WriteAction::Create { name } = write
-            && is_unavailable(&error)
+
+        let (name, count) = match self.correlator.count(key, &note, now) {
+            WriteAction::Skip => return,
+            WriteAction::Create { name, count } => (name, count),
+            WriteAction::Update { name, count } => {
+                if self.update(&note, &name, count).await.is_ok() {
+                    return self.correlator.written(key, name, count, now);
+                }
+                // The existing event is gone or unreachable: create a new one.
+                (new_event_name(&note), 1)
+            }
+        };
+
+        let event = event(&note, self.host.as_deref(), name.clone(), count, note.at_ms);
+        match self
+            .client
+            .create(event.metadata.namespace.as_deref(), &event)
+            .await
         {
-            self.queue.push(key, name, note);
+            Ok(_) => self.correlator.written(key, name, count, now),
+            Err(error) if is_unavailable(&error) => self.queue.push(key, name, count, note),
+            Err(error) => tracing::debug!(reason = note.reason, %error, "event not written"),
         }
+    }
+
+    async fn update(
+        &self,
+        note: &PendingEvent,
+        name: &str,
+        count: i32,
+    ) -> Result<Event, ClientError> {
+        let namespace = note.about.namespace.as_deref().unwrap_or("default");
+        let patch = serde_json::json!({"count": count, "lastTimestamp": time(note.at_ms), "message": note.message});
+        self.client
+            .patch::<Event>(Some(namespace), name, None, PatchType::Merge, &patch)
+            .await
     }
 
     /// Writes the queued events, until one fails because no server is available.
@@ -315,7 +267,10 @@ impl Writer {
             let event = event(note, host, name.clone(), *count, *last_ms);
             let namespace = event.metadata.namespace.clone();
             match self.client.create(namespace.as_deref(), &event).await {
-                Ok(_) => self.counter.insert(key, name.clone(), *count, *last_ms),
+                Ok(_) => {
+                    let now = self.start.elapsed();
+                    self.correlator.written(key, name.clone(), *count, now);
+                }
                 Err(error) if is_unavailable(&error) => {
                     self.queue.0.push_front((key, waiting));
                     return;
@@ -381,59 +336,13 @@ fn event(note: &PendingEvent, host: Option<&str>, name: String, count: i32, last
     }
 }
 
-async fn write_one(
-    client: &Client,
-    host: Option<&str>,
-    note: &PendingEvent,
-    write: &WriteAction,
-) -> Result<(), ClientError> {
-    match write {
-        WriteAction::Skip => Ok(()),
-        WriteAction::UpdateCount { name, count } => {
-            let namespace = note.about.namespace.as_deref().unwrap_or("default");
-            let patch = serde_json::json!({"count": count, "lastTimestamp": time(note.at_ms)});
-            client
-                .patch::<Event>(Some(namespace), name, None, PatchType::Merge, &patch)
-                .await
-                .map(|_| ())
-        }
-        WriteAction::Create { name } => {
-            let event = event(note, host, name.clone(), 1, note.at_ms);
-            let namespace = event.metadata.namespace.clone();
-            client.create(namespace.as_deref(), &event).await.map(drop)
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn key(message: &str) -> EventKey {
-        (
-            "u".to_string(),
-            String::new(),
-            "BackOff",
-            message.to_string(),
-        )
-    }
+    const KEY: EventKey = u64::MAX;
 
-    #[test]
-    fn repeats_are_written_at_powers_of_two_or_after_five_minutes() {
-        let mut counter = RepeatCounter::default();
-        let written: Vec<i32> = (1..=20)
-            .filter_map(|i| match counter.count(key("m"), || "n".to_string(), i) {
-                WriteAction::Create { .. } => Some(1),
-                WriteAction::UpdateCount { count, .. } => Some(count),
-                WriteAction::Skip => None,
-            })
-            .collect();
-        assert_eq!(written, [1, 2, 4, 8, 16]);
-        let late = counter.count(key("m"), || "n".to_string(), 16 + REPEAT_WRITE_MS);
-        assert!(matches!(late, WriteAction::UpdateCount { count: 21, .. }));
-    }
-
-    fn note(message: &str) -> PendingEvent {
+    pub fn note(message: &str) -> PendingEvent {
         PendingEvent {
             component: "kubelet",
             about: ObjectReference::default(),
@@ -450,7 +359,7 @@ mod tests {
         let names: Vec<String> = (0..1000).map(|_| new_event_name(&note("m"))).collect();
         assert!(names.is_sorted_by(|one, next| one < next));
         let time = names[0].strip_prefix('.').unwrap_or_default();
-        let now = jiff::Timestamp::now().as_nanosecond();
+        let now = coracle_object::clock::now().as_nanosecond();
         let named = i128::from_str_radix(time, 16).unwrap_or_default();
         assert!((now - 60_000_000_000..=now).contains(&named), "{time}");
     }
@@ -458,9 +367,9 @@ mod tests {
     #[test]
     fn unsent_events_are_queued_and_counted() {
         let mut queue = RetryQueue::default();
-        assert!(!queue.repeat(&key("m"), 1));
-        queue.push(key("m"), "n".to_string(), note("m"));
-        assert!(queue.repeat(&key("m"), 5000) && queue.repeat(&key("m"), 9000));
+        assert!(!queue.repeat(KEY, 1));
+        queue.push(KEY, "n".to_string(), 1, note("m"));
+        assert!(queue.repeat(KEY, 5000) && queue.repeat(KEY, 9000));
         let (_, waiting) = &queue.0[0];
         let event = event(
             &waiting.note,
@@ -474,19 +383,9 @@ mod tests {
             (Some(3), Some(time(1000)), Some(time(9000)))
         );
         for i in 0..UNSENT_MAX {
-            queue.push(key(&i.to_string()), "n".to_string(), note("m"));
+            queue.push(i as u64, "n".to_string(), 1, note("m"));
         }
         assert_eq!(queue.0.len(), UNSENT_MAX);
-        assert!(!queue.repeat(&key("m"), 1), "the oldest is dropped");
-    }
-
-    #[test]
-    fn memory_is_bounded() {
-        let mut counter = RepeatCounter::default();
-        for i in 0..2 * REMEMBERED_MAX {
-            counter.count(key(&i.to_string()), || "n".to_string(), 0);
-        }
-        assert_eq!(counter.seen.len(), REMEMBERED_MAX);
-        assert_eq!(counter.order.len(), REMEMBERED_MAX);
+        assert!(!queue.repeat(KEY, 1), "the oldest is dropped");
     }
 }
