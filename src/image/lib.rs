@@ -106,6 +106,7 @@ pub struct Images {
     /// The binary for the built-in image.
     executable: PathBuf,
     damage_found: Notify,
+    last_pull_progress: Mutex<Option<std::time::Instant>>,
 }
 
 #[derive(Debug)]
@@ -163,6 +164,7 @@ impl Images {
             silent_registries: pull::SilentRegistries::default(),
             executable: executable.to_owned(),
             damage_found: Notify::new(),
+            last_pull_progress: Mutex::default(),
         };
         // Report an invalid file now, not only at the first pull.
         if let Err(error) = images.files.read() {
@@ -212,6 +214,11 @@ impl Images {
         pulled.await.map(|pulled| pulled.image)
     }
 
+    /// When any pull last received and unpacked a part of a layer.
+    pub fn last_pull_progress(&self) -> Option<std::time::Instant> {
+        *self.last_pull_progress.lock()
+    }
+
     /// Resolves while a layer's transfer waits for its link, which may take hours.
     pub async fn outage(&self) {
         self.layer_slots.outage().await;
@@ -235,7 +242,13 @@ impl Images {
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Result<PulledImage, ImageError> {
         let name = Reference::parse(reference)?;
-        let result = pull::pull(self, &name, keyring, options, progress).await;
+        let progress = |step: Progress| {
+            if matches!(step, Progress::Layer { .. }) {
+                *self.last_pull_progress.lock() = Some(std::time::Instant::now());
+            }
+            progress(step);
+        };
+        let result = pull::pull(self, &name, keyring, options, &progress).await;
         if let Err(error) = &result
             && !error.is_transient()
         {

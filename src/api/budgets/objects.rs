@@ -167,6 +167,17 @@ impl Api {
         Err(ApiError::forbidden(message).with_details(call.kind, name))
     }
 
+    /// The smallest server's memory for stored objects.
+    pub fn objects_budget(&self) -> u64 {
+        self.inner.budgets.smallest(AGE_MAX).objects_bytes
+    }
+
+    /// Whether the stored objects are known to take most of that.
+    pub fn is_nearly_full(&self) -> bool {
+        let used = self.inner.store.total_weight(weight);
+        used.is_ok_and(|used| used * 100 >= self.objects_budget() * NEARLY_FULL_PERCENT)
+    }
+
     /// `/coracle/capacity`: how full the cluster is and, if it is nearly full, with what.
     pub(crate) fn capacity(&self) -> ApiResult<Response<Body>> {
         let store = &self.inner.store;
