@@ -54,6 +54,8 @@ macro_rules! cluster_state {
             pub usage: pod_usage::Usage,
             /// Heartbeats of the nodes.
             pub heartbeats: heartbeats::Heartbeats,
+            /// Recent failures of workloads' pods.
+            pub replacements: crate::replacement_back_off::ReplacementBackOff,
         }
 
         impl Default for ClusterState {
@@ -63,6 +65,7 @@ macro_rules! cluster_state {
                     graph: ownership_graph::Graph::default(),
                     usage: pod_usage::Usage::default(),
                     heartbeats: heartbeats::Heartbeats::default(),
+                    replacements: Default::default(),
                 }
             }
         }
