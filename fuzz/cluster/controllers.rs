@@ -134,6 +134,7 @@ impl Controllers {
             certificate_pem: "certificate".to_owned(),
             node_monitor_grace_period: NODE_MONITOR_GRACE_PERIOD,
             queue_metrics: Arc::default(),
+            capacity: Arc::new(|| coracle_controllers::Capacity::UNLIMITED),
         }));
         runner.cluster_state = std::mem::take(&mut self.state);
         let runner = &mut Lent(runner, &mut self.state).0;

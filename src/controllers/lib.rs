@@ -37,6 +37,7 @@ mod node;
 mod plan_slots;
 mod pod_garbage_collector;
 pub mod queue_metrics;
+mod replacement_back_off;
 mod replica_set;
 mod resource_quota;
 mod root_ca;
@@ -55,6 +56,8 @@ mod runner_tests;
 #[cfg(test)]
 mod simulation;
 
+pub use pod_garbage_collector::{Capacity, CapacitySource};
+
 use coracle_client::Client;
 use queue_metrics::QueueMetrics;
 use runner::Controller;
@@ -63,13 +66,14 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Settings of the controller manager.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Settings {
     /// The cluster CA's certificate.
     pub certificate_pem: String,
     /// How long a node may miss heartbeats before it counts as lost.
     pub node_monitor_grace_period: Duration,
     pub queue_metrics: Arc<QueueMetrics>,
+    pub capacity: CapacitySource,
 }
 
 #[cfg(test)]
@@ -80,6 +84,7 @@ impl Settings {
             certificate_pem: "certificate".to_owned(),
             node_monitor_grace_period: NODE_MONITOR_GRACE_PERIOD,
             queue_metrics: Arc::default(),
+            capacity: Arc::new(|| Capacity::UNLIMITED),
         }
     }
 }
@@ -114,7 +119,9 @@ pub fn all(settings: Settings) -> Vec<Box<dyn Controller>> {
         Box::new(node::NodeTaints),
         Box::new(node::PodsOfLostNodes),
         Box::new(node::TaintEviction),
-        Box::new(pod_garbage_collector::FinishedPodLimit),
+        Box::new(pod_garbage_collector::FinishedPodLimit {
+            capacity: settings.capacity,
+        }),
         Box::new(pod_garbage_collector::PodGarbageCollector),
         Box::new(replica_set::ReplicaSets::new()),
         Box::new(replica_set::ReplicationControllers::new()),

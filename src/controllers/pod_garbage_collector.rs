@@ -3,21 +3,27 @@
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection>
 
 use super::action::{Action, Plan, Target};
-use super::cluster_state::{Change, ClusterState, Key, ObjectId, PodView, key};
+use super::cluster_state::{Change, ClusterState, Key, ObjectId, PodView, controller, key};
 use super::node::disruption_condition;
 use super::runner::Controller;
 use coracle_object::json_fields::FieldsMut;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PodCondition};
 use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time for a deleted node to come back under its name (upstream's `quarantineTime`).
 const QUARANTINE: Duration = Duration::from_secs(40);
 /// Set by an administrator who has made sure that the node is off.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
-/// Number of finished pods to keep (upstream's `--terminated-pod-gc-threshold`).
-const FINISHED_MAX: usize = 12_500;
+/// Most finished pods to keep (upstream's `--terminated-pod-gc-threshold`).
+const FINISHED_MAX: u64 = 12_500;
+/// The memory that the API charges for a pod of about 6 KB.
+const POD_BYTES: u64 = 32 << 10;
+/// Failed pods to keep of a ReplicaSet or ReplicationController, which never deletes them itself.
+const FAILED_REPLICAS_MAX: usize = 5;
 /// Minimum time between two counts of finished pods (upstream's `gcCheckPeriod`).
 const PERIOD: Duration = Duration::from_secs(20);
 /// Deletions per run; the next run deletes the rest.
@@ -36,8 +42,7 @@ impl Controller for PodGarbageCollector {
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
         let of_node = |name: &str| {
-            let bound =
-                move |pod: &&std::sync::Arc<PodView>| pod.spec.node_name.as_deref() == Some(name);
+            let bound = move |pod: &&Arc<PodView>| pod.spec.node_name.as_deref() == Some(name);
             state
                 .pods
                 .iter()
@@ -142,8 +147,33 @@ fn force_delete(target: Target) -> Action {
     }
 }
 
+/// The memory that the cluster's smallest server has for stored objects.
+#[derive(Debug, Clone, Copy)]
+pub struct Capacity {
+    pub budget_bytes: u64,
+    pub is_nearly_full: bool,
+}
+
+impl Capacity {
+    pub const UNLIMITED: Capacity = Capacity {
+        budget_bytes: u64::MAX,
+        is_nearly_full: false,
+    };
+
+    /// Finished pods get a quarter of the budget. They may be larger than assumed, so a nearly full cluster keeps few.
+    fn finished_pods_max(self) -> usize {
+        let divisor = if self.is_nearly_full { 128 } else { 4 };
+        FINISHED_MAX.min(self.budget_bytes / divisor / POD_BYTES) as usize
+    }
+}
+
+/// Returns the current capacity, which changes as servers come and go.
+pub type CapacitySource = Arc<dyn Fn() -> Capacity + Send + Sync>;
+
 /// Limits the number of finished pods: deletes the oldest, evicted ones first.
-pub struct FinishedPodLimit;
+pub struct FinishedPodLimit {
+    pub capacity: CapacitySource,
+}
 
 impl Controller for FinishedPodLimit {
     fn name(&self) -> &'static str {
@@ -164,7 +194,7 @@ impl Controller for FinishedPodLimit {
     }
 
     fn reconcile(&self, state: &ClusterState, _: &Key, _: Timestamp) -> Plan {
-        let victims = surplus_pods(state, FINISHED_MAX);
+        let victims = surplus_pods(state, (self.capacity)().finished_pods_max());
         let mut plan = Plan::default();
         if victims.len() > SWEEP_MAX {
             plan.requeue_in(PERIOD);
@@ -183,11 +213,10 @@ fn surplus_pods(state: &ClusterState, max: usize) -> Vec<&PodView> {
     let mut finished: Vec<&PodView> = finished
         .filter(|pod: &&PodView| pod.is_finished())
         .collect();
+    let mut surplus = take_old_replicas(&mut finished);
+
     let count = finished.len().saturating_sub(max);
-    if count == 0 {
-        return Vec::new();
-    }
-    finished.sort_by_key(|pod| {
+    finished.sort_by_cached_key(|pod| {
         let evicted = pod.status.reason.as_deref() == Some("Evicted");
         (
             !evicted,
@@ -195,12 +224,33 @@ fn surplus_pods(state: &ClusterState, max: usize) -> Vec<&PodView> {
             key(&pod.metadata),
         )
     });
-    finished.truncate(count);
+    surplus.extend(finished.into_iter().take(count));
+
     // Pods held by a finalizer count, but are not deleted again.
-    finished.retain(|pod| {
+    surplus.retain(|pod| {
         !pod.is_terminating() || pod.metadata.deletion_grace_period_seconds != Some(0)
     });
-    finished
+    surplus
+}
+
+/// Removes and returns all but the last failed pods of each set. Revisions order them, because clocks may jump.
+fn take_old_replicas<'a>(finished: &mut Vec<&'a PodView>) -> Vec<&'a PodView> {
+    finished.sort_by_cached_key(|pod| {
+        let revision = pod.metadata.resource_version.as_deref();
+        std::cmp::Reverse(revision.and_then(|text| text.parse::<u64>().ok()))
+    });
+
+    let mut counts = BTreeMap::<&str, usize>::new();
+    let is_old = |pod: &mut &'a PodView| {
+        let owner = controller(&pod.metadata)
+            .filter(|owner| matches!(owner.kind.as_str(), "ReplicaSet" | "ReplicationController"));
+        owner.is_some_and(|owner| {
+            let count = counts.entry(&owner.uid).or_default();
+            *count += 1;
+            *count > FAILED_REPLICAS_MAX
+        })
+    };
+    finished.extract_if(.., is_old).collect()
 }
 
 #[cfg(test)]
@@ -334,9 +384,40 @@ mod tests {
         };
         assert_eq!(names(3), Vec::<String>::new());
         assert_eq!(names(1), ["evicted", "old"]);
-        assert_eq!(
-            steps(&FinishedPodLimit.reconcile(&state, &Key::default(), Timestamp::UNIX_EPOCH)),
-            Vec::<String>::new()
-        );
+    }
+
+    #[test]
+    fn finished_pods_are_kept_within_the_budget_and_few_of_each_set() {
+        for (kind, budget_mib, is_nearly_full, deleted) in [
+            ("Job", 2048, false, 0),
+            ("Job", 32, false, 44),
+            ("Job", 96, true, 276),
+            ("ReplicaSet", 2048, false, 295),
+        ] {
+            let owner = json!({"apiVersion": "v1", "kind": kind, "name": "o", "uid": "o", "controller": true});
+            let failed =
+                json!({"metadata": {"ownerReferences": [owner]}, "status": {"phase": "Failed"}});
+            let pods: Vec<_> = (100..400)
+                .map(|index| pod(&index.to_string(), &failed))
+                .collect();
+            let capacity = Capacity {
+                budget_bytes: budget_mib << 20,
+                is_nearly_full,
+            };
+
+            let limit = FinishedPodLimit {
+                capacity: Arc::new(move || capacity),
+            };
+            let plan = limit.reconcile(
+                &ClusterState::of(&pods),
+                &Key::default(),
+                Timestamp::UNIX_EPOCH,
+            );
+            assert_eq!(
+                steps(&plan).pop(),
+                (deleted > 0).then(|| format!("{deleted} at once"))
+            );
+            assert!(!format!("{plan:?}").contains("399"), "the newest is kept");
+        }
     }
 }

@@ -79,7 +79,9 @@ impl Runner {
 
     /// Queues the keys that the changes affect, for every controller.
     pub fn on_changes(&mut self, changes: impl IntoIterator<Item = Change>, now: Instant) {
+        self.cluster_state.replacements.advance(now);
         for change in changes {
+            self.cluster_state.replacements.observe(&change);
             for (index, controller) in self.controllers.iter().enumerate() {
                 let at = now + controller.debounce(&self.cluster_state, &change);
                 for key in controller.affected_keys(&self.cluster_state, &change) {
@@ -93,6 +95,7 @@ impl Runner {
 
     /// Reconciles due keys until one needs actions.
     pub fn next_plan(&mut self, now: Instant, clock: Timestamp) -> NextPlan {
+        self.cluster_state.replacements.advance(now);
         for _ in 0..RECONCILES_MAX {
             let Some((key, waited)) = self.queue.take_due(now) else {
                 return NextPlan::Idle;

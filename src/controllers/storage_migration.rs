@@ -3,6 +3,7 @@
 //! It is no reconciler, because it needs no cache and reads page by page. A new leader starts an unfinished migration
 //! again; objects that have the stored version already are not written.
 
+use coracle_client::back_off::BackOff;
 use coracle_client::informer::{Event, Scope, informer_at};
 use coracle_client::{Client, ClientError, encode_segment, object_path};
 use coracle_object::json_fields::{list, text};
@@ -15,6 +16,8 @@ const GROUP: &str = "storagemigration.k8s.io";
 const PLURAL: &str = "storageversionmigrations";
 const PAGE_ITEMS: usize = 100;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Each attempt may write the objects again.
+const RETRY_DELAY_MAX: Duration = Duration::from_mins(15);
 
 pub async fn run(client: &Client) {
     let mut events = informer_at::<Value>(
@@ -29,12 +32,13 @@ pub async fn run(client: &Client) {
             Event::Deleted(_) => Vec::new(),
         };
         for migration in migrations.iter().filter(|migration| !has_ended(migration)) {
+            let mut back_off = BackOff::default();
             while let Err(error) =
                 Box::pin(perform(client, text(migration, "/metadata/name"))).await
                 && !error.is_not_found()
             {
                 tracing::warn!(%error, "a storage migration was interrupted; trying again");
-                tokio::time::sleep(RETRY_DELAY).await;
+                tokio::time::sleep(back_off.next_between(RETRY_DELAY, RETRY_DELAY_MAX)).await;
             }
         }
     }

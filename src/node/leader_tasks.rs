@@ -5,6 +5,7 @@ use super::leadership::while_leading;
 use coracle_api::Api;
 use coracle_client::Client;
 use coracle_controllers::queue_metrics::QueueMetrics;
+use coracle_controllers::{Capacity, CapacitySource};
 use coracle_mesh::identity::Authority;
 use coracle_raft::MembershipControl;
 use std::sync::Arc;
@@ -61,11 +62,17 @@ impl Node {
         let queue_metrics = Arc::new(QueueMetrics::default());
         let metrics = queue_metrics.clone();
         api.set_more_metrics(Box::new(move |page| metrics.write(page)));
+        let budgets = api.clone();
+        let capacity: CapacitySource = Arc::new(move || Capacity {
+            budget_bytes: budgets.objects_budget(),
+            is_nearly_full: budgets.is_nearly_full(),
+        });
         self.run_leading("controllers", &leads, move |term| {
             let settings = coracle_controllers::Settings {
                 certificate_pem: authority.trusted_pem(),
                 node_monitor_grace_period: grace,
                 queue_metrics: queue_metrics.clone(),
+                capacity: capacity.clone(),
             };
             run_controllers(controllers.clone(), authority.clone(), settings, term)
         });

@@ -3,9 +3,9 @@
 use super::nodes::{DaemonNode, DaemonNodes};
 use super::pods::{self, PodChanges};
 use super::rolling;
-use crate::action::{Action, Plan, Target};
-use crate::clock;
+use crate::action::{Action, Target};
 use crate::cluster_state::PodView;
+use crate::replacement_back_off::Delays;
 use coracle_client::recorder::Kind;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
@@ -16,7 +16,7 @@ pub fn manage(
     nodes: &DaemonNodes,
     hash: &str,
     now: Timestamp,
-    plan: &mut Plan,
+    delays: &Delays<'_>,
 ) -> PodChanges {
     let mut work = PodChanges::default();
     let lost = nodes.stray.iter().filter(|pod| !pod.is_terminating());
@@ -24,7 +24,7 @@ pub fn manage(
     let surges = rolling::UpdateLimits::of(set, nodes.desired()).surge > 0;
     for (name, node) in &nodes.nodes {
         if node.should_continue {
-            let remaining = replace_finished(set, name, node, now, &mut work, plan);
+            let remaining = replace_finished(set, name, node, &mut work, delays);
             if surges {
                 keep_surge_pair(set, &remaining, hash, now, &mut work);
             } else {
@@ -36,8 +36,8 @@ pub fn manage(
             } else {
                 node.pods.is_empty()
             };
-            if is_vacant && node.should_run {
-                work.create.push((name.clone(), 0));
+            if is_vacant && node.should_run && delays.waiting(name) == 0 {
+                work.create.push((name.clone(), delays.failures(name)));
             }
         } else {
             let here = node.pods.iter().filter(|pod| !pod.is_terminating());
@@ -52,9 +52,8 @@ fn replace_finished(
     set: &DaemonSet,
     node: &str,
     daemon_node: &DaemonNode,
-    now: Timestamp,
     work: &mut PodChanges,
-    plan: &mut Plan,
+    delays: &Delays<'_>,
 ) -> Vec<Arc<PodView>> {
     let here: Vec<_> = daemon_node
         .pods
@@ -66,17 +65,12 @@ fn replace_finished(
     let mut failures = None;
     for pod in here {
         match pod.phase() {
+            "Failed" if delays.waiting(node) > 0 => {}
             "Failed" => {
-                let at = pods::replace_at(pod);
-                // If the clock was set back, the back-off would end too late: replace now.
-                if at > now && !clock::is_ahead(at, clock::after(now, pods::BACKOFF_MAX)) {
-                    clock::requeue_at(plan, at, now);
-                    continue;
-                }
                 work.events
                     .push(finished_pod_event(set, node, pod, Kind::Warning));
                 work.delete.push(pod.clone());
-                failures = failures.max(Some(pods::failures(pod)));
+                failures = Some(delays.failures(node));
             }
             "Succeeded" => {
                 work.events

@@ -18,6 +18,7 @@ use super::cluster_state::{self, Change, ClusterState, Key, ObjectId, controller
 use super::controller_revisions::{self, LABEL, NewestRevision};
 use super::owner_references;
 use super::runner::Controller;
+use coracle_client::status_texts::REPLACEMENT_BACK_OFF;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::Node;
@@ -140,7 +141,9 @@ fn reconcile(state: &ClusterState, set: &Arc<DaemonSet>, now: Timestamp) -> Plan
     let hash = hash.map(String::as_str).unwrap_or_default();
     let nodes = nodes::daemon_nodes(state, set, &owned.owned);
     let mut plan = Plan::default();
-    let is = status::of(set, &nodes, hash, now, &mut plan);
+    let mut is = status::of(set, &nodes, hash, now, &mut plan);
+    let delays = state.replacements.of(&set.metadata, &mut plan);
+    delays.set_condition(&mut is.conditions, REPLACEMENT_BACK_OFF, now);
     if status::differ(&old, &is) {
         plan.actions.push(Action::SetStatus {
             target,
@@ -148,9 +151,11 @@ fn reconcile(state: &ClusterState, set: &Arc<DaemonSet>, now: Timestamp) -> Plan
             status: json!(is),
         });
     }
-    let work = manage::manage(set, &nodes, hash, now, &mut plan);
+    let work = manage::manage(set, &nodes, hash, now, &delays);
     let work = if work.is_empty() && rolling::is_rolling(set) {
-        rolling::update(set, &nodes, hash, now)
+        let mut update = rolling::update(set, &nodes, hash, now);
+        update.create.retain(|(node, _)| delays.waiting(node) == 0);
+        update
     } else {
         work
     };

@@ -1,29 +1,19 @@
-//! The pods of a DaemonSet: their creation, availability, and the back-off after failures.
+//! The pods of a DaemonSet: their creation and availability.
 
 use super::nodes;
 use crate::action::{Action, ERROR, NAME, Target};
-use crate::clock::after;
 use crate::cluster_state::PodView;
 use crate::controller_revisions::LABEL;
 use crate::owner_references;
+use crate::replacement_back_off::FAILURES_ANNOTATION;
 use coracle_client::recorder::Kind;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{
     NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodSpec,
 };
 use serde_json::json;
 use std::sync::Arc;
-
-/// Pod annotation: the number of consecutive failures on this node before this pod.
-pub const FAILURES_ANNOTATION: &str = "coracle.dev/failed-before";
-/// A failed pod is replaced after this back-off, which doubles with each consecutive failure up to the maximum
-/// (upstream's 1 s to 15 min).
-const BACKOFF_SECONDS: i64 = 1;
-const BACKOFF_SECONDS_MAX: i64 = 15 * 60;
-/// The longest back-off. A pod that ran for twice as long before it failed starts a new series of failures (`FAILURE_SERIES_GAP`).
-pub const BACKOFF_MAX: i64 = BACKOFF_SECONDS_MAX;
-const FAILURE_SERIES_GAP: SignedDuration = SignedDuration::from_secs(2 * BACKOFF_SECONDS_MAX);
 
 /// Creates the pod for a node. `failures`: consecutive failures on the node before it.
 pub fn create(set: &DaemonSet, node: &str, hash: &str, failures: u32) -> Action {
@@ -93,40 +83,6 @@ pub fn is_new(pod: &PodView, hash: &str) -> bool {
 pub fn is_available(set: &DaemonSet, pod: &PodView, now: Timestamp) -> bool {
     pod.available(set.spec.min_ready_seconds.unwrap_or(0), now)
         .is_ok()
-}
-
-/// The number of consecutive failures, including this failed pod.
-pub fn failures(pod: &PodView) -> u32 {
-    let created = pod.metadata.creation_timestamp.as_ref().map(|at| at.0);
-    let lived = created.map(|at| failed_at(pod).duration_since(at));
-    if lived.is_some_and(|lived| lived > FAILURE_SERIES_GAP) {
-        return 1;
-    }
-    let annotations = pod.metadata.annotations.as_ref();
-    let before = annotations.and_then(|a| a.get(FAILURES_ANNOTATION));
-    let before: u32 = before.and_then(|text| text.parse().ok()).unwrap_or(0);
-    before.saturating_add(1)
-}
-
-/// When to replace the failed pod.
-pub fn replace_at(pod: &PodView) -> Timestamp {
-    // After 20 doublings the maximum is reached anyway.
-    let doublings = failures(pod).saturating_sub(1).min(20);
-    let wait = (BACKOFF_SECONDS << doublings).min(BACKOFF_SECONDS_MAX);
-    after(failed_at(pod), wait)
-}
-
-/// When the pod failed: the latest timestamp in its status.
-fn failed_at(pod: &PodView) -> Timestamp {
-    let statuses = pod.status.container_statuses.iter();
-    let ends = statuses.filter_map(|s| s.state.terminated.as_ref()?.finished_at.as_ref());
-    let conditions = pod.status.conditions.iter();
-    let turns = conditions.filter_map(|c| c.last_transition_time.as_ref());
-    let begins = [&pod.status.start_time, &pod.metadata.creation_timestamp];
-    let all = ends.chain(turns).chain(begins.into_iter().flatten());
-    all.map(|time| time.0)
-        .max()
-        .unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 /// The pods to create and delete.

@@ -186,8 +186,8 @@ impl<'a> JobState<'a> {
     }
 
     fn back_off(&self, failures: i32, last: Timestamp) -> Option<Timestamp> {
-        // The time comes from a clock that was set back since; waiting for it could take forever.
-        if failures <= 0 || clock::is_ahead(last, self.now) {
+        // A time in the future comes from a clock that differs from ours, and says nothing about the wait.
+        if failures <= 0 || last.duration_since(self.now) > BACK_OFF_FIRST {
             return None;
         }
         let factor = 1_i32.checked_shl((failures - 1).min(16).unsigned_abs());

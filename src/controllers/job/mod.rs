@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/>
 //!
 //! Invariants: the status is written before the finalizers of the counted pods are removed. Back-off, which upstream
-//! keeps in memory, is derived from the pods.
+//! keeps in memory, is derived from the pods. `replacement_back_off` still applies if they are gone or their times are wrong.
 
 #[cfg(test)]
 mod counting_tests;
@@ -23,6 +23,7 @@ mod termination;
 mod tests;
 
 pub use orphaned_pods::OrphanedPods;
+pub use pods::INDEX;
 pub use spec::end_condition;
 
 use super::action::{Action, ERROR, Plan, Target};
@@ -31,6 +32,7 @@ use super::cluster_state::{Change, ClusterState, Key, ObjectId, PodView, control
 use super::owner_references::{self, Claim};
 use super::runner::Controller;
 use coracle_client::recorder::Kind;
+use coracle_client::status_texts::REPLACEMENT_BACK_OFF;
 use coracle_object::json_fields::FieldsMut;
 use jiff::Timestamp;
 use job_state::JobState;
@@ -115,7 +117,7 @@ impl Controller for Jobs {
         for action in &mut claim.actions {
             update_finalizer(state, job, action);
         }
-        sync_job(job, claim, is_namespace_terminating(state, key), now)
+        sync_job(state, job, claim, is_namespace_terminating(state, key), now)
     }
 }
 
@@ -131,8 +133,15 @@ fn is_namespace_terminating(state: &ClusterState, (namespace, _): &Key) -> bool 
     found.is_some_and(|namespace| super::namespace::is_terminating(namespace))
 }
 
-fn sync_job(job: &Job, claim: Claim<PodView>, is_leaving: bool, now: Timestamp) -> Plan {
+fn sync_job(
+    state: &ClusterState,
+    job: &Job,
+    claim: Claim<PodView>,
+    is_leaving: bool,
+    now: Timestamp,
+) -> Plan {
     let mut plan = Plan::of(claim.actions);
+    let mut delays = state.replacements.of(&job.metadata, &mut plan);
     let mut view = JobState::of(Spec::of(job), &claim.owned, now);
     let is_ending = is_leaving || view.spec.is_ending();
     if is_ending {
@@ -146,13 +155,15 @@ fn sync_job(job: &Job, claim: Claim<PodView>, is_leaving: bool, now: Timestamp) 
         // These pods must be counted first, so they keep the finalizer.
         moves.delete.clone_from(&view.active);
     } else if !is_ending {
-        moves = pod_changes::pod_changes(&view);
+        moves = pod_changes::pod_changes(&view, &delays);
     }
     let keeps_finalizer = over.is_some();
     if over.is_none() {
         over = termination::completion(&view, !moves.is_empty());
     }
-    let next = status::next_status(&view, over.as_ref());
+    let mut next = status::next_status(&view, over.as_ref());
+    delays.report = delays.report.filter(|_| over.is_none());
+    delays.set_condition(&mut next.status.conditions, REPLACEMENT_BACK_OFF, now);
     if let Some(at) = view.deadline().filter(|_| over.is_none()) {
         clock::requeue_at(&mut plan, at, now);
     }

@@ -4,6 +4,7 @@ use super::indexes::Indexes;
 use super::job_state::{JobState, count};
 use super::pods;
 use crate::cluster_state::PodView;
+use crate::replacement_back_off::Delays;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
@@ -33,7 +34,7 @@ impl PodChanges<'_> {
     }
 }
 
-pub fn pod_changes<'a>(view: &JobState<'a>) -> PodChanges<'a> {
+pub fn pod_changes<'a>(view: &JobState<'a>, delays: &Delays<'_>) -> PodChanges<'a> {
     let active = count(view.active.iter());
     let desired = desired_active(view, active);
     let surplus = usize::try_from(active - desired).unwrap_or(0);
@@ -63,7 +64,14 @@ pub fn pod_changes<'a>(view: &JobState<'a>) -> PodChanges<'a> {
             ..PodChanges::default()
         };
     }
-    creations(view, missing.min(CHANGES_MAX))
+
+    let due = missing.saturating_sub(delays.waiting(""));
+    let mut changes = creations(view, due.min(CHANGES_MAX));
+    changes.create.retain(|pod| {
+        pod.index
+            .is_none_or(|index| delays.waiting(&index.to_string()) == 0)
+    });
+    changes
 }
 
 fn desired_active(view: &JobState<'_>, active: i32) -> i32 {

@@ -101,16 +101,19 @@ fn reconcile<K: ReplicaKind>(state: &ClusterState, object: &Arc<K>, now: Timesta
     let target = Target::of::<K>(&set.metadata);
     let desired = usize::try_from(spec.replicas.unwrap_or(1)).unwrap_or(0);
     let is_ending = set.metadata.deletion_timestamp.is_some();
-    let work = match desired.cmp(&active.len()) {
-        _ if is_ending => PodChange::Nothing,
-        std::cmp::Ordering::Greater => PodChange::Create((desired - active.len()).min(BURST_MAX)),
-        std::cmp::Ordering::Less => PodChange::Delete((active.len() - desired).min(BURST_MAX)),
-        std::cmp::Ordering::Equal => PodChange::Nothing,
-    };
 
     let mut plan = Plan::default();
+    let delays = state.replacements.of(&set.metadata, &mut plan);
+    let due = desired.saturating_sub(active.len() + delays.waiting(""));
+    let work = match desired.cmp(&active.len()) {
+        _ if is_ending => PodChange::Nothing,
+        std::cmp::Ordering::Greater if due > 0 => PodChange::Create(due.min(BURST_MAX)),
+        std::cmp::Ordering::Less => PodChange::Delete((active.len() - desired).min(BURST_MAX)),
+        _ => PodChange::Nothing,
+    };
+
     let was = set.status.clone().unwrap_or_default();
-    let is = status::of(
+    let mut is = status::of(
         &set,
         &active,
         K::COUNTS_TERMINATING.then_some(ending.len()),
@@ -118,6 +121,7 @@ fn reconcile<K: ReplicaKind>(state: &ClusterState, object: &Arc<K>, now: Timesta
         now,
         &mut plan,
     );
+    delays.set_condition(&mut is.conditions, status::FAILURE, now);
     // While pods are created or deleted, do not write the status yet: each of them triggers another reconcile. An
     // exception is a set with failures, which may not make progress.
     let is_stuck = status::failure(&was).is_some();

@@ -3,6 +3,7 @@
 use crate::action::{Action, ERROR, Plan, Target};
 use crate::cluster_state::PodView;
 use crate::cluster_state::labels;
+use coracle_client::status_texts::REPLACEMENT_BACK_OFF;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -10,7 +11,7 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/replica-set-v1/#ReplicaSetStatus>
-const FAILURE: &str = "ReplicaFailure";
+pub const FAILURE: &str = "ReplicaFailure";
 
 /// The status for these pods. `is_settled`: no pods need to be created or deleted, so a failure condition is removed.
 /// Requeues the set if a ready pod becomes available later.
@@ -43,7 +44,7 @@ pub fn of(
     let old = set.status.clone().unwrap_or_default();
     let mut conditions = old.conditions.unwrap_or_default();
     if is_settled {
-        conditions.retain(|c| c.type_.as_deref() != Some(FAILURE));
+        conditions.retain(|c| !is_refusal(c));
     }
     let number = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
     let some = |n: usize| Some(number(n)).filter(|n| *n != 0);
@@ -77,7 +78,13 @@ pub fn differ(a: &ReplicaSetStatus, b: &ReplicaSetStatus) -> bool {
 
 pub fn failure(status: &ReplicaSetStatus) -> Option<&ReplicaSetCondition> {
     let mut conditions = status.conditions.iter().flatten();
-    conditions.find(|c| c.type_.as_deref() == Some(FAILURE))
+    conditions.find(|c| is_refusal(c))
+}
+
+/// Whether the condition says that the API has refused to create or delete a pod.
+fn is_refusal(condition: &ReplicaSetCondition) -> bool {
+    condition.type_.as_deref() == Some(FAILURE)
+        && condition.reason.as_deref() != Some(REPLACEMENT_BACK_OFF)
 }
 
 /// Adds the failure condition if the API refuses a write.
@@ -88,6 +95,7 @@ pub fn failure_patch(
     now: Timestamp,
 ) -> Action {
     let mut conditions = status.conditions.clone().unwrap_or_default();
+    conditions.retain(|c| c.type_.as_deref() != Some(FAILURE));
     conditions.push(ReplicaSetCondition {
         type_: Some(FAILURE.to_owned()),
         status: Some("True".to_owned()),

@@ -5,7 +5,9 @@ use super::{identity, is_in_range, ordinals, pods, rolling_update, status};
 use crate::action::{Action, Plan, Target};
 use crate::cluster_state::{ClusterState, PodView};
 use crate::controller_revisions::{self, NewestRevision};
+use crate::replacement_back_off::Delays;
 use coracle_client::recorder::Kind;
+use coracle_client::status_texts::REPLACEMENT_BACK_OFF;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use serde_json::json;
@@ -54,7 +56,9 @@ pub fn plan(
         .find(|r| Some(controller_revisions::name(r)) == old.current_revision.as_deref())
         .unwrap_or(&newest);
     let mut plan = Plan::default();
-    let is = status::of(set, owned, current, &newest, now, &mut plan);
+    let mut is = status::of(set, owned, current, &newest, now, &mut plan);
+    let delays = state.replacements.of(&set.metadata, &mut plan);
+    delays.set_condition(&mut is.conditions, REPLACEMENT_BACK_OFF, now);
     if status::differ(&old, &is) {
         plan.actions.push(Action::SetStatus {
             target,
@@ -67,6 +71,7 @@ pub fn plan(
     }
     let work = SyncContext {
         world: state,
+        delays,
         set,
         current,
         newest: &newest,
@@ -115,6 +120,7 @@ fn chain(actions: Vec<Action>) -> Option<Action> {
 
 struct SyncContext<'a> {
     world: &'a ClusterState,
+    delays: Delays<'a>,
     set: &'a Arc<StatefulSet>,
     current: &'a Arc<ControllerRevision>,
     newest: &'a Arc<ControllerRevision>,
@@ -207,7 +213,9 @@ impl SyncContext<'_> {
             return self.create(ordinal);
         };
         if pod.is_finished() {
-            if pod.is_terminating() {
+            // It stays during the back-off, so that users can see why it failed.
+            let name = pod.metadata.name.as_deref().unwrap_or_default();
+            if pod.is_terminating() || self.delays.waiting(name) > 0 {
                 return PodStep::wait();
             }
             return PodStep {
@@ -234,6 +242,9 @@ impl SyncContext<'_> {
     fn create(&self, ordinal: i32) -> PodStep {
         let meta = &self.set.metadata;
         let name = identity::pod_name(meta.name.as_deref().unwrap_or_default(), ordinal);
+        if self.delays.waiting(&name) > 0 {
+            return PodStep::wait();
+        }
         let key = (meta.namespace.clone().unwrap_or_default(), name);
         if self.world.pods.get(&key).is_some() {
             // Another owner's pod has this name. Its deletion triggers the next reconcile.

@@ -88,7 +88,15 @@ fn reconcile_set(set: Value, others: &[Value]) -> Plan {
         set,
     ];
     objects.extend_from_slice(others);
-    let state = ClusterState::of(&objects);
+    let mut state = ClusterState::of(&objects);
+    for pod in state.pods.iter() {
+        state
+            .replacements
+            .observe(&Change::Pod(cluster_state::Diff {
+                old: None,
+                new: Some(pod.clone()),
+            }));
+    }
     DaemonSets.reconcile(&state, &("a".into(), "log".into()), now())
 }
 

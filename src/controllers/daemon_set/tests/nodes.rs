@@ -2,9 +2,8 @@
 
 use super::*;
 use crate::daemon_set::nodes::tolerations;
-use crate::daemon_set::pods::FAILURES_ANNOTATION;
+use crate::replacement_back_off::FAILURES_ANNOTATION;
 use k8s_openapi::api::core::v1::PodSpec;
-use std::time::Duration;
 
 #[test]
 fn every_matching_node_gets_a_pod() {
@@ -154,45 +153,22 @@ fn every_matching_node_gets_a_pod() {
 }
 
 #[test]
-fn finished_pods_are_replaced_failed_ones_after_a_back_off() {
-    let failed = |before: u32, ago: i64| {
-        let failures = (before > 0).then(|| before.to_string());
-        let at = now() - jiff::SignedDuration::from_secs(ago);
+fn a_new_leader_replaces_finished_pods_and_keeps_their_count_of_failures() {
+    let failed = |before: Option<&str>| {
         changed(
             pod("n1", "two", "failed"),
-            &json!({"metadata": {"annotations": {FAILURES_ANNOTATION: failures}},
-                "status": {"conditions": [{"type": "Ready", "status": "False", "lastTransitionTime": at}]}}),
+            &json!({"metadata": {"annotations": {FAILURES_ANNOTATION: before}}}),
         )
     };
     let reconcile = |pod: Value| reconcile_set(set(&json!({})), &[node("n1", &json!({})), pod]);
-    // Failures before this one, seconds since it failed, and the remaining back-off.
-    for (before, ago, left) in [
-        (0, 0, Some(1)),
-        (0, 1, None),
-        (1, 0, Some(2)),
-        (3, 0, Some(8)),
-        (3, 7, Some(1)),
-        (3, 8, None),
-        // Checked every minute, because the clock may jump.
-        (10, 0, Some(60)),
-        (10, 899, Some(1)),
-        (10, 900, None),
-        (u32::MAX, 900, None),
-    ] {
-        let plan = reconcile(failed(before, ago));
-        let done: Vec<_> = plan.actions.iter().flat_map(describe).collect();
-        let expected: &[&str] = match left {
-            Some(_) => &[],
-            // The replacement carries the failure count, so it is created first.
-            None => &["create n1 two", "delete n1-two"],
-        };
-        assert_eq!(done, expected, "{before} {ago}");
-        assert_eq!(
-            plan.requeue_after,
-            left.map(Duration::from_secs),
-            "{before} {ago}"
-        );
-    }
+    // The replacement carries the failure count, so it is created first.
+    let done: Vec<_> = reconcile(failed(None))
+        .actions
+        .iter()
+        .flat_map(describe)
+        .collect();
+    assert_eq!(done, ["create n1 two", "delete n1-two"]);
+
     let carried = |pod: Value| {
         let plan = reconcile(pod);
         let created = plan.actions.into_iter().find_map(|action| match action {
@@ -207,13 +183,8 @@ fn finished_pods_are_replaced_failed_ones_after_a_back_off() {
         });
         created.unwrap()["metadata"]["annotations"][FAILURES_ANNOTATION].clone()
     };
-    assert_eq!(carried(failed(0, 5)), "1");
-    assert_eq!(carried(failed(3, 50)), "4");
-    let long_lived = changed(
-        failed(3, 50),
-        &json!({"metadata": {"creationTimestamp": "2026-01-01T00:00:00Z"}}),
-    );
-    assert_eq!(carried(long_lived), "1");
+    assert_eq!(carried(failed(None)), "1");
+    assert_eq!(carried(failed(Some("3"))), "4");
     assert_eq!(
         steps(
             set(&json!({})),

@@ -1,0 +1,70 @@
+//! Tells a failure, which a pod's replacement may repeat, from a deletion, a drain, a shutdown or a failover.
+
+use crate::cluster_state::PodView;
+use coracle_client::status_texts::PodFailure;
+use k8s_openapi::api::core::v1::{Node, PodCondition, Taint};
+use std::time::Duration;
+
+/// A pod that is evicted this soon has come to a node that was tainted already. A failover takes longer.
+const EVICTED_ON_ARRIVAL: Duration = Duration::from_secs(3);
+/// The part of a pod's message that its workload's condition repeats.
+const MESSAGE_BYTES_MAX: usize = 512;
+
+/// Judges a pod that has just stopped being active. `lifetime` is only known for replacements.
+pub fn is_failure(pod: &PodView, lifetime: Option<Duration>) -> bool {
+    if eviction(pod).is_some() {
+        return pod.phase() == "Pending"
+            || pod.status.start_time.is_none()
+            || lifetime.is_some_and(|time| time < EVICTED_ON_ARRIVAL);
+    }
+
+    let is_shut_down = pod.status.reason.as_deref() == Some("Terminated");
+    pod.phase() == "Failed" && !pod.is_terminating() && !is_shut_down
+}
+
+/// The condition of a pod that is deleted because its node is tainted or does not exist.
+fn eviction(pod: &PodView) -> Option<PodCondition> {
+    let condition = pod
+        .condition("DisruptionTarget")
+        .filter(|condition| condition.is_true())?
+        .to_pod_condition();
+    matches!(
+        condition.reason.as_deref(),
+        Some("DeletionByTaintManager" | "DeletionByPodGC")
+    )
+    .then_some(condition)
+}
+
+/// Why the pod was rejected or evicted. `None` if only its containers failed.
+pub fn describe(pod: &PodView) -> Option<String> {
+    let eviction = eviction(pod);
+    let (reason, message) = match &eviction {
+        Some(condition) => (&condition.reason, &condition.message),
+        None => (&pod.status.reason, &pod.status.message),
+    };
+
+    let message = message.as_deref().unwrap_or_default();
+    let failure = PodFailure {
+        reason: reason.as_deref()?,
+        node: pod.spec.node_name.as_deref()?,
+        message: message.get(..message.floor_char_boundary(MESSAGE_BYTES_MAX))?,
+    };
+    Some(failure.to_string())
+}
+
+/// Whether the node has lost a taint, has other labels or resources, or was rebooted or upgraded.
+pub fn may_be_mended(old: &Node, new: &Node) -> bool {
+    fn taints(node: &Node) -> impl Iterator<Item = &Taint> {
+        node.spec
+            .iter()
+            .flat_map(|spec| spec.taints.iter().flatten())
+    }
+
+    let statuses = old.status.as_ref().zip(new.status.as_ref());
+    taints(old)
+        .any(|taint| !taints(new).any(|kept| kept.key == taint.key && kept.effect == taint.effect))
+        || old.metadata.labels != new.metadata.labels
+        || statuses.is_some_and(|(old, new)| {
+            old.allocatable != new.allocatable || old.node_info != new.node_info
+        })
+}
