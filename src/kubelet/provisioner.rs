@@ -5,6 +5,7 @@
 //! directories this provisioner created are deleted.
 
 use super::Context;
+use coracle_client::back_off::BackOff;
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_client::recorder::{event_name, unique_time_ns};
 use coracle_client::{ClientError, DeleteParams, PatchType};
@@ -24,8 +25,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Wait after a failure.
-const RETRY: Duration = Duration::from_secs(5);
+/// Wait after a failure; it doubles each time.
+const RETRY_MIN: Duration = Duration::from_secs(5);
+const RETRY_MAX: Duration = Duration::from_mins(1);
 /// Any user may write, as in k3s.
 const MODE: u32 = 0o777;
 const HOST_LABEL: &str = "kubernetes.io/hostname";
@@ -50,6 +52,7 @@ pub async fn run(ctx: Arc<Context>, root: PathBuf, stop: CancellationToken) {
         });
     let mut waiting: BTreeMap<String, Work> = BTreeMap::new();
     let mut retry: Option<Instant> = None;
+    let mut back_off = BackOff::default();
     // Of drivers' volumes, by claim. Each has a task, because drivers may hang.
     let mut expansions: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
@@ -92,8 +95,12 @@ pub async fn run(ctx: Arc<Context>, root: PathBuf, stop: CancellationToken) {
                     "volume not created or deleted; retrying"
                 );
                 waiting.insert(key, work);
-                retry = Some(Instant::now() + RETRY);
             }
+        }
+        if waiting.is_empty() {
+            back_off.reset();
+        } else {
+            retry = Some(Instant::now() + back_off.next_between(RETRY_MIN, RETRY_MAX));
         }
     }
 }
@@ -191,7 +198,7 @@ async fn create(ctx: &Context, root: &Path, claim: &PersistentVolumeClaim) -> Re
     }
 }
 
-/// Records an event on the claim and clears its selected node, so that the scheduler decides again.
+/// Records an event on the claim.
 async fn reject(ctx: &Context, claim: &PersistentVolumeClaim, why: &str) {
     let class = claim
         .spec

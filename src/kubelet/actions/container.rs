@@ -113,11 +113,10 @@ impl Worker {
         let Some(record) = self.state.containers.get_mut(name) else {
             return;
         };
-        if record.must_restart {
-            // The definition changed, so earlier failures no longer count.
+        if record.is_redefined() {
             record.crash_backoff = Backoff::default();
         } else if let Some(ended_ms) = record.ended().map(|e| e.exit.finished_at_ms) {
-            record.crash_backoff.next(ended_ms, now_ms);
+            record.crash_backoff.next_restart(ended_ms, now_ms);
         }
         match started {
             Ok(mut status) => {

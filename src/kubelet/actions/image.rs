@@ -12,6 +12,12 @@ use crate::worker::Worker;
 use coracle_image::{Image, ImageConfig, Keyring, PullOrigin, PulledImage};
 use k8s_openapi::api::core::v1::{Container, Pod, Secret};
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// How often the progress of pulls is checked. Shorter pulls cost no write of the status.
+const PULL_CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// A pull has stalled after this time without progress. A busy SD card can take minutes to flush a layer.
+const PULL_STALL_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Each container's pull has its own copy of the credentials, so pods with more containers get less for each.
 const FULL_KEYRINGS_MAX: u64 = 8;
@@ -108,6 +114,26 @@ impl Worker {
         }
     }
 
+    /// Notes for the status whether long pulls advance. Returns when to call again.
+    pub(crate) fn follow_pulls(&mut self) -> Option<i64> {
+        let since = self.pulling_since.unwrap_or_else(Instant::now);
+        self.pulling_since = (!self.pulls.is_empty()).then_some(since);
+
+        // The progress of any pull counts, because ours may wait for that one's slot or layer.
+        let idle = self
+            .ctx
+            .puller
+            .images()
+            .last_pull_progress()
+            .map(|at| at.elapsed());
+        let advances = is_advancing(since.elapsed(), idle);
+        for record in self.state.containers.values_mut() {
+            record.pull_advances = advances && record.image_state.is_pulling();
+        }
+        self.pulling_since
+            .map(|_| now_ms() + PULL_CHECK_INTERVAL.as_millis() as i64)
+    }
+
     /// Handles a failed pull task: restarts all pending pulls. Those still running are joined, not repeated.
     pub(crate) fn pull_task_failed(&mut self, error: &tokio::task::JoinError) {
         tracing::error!(pod = %self.name(), %error, "an image pull's task failed; retrying");
@@ -170,6 +196,11 @@ impl Worker {
             }
         }
     }
+}
+
+/// Whether a pull of this age is long and makes progress. `idle`: the time since the node last received a part of a layer.
+fn is_advancing(age: Duration, idle: Option<Duration>) -> bool {
+    age >= PULL_CHECK_INTERVAL && idle.is_some_and(|idle| idle < age.min(PULL_STALL_TIMEOUT))
 }
 
 /// From where an image came, if not all from its registry.
@@ -265,7 +296,6 @@ fn go_duration(duration: std::time::Duration) -> String {
 mod tests {
     use super::*;
     use coracle_image::WithoutRegistry;
-    use std::time::Duration;
 
     #[test]
     fn events_name_the_nodes_that_gave_an_image() {
@@ -294,6 +324,24 @@ mod tests {
             (62_500, "1m2.5s"),
         ] {
             assert_eq!(go_duration(Duration::from_millis(ms)), expected);
+        }
+    }
+
+    #[test]
+    fn a_long_pull_advances_while_data_arrives() {
+        for (age, idle, expected) in [
+            (5, Some(0), false),
+            (20, None, false),
+            (20, Some(30), false),
+            (20, Some(1), true),
+            (9000, Some(170), true),
+            (9000, Some(190), false),
+        ] {
+            assert_eq!(
+                is_advancing(Duration::from_secs(age), idle.map(Duration::from_secs)),
+                expected,
+                "{age} {idle:?}"
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::pod::patch::status_patch;
 use crate::pod::status::pod_status;
 use crate::static_pods::{full_name, mirror};
-use crate::worker::{RETRY_MS, Worker};
+use crate::worker::{Worker, next_retry_ms};
 use coracle_client::{ClientError, DeleteParams, PatchType};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use std::sync::Arc;
@@ -54,10 +54,10 @@ impl Worker {
             Ok(())
             | Err(ClientError::Status {
                 code: 404 | 409, ..
-            }) => {}
+            }) => self.write_back_off.reset(),
             Err(error) => {
                 tracing::warn!(pod = %self.name(), %error, "mirror pod not updated; retrying");
-                self.report_retry_ms = Some(now_ms + RETRY_MS);
+                self.report_retry_ms = Some(now_ms + next_retry_ms(&mut self.write_back_off));
             }
         }
     }

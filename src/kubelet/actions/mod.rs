@@ -22,6 +22,9 @@ use crate::worker::Worker;
 /// `exponentialbackoff` for volume operations).
 const RETRY_MS_FIRST: i64 = 500;
 const RETRY_MS_MAX: i64 = 122_000;
+/// After about ten minutes of failures they wait as long as a crashed container, because an attempt may write as much.
+const LASTING_FAILURES: u32 = 12;
+const LASTING_RETRY_MS: i64 = 300_000;
 /// Wait before configuring a container again whose ConfigMap or Secret is missing (upstream's sync after an error).
 const CONFIG_RETRY_MS: i64 = 10_000;
 /// The same for a container above a limit, because finding that out takes long.
@@ -31,6 +34,9 @@ const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 const MESSAGES_BYTES_MAX: usize = 256 * 1024;
 
 fn retry_ms(failures: u32) -> i64 {
+    if failures >= LASTING_FAILURES {
+        return LASTING_RETRY_MS;
+    }
     RETRY_MS_FIRST
         .saturating_mul(1 << failures.min(10))
         .min(RETRY_MS_MAX)
@@ -50,10 +56,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retries_grow_to_two_minutes() {
+    fn retries_grow_to_two_minutes_and_later_to_five() {
         assert_eq!(
-            (retry_ms(0), retry_ms(1), retry_ms(30)),
-            (500, 1000, RETRY_MS_MAX)
+            (retry_ms(0), retry_ms(1), retry_ms(11), retry_ms(30)),
+            (500, 1000, 122_000, 300_000)
         );
     }
 }

@@ -1,10 +1,13 @@
-//! Exponential back-off like the kubelet's: 10 s, doubling to 5 min.
+//! Exponential back-off like the kubelet's: 10 s, doubling to 5 min. Restarts then go on to 10 min.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-policy>
 
 /// First delay, milliseconds (upstream's `backOffPeriod`).
 const DELAY_MS_FIRST: i64 = 10_000;
 /// Longest delay, milliseconds (upstream's `MaxContainerBackOff`).
 const DELAY_MS_MAX: i64 = 300_000;
+/// The delay of a container that fails again after the longest one. A restart writes about 500 KB to the cards, and the
+/// budget for a failing pod is 100 MB a day.
+const LASTING_RESTART_DELAY_MS: i64 = 600_000;
 /// A run (or a success) longer than this resets the back-off: twice the maximum delay, as in upstream's
 /// `flowcontrol.Backoff`.
 const FORGET_MS: i64 = 2 * DELAY_MS_MAX;
@@ -35,6 +38,15 @@ impl Backoff {
         self.updated_ms = now_ms;
     }
 
+    /// Like [`Backoff::next`], for the restart of a container.
+    pub fn next_restart(&mut self, ended_ms: i64, now_ms: i64) {
+        let was_longest = self.delay_ms >= DELAY_MS_MAX;
+        self.next(ended_ms, now_ms);
+        if was_longest && self.delay_ms == DELAY_MS_MAX {
+            self.delay_ms = LASTING_RESTART_DELAY_MS;
+        }
+    }
+
     pub fn delay_ms(&self) -> i64 {
         self.delay_ms
     }
@@ -45,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_restart_is_immediate_then_doubles_to_five_minutes() {
+    fn first_retry_is_immediate_then_doubles_to_five_minutes() {
         let mut backoff = Backoff::default();
         let mut now = 1_000_000;
         assert_eq!(backoff.wait_until(now), None);
@@ -69,5 +81,17 @@ mod tests {
         assert_eq!(backoff.wait_until(1001 + FORGET_MS), None);
         backoff.next(1001 + FORGET_MS, 1001 + FORGET_MS);
         assert_eq!(backoff.delay_ms(), DELAY_MS_FIRST);
+    }
+
+    #[test]
+    fn restarts_go_on_to_ten_minutes_until_a_run_is_long() {
+        let (mut backoff, mut started) = (Backoff::default(), 0);
+        let delays = [0, 0, 0, 0, 0, 0, 0, 0, 601].map(|run_seconds: i64| {
+            let ended = started + run_seconds * 1000;
+            started = backoff.wait_until(ended).unwrap_or(ended);
+            backoff.next_restart(ended, started);
+            backoff.delay_ms() / 1000
+        });
+        assert_eq!(delays, [10, 20, 40, 80, 160, 300, 600, 600, 10]);
     }
 }

@@ -368,7 +368,7 @@ fn status_change_times(record: &ContainerRecord) -> [i64; 2] {
 
 /// End of a crashed container's back-off (CrashLoopBackOff). A container restarted for a changed image has not crashed.
 pub fn crash_back_off_end(record: &ContainerRecord, now_ms: i64) -> Option<i64> {
-    let ended = record.ended().filter(|_| !record.must_restart)?;
+    let ended = record.ended().filter(|_| !record.is_redefined())?;
     record
         .crash_backoff
         .wait_until(ended.exit.finished_at_ms)

@@ -133,6 +133,8 @@ pub struct ContainerRecord {
     pub image: String,
     pub image_id: String,
     pub image_state: ImageState,
+    /// The pull takes long, but data arrives.
+    pub pull_advances: bool,
     pub crash_backoff: Backoff,
     pub pull_backoff: Backoff,
     pub blocked: Option<Blocked>,
@@ -335,6 +337,11 @@ impl ContainerRecord {
     /// True while it waits to restart together with all others.
     pub fn is_reset(&self) -> bool {
         self.must_restart && self.ended().is_some_and(|e| e.reason == RESTARTING_ALL)
+    }
+
+    /// True if it restarts because its definition changed, so that earlier failures no longer count.
+    pub fn is_redefined(&self) -> bool {
+        self.must_restart && !self.is_reset()
     }
 
     /// The current run has ended: clears its stop state.

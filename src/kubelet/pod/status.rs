@@ -13,6 +13,7 @@ use super::restart::should_run;
 use super::state::{PodState, Sandbox, containers};
 pub use crate::clock::time;
 use crate::spec::NodeInfo;
+use coracle_client::status_texts::PULL_ADVANCES;
 use coracle_object::pod::ContainerSpec;
 use k8s_openapi::api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated,
@@ -301,6 +302,9 @@ fn waiting(
     if record.is_reset() {
         let message = RESTARTING_ALL_MESSAGE.to_string();
         return Some(waiting_state(RESTARTING_ALL, Some(message)));
+    }
+    if record.pull_advances && record.image_state.is_pulling() {
+        return Some(waiting_state(default, Some(PULL_ADVANCES.to_owned())));
     }
     let crashed = crash_back_off_end(record, now_ms).is_some();
     let held_up = blocked(record, container, now_ms);

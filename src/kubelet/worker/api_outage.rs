@@ -1,6 +1,6 @@
 //! Keeps pods running while no server is reachable: saves unreported statuses and retries.
 
-use super::{RETRY_MS, Worker};
+use super::{Worker, next_retry_ms};
 use crate::unreported;
 use coracle_client::ClientError;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -64,6 +64,10 @@ impl Worker {
         if !away || !std::mem::replace(&mut self.api_unreachable, away) {
             tracing::warn!(pod = %self.name(), %error, "{message}; retrying");
         }
-        if away { AWAY_RETRY_MS } else { RETRY_MS }
+        if away {
+            AWAY_RETRY_MS
+        } else {
+            next_retry_ms(&mut self.write_back_off)
+        }
     }
 }

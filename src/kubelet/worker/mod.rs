@@ -18,6 +18,7 @@ use super::probes::Probes;
 use super::static_pods::mirror::Mirror;
 use super::volumes::{self, VolumeUpdates};
 use crate::crash;
+use coracle_client::back_off::BackOff;
 use coracle_client::{ClientError, DeleteParams, PatchType};
 use coracle_image::Image;
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
@@ -36,8 +37,10 @@ const EDIT_REPORT_DELAY_MS: i64 = 250;
 const ROUNDS_MAX: usize = 512;
 /// A pod with very many containers reports its status this often while they are started.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// Wait after a failed action without its own back-off.
-pub const RETRY_MS: i64 = 2_000;
+/// Wait after a failed action without its own back-off, or after a refused write. It doubles with each failure.
+const RETRY_MIN: Duration = Duration::from_secs(2);
+/// The wait also delays the pod's deletion, so it stays within the default grace period.
+const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Wait before repeating a confirmed deletion.
 const DELETE_RETRY_MS: i64 = 10_000;
 
@@ -52,12 +55,16 @@ pub struct Worker {
     pub(super) backup: crate::claim_pause::Backup,
     /// Image pulls; aborted with the worker. At most one per container.
     pub(super) pulls: JoinSet<(String, PullResult)>,
+    /// Since when there are pulls.
+    pub(super) pulling_since: Option<Instant>,
     /// The image for each container's next run.
     pub(super) images: BTreeMap<String, Image>,
     /// Back-offs already reported in an event, by container, with the time each ends.
     pub(super) reported_back_offs: BTreeMap<String, i64>,
     /// No actions before this time.
     pub(super) pause_until_ms: Option<i64>,
+    action_back_off: BackOff,
+    pub(super) write_back_off: BackOff,
     written: Option<PodStatus>,
     pub(super) report_retry_ms: Option<i64>,
     /// When the last change of the spec is reported.
@@ -113,6 +120,9 @@ impl Worker {
             images: BTreeMap::new(),
             reported_back_offs: BTreeMap::new(),
             pause_until_ms: None,
+            action_back_off: BackOff::default(),
+            write_back_off: BackOff::default(),
+            pulling_since: None,
             written: None,
             report_retry_ms: None,
             edit_report_ms: None,
@@ -237,6 +247,7 @@ impl Worker {
             let decision = decide(&self.pod, &self.state, now_ms);
             wake_ms = decision.wake_ms;
             if decision.actions.is_empty() {
+                self.action_back_off.reset();
                 break;
             }
             for action in decision.actions {
@@ -257,6 +268,7 @@ impl Worker {
         }
         let volumes_ms = self.update_volumes().await;
         let resize_ms = Box::pin(self.resize()).await;
+        let pulls_ms = self.follow_pulls();
         self.record_back_off_events();
         self.publish();
         // The range also ends the delay if the clock has gone back.
@@ -267,7 +279,7 @@ impl Worker {
             self.report().await;
         }
         let report_ms = self.edit_report_ms.or(self.report_retry_ms);
-        let wakes = [wake_ms, report_ms, volumes_ms, resize_ms];
+        let wakes = [wake_ms, report_ms, volumes_ms, resize_ms, pulls_ms];
         Next::Wait(wakes.into_iter().flatten().min())
     }
 
@@ -432,6 +444,7 @@ impl Worker {
                     self.take_newer(Arc::new(pod));
                 }
                 self.written = Some(desired);
+                self.write_back_off.reset();
                 self.api_unreachable = false;
                 self.delete_unreported().await;
                 self.publish();
@@ -554,7 +567,7 @@ impl Worker {
     }
 
     pub(super) fn pause(&mut self) {
-        self.pause_until_ms = Some(super::now_ms() + RETRY_MS);
+        self.pause_until_ms = Some(super::now_ms() + next_retry_ms(&mut self.action_back_off));
     }
 
     pub(super) fn event(
@@ -580,6 +593,10 @@ impl Worker {
     pub(super) fn name(&self) -> String {
         format!("{}/{}", self.namespace(), self.pod_name())
     }
+}
+
+pub fn next_retry_ms(back_off: &mut BackOff) -> i64 {
+    back_off.next_between(RETRY_MIN, RETRY_MAX).as_millis() as i64
 }
 
 fn version(pod: &Pod) -> u64 {

@@ -6,7 +6,17 @@
 
 use super::decide::{GRACE_S_MIN, grace_s};
 use super::record::ContainerRecord;
+use coracle_client::token_bucket::{Rate, TokenBucket};
 use k8s_openapi::api::core::v1::{Container, Pod, Probe};
+use std::time::Duration;
+
+/// How often a flapping container may become ready. Each change rewrites its pod, its workload and its endpoints.
+const RECOVERIES: Rate = Rate {
+    burst: 20,
+    interval: Duration::from_mins(10),
+};
+/// Beyond that rate, it becomes ready once its probe has succeeded for this long.
+const STEADY_MS: i64 = 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
@@ -125,6 +135,7 @@ struct Progress {
 pub struct Health {
     checks: Vec<Progress>,
     status: HealthStatus,
+    recoveries: TokenBucket,
 }
 
 /// The run's state when probing starts.
@@ -167,6 +178,7 @@ impl Health {
         }
         Health {
             checks: list,
+            recoveries: TokenBucket::default(),
             status: HealthStatus {
                 attempt: from.attempt,
                 started: started || !has(Kind::Startup),
@@ -253,7 +265,14 @@ impl Health {
         }
         let healthy = answer == ProbeResult::Healthy;
         match (kind, healthy) {
-            (Kind::Readiness, _) => self.status.ready = healthy,
+            (Kind::Readiness, false) => self.status.ready = false,
+            (Kind::Readiness, true) => {
+                let is_steady = i64::from(progress.streak).saturating_mul(progress.check.period_ms)
+                    >= STEADY_MS;
+                let now = Duration::from_millis(now_ms.unsigned_abs());
+                self.status.ready =
+                    self.status.ready || is_steady || self.recoveries.take(RECOVERIES, now);
+            }
             (Kind::Liveness, true) => {}
             (Kind::Startup, true) => {
                 progress.is_done = true;

@@ -368,3 +368,23 @@ fn a_failed_check_stops_the_container_and_its_policy_restarts_it() {
         assert!(failed.attempt == 0 && simulation.settle().is_none());
     }
 }
+
+#[test]
+fn flapping_readiness_is_damped_until_it_is_steady() {
+    let mut health = health(json!({"readinessProbe": {"periodSeconds": 1, "failureThreshold": 1}}));
+    let mut probe = |result, second: i64| {
+        health.record(Kind::Readiness, result, second * 1000);
+        health.status().ready
+    };
+
+    let mut recoveries = 0;
+    for second in (0..3100).step_by(2) {
+        recoveries += u32::from(probe(ProbeResult::Healthy, second));
+        assert!(!probe(ProbeResult::Unhealthy, second + 1));
+    }
+    assert_eq!(recoveries, 25);
+    assert_eq!(
+        (3100..3600).find(|second| probe(ProbeResult::Healthy, *second)),
+        Some(3159)
+    );
+}

@@ -120,7 +120,7 @@ impl Simulation {
                 let record = state.containers.get_mut(&container).unwrap();
                 record.spec_image = spec.image.unwrap_or_default();
                 if let Some(ended) = record.ended().map(|e| e.exit.finished_at_ms) {
-                    record.crash_backoff.next(ended, now_ms);
+                    record.crash_backoff.next_restart(ended, now_ms);
                 }
                 let running = ContainerState::Running {
                     pid: 2,

@@ -256,3 +256,24 @@ fn one_exit_can_restart_all_containers() {
     assert_eq!(simulation.take_actions(), "remove sandbox");
     assert_eq!(simulation.phase(), Phase::Failed);
 }
+
+#[test]
+fn repeated_restarts_of_all_containers_back_off() {
+    let rules = json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}}]);
+    let mut simulation = Simulation::new(
+        json!({"containers": [{"name": "a", "restartPolicy": "Never", "restartPolicyRules": rules}]}),
+    );
+    simulation.settle();
+    for _ in 0..2 {
+        simulation.exit_container("a", 42);
+        simulation.settle();
+    }
+    assert_eq!(
+        simulation.take_actions(),
+        "sandbox, start a.0, reset, start a.1, reset"
+    );
+
+    simulation.now_ms += 10_000;
+    simulation.settle();
+    assert_eq!(simulation.take_actions(), "start a.2");
+}
