@@ -26,6 +26,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Several objects often change together.
 const SETTLE: Duration = Duration::from_millis(50);
+/// The pause after a chart could not be reconciled. A change of a chart or its Job ends it.
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_mins(1);
 /// How soon a changed Secret with values is noticed.
 const SECRETS_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -87,7 +90,7 @@ async fn follow(client: Client) {
             }
         }
         retry = if has_failed {
-            Some(back_off.next_pause())
+            Some(back_off.next_between(RETRY_MIN, RETRY_MAX))
         } else {
             back_off.reset();
             reads_secrets.then_some(SECRETS_INTERVAL)

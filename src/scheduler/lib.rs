@@ -40,8 +40,9 @@ mod write_order;
 mod testing;
 
 use cache::Cache;
+use coracle_client::back_off::BackOff;
 use coracle_client::informer::{Event, Scope, informer, informer_at};
-use coracle_client::recorder::unique_time_ns;
+use coracle_client::recorder::{Recorder, Source, unique_time_ns};
 use coracle_client::{Client, ClientError, object_path};
 use devices::ClaimWrite;
 use futures::StreamExt;
@@ -60,8 +61,6 @@ use write_order::WriteOrder;
 
 /// Concurrent writes: enough for the store to commit them as one group, few enough for a small board.
 const WRITES_MAX: usize = 32;
-/// Delay before listing PodDisruptionBudgets again after an error.
-const LIST_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Tolerations end by the wall clock, which may jump.
 const CLAIMS_WAIT_SECONDS_MAX: u64 = 60;
 
@@ -78,6 +77,15 @@ enum WriteResult {
 
 /// Runs the scheduler until `stop`.
 pub async fn run(client: Client, stop: CancellationToken) {
+    let source = Source {
+        component: "default-scheduler",
+        host: None,
+    };
+    let (recorder, recording) = Recorder::new(client.clone(), source, stop.clone());
+    tokio::join!(recording, run_loop(client, recorder, stop));
+}
+
+async fn run_loop(client: Client, recorder: Recorder, stop: CancellationToken) {
     let mut nodes = informer::<Node>(&client, Scope::default());
     let all_pods = object_path("", "v1", "pods", None, None, None);
     let mut pods = informer_at::<PodInfo>(&client, all_pods, Scope::default());
@@ -109,7 +117,7 @@ pub async fn run(client: Client, stop: CancellationToken) {
                 break;
             };
             let key = pod.key();
-            let next = write(&client, pod, decision, order.is_writing(&key));
+            let next = write(&client, &recorder, pod, decision, order.is_writing(&key));
             writes.extend(next.map(|next| order.append(key, next)));
         }
         let claims_due = cache.devices.due_in().filter(|_| is_synced).map(|seconds| {
@@ -190,6 +198,7 @@ pub async fn run(client: Client, stop: CancellationToken) {
 fn watch_budgets(client: &Client) -> BoxStream<'static, Event<PodDisruptionBudget>> {
     let client = client.clone();
     let watch = async move {
+        let mut back_off = BackOff::default();
         loop {
             let uri = "/apis/policy/v1/poddisruptionbudgets?limit=1";
             match client.send_value(http::Method::GET, uri, None).await {
@@ -199,7 +208,7 @@ fn watch_budgets(client: &Client) -> BoxStream<'static, Event<PodDisruptionBudge
                 }
                 Err(error) => tracing::debug!(%error, "Cannot list PodDisruptionBudgets; retrying"),
             }
-            tokio::time::sleep(LIST_RETRY_DELAY).await;
+            tokio::time::sleep(back_off.next_pause()).await;
         }
     };
     futures::stream::once(watch).flatten().boxed()
@@ -224,6 +233,7 @@ fn write_claims(
 /// The write for a decision. `None`: the API already has this state.
 fn write(
     client: &Client,
+    recorder: &Recorder,
     pod: Arc<PodInfo>,
     decision: Decision,
     follows_another: bool,
@@ -238,8 +248,9 @@ fn write(
             if pod.reported_message.as_ref() == Some(&message) && !clears && !follows_another {
                 return None;
             }
+            let recorder = recorder.clone();
             let report = async move {
-                report::unschedulable(&client, &pod, &message, clears).await;
+                report::unschedulable(&client, &recorder, &pod, &message, clears).await;
                 WriteResult::Reported
             };
             Some(report.boxed())

@@ -1,12 +1,12 @@
 //! Writes the results of scheduling to the API: the `PodScheduled` condition, the nominated node, evictions and events.
 
 use super::pod_and_node_info::{PodInfo, PodKey};
-use coracle_client::recorder::{event_name, unique_time_ns};
+use coracle_client::recorder::{Kind, Recorder, event_name, unique_time_ns};
 use coracle_client::{Client, ClientError, DeleteParams, PatchType};
 use coracle_object::json_fields::FieldsMut;
 use futures::StreamExt;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Event, Pod};
+use k8s_openapi::api::core::v1::{Event, ObjectReference, Pod};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -68,21 +68,29 @@ async fn patch_status(client: &Client, key: &PodKey, patch: &Value) -> Result<()
 }
 
 /// Reports that the pod is unschedulable. Errors are only logged.
-pub async fn unschedulable(client: &Client, pod: &PodInfo, message: &str, clears_nomination: bool) {
+pub async fn unschedulable(
+    client: &Client,
+    recorder: &Recorder,
+    pod: &PodInfo,
+    message: &str,
+    clears_nomination: bool,
+) {
     let nominated = clears_nomination.then_some(Value::Null);
     let patch = condition(message, nominated, &now());
     if let Err(error) = patch_status(client, &pod.key(), &patch).await {
         tracing::debug!(pod = %pod.name, %error, "Cannot write the PodScheduled condition");
     }
-    create_event(
-        client,
-        pod,
-        "Warning",
-        "FailedScheduling",
-        message,
-        unique_time_ns(),
-    )
-    .await;
+
+    // The message may change for as long as the pod waits, so the recorder has to combine and limit these events.
+    let about = ObjectReference {
+        api_version: Some("v1".to_owned()),
+        kind: Some("Pod".to_owned()),
+        namespace: Some(pod.namespace.clone()),
+        name: Some(pod.name.clone()),
+        uid: Some(pod.uid.clone()),
+        ..ObjectReference::default()
+    };
+    recorder.record(about, Kind::Warning, "FailedScheduling", message.to_owned());
 }
 
 /// Evicts the victims and sets the pod's nominated node. Clears it for the `displaced` pods.

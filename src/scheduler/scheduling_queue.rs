@@ -4,6 +4,7 @@
 
 use super::filter_set::FilterSet;
 use super::pod_and_node_info::PodKey;
+use coracle_client::back_off::BackOff;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,6 +19,9 @@ const UNSCHEDULABLE_MAX: Duration = Duration::from_mins(5);
 /// How long a new pod waits for its claims before they are reported as missing. Claims are watched separately from
 /// pods, so they may arrive some milliseconds later although they were created first.
 const CLAIMS_LATE_MAX: Duration = Duration::from_secs(1);
+
+/// How often a pod's claims are written without a back-off. A provisioner that fails undoes each such write.
+const PROMPT_CLAIM_WRITES: u32 = 8;
 
 /// The state of a pod in the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +49,8 @@ struct Entry {
     is_expected: bool,
     /// It has already waited for its claims to arrive.
     has_waited_for_claims: bool,
+    claim_writes: u32,
+    claim_back_off: BackOff,
 }
 
 /// Bounded by the number of waiting pods.
@@ -80,6 +86,8 @@ impl SchedulingQueue {
                 tried,
                 is_expected: false,
                 has_waited_for_claims,
+                claim_writes: 0,
+                claim_back_off: BackOff::default(),
             },
         );
         self.activate(key);
@@ -149,6 +157,22 @@ impl SchedulingQueue {
         now: Duration,
     ) {
         self.park_until(key, failed, is_expected, now, now + UNSCHEDULABLE_MAX);
+    }
+
+    /// The pod's claims are being written. An event about them requeues it, unless that has often been in vain.
+    pub fn await_claim_writes(&mut self, key: &PodKey, now: Duration) {
+        let Some(entry) = self.entries.get_mut(key) else {
+            return;
+        };
+        if entry.claim_writes < PROMPT_CLAIM_WRITES {
+            entry.claim_writes += 1;
+            self.add_unschedulable(key, FilterSet::VOLUMES, true, now);
+        } else {
+            let pause = entry
+                .claim_back_off
+                .next_between(BACK_OFF_FIRST, UNSCHEDULABLE_MAX);
+            self.delay(key, now + pause);
+        }
     }
 
     /// Lets a new pod wait for claims that may arrive soon. Returns false if it has already waited or was already
@@ -354,5 +378,21 @@ mod tests {
         assert_eq!(queue.take(), Some(key("a")));
         queue.resume(&key("a"));
         assert_eq!(queue.take(), Some(key("a")), "it was in progress");
+    }
+
+    #[test]
+    fn claims_that_are_written_in_vain_back_off() {
+        let mut queue = SchedulingQueue::default();
+        queue.add(&key("a"), 0);
+        let mut writes = 0;
+        for now in (0..3600).map(Duration::from_secs) {
+            queue.activate_due(now);
+            if let Some(pod) = queue.take() {
+                writes += 1;
+                queue.await_claim_writes(&pod, now);
+                queue.requeue(&pod, now);
+            }
+        }
+        assert_eq!(writes, 28);
     }
 }

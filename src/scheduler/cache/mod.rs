@@ -377,17 +377,14 @@ impl Cache {
                     self.requeue_pods(&ClusterEvent::PodAdded(&placed.pod));
                 }
             }
-            // An event about its claims requeues the pod.
             Decision::WriteClaims(writes) => {
                 for write in writes {
                     self.devices.begin(write);
                 }
-                self.queue
-                    .add_unschedulable(key, FilterSet::VOLUMES, true, self.now);
+                self.queue.await_claim_writes(key, self.now);
             }
             Decision::BindVolumes { .. } => {
-                self.queue
-                    .add_unschedulable(key, FilterSet::VOLUMES, true, self.now);
+                self.queue.await_claim_writes(key, self.now);
             }
             Decision::Wait(failed) => self.queue.add_unschedulable(key, *failed, true, self.now),
             Decision::Unschedulable {

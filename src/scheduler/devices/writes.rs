@@ -2,6 +2,7 @@
 
 use super::{GROUP, key};
 use crate::pod_and_node_info::PodKey;
+use coracle_client::back_off::BackOff;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use http::Method;
@@ -11,6 +12,7 @@ use std::time::Duration;
 /// Keeps a deleted claim while it has devices.
 pub const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum ClaimWrite {
@@ -70,13 +72,14 @@ impl ClaimWrite {
 
     /// Returns whether it was written. Each has a precondition, so it is sent again until its outcome is known.
     pub async fn send(&self, client: &Client) -> bool {
+        let mut back_off = BackOff::default();
         loop {
             match self.try_send(client).await {
                 Ok(is_written) => return is_written,
                 Err(error) if matches!(error.code(), Some(404 | 409)) => return false,
                 Err(error) => {
                     tracing::warn!(path = self.path(), %error, "Cannot write for a ResourceClaim; retrying");
-                    tokio::time::sleep(RETRY_DELAY).await;
+                    tokio::time::sleep(back_off.next_between(RETRY_DELAY, RETRY_DELAY_MAX)).await;
                     if matches!(error.code(), Some(400..500)) {
                         return false;
                     }
