@@ -191,7 +191,7 @@ fn killed_by_probe(facts: &PodFacts, part: &Container, code: i64) -> Option<Stri
         .events
         .iter()
         .filter(|event| text(event, "/reason") == "Unhealthy")
-        .map(|event| text(event, "/message"))
+        .map(super::pod_facts::event_message)
         .find(|said| said.to_lowercase().starts_with(kind));
     Some(failure.map_or_else(
         || format!("its {kind} probe failed"),

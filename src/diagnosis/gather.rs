@@ -75,7 +75,8 @@ pub async fn fetch(
     let mut uri = path.to_owned();
     if !query.is_empty() {
         let mut encoder = form_urlencoded::Serializer::new(String::new());
-        uri = format!("{uri}?{}", encoder.extend_pairs(query).finish());
+        let separator = if path.contains('?') { '&' } else { '?' };
+        uri = format!("{uri}{separator}{}", encoder.extend_pairs(query).finish());
     }
     client.send_value(Method::GET, &uri, None).await
 }

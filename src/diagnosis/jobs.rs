@@ -29,6 +29,9 @@ pub fn job(case: &ObjectFacts) -> Vec<Cause> {
                 ))),
         ];
     }
+    if let Some(cause) = super::pod_failure::repeated(&case.object, &case.kind_name) {
+        return vec![cause];
+    }
     let failures = integer(&case.object, "/status/failed");
     if case.pod.is_some() {
         return vec![case.because_of_pod(Cause::new(if failures > 0 {

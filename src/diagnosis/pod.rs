@@ -5,6 +5,7 @@ use super::container_exit;
 use super::containers::{Container, Role, all_containers};
 use super::pod_facts::PodFacts;
 use super::{config, deletion, images, pod_failure, readiness, scheduling, storage};
+use coracle_client::status_texts::PULL_ADVANCES;
 use coracle_object::json_fields::{boolean, list, present, text};
 use serde_json::Value;
 
@@ -224,7 +225,7 @@ fn waiting(facts: &PodFacts, part: &Container, reason: &str, message: &str) -> O
         "RunContainerError" | "CreateContainerError" | "StartError" => {
             Some(config::start_failure(facts, part, reason, message))
         }
-        "ContainerCreating" | "PodInitializing" | "" => creating(facts, part),
+        "ContainerCreating" | "PodInitializing" | "" => creating(facts, part, message),
         _ => Some(
             Cause::new(format!("{} is waiting: {reason}", part.description()))
                 .said(message)
@@ -235,17 +236,24 @@ fn waiting(facts: &PodFacts, part: &Container, reason: &str, message: &str) -> O
 }
 
 /// A container that is being created; the only known cause is a running image pull.
-fn creating(facts: &PodFacts, part: &Container) -> Option<Cause> {
-    let when = |event: &Value| super::pod_facts::last_seen(event).to_owned();
-    let pulling = facts.event(&["Pulling"], part.name)?;
-    let done = facts.event(&["Pulled", "Failed"], part.name);
-    if done.is_some_and(|done| when(done) >= when(pulling)) {
-        return None;
-    }
-    let since = coracle_object::time::age(&when(pulling), facts.now);
+fn creating(facts: &PodFacts, part: &Container, message: &str) -> Option<Cause> {
+    let progress = if message == PULL_ADVANCES {
+        "and data is arriving".to_owned()
+    } else {
+        let when = |event: &Value| super::pod_facts::last_seen(event).to_owned();
+        let pulling = facts.event(&["Pulling"], part.name)?;
+        let done = facts.event(&["Pulled", "Failed"], part.name);
+        if done.is_some_and(|done| when(done) >= when(pulling)) {
+            return None;
+        }
+        format!(
+            "for {} so far",
+            coracle_object::time::age(&when(pulling), facts.now)
+        )
+    };
     Some(
         Cause::new(format!(
-            "the image {} of {} is being pulled, for {since} so far",
+            "the image {} of {} is being pulled, {progress}",
             part.image(),
             part.description()
         ))

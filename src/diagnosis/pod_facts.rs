@@ -1,5 +1,6 @@
 //! The facts about a pod and the objects it depends on.
 
+use coracle_client::recorder::COMBINED_PREFIX;
 use coracle_object::json_fields::{list, text};
 use coracle_object::time;
 use serde_json::Value;
@@ -116,6 +117,11 @@ impl PodFacts {
 fn is_about_container(event: &Value, name: &str) -> bool {
     let path = text(event, "/involvedObject/fieldPath");
     path.is_empty() || path.ends_with(&format!("{{{name}}}"))
+}
+
+/// The event's message; for combined events, that of the last one.
+pub fn event_message(event: &Value) -> &str {
+    text(event, "/message").trim_start_matches(COMBINED_PREFIX)
 }
 
 pub fn last_seen(event: &Value) -> &str {

@@ -3,22 +3,88 @@
 
 use super::cause::Cause;
 use super::pod_facts::PodFacts;
-use coracle_object::json_fields::{integer, text};
+use coracle_client::status_texts::{PodFailure, REPLACEMENT_BACK_OFF};
+use coracle_object::json_fields::{integer, list, text};
+use serde_json::Value;
 
 /// `None` if only the pod's containers failed.
 pub fn cause(facts: &PodFacts) -> Option<Cause> {
     let reason = text(&facts.pod, "/status/reason");
     let message = text(&facts.pod, "/status/message");
     let node = text(&facts.pod, "/spec/nodeName");
+    let inspect = facts.command(&format!("get pod {} -o yaml", facts.name()));
     let cause = match reason {
-        "" => return None,
-        "Evicted" => evicted(facts, node, message),
         "DeadlineExceeded" => Cause::new(format!(
             "it ran longer than its activeDeadlineSeconds of {} s and was stopped",
             integer(&facts.pod, "/spec/activeDeadlineSeconds")
         ))
         .mend("raise or remove spec.activeDeadlineSeconds, or find out why the pod takes so long")
         .command(facts.command(&format!("logs {}", facts.name()))),
+        _ => explain(
+            PodFailure {
+                reason,
+                node,
+                message,
+            },
+            inspect,
+        )?,
+    };
+    Some(
+        cause
+            .said(message)
+            .mend("a failed pod never restarts: after the fix, delete it and create it again")
+            .command(facts.command(&format!("delete pod {}", facts.name()))),
+    )
+}
+
+/// The cause for a workload whose pods are rejected or evicted again and again. The pods may be gone.
+pub fn repeated(workload: &Value, kind: &str) -> Option<Cause> {
+    let mut conditions = list(workload, "/status/conditions").iter();
+    let condition =
+        conditions.find(|condition| text(condition, "/reason") == REPLACEMENT_BACK_OFF)?;
+    let message = text(condition, "/message");
+    let (namespace, name) = (
+        text(workload, "/metadata/namespace"),
+        text(workload, "/metadata/name"),
+    );
+    let kind = kind.to_lowercase();
+
+    let mut cause = Cause::new(format!(
+        "the pods of {kind}/{name} keep failing, so new ones come with a growing delay"
+    ))
+    .said(message);
+    let inspect = format!("coracle -n {namespace} get {kind} {name} -o yaml");
+    if let Some(last) = PodFailure::parse(message).and_then(|failure| explain(failure, inspect)) {
+        cause = cause.because(format!("the last one failed: {}", last.problem));
+        cause.because.extend(last.because);
+        cause.fix = last.fix;
+    }
+
+    cause = cause.mend(
+        "after the fix, the next pod comes within 15 minutes, or at once if the spec changes",
+    );
+    if matches!(kind.as_str(), "deployment" | "statefulset" | "daemonset") {
+        cause = cause.command(format!(
+            "coracle -n {namespace} rollout restart {kind}/{name}"
+        ));
+    }
+    Some(cause)
+}
+
+/// `inspect`: the command that shows the pod's spec.
+fn explain(
+    PodFailure {
+        reason,
+        node,
+        message,
+    }: PodFailure<'_>,
+    inspect: String,
+) -> Option<Cause> {
+    let cause = match reason {
+        "Evicted" | "DeletionByTaintManager" => evicted(node, message, inspect),
+        "DeletionByPodGC" => Cause::new(format!("its node {node} does not exist"))
+            .mend("correct or remove spec.nodeName")
+            .command("coracle get nodes"),
         "NodeAffinity" => Cause::new(format!(
             "node {node} rejected it: the node's labels do not match its nodeSelector or affinity (NodeAffinity)"
         ))
@@ -32,8 +98,8 @@ pub fn cause(facts: &PodFacts) -> Option<Cause> {
         "SysctlForbidden" => Cause::new(format!(
             "node {node} rejected it: it sets a sysctl that is not on the list of safe sysctls (SysctlForbidden)"
         ))
-        .mend("remove it from spec.securityContext.sysctls, or set it for the whole node with sysctl(8) on the node")
-        .command(facts.command(&format!("get pod {} -o yaml", facts.name()))),
+        .mend("remove it from spec.securityContext.sysctls, or start the node with --allowed-unsafe-sysctls and the name of that sysctl")
+        .command(inspect),
         "Shutdown" | "NodeShutdown" | "Terminated" => Cause::new(format!("node {node} was shut down ({reason})"))
             .mend("start the node; a controller replaces its pods automatically"),
         "UnexpectedAdmissionError" | "AppArmor" | "PodOSNotSupported" => {
@@ -50,18 +116,12 @@ pub fn cause(facts: &PodFacts) -> Option<Cause> {
         .command(format!("coracle describe node {node}")),
         _ => return None,
     };
-    Some(
-        cause
-            .said(message)
-            .mend("a failed pod never restarts: after the fix, delete it and create it again")
-            .command(facts.command(&format!("delete pod {}", facts.name()))),
-    )
+    Some(cause)
 }
 
-fn evicted(facts: &PodFacts, node: &str, message: &str) -> Cause {
+fn evicted(node: &str, message: &str, inspect: String) -> Cause {
     let cause = Cause::new(format!("it was evicted from node {node} (Evicted)"));
     let lower = message.to_lowercase();
-    let name = facts.name();
     if lower.contains("exceeds the total limit")
         || lower.contains("exceeded its local ephemeral storage limit")
         || lower.contains("emptydir")
@@ -69,7 +129,7 @@ fn evicted(facts: &PodFacts, node: &str, message: &str) -> Cause {
         return cause
             .because("it wrote more to disk than its own limit (emptyDir.sizeLimit or limits.ephemeral-storage)")
             .mend("raise the limit, or write less")
-            .command(facts.command(&format!("get pod {name} -o yaml")));
+            .command(inspect);
     }
     let (resource, advice) = if lower.contains("memory") {
         (

@@ -2,7 +2,7 @@
 
 use super::cause::Cause;
 use super::containers::{Container, Role};
-use super::pod_facts::PodFacts;
+use super::pod_facts::{PodFacts, event_message};
 use coracle_object::json_fields::{boolean, integer, list, present, text};
 use coracle_object::time;
 use serde_json::Value;
@@ -84,9 +84,9 @@ fn with_probe_message(facts: &PodFacts, part: &Container, kind: &str, cause: Cau
             let path = text(event, "/involvedObject/fieldPath");
             path.is_empty() || path.ends_with(&about)
         })
-        .filter(|event| text(event, "/message").to_lowercase().starts_with(kind))
+        .filter(|event| event_message(event).to_lowercase().starts_with(kind))
         .max_by_key(|event| super::pod_facts::last_seen(event).to_owned())
-        .map_or("", |event| text(event, "/message"));
+        .map_or("", event_message);
     cause.said(details)
 }
 

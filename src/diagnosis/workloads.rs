@@ -143,6 +143,10 @@ fn unobserved_spec(case: &ObjectFacts) -> Vec<Cause> {
 
 /// Pods cannot be created, for example because of a quota, an admission rule or a missing service account.
 fn pod_creation_failure(case: &ObjectFacts) -> Option<Cause> {
+    if let Some(cause) = super::pod_failure::repeated(&case.object, &case.kind_name) {
+        return Some(cause);
+    }
+
     let failure = case.condition("ReplicaFailure");
     let message = if text(failure, "/status") == "True" {
         text(failure, "/message")

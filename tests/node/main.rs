@@ -65,6 +65,7 @@ mod probes;
 mod read_only_root;
 mod reboot;
 mod refusals;
+mod replacements;
 mod reset;
 mod resource_claims;
 mod resources;
@@ -125,6 +126,7 @@ fn main() -> ExitCode {
         endpoints,
         dns,
         daemon_sets,
+        replacements,
         stateful_sets,
         sidecars,
         garbage,

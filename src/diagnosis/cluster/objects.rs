@@ -4,7 +4,7 @@ use super::{ObjectName, Problem, Severity};
 use crate::cause::Cause;
 use crate::object_facts::ObjectFacts;
 use crate::pod_facts::condition;
-use crate::{applied_manifest, conditions, namespace_and_claim};
+use crate::{applied_manifest, conditions, namespace_and_claim, pod_failure};
 use coracle_object::json_fields::{present, text};
 use serde_json::Value;
 
@@ -112,10 +112,15 @@ pub fn claim_problem(object: Value, classes: &[Value], now: i64) -> Option<Probl
     })
 }
 
-/// A workload whose pods the API refuses has no pod that could be unhealthy.
+/// A workload whose pods the API refuses, or nodes reject or evict, has no pod that could be unhealthy.
 pub fn workload_problem(kind: &str, workload: &Value) -> Option<Problem> {
-    let failure = condition(workload, "ReplicaFailure");
     let name = name_of(kind, workload);
+    if let Some(cause) = pod_failure::repeated(workload, kind) {
+        return (!is_ignored(workload))
+            .then(|| Problem::new("PodsKeepFailing", Severity::Act, name, cause));
+    }
+
+    let failure = condition(workload, "ReplicaFailure");
     let cause = Cause::new(format!("{kind} {} cannot create its pods", name.name))
         .said(text(failure, "/message"));
     // A Deployment repeats the condition of its ReplicaSet.

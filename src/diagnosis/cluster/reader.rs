@@ -6,7 +6,7 @@ use super::objects::{
 use super::routing::Routing;
 use super::unhealthy_pods::{Unhealthy, failed_jobs, pod_problem};
 use super::volumes::VolumeStates;
-use super::{PodCounts, Problem, Severity};
+use super::{PodCounts, Problem};
 use crate::cause::Cause;
 use crate::gather::{fetch, gather, items};
 use crate::replicated_volume;
@@ -27,6 +27,9 @@ const WORKLOADS: [(&str, &str, &str); 5] = [
     ("batch", "cronjobs", "CronJob"),
     ("", "replicationcontrollers", "ReplicationController"),
 ];
+
+/// ReplicaSets without a Deployment, which would repeat their condition.
+const BARE_REPLICA_SETS: &str = "/apis/apps/v1/replicasets?labelSelector=%21pod-template-hash";
 
 /// Passes each object of a collection to `take`.
 pub async fn each(
@@ -78,6 +81,7 @@ impl<'a> Reader<'a> {
         {
             // Manifests and HelmCharts are custom kinds, which may not exist.
             Err(error) if !error.is_not_found() => {
+                let path = path.split('?').next().unwrap_or(path);
                 problems.push(Problem::unknown(
                     path.rsplit('/').next().unwrap_or(path),
                     &error,
@@ -163,8 +167,14 @@ impl<'a> Reader<'a> {
         self.routing(false, &mut count).await;
         let of_pods = explain(self.client, unhealthy).await;
         self.problems.splice(..0, of_pods);
+        self.judge(BARE_REPLICA_SETS, &mut |set| {
+            Vec::from_iter(workload_problem("ReplicaSet", &set))
+        })
+        .await;
         let (mut jobs, mut classes) = (Vec::new(), Vec::new());
         self.read("/apis/batch/v1/jobs", |job| jobs.push(job)).await;
+        self.problems
+            .extend(jobs.iter().filter_map(|job| workload_problem("Job", job)));
         self.problems.extend(failed_jobs(jobs, now));
         if self
             .read("/apis/storage.k8s.io/v1/storageclasses", |class| {
@@ -207,7 +217,9 @@ pub async fn routing_problems(client: &Client, namespace: &str) -> Vec<Problem> 
 }
 
 async fn explain(client: &Client, unhealthy: Unhealthy) -> Vec<Problem> {
-    let workloads = unhealthy.into_workloads();
+    let mut workloads = Vec::from_iter(unhealthy.into_workloads());
+    workloads.sort_by_key(|(_, pods)| pods.severity);
+    let rest_severity = workloads.get(WORKLOADS_MAX).map(|(_, pods)| pods.severity);
     let rest = workloads.len().saturating_sub(WORKLOADS_MAX);
     let mut problems = Vec::new();
     for (workload, pods) in workloads.into_iter().take(WORKLOADS_MAX) {
@@ -217,17 +229,13 @@ async fn explain(client: &Client, unhealthy: Unhealthy) -> Vec<Problem> {
             Err(error) => problems.push(Problem::unknown(&workload.to_string(), &error)),
         }
     }
-    if rest > 0 {
+    if let Some(severity) = rest_severity {
         let cause = Cause::new(format!(
             "{rest} more workloads have pods that are not ready"
         ))
         .mend("list them")
         .command("coracle get pods -A");
-        problems.push(Problem::without_object(
-            "PodsNotReady",
-            Severity::Act,
-            cause,
-        ));
+        problems.push(Problem::without_object("PodsNotReady", severity, cause));
     }
     problems
 }

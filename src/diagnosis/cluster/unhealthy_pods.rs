@@ -2,10 +2,12 @@
 
 use super::{ObjectName, Problem, Severity};
 use crate::cause::Cause;
-use crate::jobs;
+use crate::containers::all_containers;
 use crate::object_facts::ObjectFacts;
 use crate::pod::diagnose;
 use crate::pod_facts::{PodFacts, condition};
+use crate::{jobs, scheduling};
+use coracle_client::status_texts::PULL_ADVANCES;
 use coracle_object::backup::PAUSING_CONTAINER;
 use coracle_object::clock::age_seconds;
 use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
@@ -22,8 +24,9 @@ pub struct Unhealthy(BTreeMap<ObjectName, Pods>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pods {
     pub count: usize,
-    /// The name of one of them.
+    /// The name and the severity of the most urgent one.
     pub example: String,
+    pub severity: Severity,
 }
 
 impl Unhealthy {
@@ -32,11 +35,20 @@ impl Unhealthy {
         if !needs_attention(pod, now) {
             return;
         }
-        let first = || Pods {
+
+        let this = Pods {
             count: 0,
             example: text(pod, "/metadata/name").to_owned(),
+            severity: severity(pod),
         };
-        self.0.entry(workload(pod)).or_insert_with(first).count += 1;
+        let pods = self.0.entry(workload(pod)).or_insert_with(|| this.clone());
+        pods.count += 1;
+        if this.severity < pods.severity {
+            *pods = Pods {
+                count: pods.count,
+                ..this
+            };
+        }
     }
 
     pub fn into_workloads(self) -> BTreeMap<ObjectName, Pods> {
@@ -80,7 +92,7 @@ fn needs_attention(pod: &Value, now: i64) -> bool {
     let ready = condition(pod, "Ready");
     match text(pod, "/status/phase") {
         "Succeeded" => false,
-        // Controllers replace failed pods, and Jobs say themselves when they give up.
+        // Controllers replace failed pods, and their workloads have a condition if that happens again and again.
         "Failed" => controller(pod).is_none(),
         // A backup does its work in init containers, and its Job has a deadline.
         "Pending"
@@ -98,7 +110,34 @@ fn needs_attention(pod: &Value, now: i64) -> bool {
             is_stuck(pod)
                 || is_old(text(pod, "/metadata/creationTimestamp"))
                     && is_old(text(ready, "/lastTransitionTime"))
+                    && !has_just_started(pod, now)
         }
+    }
+}
+
+/// After a long pull, a container still gets the usual time to become ready.
+fn has_just_started(pod: &Value, now: i64) -> bool {
+    all_containers(pod).iter().any(|container| {
+        let run = container
+            .exit()
+            .or(container.status.pointer("/state/running"));
+        let started = run.and_then(|run| unix_seconds(text(run, "/startedAt")));
+        container.restarts() == 0
+            && started.is_some_and(|then| (now - then).abs() <= PATIENCE_SECONDS)
+    })
+}
+
+/// Nobody has to act for a pod that only waits for a pull that makes progress.
+fn severity(pod: &Value) -> Severity {
+    let is_pulling = all_containers(pod).iter().any(|container| {
+        container
+            .waiting()
+            .is_some_and(|(_, message)| message == PULL_ADVANCES)
+    });
+    if is_pulling && !is_stuck(pod) && !present(pod, "/metadata/deletionTimestamp") {
+        Severity::Watch
+    } else {
+        Severity::Act
     }
 }
 
@@ -121,7 +160,14 @@ pub fn pod_problem(workload: ObjectName, count: usize, facts: &PodFacts) -> Opti
         cause.problem = format!("{count} pods do not run: {}", cause.problem);
     }
     cause = cause.command(facts.command(&format!("why {}", facts.name())));
-    Some(Problem::new("PodsNotReady", Severity::Act, workload, cause))
+
+    // The status of a pod on a lost node is out of date.
+    let severity = if scheduling::node_problems(facts).is_empty() {
+        severity(&facts.pod)
+    } else {
+        Severity::Act
+    };
+    Some(Problem::new("PodsNotReady", severity, workload, cause))
 }
 
 /// Jobs that gave up. Of a CronJob only the newest one counts: the next run may have succeeded.
@@ -273,6 +319,43 @@ mod tests {
         for (old, new, expected) in [("True", "False", 0), ("False", "True", 1)] {
             let jobs = vec![job("tidy-2", second, new), job("tidy-1", first, old)];
             assert_eq!(failed_jobs(jobs, NOW).len(), expected);
+        }
+    }
+
+    #[test]
+    fn a_slow_pull_is_no_alarm_while_data_arrives() {
+        let with_state = |state: Value| {
+            let mut pod = pod(
+                json!({"phase": "Pending", "containerStatuses": [{"name": "a", "state": state}]}),
+                json!({}),
+            );
+            pod["spec"] = json!({"nodeName": "n", "containers": [{"name": "a"}]});
+            pod
+        };
+        for (message, expected) in [(PULL_ADVANCES, Severity::Watch), ("", Severity::Act)] {
+            let pod =
+                with_state(json!({"waiting": {"reason": "ContainerCreating", "message": message}}));
+            let facts = PodFacts {
+                pod,
+                now: NOW,
+                ..PodFacts::default()
+            };
+            assert_eq!(
+                pod_problem(workload(&facts.pod), 1, &facts)
+                    .unwrap()
+                    .severity,
+                expected
+            );
+        }
+
+        for (started, expected) in [
+            ("1970-01-01T02:46:30Z", false),
+            ("1970-01-01T02:40:00Z", true),
+        ] {
+            assert_eq!(
+                needs_attention(&with_state(json!({"running": {"startedAt": started}})), NOW),
+                expected
+            );
         }
     }
 }

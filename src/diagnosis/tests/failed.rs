@@ -62,7 +62,10 @@ pub fn situations() -> Vec<Situation> {
                 "SysctlForbidden",
                 "forbidden sysctl: \"kernel.x\" not allowlisted",
             )),
-            &["not on the list of safe sysctls"],
+            &[
+                "not on the list of safe sysctls",
+                "--allowed-unsafe-sysctls",
+            ],
         ),
         (
             "deadline",
