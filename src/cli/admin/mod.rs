@@ -14,6 +14,7 @@ pub mod host;
 pub mod image;
 pub mod ingress_args;
 pub mod kubeconfig;
+mod log_limit;
 pub mod member_args;
 pub mod net;
 pub mod node;

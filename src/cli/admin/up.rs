@@ -543,6 +543,7 @@ pub fn log_to_stderr(level: &str) {
         .with_ansi(std::io::stderr().is_terminal())
         // These errors would go to the same output, through a macro that panics if it fails.
         .log_internal_errors(false)
+        .event_format(super::log_limit::LimitedFormat::default())
         .try_init();
 }
 
