@@ -10,16 +10,18 @@ const EVICTED_ON_ARRIVAL: Duration = Duration::from_secs(3);
 /// The part of a pod's message that its workload's condition repeats.
 const MESSAGE_BYTES_MAX: usize = 512;
 
-/// Judges a pod that has just stopped being active. `lifetime` is only known for replacements.
-pub fn is_failure(pod: &PodView, lifetime: Option<Duration>) -> bool {
-    if eviction(pod).is_some() {
-        return pod.phase() == "Pending"
-            || pod.status.start_time.is_none()
-            || lifetime.is_some_and(|time| time < EVICTED_ON_ARRIVAL);
-    }
-
+/// Whether a pod that has just stopped being active begins or continues a series of failures.
+pub fn is_failure(pod: &PodView) -> bool {
     let is_shut_down = pod.status.reason.as_deref() == Some("Terminated");
-    pod.phase() == "Failed" && !pod.is_terminating() && !is_shut_down
+    eviction(pod).is_some() || pod.phase() == "Failed" && !pod.is_terminating() && !is_shut_down
+}
+
+/// Whether a replacement has run on another node than the pod before it, until that node was lost or tainted too.
+pub fn is_failover(pod: &PodView, lifetime: Duration, previous_node: &str) -> bool {
+    let has_run = pod.phase() != "Pending"
+        && pod.status.start_time.is_some()
+        && lifetime >= EVICTED_ON_ARRIVAL;
+    eviction(pod).is_some() && has_run && pod.spec.node_name.as_deref() != Some(previous_node)
 }
 
 /// The condition of a pod that is deleted because its node is tainted or does not exist.

@@ -249,16 +249,19 @@ impl ReplacementBackOff {
             .workloads
             .get_mut(owner)
             .and_then(|workload| workload.successors.remove(uid(&pod.metadata)));
-        let successor = successor.filter(|successor| self.now < successor.created + DELAY_MAX);
-        let lifetime = successor
-            .as_ref()
-            .map(|successor| self.now - successor.created);
-        if !failure::is_failure(pod, lifetime) {
+        if !failure::is_failure(pod) {
             return;
         }
 
-        let before = successor.map_or(0, |successor| successor.series.failures);
-        let series = Series::after(pod, before, lifetime.unwrap_or_default());
+        let (mut before, mut lifetime) = (0, Duration::ZERO);
+        if let Some(Successor { series, created }) = successor {
+            lifetime = self.now - created;
+            if lifetime < DELAY_MAX && !failure::is_failover(pod, lifetime, &series.node) {
+                before = series.failures;
+            }
+        }
+
+        let series = Series::after(pod, before, lifetime);
         let delay = DELAY_SECONDS
             .get(before as usize)
             .copied()

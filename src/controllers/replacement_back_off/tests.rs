@@ -155,7 +155,11 @@ impl Cluster {
 #[test]
 fn rejected_and_evicted_pods_come_again_with_a_growing_delay() {
     for kind in KINDS {
-        for end in [rejected(), disrupted("Pending", "DeletionByTaintManager")] {
+        for end in [
+            rejected(),
+            disrupted("Pending", "DeletionByTaintManager"),
+            disrupted("Running", "DeletionByTaintManager"),
+        ] {
             let mut cluster = Cluster::new(kind, 1);
             cluster.fail_for(3600, &end);
             let delays: Vec<_> = cluster
@@ -201,7 +205,7 @@ fn a_new_spec_or_a_mended_node_ends_the_delay_and_the_condition() {
 
 #[test]
 fn failovers_drains_shutdowns_and_rare_failures_are_never_delayed() {
-    for (lifetime, end) in [
+    for (lifetime, mut end) in [
         (8, disrupted("Running", "DeletionByTaintManager")),
         (0, disrupted("Pending", "EvictionByEvictionAPI")),
         (
@@ -212,7 +216,8 @@ fn failovers_drains_shutdowns_and_rare_failures_are_never_delayed() {
         (900, rejected()),
     ] {
         let mut cluster = Cluster::new(KINDS[0], 5);
-        for _ in 0..10 {
+        for round in 0..10 {
+            end["spec"] = json!({"nodeName": format!("n{}", round % 2)});
             cluster.wait(lifetime);
             cluster.end_pods(&end);
             cluster.reconcile();
@@ -242,4 +247,15 @@ fn a_failing_replica_does_not_delay_the_first_replacement_of_others() {
             .workloads
             .is_empty()
     );
+}
+
+#[test]
+fn slow_evictions_from_one_node_are_delayed_too() {
+    let mut cluster = Cluster::new(KINDS[0], 1);
+    for _ in 0..360 {
+        cluster.end_pods(&disrupted("Running", "DeletionByTaintManager"));
+        cluster.reconcile();
+        cluster.wait(10);
+    }
+    assert_eq!(cluster.creations.len(), 10);
 }
