@@ -81,7 +81,7 @@ fn crash_loops_back_off_and_reset() {
         simulation.take_actions(),
         "sandbox, start a.0, remove a.0, start a.1"
     );
-    for delay_s in [10, 20, 40, 80, 160, 300, 300] {
+    for delay_s in [10, 20, 40, 80, 160, 300, 600] {
         simulation.exit_container("a", 1);
         assert_eq!(simulation.settle(), Some(simulation.now_ms + END_SHOWN_MS));
         simulation.now_ms += END_SHOWN_MS;
