@@ -105,9 +105,10 @@ impl Api {
         mut request: Request<Body>,
         classification: Option<&mut flow_control::Classification>,
     ) -> ApiResult<Response<Body>> {
+        let is_clients_write = classification.is_some() && !request.method().is_safe();
         // Forwarded before impersonation and authorization, which the leader checks by the newest rules.
         if let Some(user) = user
-            && let Some(leader) = self.leader_transport_for(&target)
+            && let Some(leader) = self.leader_transport_for(&target, is_clients_write)
         {
             let again = accepts_any_revision(&request).then(|| without_body(&request));
             let answer = match leader.forward(user, request) {

@@ -12,10 +12,12 @@ use std::time::Duration;
 
 impl Api {
     /// The transport to the leader if it has to answer the request: for Leases, whose renewals are only in its memory,
-    /// and for all resources while this server's disk accepts no writes.
+    /// and for all resources while this server's disk accepts no writes. A slow disk is enough for a client's write,
+    /// which would wait for several flushes here after the leader's.
     pub(super) fn leader_transport_for(
         &self,
         target: &Target,
+        is_clients_write: bool,
     ) -> Option<&Arc<dyn LeaderTransport>> {
         let leader = self.inner.leader.get()?;
         let path = match target {
@@ -28,7 +30,9 @@ impl Api {
         let is_lease = lease_cache::is_lease_path(path);
         // Logs, exec and the like still work from here, except for pods that are newer than this server's state.
         let leads_into_pod = is_pod_connection(path);
-        let needs_leader = is_lease || self.inner.writer.is_lagging() && !leads_into_pod;
+        let writer = &self.inner.writer;
+        let is_behind = writer.is_lagging() || is_clients_write && writer.is_slow_follower();
+        let needs_leader = is_lease || is_behind && !leads_into_pod;
         (needs_leader && leader.is_remote()).then_some(leader)
     }
 
@@ -46,7 +50,7 @@ impl Api {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let route = self
-                .leader_transport_for(target)
+                .leader_transport_for(target, false)
                 .map(|leader| leader.forward(user, without_body(&request)));
             if let Some(LeaderRoute::Forwarded(answer)) = route {
                 let answer = answer.await;

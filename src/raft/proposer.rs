@@ -33,6 +33,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a leader without a quorum waits before the outcome counts as unknown.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+/// A write through a follower waits for up to six flushes, which takes seconds from this length on.
+const SLOW_FLUSH: Duration = Duration::from_millis(300);
 /// Time to apply an acknowledged write here.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -128,6 +130,12 @@ impl Writer {
     /// Has a quorum confirm the leader, without waiting for this server's disk.
     pub async fn confirm_quorum(&self) -> Result<(), ReadError> {
         self.reads.confirm_quorum(&self.core).await
+    }
+
+    /// Whether this server hears a leader, and its own recent flushes were slow.
+    pub fn is_slow_follower(&self) -> bool {
+        self.core.peers.disk_stall.flush_time() > SLOW_FLUSH
+            && matches!(self.core.route(), Route::Remote(_))
     }
 
     /// Whether this server's disk has room for new writes.
