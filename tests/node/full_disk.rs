@@ -169,6 +169,8 @@ fn at_a_restart() {
     node.up();
     crate::import_busybox(&node);
     let script = "echo > /food; touch /crumbs; while [ -s /food ]; do sleep 0.1; done; while :; do cat /dev/zero >> /crumbs; sleep 0.05; done 2> /dev/null";
+    node.apply(&script_pod("beside", "Always", "sleep 3600"));
+    node.wait_for("default", "pod/beside", "{.status.phase}", "Running");
     node.apply(&script_pod("eater", "Always", script));
     let find = |node: &TestNode, name: &str| {
         files_below(&node.data_dir())
@@ -200,6 +202,8 @@ fn at_a_restart() {
         .ok));
     node.kubectl(&["get", "configmap", "before"]).must();
     assert!(node.coracle(&["status"]).stdout.contains("of its reserve"));
+    node.coracle(&["exec", "beside", "--", "true"]).must();
+    assert_eq!(node.log().matches("evicted: ").count(), 1);
     node.reset().must();
 }
 

@@ -257,13 +257,8 @@ impl Manager {
             .recorder
             .pod(&view.pod, None, Kind::Warning, REASON, eviction.message);
         self.deps.counters.count_eviction(signal);
-        let ended = async {
-            while !ending.borrow_and_update().is_finished {
-                if ending.changed().await.is_err() {
-                    break;
-                }
-            }
-        };
+        // Until its files are gone, the next check would evict another pod for them.
+        let ended = ending.wait_for(|view| view.is_finished && !view.holds_storage);
         if tokio::time::timeout(POD_END_TIMEOUT, ended).await.is_err() {
             tracing::warn!(pod = name, "an evicted pod is still terminating");
             return true;

@@ -78,6 +78,8 @@ pub struct PodView {
     pub is_recovered: bool,
     /// The pod no longer uses resources of the node.
     pub is_finished: bool,
+    /// It has a sandbox or volumes, which a finished pod frees a moment later.
+    pub holds_storage: bool,
     /// The pod has stopped because the host shuts down.
     pub is_shut_down: bool,
     /// Granted resource requests.
@@ -141,6 +143,7 @@ impl PodView {
                 && !matches!(state.sandbox, Sandbox::Alive { .. }),
             // A worker sets one of the two first.
             is_recovered: state.started_ms.is_some() || state.failure.is_some(),
+            holds_storage: crate::pod::stop::holds_storage(pod, state),
             is_finished: !state.any_running()
                 && (state.failure.is_some()
                     // Containers of a pod that is being deleted do not restart.

@@ -48,6 +48,7 @@ pub fn view(pod: &Pod) -> PodView {
     PodView {
         is_recovered: true,
         is_finished: false,
+        holds_storage: true,
         ..PodView::of(&pod, &Default::default())
     }
 }

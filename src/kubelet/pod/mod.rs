@@ -20,7 +20,7 @@ pub mod resize;
 pub mod restart;
 pub mod state;
 pub mod status;
-mod stop;
+pub mod stop;
 
 #[cfg(test)]
 mod tests;

@@ -72,6 +72,11 @@ pub fn shut_down(
     }
 }
 
+/// Whether the pod still has a sandbox or volumes.
+pub fn holds_storage(pod: &Pod, state: &PodState) -> bool {
+    matches!(state.sandbox, Sandbox::Alive { .. }) || !state.volumes_freed && has_volumes(pod)
+}
+
 fn has_volumes(pod: &Pod) -> bool {
     let volumes = pod.spec.as_ref().and_then(|s| s.volumes.as_ref());
     volumes.is_some_and(|volumes| !volumes.is_empty())
