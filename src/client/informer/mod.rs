@@ -219,7 +219,7 @@ impl Informer {
     async fn pause_after_short_watch(&mut self) {
         match self.watched_at.take() {
             Some(at) if at.elapsed() < SHORT_WATCH => {
-                tokio::time::sleep(self.short_watches.next_pause()).await
+                tokio::time::sleep(self.short_watches.next_pause()).await;
             }
             Some(_) => self.short_watches.reset(),
             None => {}
