@@ -13,24 +13,32 @@ const DIRECTORY: &str = "reserve";
 /// Half of the reserve is twice what the store needs to take writes, in both bytes and inodes.
 const FILES: u64 = 512;
 const FILE_BYTES: u64 = 128 << 10;
-/// The reserve is only made while the disk has this many times its size to spare.
-const SPARE_FACTOR: u64 = 2;
+/// The reserve takes at most one part in this many of the free space and inodes.
+const SHARE: u64 = 8;
 
-/// Makes what is missing of the reserve. False: the disk has no room for it yet.
+/// Makes what is missing of the reserve. False: the disk has no room for all of it yet.
 pub fn fill(data_dir: &Path) -> io::Result<bool> {
     let disk = statfs(data_dir)?;
     // There it would take memory.
     if [TMPFS_MAGIC, OVERLAYFS_SUPER_MAGIC].contains(&disk.filesystem_type()) {
         return Ok(true);
     }
-    let has_inodes = disk.files() == 0 || disk.files_free() as f64 >= (SPARE_FACTOR * FILES) as f64;
-    if !has_inodes || StdDisk.free_bytes(data_dir)? < SPARE_FACTOR * FILES * FILE_BYTES {
+
+    let mut count = FILES.min(StdDisk.free_bytes(data_dir)? / SHARE / FILE_BYTES);
+    if disk.files() > 0 {
+        #[allow(clippy::useless_conversion)] // It is narrower on some architectures.
+        let free_inodes = u64::from(disk.files_free());
+        count = count.min(free_inodes / SHARE);
+    }
+    if count == 0 {
         return Ok(false);
     }
 
     let directory = data_dir.join(DIRECTORY);
-    fs::create_dir_all(&directory)?;
-    for number in 0..FILES {
+    if !directory.try_exists()? {
+        fs::create_dir(&directory)?;
+    }
+    for number in 0..count {
         let file = File::options()
             .create(true)
             .append(true)
@@ -39,7 +47,7 @@ pub fn fill(data_dir: &Path) -> io::Result<bool> {
             file.reserve(FILE_BYTES)?;
         }
     }
-    Ok(true)
+    Ok(count == FILES)
 }
 
 /// Frees half of what is left, so that later starts get some too. Returns the bytes.
