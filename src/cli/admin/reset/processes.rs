@@ -31,6 +31,19 @@ pub fn node_processes(data_dir: &Path) -> Vec<i32> {
         .collect()
 }
 
+/// Leaves out those that have ended, and the children of others. Until it executes its program, a node's child has the
+/// node's arguments and files.
+pub fn without_children(processes: &[i32]) -> Vec<i32> {
+    let is_topmost = |process: &i32| parent(*process).is_some_and(|id| !processes.contains(&id));
+    processes.iter().copied().filter(is_topmost).collect()
+}
+
+fn parent(process: i32) -> Option<i32> {
+    let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let id = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+    id.trim().parse().ok()
+}
+
 /// A node whose file system has this data directory, also if it is not visible here.
 pub fn node_with_files_at(data_dir: &Path) -> Option<i32> {
     let is_node = |process: &i32| {
@@ -231,6 +244,8 @@ mod tests {
             Vec::<i32>::new(),
             "sleep is no node"
         );
+        let own = std::process::id() as i32;
+        assert_eq!(without_children(&[id, own]), [own]);
         stop(id).await.unwrap();
         assert_eq!(processes_with_open_files(dir.path()), Vec::<i32>::new());
         node.wait().unwrap();

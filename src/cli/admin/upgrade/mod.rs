@@ -192,7 +192,7 @@ async fn follow(data_dir: &Path, process: i32, patience: Duration) -> Outcome {
 
 /// The process of the node in `data_dir`, if it supports upgrades.
 fn node_process(data_dir: &Path) -> Result<i32, anyhow::Error> {
-    let running = processes::node_processes(data_dir);
+    let running = processes::without_children(&processes::node_processes(data_dir));
     let [process] = running[..] else {
         anyhow::bail!(
             "{}: no node is running with this data directory: replace the binary by hand and start the node",
