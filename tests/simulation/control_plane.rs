@@ -51,6 +51,7 @@ pub async fn run_controllers(life: Arc<Life>) {
         if terms.leading_term().is_some() && life.raft.read_index().await.is_ok() {
             let term = life.over.child_token();
             let settings = coracle_controllers::Settings {
+                capacity: Arc::new(|| coracle_controllers::Capacity::UNLIMITED),
                 certificate_pem: "certificate".to_owned(),
                 node_monitor_grace_period: coracle_controllers::NODE_MONITOR_GRACE_PERIOD,
                 queue_metrics: Arc::default(),
