@@ -23,6 +23,7 @@ pub async fn run(
 ) {
     files::remove_unfinished(&directory);
     let mut looked = None;
+    let mut since = None;
     loop {
         let watch = source.store.watch(SECRET_KEY, source.store.revision());
         let schedule = match read(&source) {
@@ -38,6 +39,10 @@ pub async fn run(
                 None
             }
             Some(schedule) => {
+                // A schedule with another start counts from there.
+                if since.replace(schedule.since) != Some(schedule.since) {
+                    looked = None;
+                }
                 Some(run_once(&source, &directory, &schedule, clock(), &mut looked).await)
             }
         };
