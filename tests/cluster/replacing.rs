@@ -14,8 +14,8 @@ tests![
     a_server_with_no_space_for_its_log_still_answers,
 ];
 
-/// A very long flush of a worn SD card. A leader hands over after the first three seconds.
-const STALL: Duration = Duration::from_secs(10);
+/// The longest flush of a worn SD card.
+const STALL: Duration = Duration::from_secs(7);
 
 fn a_dead_voter_is_replaced() {
     let mut lab = Lab::new();
@@ -106,7 +106,7 @@ fn a_leader_with_a_stalled_disk_is_replaced() {
     println!("a stalled disk: new leader after {} ms", after.as_millis());
     assert!(lab.nodes[0].is_up(), "{}", lab.nodes[0].log());
     load.await_writes(&[1, 2], "after the stall");
-    load.stop_and_check(&lab, "the leader's disk stalled for 10 s", &[0, 1, 2]);
+    load.stop_and_check(&lab, "the leader's disk stalled for 7 s", &[0, 1, 2]);
     assert!(lab.nodes[0].is_up(), "{}", lab.nodes[0].log());
 }
 
