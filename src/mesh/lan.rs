@@ -4,6 +4,7 @@
 //! only a hint: the handshake proves who is there.
 
 use super::dial::dial_address;
+use super::join::discovery;
 use super::peer::PeerId;
 use super::state::{MeshState, PeerEntry};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -84,7 +85,14 @@ pub fn search(shared: &MeshState, wanted: PeerId, known: &[SocketAddr]) {
     }
 }
 
-/// Dials the peers that search this node, until the mesh stops.
+/// Whether a new node asks for a server of this cluster, and this is one.
+fn is_join_query(shared: &MeshState, packet: &[u8]) -> bool {
+    let credentials = shared.credentials.read();
+    let mut queries = credentials.authorities.iter().map(discovery::query);
+    credentials.facts.peer.server && queries.any(|query| query == packet)
+}
+
+/// Dials the peers that search this node, and answers new nodes, until the mesh stops.
 pub async fn answer(shared: Arc<MeshState>, socket: UdpSocket) {
     let Ok(socket) = tokio::net::UdpSocket::from_std(socket) else {
         return;
@@ -96,7 +104,14 @@ pub async fn answer(shared: Arc<MeshState>, socket: UdpSocket) {
             Some(_) = dials.next() => continue,
             () = shared.stop.cancelled() => return,
         };
-        let search = buffer.get(..length).and_then(Search::read);
+        let packet = buffer.get(..length).unwrap_or_default();
+        if is_join_query(&shared, packet) {
+            // The new node asks again if the answer is lost.
+            let _ = socket.send_to(packet, source).await;
+            continue;
+        }
+
+        let search = Search::read(packet);
         let Some(search) =
             search.filter(|search| search.wanted == shared.id && dials.len() < DIALS_MAX)
         else {

@@ -140,6 +140,12 @@ fn addresses_and_resolvers_come_late_and_change() {
         r"{.metadata.annotations.coracle\.dev/mesh}",
         &format!("{}:7443", lab.address(1)),
     );
+
+    // This card was prepared before the server got its new address.
+    let late = lab.add_node();
+    lab.nodes[late].options = lab.nodes[1].options.clone();
+    lab.nodes[late].up_unready();
+    lab.await_ready(late);
 }
 
 /// Puts a program in the place of `nft` that crashes while the file `crash` is beside it.

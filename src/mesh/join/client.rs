@@ -1,5 +1,6 @@
 //! The client side of a join.
 
+use super::discovery::find_servers;
 use super::messages::{JoinRequest, JoinResponse, ProvenRequest};
 use super::proof::{Binding, prove};
 use super::server::{ANSWER_TIMEOUT, REQUEST_BYTES_MAX, keying_material};
@@ -71,8 +72,8 @@ pub struct JoinConfig {
     pub time: TimeFloor,
 }
 
-/// Asks the servers in turn until one accepts or refuses. An agent is asked for its servers. If none answers,
-/// returns the first failure that says more than "no answer".
+/// Asks the servers in turn until one accepts or refuses. An agent is asked for its servers, and at last the local
+/// network. If none answers, returns the first failure that says more than "no answer".
 pub async fn join(joining: JoinConfig) -> Result<JoinResponse, JoinError> {
     let JoinConfig {
         token,
@@ -87,6 +88,7 @@ pub async fn join(joining: JoinConfig) -> Result<JoinResponse, JoinError> {
     let stop = CancellationToken::new();
     let _tunnels = stop.clone().drop_guard();
     let mut outcome = Err(JoinError::NoServer);
+    let mut search_port = servers.first().map(SocketAddr::port);
     let mut waiting: VecDeque<(SocketAddr, bool)> =
         servers.into_iter().map(|server| (server, true)).collect();
     while let Some((server, may_refer)) = waiting.pop_front() {
@@ -108,6 +110,11 @@ pub async fn join(joining: JoinConfig) -> Result<JoinResponse, JoinError> {
         }
         if is_final {
             break;
+        }
+
+        if let Some(port) = search_port.take_if(|_| waiting.is_empty()) {
+            let found = find_servers(&token.fingerprint, &ask.addresses, port).await;
+            waiting.extend(found.into_iter().map(|server| (server, false)));
         }
     }
     endpoint.close(CloseCode::Done.code(), b"");

@@ -6,6 +6,7 @@
 //! checks tokens and signs certificates; this module does not know where tokens are stored or what a role means.
 
 mod client;
+pub(super) mod discovery;
 mod messages;
 mod proof;
 mod server;

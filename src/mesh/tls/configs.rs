@@ -1,7 +1,9 @@
 //! Builds quinn's TLS configurations from PEM texts.
 
 use super::verify::{PinnedVerifier, Verifier};
-use crate::identity::{CertificateFacts, Credential, IdentityError, certificates, read_facts};
+use crate::identity::{
+    CertificateFacts, Credential, IdentityError, certificates, fingerprint, read_facts,
+};
 use crate::time_floor::TimeFloor;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
@@ -33,6 +35,8 @@ pub struct MeshIdentity {
 /// TLS configurations made from an identity.
 pub struct Credentials {
     pub facts: CertificateFacts,
+    /// The fingerprints of the trusted authorities.
+    pub authorities: Vec<[u8; 32]>,
     pub server: Arc<QuicServerConfig>,
     pub client: Arc<QuicClientConfig>,
     /// The client configuration for datagram connections.
@@ -94,6 +98,7 @@ impl Credentials {
 
         Ok(Credentials {
             facts,
+            authorities: trusted.iter().filter_map(fingerprint).collect(),
             server: Arc::new(QuicServerConfig::try_from(server).map_err(no_initial_suite)?),
             client: Arc::new(QuicClientConfig::try_from(client).map_err(no_initial_suite)?),
             datagram_client: Arc::new(
