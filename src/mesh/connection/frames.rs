@@ -5,6 +5,10 @@ use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use quinn::{ReadError, ReadExactError, RecvStream, SendStream, WriteError};
 
+/// A request whose end arrives more often than this before it is read counts as lost. The sender doubles its timeout after
+/// every two copies, so it has then waited for hundreds of round trips.
+const RETRANSMISSIONS_MAX: usize = 16;
+
 /// Why reading a stream failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
@@ -47,6 +51,45 @@ pub async fn read_message(stream: &mut RecvStream, length: usize) -> Result<Byte
     Ok(message.freeze())
 }
 
+/// Reads the last message of a stream, and makes quinn free the stream's table of chunks. Read nothing after it.
+///
+/// quinn reuses the tables of closed streams and never shrinks them. So each stream that the peer may open would in time
+/// keep 14 KB, which is 6 MB per connection. The first unordered read replaces the table, if a byte is still unread.
+pub async fn read_last_message(
+    stream: &mut RecvStream,
+    length: usize,
+) -> Result<Bytes, FrameError> {
+    let Some(ordered_length) = length.checked_sub(1) else {
+        read_end(stream);
+        return Ok(Bytes::new());
+    };
+    let mut message = BytesMut::from(read_message(stream, ordered_length).await?);
+
+    // Unordered reads would repeat the bytes of retransmitted chunks. Each ordered read trims one such copy.
+    let offset = next_offset(stream, true).await?;
+    for _ in 0..RETRANSMISSIONS_MAX {
+        next_offset(stream, true).await?;
+    }
+    if next_offset(stream, false).await? != offset {
+        return Err(FrameError::Short);
+    }
+
+    let last = stream
+        .read_chunk(1, false)
+        .await?
+        .ok_or(FrameError::Short)?;
+    message.extend_from_slice(&last.bytes);
+    // As `read_end`, whose ordered read is no longer allowed.
+    let _ = stream.read_chunk(1, false).now_or_never();
+    Ok(message.freeze())
+}
+
+/// Waits for the next byte, and leaves it unread.
+async fn next_offset(stream: &mut RecvStream, ordered: bool) -> Result<u64, FrameError> {
+    let chunk = stream.read_chunk(0, ordered).await?;
+    Ok(chunk.ok_or(FrameError::Short)?.offset)
+}
+
 /// Reads the end of the stream if it has arrived. For a stream that is dropped before its end, quinn sends STOP_SENDING,
 /// which costs a packet and its acknowledgement.
 pub fn read_end(stream: &mut RecvStream) {
@@ -73,4 +116,70 @@ pub async fn write_answer(
     write_message(stream, head, message).await?;
     let _ = stream.finish();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quinn::{ClientConfig, Connection, Endpoint, ServerConfig};
+    use rustls::pki_types::PrivatePkcs8KeyDer;
+    use std::net::SocketAddr;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::time::Duration;
+    use tokio::net::UdpSocket;
+
+    /// A client and a server. Once the flag is set, the server's packets are lost.
+    async fn connect(is_mute: Arc<AtomicBool>) -> (Connection, Connection) {
+        let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
+        let identity = rcgen::generate_simple_self_signed(["server".to_owned()]).unwrap();
+        let key = PrivatePkcs8KeyDer::from(identity.signing_key.serialize_der());
+        let config = ServerConfig::with_single_cert(vec![identity.cert.der().clone()], key.into());
+        let server = Endpoint::server(config.unwrap(), loopback).unwrap();
+        let client = Endpoint::client(loopback).unwrap();
+
+        let link = UdpSocket::bind(loopback).await.unwrap();
+        let address = link.local_addr().unwrap();
+        let (near, far) = (client.local_addr().unwrap(), server.local_addr().unwrap());
+        tokio::spawn(async move {
+            let mut packet = [0; 2048];
+            while let Ok((length, from)) = link.recv_from(&mut packet).await {
+                if from == near || !is_mute.load(Ordering::Relaxed) {
+                    let to = if from == near { far } else { near };
+                    link.send_to(&packet[..length], to).await.unwrap();
+                }
+            }
+        });
+
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(identity.cert.der().clone()).unwrap();
+        let config = ClientConfig::with_root_certificates(Arc::new(roots)).unwrap();
+        let dialling = client.connect_with(config, address, "server").unwrap();
+        tokio::try_join!(dialling, async { server.accept().await.unwrap().await }).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_last_message_that_arrived_several_times_is_read_once() {
+        let is_mute = Arc::new(AtomicBool::new(false));
+        let (client, server) = connect(is_mute.clone()).await;
+        // Lost handshake packets would be retransmitted first.
+        let mut polls = tokio::time::interval(Duration::from_millis(5));
+        while client.stats().frame_rx.handshake_done == 0 {
+            assert_eq!(client.close_reason(), None);
+            polls.tick().await;
+        }
+
+        is_mute.store(true, Ordering::Relaxed);
+        let mut send = client.open_uni().await.unwrap();
+        send.write_all(b"request").await.unwrap();
+        send.finish().unwrap();
+        while server.stats().frame_rx.stream < 4 {
+            assert_eq!(server.close_reason(), None);
+            polls.tick().await;
+        }
+
+        let mut receive = server.accept_uni().await.unwrap();
+        assert_eq!(read_last_message(&mut receive, 7).await.unwrap(), "request");
+        assert_eq!(receive.read_chunk(1, false).await, Ok(None));
+    }
 }

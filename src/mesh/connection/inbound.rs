@@ -1,6 +1,8 @@
 //! Serves the streams that a peer opens.
 
-use super::frames::{FrameError, read_end, read_head, read_message, write_answer, write_message};
+use super::frames::{
+    FrameError, read_head, read_last_message, read_message, write_answer, write_message,
+};
 use super::outbound::CALL_PRIORITY;
 use super::{Duplex, ExtraWindowPermit, PeerConnection, StreamGuard};
 use crate::peer::Peer;
@@ -140,8 +142,7 @@ async fn call(
         } else {
             None
         };
-        let request = read_message(&mut stream.receive, bytes).await.ok()?;
-        read_end(&mut stream.receive);
+        let request = read_last_message(&mut stream.receive, bytes).await.ok()?;
         Account::Service(service).received(bytes);
         Some(
             served
