@@ -1,5 +1,6 @@
 //! Tells a failure, which a pod's replacement may repeat, from a deletion, a drain, a shutdown or a failover.
 
+use super::Series;
 use crate::cluster_state::PodView;
 use coracle_client::status_texts::PodFailure;
 use k8s_openapi::api::core::v1::{Node, PodCondition, Taint};
@@ -16,16 +17,17 @@ pub fn is_failure(pod: &PodView) -> bool {
     eviction(pod).is_some() || pod.phase() == "Failed" && !pod.is_terminating() && !is_shut_down
 }
 
-/// Whether a replacement has run on another node than the pod before it, until that node was lost or tainted too.
-pub fn is_failover(pod: &PodView, lifetime: Duration, previous_node: &str) -> bool {
+/// Whether a replacement has run until its node was lost or tainted, and the pod before it did not end so on that node.
+pub fn is_failover(pod: &PodView, lifetime: Duration, previous: &Series) -> bool {
     let has_run = pod.phase() != "Pending"
         && pod.status.start_time.is_some()
         && lifetime >= EVICTED_ON_ARRIVAL;
-    eviction(pod).is_some() && has_run && pod.spec.node_name.as_deref() != Some(previous_node)
+    let repeats = previous.was_evicted && pod.spec.node_name.as_ref() == Some(&previous.node);
+    eviction(pod).is_some() && has_run && !repeats
 }
 
 /// The condition of a pod that is deleted because its node is tainted or does not exist.
-fn eviction(pod: &PodView) -> Option<PodCondition> {
+pub fn eviction(pod: &PodView) -> Option<PodCondition> {
     let condition = pod
         .condition("DisruptionTarget")
         .filter(|condition| condition.is_true())?

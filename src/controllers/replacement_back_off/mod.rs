@@ -43,6 +43,7 @@ struct Series {
     node: String,
     lifetime: Duration,
     description: Option<String>,
+    was_evicted: bool,
 }
 
 #[derive(Debug)]
@@ -256,7 +257,7 @@ impl ReplacementBackOff {
         let (mut before, mut lifetime) = (0, Duration::ZERO);
         if let Some(Successor { series, created }) = successor {
             lifetime = self.now - created;
-            if lifetime < DELAY_MAX && !failure::is_failover(pod, lifetime, &series.node) {
+            if lifetime < DELAY_MAX && !failure::is_failover(pod, lifetime, &series) {
                 before = series.failures;
             }
         }
@@ -320,6 +321,7 @@ impl Series {
             node: pod.spec.node_name.clone().unwrap_or_default(),
             lifetime,
             description: failure::describe(pod),
+            was_evicted: failure::eviction(pod).is_some(),
         }
     }
 }

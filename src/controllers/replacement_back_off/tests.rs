@@ -259,3 +259,22 @@ fn slow_evictions_from_one_node_are_delayed_too() {
     }
     assert_eq!(cluster.creations.len(), 10);
 }
+
+#[test]
+fn a_failover_does_not_continue_a_series_of_rejections() {
+    for kind in KINDS {
+        let mut cluster = Cluster::new(kind, 1);
+        cluster.fail_for(10, &rejected());
+        cluster.wait(16);
+        cluster.wait(30);
+        assert_eq!(cluster.pods.len(), 1, "{kind:?}");
+
+        cluster.end_pods(&disrupted("Running", "DeletionByTaintManager"));
+        cluster.reconcile();
+        assert_eq!(
+            (cluster.pods.len(), cluster.message()),
+            (1, None),
+            "{kind:?}"
+        );
+    }
+}
