@@ -29,11 +29,11 @@ class Plan:
     def __str__(self) -> str:
         return ",".join(f"{step.kind}:{step.target}:{step.seconds}" for step in self.steps)
 
-    def must_raise_alarm(self) -> bool:
-        """Whether a board is away for long enough, while `coracle status` can answer."""
-        kinds = {step.kind for step in self.steps}
-        is_away = bool(kinds & {"power", "isolate", "deaf", "mute"})
-        return is_away and self.steps[-1].seconds >= 20 and "freeze" not in kinds
+    def missed_targets(self) -> list[str]:
+        """The targets that are away for long enough, while `coracle status` can answer."""
+        if self.steps[-1].seconds < 20 or any(step.kind == "freeze" for step in self.steps):
+            return []
+        return [step.target for step in self.steps if step.kind in {"power", "isolate", "deaf", "mute"}]
 
 
 def parse(text: str) -> Plan:

@@ -146,8 +146,13 @@ def inject(workload: Workload, current: Plan) -> None:
                 undo.callback(time.sleep, rng.choice([0, 1, 5]))
             time.sleep(step.seconds)
 
-        if current.must_raise_alarm():
-            require(cluster.alarms(cluster.admin), "a board is away, but the status is well")
+        missed = [targets[target] for target in current.missed_targets()]
+        if missed and not cluster.alarms(cluster.admin):
+            # The cluster knows an agent only by its Node, which a new one may not have registered yet.
+            nodes = {node["metadata"]["name"] for node in cluster.api().get("/api/v1/nodes")["items"]}
+            new_agents = {targets[step.target].name for step in current.steps if step.kind == "replace"} - nodes
+            is_unknown = all(board.role == "agent" and board.name in new_agents for board in missed)
+            require(is_unknown, "a board is away, but the status is well")
 
 
 def seconds_to_heal(workload: Workload) -> float:
