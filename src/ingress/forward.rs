@@ -3,7 +3,7 @@
 use super::endpoints::candidates;
 use super::headers::{self, Client};
 use super::retry_body::RetryBody;
-use super::routes::Routes;
+use super::routes::{Refusal, Routes};
 use axum::body::Body;
 use coracle_connections::{Connection, Protection};
 use coracle_network::catalog::Catalog;
@@ -95,9 +95,15 @@ impl Forwarder {
         let routes = self.routes.borrow().clone();
         let name = host.parse::<Authority>();
         let name = name.as_ref().map_or(&*host, Authority::host);
-        let backend = routes.find(name, path).ok_or_else(|| {
-            let why = format!("no Ingress has a rule for {name}{path}");
-            ErrorResponse(StatusCode::NOT_FOUND, why)
+        let backend = routes.find(name, path).map_err(|refusal| match refusal {
+            Refusal::NoRule => {
+                let why = format!("no Ingress has a rule for {name}{path}");
+                ErrorResponse(StatusCode::NOT_FOUND, why)
+            }
+            Refusal::Closed => {
+                let why = "its Ingress asks for a protection that this server does not give; `coracle status` names it";
+                ErrorResponse(StatusCode::FORBIDDEN, why.to_owned())
+            }
         })?;
         let (client, rotation) = (
             client_hash(origin),

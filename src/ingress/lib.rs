@@ -10,13 +10,14 @@
 //!
 //! Invariants: bodies are streamed, never buffered as a whole. The client's own `X-Forwarded-*` headers are replaced.
 //! Changed objects apply to the next request, without closing connections. Each error response says what is missing,
-//! and where.
+//! and where. A route that asks for a protection is closed, and no other route takes its requests.
 //!
 //! It runs on servers only, because it reads the cluster's TLS Secrets, which agents must not. It does not know pods or
 //! the node's nftables.
 
 mod certificates;
 mod classes;
+mod closed_paths;
 mod endpoints;
 mod forward;
 mod headers;

@@ -1,12 +1,12 @@
 //! Watches the API objects that the ingress needs, and updates routes, certificates and status.
 
 use super::certificates::{self, Certificates, Resolver};
-use super::classes::is_ours;
 use super::routes::Routes;
 use super::status::{self, ListedNode};
 use coracle_client::Client;
 use coracle_client::cache::ObjectCache;
 use coracle_client::informer::{Scope, informer_at};
+use coracle_ingress_rules::classes::is_ours;
 use coracle_object::json_fields::text;
 use futures::StreamExt;
 use rustls::sign::CertifiedKey;

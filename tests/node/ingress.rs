@@ -6,7 +6,10 @@ use crate::import_busybox;
 use std::net::TcpListener;
 use std::process::Command;
 
-tests![hosts_paths_and_certificates];
+tests![
+    hosts_paths_and_certificates,
+    settings_without_effect_get_a_warning
+];
 
 const HOST: &str = "shop.example.com";
 
@@ -140,7 +143,64 @@ fn hosts_paths_and_certificates() {
         "front\n2",
     );
 
+    // A route that asks for a password is closed, although a broader one leads to the same pod.
+    let kubectl = |line: &str| node.kubectl(&line.split(' ').collect::<Vec<_>>()).must();
+    let password = "nginx.ingress.kubernetes.io/auth-type";
+    let created = kubectl(&format!(
+        "create ingress till --rule={HOST}/shop/index.html=back:80 --annotation={password}=basic"
+    ));
+    assert!(created.stderr.contains("is not served"), "{created:?}");
+    says("http", http, "/shop/index.html", &[], "403 Forbidden");
+    ask(
+        "https",
+        https,
+        HOST,
+        "/shop/x/..//%69ndex.html",
+        &["--insecure", "--path-as-is"],
+    )
+    .must_say("403 Forbidden");
+    ask("http", http, HOST, "/", &[]).must_say("front");
+    node.coracle(&["status"])
+        .must_fail_with("IngressClosed")
+        .must_fail_with(password);
+    kubectl("annotate ingress till coracle.dev/serve-unprotected=true");
+    says("http", http, "/shop/index.html", &[], "back");
+    assert!(!node.coracle(&["status"]).stdout.contains("IngressClosed"));
+
     node.kubectl(&["delete", "pod", "front"]).must();
     says("http", http, "/", &[], "no ready endpoint");
     node.reset().must();
+}
+
+fn settings_without_effect_get_a_warning() {
+    let node = crate::namespace("no-effect");
+    let create = |object: &str| {
+        let arguments = ["-n=no-effect", "create", "--dry-run=server", "-f-"];
+        node.kubectl_input(&arguments, &format!("---\n{{apiVersion: v1, {object}}}"))
+    };
+    let service = |annotations: &str, spec: &str| {
+        format!(
+            "kind: Service, metadata: {{name: a, annotations: {{{annotations}}}}}, spec: {{type: LoadBalancer, ports: [{{port: 80}}], {spec}}}"
+        )
+    };
+
+    for object in [
+        &service("", "loadBalancerIP: 192.0.2.1"),
+        &service("metallb.io/loadBalancerIPs: 192.0.2.1", ""),
+        &service(
+            "service.beta.kubernetes.io/load-balancer-source-ranges: 192.0.2.0/24",
+            "",
+        ),
+        "kind: Node, metadata: {name: a, labels: {svccontroller.k3s.cattle.io/enablelb: 'true'}}",
+        "kind: Pod, metadata: {name: a, annotations: {k8s.v1.cni.cncf.io/networks: lan}}, spec: {containers: [{name: a, image: a}]}",
+    ] {
+        let warnings = create(object).must().stderr;
+        assert!(warnings.contains("has no effect"), "{object}: {warnings}");
+    }
+    let of_another = service(
+        "",
+        "loadBalancerIP: 192.0.2.1, loadBalancerClass: example.com/a",
+    );
+    assert_eq!(create(&of_another).must().stderr, "");
+    create(&service("", "loadBalancerClass: coracle.dev/api-address")).must_fail_with("reserved");
 }

@@ -13,7 +13,7 @@ use crate::replicated_volume;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_object::json_fields::text;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// Objects per request, so that thousands of pods are never in memory at once.
 const PAGE: &str = "250";
@@ -133,9 +133,9 @@ impl<'a> Reader<'a> {
             return;
         }
         self.problems.extend(routing.service_problems(is_thorough));
-        let mut classes = BTreeSet::new();
+        let mut classes = BTreeMap::new();
         let mut add = |class: Value| {
-            classes.insert(text(&class, "/metadata/name").to_owned());
+            classes.insert(text(&class, "/metadata/name").to_owned(), class);
         };
         // Users of one namespace may not read them.
         let has_classes = each(

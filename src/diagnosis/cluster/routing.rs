@@ -4,6 +4,8 @@ use super::objects::{is_ignored, name_of};
 use super::{ObjectName, Problem, Severity};
 use crate::cause::Cause;
 use crate::pod_facts::condition;
+use coracle_ingress_rules::annotations::{ForeignAnnotations, SERVE_UNPROTECTED};
+use coracle_ingress_rules::classes::{CLASS, is_ours};
 use coracle_object::json_fields::{integer, list, map, present, text};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,11 +216,11 @@ impl Routing {
         Some(Problem::new(code, severity, name.clone(), cause))
     }
 
-    /// `classes`: the names of all IngressClasses, if they are known. `is_thorough`: also the problems of its Services.
+    /// `classes`: all IngressClasses by name, if they are known. `is_thorough`: also the problems of its Services.
     pub fn ingress_problems(
         &self,
         ingress: &Value,
-        classes: Option<&BTreeSet<String>>,
+        classes: Option<&BTreeMap<String, Value>>,
         is_thorough: bool,
     ) -> Vec<Problem> {
         if is_ignored(ingress) && !is_thorough {
@@ -227,7 +229,7 @@ impl Routing {
         let (name, mut problems) = (name_of("Ingress", ingress), Vec::new());
         let problem = |code, cause| Problem::new(code, Severity::Act, name.clone(), cause);
         let (own, class) = (&name.name, text(ingress, "/spec/ingressClassName"));
-        if !class.is_empty() && classes.is_some_and(|classes| !classes.contains(class)) {
+        if !class.is_empty() && classes.is_some_and(|classes| !classes.contains_key(class)) {
             let cause = Cause::new(format!(
                 "Ingress {own} has the class {class:?}, which does not exist"
             ));
@@ -236,6 +238,15 @@ impl Routing {
                 "IngressClassMissing",
                 cause.command("coracle get ingressclass"),
             ));
+        }
+        if classes.map_or(class == CLASS, |classes| is_ours(ingress, classes.values()))
+            && let Some(why) = ForeignAnnotations::of(ingress).refusal()
+        {
+            let cause = Cause::new(format!("Ingress {own} is not served")).because(why);
+            let cause = cause.mend(format!(
+                "install the controller that it was written for and name its class; the annotation {SERVE_UNPROTECTED}=true serves it to everybody"
+            ));
+            problems.push(problem("IngressClosed", cause));
         }
         let paths = list(ingress, "/spec/rules")
             .iter()
@@ -365,7 +376,7 @@ mod tests {
     fn ingresses_need_their_class_service_and_port() {
         let (routing, classes) = (
             routing(json!({}), None, None),
-            BTreeSet::from(["ours".to_owned()]),
+            BTreeMap::from([("ours".to_owned(), Value::Null)]),
         );
         for (class, service, port, is_thorough, want) in [
             ("ours", "web", json!({"number": 80}), false, None),
