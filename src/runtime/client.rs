@@ -8,7 +8,7 @@ use super::connection::Connection;
 use super::exec::ExecSession;
 use super::exec_files::Sweeper;
 use super::protocol::{CONFIG_FILE, PID_FILE, Request, Response, SOCKET_FILE, ShimConfig};
-use super::shim::READY;
+use super::spawn::spawn_shim;
 use super::types::{
     AttachSpec, ContainerSpec, ContainerState, ContainerStatus, ExecSpec, RunId, RuntimeConfig,
     RuntimeError, RuntimeEvent, SandboxSpec, SandboxStatus,
@@ -19,10 +19,8 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::process::Command;
 use tokio::sync::mpsc;
 
 /// Maximum events that the kubelet has not received yet; then the shims' messages wait.
@@ -54,7 +52,10 @@ pub struct Runtime {
     sweeper: Sweeper,
 }
 
-fn error_while(operation: impl std::fmt::Display, error: impl std::fmt::Display) -> RuntimeError {
+pub(super) fn error_while(
+    operation: impl std::fmt::Display,
+    error: impl std::fmt::Display,
+) -> RuntimeError {
     RuntimeError::Other(format!("{operation}: {error}"))
 }
 
@@ -174,7 +175,7 @@ impl Runtime {
         self.write_pod_files(&path, spec).map_err(|e| {
             error_while(format!("writing the pod's files to {}", path.display()), e)
         })?;
-        let started = self.spawn_shim(&path).await;
+        let started = spawn_shim(&self.config.executable, &path).await;
         let connection = match started {
             Ok(()) => Connection::open(&path.join(SOCKET_FILE), uid, self.events.clone())
                 .await
@@ -217,29 +218,6 @@ impl Runtime {
         };
         let bytes = postcard::to_stdvec(&config).map_err(io::Error::other)?;
         fs::write(path.join(CONFIG_FILE), bytes)
-    }
-
-    async fn spawn_shim(&self, path: &Path) -> Result<(), RuntimeError> {
-        let output = Command::new(&self.config.executable)
-            .arg("shim")
-            .arg(path)
-            .env_clear()
-            .stdin(Stdio::null())
-            .stderr(Stdio::null())
-            .stdout(Stdio::piped())
-            .output()
-            .await
-            .map_err(|e| {
-                error_while(format!("starting {}", self.config.executable.display()), e)
-            })?;
-        let stdout = String::from_utf8_lossy(&output.stdout);
-        match stdout.trim() {
-            READY => Ok(()),
-            "" => Err(RuntimeError::Other(
-                "the shim exited without an error message".to_owned(),
-            )),
-            reason => Err(RuntimeError::Other(reason.to_owned())),
-        }
     }
 
     /// Kills all processes of the pod and removes its shim, namespaces and cgroup; directories in `state_dir` stay.

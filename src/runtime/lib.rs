@@ -24,6 +24,7 @@ mod protocol;
 pub mod seccomp;
 mod shim;
 mod shim_stream;
+mod spawn;
 mod spec;
 pub mod subpath;
 mod terminal;

@@ -1,7 +1,7 @@
 //! The kernel's mount calls that use file descriptors, which nix does not wrap yet (Linux 5.12, as libcontainer needs).
 #![allow(unsafe_code)] // open_tree, mount_setattr, move_mount and descriptors received by number.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
@@ -61,15 +61,24 @@ pub fn set_attributes(tree: &OwnedFd, attributes: &MountAttributes, all: bool) -
 /// Attaches a detached tree at `target`. move_mount(2)
 pub fn attach_tree(tree: &OwnedFd, target: &Path) -> io::Result<()> {
     let target = CString::new(target.as_os_str().as_bytes())?;
+    move_mount(tree, libc::AT_FDCWD, &target)
+}
+
+/// Attaches a detached tree at an open file or directory.
+pub fn attach_tree_at(tree: &OwnedFd, place: &OwnedFd) -> io::Result<()> {
+    move_mount(tree, place.as_raw_fd(), c"")
+}
+
+fn move_mount(tree: &OwnedFd, base: RawFd, target: &CStr) -> io::Result<()> {
     // SAFETY: the descriptor and the strings are valid during the call.
     let result = unsafe {
         libc::syscall(
             libc::SYS_move_mount,
             tree.as_raw_fd(),
             c"".as_ptr(),
-            libc::AT_FDCWD,
+            base,
             target.as_ptr(),
-            libc::MOVE_MOUNT_F_EMPTY_PATH,
+            libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_EMPTY_PATH,
         )
     };
     if result < 0 {
@@ -81,11 +90,16 @@ pub fn attach_tree(tree: &OwnedFd, target: &Path) -> io::Result<()> {
 /// Mounts the directory `source` read-only at `target`. The flag is set before, so that copies in other mount
 /// namespaces have it too.
 pub fn bind_read_only(source: &Path, target: &Path) -> io::Result<()> {
+    attach_tree(&clone_read_only(source)?, target)
+}
+
+/// A detached, read-only mount of a file or directory.
+pub fn clone_read_only(source: &Path) -> io::Result<OwnedFd> {
     let tree = clone_mount_tree(&std::fs::File::open(source)?.into())?;
     let read_only = MountAttributes {
         set: libc::MOUNT_ATTR_RDONLY,
         ..MountAttributes::default()
     };
     set_attributes(&tree, &read_only, true)?;
-    attach_tree(&tree, target)
+    Ok(tree)
 }

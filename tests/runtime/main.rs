@@ -1,6 +1,7 @@
 //! Runs real containers from a busybox root file system. The tests need root: `-- --include-ignored`.
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
+mod advisories;
 mod deaths;
 mod node;
 mod root_files;

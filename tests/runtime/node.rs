@@ -54,7 +54,8 @@ impl Node {
             state_dir: directory.path().join("state"),
             run_dir: directory.path().join("run"),
             cgroup_root: format!("coracle-test-{unique}"),
-            executable: PathBuf::from(env!("CARGO_BIN_EXE_coracle")),
+            executable: std::env::var_os("CORACLE_BIN")
+                .map_or_else(|| env!("CARGO_BIN_EXE_coracle").into(), PathBuf::from),
         };
         let (runtime, events) = Runtime::open(config.clone()).await.unwrap();
         runtime.create_sandbox(&Node::sandbox()).await.unwrap();

@@ -10,21 +10,21 @@ use std::path::{Path, PathBuf};
 
 impl Node {
     /// Creates a file in the image, with its parent directories.
-    fn write_in_image(&self, path: &str, text: &str) -> PathBuf {
+    pub fn write_in_image(&self, path: &str, text: &str) -> PathBuf {
         let file = self.directory.path().join("lower").join(path);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(&file, text).unwrap();
         file
     }
 
-    fn link_in_image(&self, path: &str, target: &str) {
+    pub fn link_in_image(&self, path: &str, target: &str) {
         let link = self.write_in_image(path, "");
         fs::remove_file(&link).unwrap();
         symlink(target, link).unwrap();
     }
 
     /// Runs the container until it exits and returns its output.
-    async fn output(&mut self, spec: &ContainerSpec) -> String {
+    pub async fn output(&mut self, spec: &ContainerSpec) -> String {
         self.runtime.start_container(UID, spec).await.unwrap();
         self.exit().await;
         let text = self.text(&spec.name, LogOptions::default()).await;
@@ -34,7 +34,7 @@ impl Node {
     }
 }
 
-fn mount(source: &Path, target: &str) -> Mount {
+pub fn mount(source: &Path, target: &str) -> Mount {
     Mount {
         source: source.into(),
         target: target.into(),
@@ -43,7 +43,7 @@ fn mount(source: &Path, target: &str) -> Mount {
 }
 
 /// Path, mode, device number and size of all entries.
-fn listing(directory: &Path) -> Vec<(PathBuf, u32, u64, u64)> {
+pub fn listing(directory: &Path) -> Vec<(PathBuf, u32, u64, u64)> {
     let mut found: Vec<_> = fs::read_dir(directory)
         .unwrap()
         .map(|entry| {

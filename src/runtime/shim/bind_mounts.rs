@@ -1,6 +1,7 @@
 //! A container's bind mounts: the pod's volumes, directories for the volumes that its image declares, and the pod's own
 //! files (`/etc/hosts` and others).
 
+use super::confinement::{KERNEL_FILE_SYSTEMS, check_target, normalize};
 use super::launch::LaunchContext;
 use super::root::resolve_in_container;
 use crate::types::{ContainerSpec, Mount};
@@ -10,13 +11,13 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-/// Kernel file systems, which image volumes must not cover. For example, systemd images declare `/sys/fs/cgroup`.
-const KERNEL_FILE_SYSTEMS: [&str; 3] = ["/dev", "/proc", "/sys"];
-
 /// All bind mounts, parents before children, so that no mount hides another. Links of the image are resolved in the
 /// targets, because libcontainer refuses dangling links, for which runc creates the file.
 pub fn build(context: &LaunchContext<'_>, container: &ContainerSpec) -> Result<Vec<Mount>, String> {
     let mut mounts = container.mounts.clone();
+    for mount in &mut mounts {
+        mount.target = normalize(&mount.target);
+    }
     mounts.sort_by_key(depth);
     let mut targets = TargetResolver::new(&container.root_fs.merged);
     for mount in &mut mounts {
@@ -41,6 +42,7 @@ pub fn build(context: &LaunchContext<'_>, container: &ContainerSpec) -> Result<V
         }
     }
     mounts.extend(of_image);
+    mounts.iter().try_for_each(check_target)?;
     mounts.sort_by_key(depth);
     Ok(mounts)
 }
@@ -58,6 +60,7 @@ struct TargetResolver<'a> {
 
 impl TargetResolver<'_> {
     fn new(root: &Path) -> TargetResolver<'_> {
+        // Image volumes must not cover these. For example, systemd images declare `/sys/fs/cgroup`.
         let kernel = KERNEL_FILE_SYSTEMS.map(|path| (path.into(), path.into()));
         let mounted = kernel.into();
         TargetResolver { root, mounted }

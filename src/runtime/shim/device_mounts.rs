@@ -3,16 +3,20 @@
 //! After all mounts, libcontainer creates its device nodes and links in whatever is mounted at `/dev`, and replaces
 //! `ptmx` there. With a `hostPath` volume this would change the host's own `/dev`. runc changes neither a volume at
 //! `/dev` nor existing nodes. So libcontainer gets a `/dev` of the container's own, and these volumes are mounted over
-//! it afterwards.
+//! it afterwards. So are volumes inside other volumes in the kernel's file systems, where a link could lead to `/dev`.
 
-use crate::mount_api::{MountAttributes, attach_tree, clone_mount_tree, own_fd, set_attributes};
+use super::confinement::{is_in_kernel_file_system, is_nested, targets};
+use crate::mount_api::{MountAttributes, attach_tree_at, clone_mount_tree, own_fd, set_attributes};
 use crate::spec::devices::Node;
 use crate::types::{Mount, Propagation};
 use nix::fcntl::{OFlag, open};
 use nix::sys::stat::Mode;
-use std::fs::{self, File};
+use nix::sys::statfs::{PROC_SUPER_MAGIC, fstatfs};
+use pathrs::{InodeType, Root};
+use std::fs::{File, Permissions};
 use std::io;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -39,10 +43,11 @@ pub struct DeviceMount {
 
 /// Removes these mounts from `mounts` and returns them detached.
 pub fn extract(mounts: &mut Vec<Mount>, nodes: &[Node]) -> Result<Vec<DeviceMount>, String> {
-    let covered = mounts.iter().any(|mount| mount.target == Path::new(DEV));
+    let all = targets(mounts);
     let is_device = |mount: &mut Mount| {
         let at = &mount.target;
-        covered && at.starts_with(DEV)
+        at == Path::new(DEV)
+            || is_in_kernel_file_system(at) && is_nested(at, &all)
             || nodes.iter().any(|node| node.path.starts_with(at))
             || LIBCONTAINER_NAMES
                 .iter()
@@ -108,15 +113,40 @@ impl DeviceMount {
             .map_err(|e| format!("mounting a volume at {}: {e}", self.target.display()))
     }
 
-    fn try_attach(&self) -> io::Result<()> {
-        if !self.target.exists() {
+    /// The process still has all capabilities, and descriptors of the host that a link through `/proc` could name.
+    /// `pathrs` follows no such link.
+    fn try_attach(&self) -> Result<(), Box<dyn std::error::Error>> {
+        let root = Root::open("/")?;
+        let find = || {
             if self.is_directory {
-                fs::create_dir_all(&self.target)?;
+                root.resolve(&self.target)
             } else {
-                self.target.parent().map_or(Ok(()), fs::create_dir_all)?;
-                File::create(&self.target)?;
+                root.resolve_nofollow(&self.target)
             }
+        };
+        let directory_mode = Permissions::from_mode(0o755);
+        let place = match find() {
+            Ok(place) => place,
+            Err(_) if self.is_directory => root.mkdir_all(&self.target, &directory_mode)?,
+            Err(_) => {
+                root.mkdir_all(
+                    self.target.parent().unwrap_or(Path::new("/")),
+                    &directory_mode,
+                )?;
+                root.create(
+                    &self.target,
+                    &InodeType::File(Permissions::from_mode(0o644)),
+                )?;
+                find()?
+            }
+        };
+
+        let place = OwnedFd::from(place);
+        if fstatfs(&place)?.filesystem_type() == PROC_SUPER_MAGIC
+            && !self.target.starts_with("/proc")
+        {
+            return Err("a link leads it into /proc".into());
         }
-        attach_tree(&self.tree, &self.target)
+        Ok(attach_tree_at(&self.tree, &place)?)
     }
 }

@@ -2,6 +2,7 @@
 //! process becomes the shim's child, because the shim is a subreaper.
 
 use super::bind_mounts;
+use super::confinement::{self, Canary};
 use super::controllers::Controllers;
 use super::device_filter;
 use super::device_mounts::{self, DeviceMount};
@@ -160,6 +161,7 @@ pub fn start_container(
         root::mount(&container, devices_guarded)?;
     }
     let merged = &container.root_fs.merged;
+    confinement::check_image(merged)?;
     let user = users::resolve(
         &container.security,
         &users::read_in_container(merged, "/etc/passwd"),
@@ -231,10 +233,13 @@ pub fn start_container(
     let container = &container;
     let mut config = spec::build_config(container, &user, &pod);
     let seccomp = &container.security.seccomp;
+    let mut canary = None;
     if host_runtime.is_some() {
         let seccomp = seccomp::oci_profile(seccomp, &names)?;
         let mounts = &pod.bind_mounts;
         spec::host_runtime::complete(&mut config, container, mounts, &names, seccomp);
+    } else {
+        canary = Canary::place(&mut config, &container.root_fs.merged, &pod.bind_mounts)?;
     }
     let bundle = context.bundle(id);
     fs::create_dir_all(&bundle)
@@ -275,6 +280,10 @@ pub fn start_container(
         Ok(pid)
     };
     let pid = wait_for_program(context, container.tty, privileges, device_mounts, create)
+        .map_err(|reason| match &canary {
+            Some(canary) => canary.explain(reason),
+            None => reason,
+        })
         .map_err(|reason| explain_memory_limit(reason, container.resources.memory_limit_bytes))?;
     Ok(StartedProcess {
         pid,

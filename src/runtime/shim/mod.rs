@@ -10,6 +10,7 @@ mod attach;
 mod bind_mounts;
 mod clean_start;
 mod clients;
+mod confinement;
 mod container;
 mod controllers;
 mod device_filter;
@@ -77,6 +78,8 @@ pub fn shim_main(arguments: &[String]) -> ExitCode {
         }
     }
     clean_start::reset_process();
+    // The kernel has named the process after the descriptor that it was started through.
+    let _ = prctl::set_name(c"coracle");
     sys::limit_free_heap();
     match create_server(directory) {
         Ok(server) => {

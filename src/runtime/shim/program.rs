@@ -68,17 +68,26 @@ impl Executor for ProgramExecutor {
             self.report_error(&message);
             return Err(ExecutorError::Other(message));
         }
-        if let Err(message) = self.privileges.apply() {
-            self.report_error(&message);
-            return Err(ExecutorError::Other(message));
-        }
-        // Not execvp(3), which passes files that the kernel cannot execute to a shell, even programs for another
-        // processor.
-        let Err(error) = nix::unistd::execv(&name, &args);
-        let error = error.desc().to_lowercase();
-        let message = format!("exec {}: {error}", program.display());
+
+        // The program's or its interpreter's path could lead through a descriptor of the host (CVE-2024-21626).
+        // SAFETY: this process does not return to their owners.
+        #[expect(unsafe_code)]
+        let closed = unsafe { sys::close_all_but(self.error_pipe) };
+        let prepared = closed
+            .map_err(|error| format!("closing descriptors: {error}"))
+            .and_then(|()| self.privileges.apply());
+        let message = prepared.err().unwrap_or_else(|| {
+            // Not execvp(3), which passes files that the kernel cannot execute to a shell, even programs for another
+            // processor.
+            let Err(error) = nix::unistd::execv(&name, &args);
+            format!(
+                "exec {}: {}",
+                program.display(),
+                error.desc().to_lowercase()
+            )
+        });
         self.report_error(&message);
-        Err(ExecutorError::Other(message))
+        sys::exit_now(1)
     }
 
     fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {

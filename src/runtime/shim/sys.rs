@@ -32,6 +32,22 @@ pub unsafe fn close_inherited() -> io::Result<()> {
     }
 }
 
+/// Closes all descriptors but the standard streams and `kept`.
+///
+/// # Safety
+/// No owner of another descriptor may use or drop it afterwards.
+pub unsafe fn close_all_but(kept: std::os::fd::RawFd) -> io::Result<()> {
+    let kept = kept.unsigned_abs();
+    for (first, last) in [(3, kept.saturating_sub(1)), ((kept + 1).max(3), u32::MAX)] {
+        // SAFETY: the caller's promise.
+        if first <= last && unsafe { libc::syscall(libc::SYS_close_range, first, last, 0u32) } != 0
+        {
+            return Err(io::Error::last_os_error());
+        }
+    }
+    Ok(())
+}
+
 /// Makes glibc return free heap memory to the kernel. By default it keeps up to 128 KiB, and more after freeing a large
 /// block. There is one shim per pod, and it is nearly always idle.
 #[cfg(target_env = "gnu")]
