@@ -177,6 +177,7 @@ async fn bindings() {
         raft.writer.clone(),
         Arc::new(NoKubelets),
         identity,
+        Default::default(),
     );
     coracle_api::bootstrap::bootstrap(&api).await.unwrap();
     let client = Client::new(api.in_process_transport(User {

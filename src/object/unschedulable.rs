@@ -17,4 +17,6 @@ pub const ANTI_AFFINITY: &str = "node(s) didn't match pod anti-affinity rules";
 pub const OTHERS_ANTI_AFFINITY: &str = "node(s) didn't satisfy existing pods anti-affinity rules";
 pub const VOLUME_AFFINITY: &str = "node(s) didn't match PersistentVolume's node affinity";
 pub const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
+pub const CLAIM_IN_USE: &str =
+    "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode";
 pub const NO_VICTIMS: &str = "No preemption victims found for incoming pod";

@@ -103,11 +103,9 @@ pub fn schedule_pod(scene: &mut SchedulingContext, tracked: &TrackedPod) -> Deci
         };
     }
     let storage = scene.storage;
-    let cluster = &*scene.cluster;
-    let in_use = |claim: &str| cluster.is_claim_used(&pod.namespace, claim);
     let devices = PodDevices::of(scene.devices, pod);
     let (needs, devices) = match storage
-        .requirements(pod, in_use)
+        .requirements(pod)
         .and_then(|needs| Ok((needs, devices?)))
     {
         Ok((_, devices)) if devices.must_wait => return Decision::Wait(FilterSet::VOLUMES),

@@ -22,6 +22,8 @@ pub enum Rejection {
     Ports,
     Room,
     Volumes(String),
+    /// Another pod, on any node, uses one of its `ReadWriteOncePod` claims.
+    ClaimInUse,
     /// The node has no label for the spread constraint's topology key.
     SpreadLabel,
     Spread,
@@ -39,7 +41,7 @@ impl Rejection {
             Rejection::NodeAffinity => FilterSet::NODE_AFFINITY,
             Rejection::Ports => FilterSet::PORTS,
             Rejection::Room => FilterSet::RESOURCES,
-            Rejection::Volumes(_) => FilterSet::VOLUMES,
+            Rejection::Volumes(_) | Rejection::ClaimInUse => FilterSet::VOLUMES,
             Rejection::SpreadLabel | Rejection::Spread => FilterSet::SPREAD,
             Rejection::Affinity | Rejection::AntiAffinity | Rejection::OthersAntiAffinity => {
                 FilterSet::INTER_POD
@@ -51,6 +53,7 @@ impl Rejection {
     pub fn is_preemptible(&self, pod: &PodInfo, node: &NodeInfo) -> bool {
         match self {
             Rejection::Ports
+            | Rejection::ClaimInUse
             | Rejection::Spread
             | Rejection::AntiAffinity
             | Rejection::OthersAntiAffinity => true,
@@ -83,6 +86,7 @@ impl Rejection {
                 return lacking.into_iter().map(message).collect();
             }
             Rejection::Volumes(why) => why,
+            Rejection::ClaimInUse => unschedulable::CLAIM_IN_USE,
             Rejection::SpreadLabel => unschedulable::SPREAD_LABEL,
             Rejection::Spread => unschedulable::SPREAD,
             Rejection::Affinity => unschedulable::AFFINITY,
@@ -109,6 +113,7 @@ pub struct NodeFilter<'a> {
     tracked: &'a TrackedPod,
     storage: &'a VolumeCache,
     needs: &'a [ClaimRequirement<'a>],
+    is_claim_in_use: bool,
     limits: Vec<SpreadLimit<'a>>,
     affinity: Vec<(&'a PodCounts, &'a Topology)>,
     /// No pod matches its affinity terms yet, but it matches them itself.
@@ -136,7 +141,13 @@ impl<'a> NodeFilter<'a> {
                 .first()
                 .is_some_and(|counter| counts.counts_itself(footing, *counter));
         let others = counts.terms_matching(footing);
+        let namespace = &tracked.pod.namespace;
+        let is_claim_in_use = tracked.pod.claims.iter().any(|claim| {
+            storage.is_exclusive(namespace, &claim.name)
+                && cluster.is_claim_used(namespace, &claim.name)
+        });
         NodeFilter {
+            is_claim_in_use,
             cluster,
             tracked,
             storage,
@@ -176,6 +187,9 @@ impl<'a> NodeFilter<'a> {
         }
         if !pod.requests.fits(&node.allocatable, &state.used) {
             return Err(Rejection::Room);
+        }
+        if self.is_claim_in_use {
+            return Err(Rejection::ClaimInUse);
         }
         if !self.needs.is_empty() {
             let steps = self.storage.binding_steps(self.needs, node);

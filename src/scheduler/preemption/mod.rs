@@ -204,11 +204,7 @@ fn fits(
 
 fn check(scene: &SchedulingContext, tracked: &TrackedPod, node: usize) -> Result<(), Vec<String>> {
     let (cluster, pod) = (&*scene.cluster, &tracked.pod);
-    let in_use = |claim: &str| cluster.is_claim_used(&pod.namespace, claim);
-    let needs = scene
-        .storage
-        .requirements(pod, in_use)
-        .map_err(|why| vec![why])?;
+    let needs = scene.storage.requirements(pod).map_err(|why| vec![why])?;
     let filter = NodeFilter::new(cluster, tracked, scene.storage, &needs);
     filter.check(node).map_err(|against| {
         let state = cluster.node(node);

@@ -69,13 +69,18 @@ impl VolumeCache {
         self.csi_nodes.apply(event, object_key, Some);
     }
 
-    /// The requirements of the pod's claims, or upstream's message if no node is possible now. `in_use`: another pod
-    /// uses the claim.
-    pub fn requirements(
-        &self,
-        pod: &PodInfo,
-        in_use: impl Fn(&str) -> bool,
-    ) -> Result<Vec<ClaimRequirement<'_>>, String> {
+    /// Whether only one pod at a time may use the claim.
+    pub fn is_exclusive(&self, namespace: &str, claim: &str) -> bool {
+        let claim = self
+            .claims
+            .objects()
+            .get(&(namespace.to_owned(), claim.to_owned()));
+        let modes = claim.and_then(|claim| claim.spec.as_ref()?.access_modes.as_ref());
+        modes.is_some_and(|modes| modes.iter().any(|mode| mode == "ReadWriteOncePod"))
+    }
+
+    /// The requirements of the pod's claims, or upstream's message if no node is possible now.
+    pub fn requirements(&self, pod: &PodInfo) -> Result<Vec<ClaimRequirement<'_>>, String> {
         let mut needs = Vec::new();
         for claim_ref in &pod.claims {
             let name = &claim_ref.name;
@@ -93,14 +98,6 @@ impl VolumeCache {
                 return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
             }
             let spec = claim.spec.clone().unwrap_or_default();
-            let alone = spec
-                .access_modes
-                .iter()
-                .flatten()
-                .any(|m| m == "ReadWriteOncePod");
-            if alone && in_use(name) {
-                return Err("node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode".to_owned());
-            }
             let volume = spec.volume_name.filter(|v| !v.is_empty());
             let annotations = claim.metadata.annotations.as_ref();
             let bound = annotations.is_some_and(|a| a.contains_key(BIND_COMPLETED));

@@ -73,17 +73,14 @@ fn unschedulable_claims() {
             vec![claim_of("none", &json!({}))],
             "pod has unbound immediate PersistentVolumeClaims",
         ),
-        (
-            vec![claim_of("now", &bound)],
-            "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode",
-        ),
     ] {
         let storage = storage(&[], &claims);
-        assert_eq!(storage.requirements(&pod(), |_| true).unwrap_err(), want);
+        assert_eq!(storage.requirements(&pod()).unwrap_err(), want);
     }
     let missing = storage(&[], &[claim_of("now", &bound)]);
+    assert!(missing.is_exclusive(&pod().namespace, "c"));
     assert_eq!(
-        missing.requirements(&pod(), |_| false).unwrap_err(),
+        missing.requirements(&pod()).unwrap_err(),
         "persistentvolumeclaim \"c\" bound to non-existent persistentvolume \"v\""
     );
 }
@@ -93,7 +90,7 @@ fn a_bound_volume_restricts_nodes() {
     let bound =
         json!({"metadata": {"annotations": {BIND_COMPLETED: "yes"}}, "spec": {"volumeName": "v"}});
     let storage = storage(&[volume_on("a", "late")], &[claim_of("late", &bound)]);
-    let needs = storage.requirements(&pod(), |_| false).unwrap();
+    let needs = storage.requirements(&pod()).unwrap();
     assert_eq!(storage.binding_steps(&needs, &node("a")), Ok(vec![]));
     assert_eq!(
         storage.binding_steps(&needs, &node("b")).unwrap_err(),
@@ -104,7 +101,7 @@ fn a_bound_volume_restricts_nodes() {
 #[test]
 fn the_first_consumer_selects_the_node() {
     let fixed = storage(&[volume_on("a", "fixed")], &[claim_of("fixed", &json!({}))]);
-    let needs = fixed.requirements(&pod(), |_| false).unwrap();
+    let needs = fixed.requirements(&pod()).unwrap();
     let keep = vec![BindingStep::ReserveVolume {
         volume: "v".to_owned(),
         version: Some("5".to_owned()),
@@ -121,12 +118,12 @@ fn the_first_consumer_selects_the_node() {
         claim: "c".to_owned(),
     }];
     let cache = storage(&[], &[claim_of("late", &json!({}))]);
-    let needs = cache.requirements(&pod(), |_| false).unwrap();
+    let needs = cache.requirements(&pod()).unwrap();
     assert_eq!(cache.binding_steps(&needs, &node("b")), Ok(select.clone()));
     assert!(!cache.is_in_progress(&needs, &select, &node("b")));
     let chosen = json!({"metadata": {"annotations": {SELECTED_NODE: "b"}}});
     let waiting = storage(&[], &[claim_of("late", &chosen)]);
-    let needs = waiting.requirements(&pod(), |_| false).unwrap();
+    let needs = waiting.requirements(&pod()).unwrap();
     assert!(waiting.is_in_progress(&needs, &select, &node("b")));
     assert!(is_selected_node(&needs, &node("b")) && !is_selected_node(&needs, &node("a")));
 }
@@ -144,7 +141,7 @@ fn a_node_attaches_as_many_volumes_as_its_driver_can() {
     };
     for (count, fits) in [(1, true), (0, false)] {
         storage.on_csi_node(node(count));
-        let needs = storage.requirements(&pod(), |_| false).unwrap();
+        let needs = storage.requirements(&pod()).unwrap();
         assert_eq!(storage.check_limits(&needs, "a", &[]).is_ok(), fits);
         assert!(storage.check_limits(&needs, "b", &[]).is_ok());
         assert!(storage.check_limits(&[], "a", &[]).is_ok());
@@ -161,7 +158,7 @@ fn volumes_are_created_where_class_and_driver_allow_it() {
         Event::Applied(serde_json::from_value(class).unwrap())
     };
     let check = |storage: &VolumeCache| {
-        let needs = storage.requirements(&pod(), |_| false).unwrap();
+        let needs = storage.requirements(&pod()).unwrap();
         let steps = ["a", "b"].map(|name| storage.binding_steps(&needs, &node(name)));
         steps.map(|steps| steps.map(|steps| steps.len()))
     };
