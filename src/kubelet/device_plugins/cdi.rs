@@ -1,16 +1,18 @@
 //! The Container Device Interface: files of hardware vendors that say what a container needs to use a device.
 //! <https://github.com/cncf-tags/container-device-interface/blob/main/SPEC.md>
 //!
-//! Device nodes keep the host's owner and mode. Network devices and Intel's resource director are refused.
+//! Device nodes keep the host's owner and mode. Mounts other than bind mounts, network devices and Intel's resource director are refused.
 
 use super::edits::ContainerEdits;
 use coracle_object::{decode, documents};
 use coracle_runtime::{Hook, MappedDevice, Mount};
+use nix::sys::stat::makedev;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 /// Files in later directories have precedence.
@@ -58,6 +60,36 @@ struct DeviceNode {
     host_path: Option<PathBuf>,
     #[serde(default)]
     permissions: String,
+    #[serde(default, rename = "type")]
+    kind: String,
+    #[serde(default)]
+    major: u64,
+    #[serde(default)]
+    minor: u64,
+}
+
+impl DeviceNode {
+    /// The host's node. If the file has numbers, they say which device is meant.
+    fn source(&self) -> Result<PathBuf, String> {
+        let named = self.host_path.as_ref().unwrap_or(&self.path);
+        let (major, minor) = (self.major, self.minor);
+        let is_block = match (std::fs::metadata(named), self.kind.as_str()) {
+            _ if major == 0 => return Ok(named.clone()),
+            (Ok(found), _) if found.rdev() == makedev(major, minor) => return Ok(named.clone()),
+            // The runtime reports that it is missing.
+            (Err(_), "") => return Ok(named.clone()),
+            (Ok(found), "") => found.file_type().is_block_device(),
+            (_, kind) => kind == "b",
+        };
+
+        let class = if is_block { "block" } else { "char" };
+        let facts = std::fs::read_to_string(format!("/sys/dev/{class}/{major}:{minor}/uevent"));
+        let facts =
+            facts.map_err(|error| format!("cannot find the device {major}:{minor}: {error}"))?;
+        let name = facts.lines().find_map(|line| line.strip_prefix("DEVNAME="));
+        name.map(|name| Path::new("/dev").join(name))
+            .ok_or_else(|| format!("the device {major}:{minor} has no node"))
+    }
 }
 
 #[derive(Deserialize)]
@@ -65,6 +97,8 @@ struct DeviceNode {
 struct BindMount {
     host_path: PathBuf,
     container_path: PathBuf,
+    #[serde(default, rename = "type")]
+    kind: String,
     #[serde(default)]
     options: Vec<String>,
 }
@@ -109,11 +143,12 @@ pub fn add(
                 "no file in {directories} describes the CDI device {name}{separator}{unreadable}"
             ));
         };
-        add_edits(edits, &device.edits).map_err(|why| format!("CDI device {name}: {why}"))?;
+        // The file's edits come first, so that the device's win.
         if !used.iter().any(|known| std::ptr::eq(*known, spec)) {
             used.push(spec);
             add_edits(edits, &spec.edits).map_err(|why| format!("CDI device {name}: {why}"))?;
         }
+        add_edits(edits, &device.edits).map_err(|why| format!("CDI device {name}: {why}"))?;
     }
     Ok(())
 }
@@ -126,13 +161,22 @@ fn add_edits(edits: &mut ContainerEdits, new: &Edits) -> Result<(), String> {
     edits.additional_gids.extend(&new.additional_gids);
     for node in &new.device_nodes {
         edits.devices.nodes.push(MappedDevice {
-            host_path: node.host_path.clone().unwrap_or_else(|| node.path.clone()),
+            host_path: node.source()?,
             path: node.path.clone(),
             access: node.permissions.clone(),
         });
     }
     for mount in &new.mounts {
         let has = |option: &str| mount.options.iter().any(|listed| listed == option);
+        if !matches!(mount.kind.as_str(), "" | "none" | "bind" | "rbind")
+            && !has("bind")
+            && !has("rbind")
+        {
+            return Err(format!(
+                "its mount of the type {} is not supported",
+                mount.kind
+            ));
+        }
         let flags = ["noexec", "nodev", "nosuid"].into_iter();
         edits.mounts.push(Mount {
             source: mount.host_path.clone(),
@@ -193,6 +237,22 @@ fn read_file(path: &Path) -> Result<Spec, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_devices_own_variables_numbers_and_types_count() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = "{kind: a.com/b, containerEdits: {env: [MODE=common]}, devices: [
+            {name: own, containerEdits: {env: [MODE=own], deviceNodes: [{path: /dev/sink, type: c, major: 1, minor: 3}]}},
+            {name: memory, containerEdits: {mounts: [{hostPath: tmpfs, containerPath: /t, type: tmpfs}]}}]}";
+        std::fs::write(directory.path().join("b.yaml"), format!("---\n{file}")).unwrap();
+
+        let mut edits = ContainerEdits::default();
+        add(&mut edits, &["a.com/b=own"], &[directory.path()]).unwrap();
+        assert_eq!(edits.env, ["MODE=common", "MODE=own"]);
+        assert_eq!(edits.devices.nodes[0].host_path, Path::new("/dev/null"));
+        let error = add(&mut edits, &["a.com/b=memory"], &[directory.path()]).unwrap_err();
+        assert!(error.contains("type tmpfs"), "{error}");
+    }
 
     #[test]
     fn devices_are_found_and_applied() {
