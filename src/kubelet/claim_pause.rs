@@ -1,8 +1,8 @@
 //! Gives a backup's pod a consistent view of its claims: the other pods that use them are frozen while one of its containers runs.
 //!
 //! Their hooks run before its first container, and after the pause. Invariants: a pause ends, and a container that outlives its
-//! pause is killed before the others go on. A file on tmpfs lets the next node process do that. One pause runs at a time, because
-//! a pod may have several claims.
+//! pause is killed before the others go on. A file on tmpfs lets the next node process do that. Two pauses run at the same time only if
+//! they share neither a claim nor a pod.
 
 use crate::Context;
 use crate::events::{Kind, RecordEvents};
@@ -26,82 +26,139 @@ pub const POLL: Duration = Duration::from_millis(100);
 const HOOK_TIMEOUT: Duration = Duration::from_mins(30);
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
-/// The node's pause.
+/// The start of the name of a pause's file. That has the cgroup of the backup's pod, and then those that are frozen.
+const FILE_PREFIX: &str = "paused";
+
+/// The node's pauses.
 pub struct Pauses {
     limiter: Limiter,
-    /// The cgroup of the backup's pod, and then those that are frozen.
-    file: PathBuf,
-    turn: tokio::sync::Mutex<()>,
-    /// The backup's pod, during a pause.
-    holder: parking_lot::Mutex<Option<Arc<Pod>>>,
-    /// The UIDs of the pods that are frozen.
-    frozen: watch::Sender<Vec<String>>,
+    directory: PathBuf,
+    active: watch::Sender<Vec<ActivePause>>,
+}
+
+pub struct ActivePause {
+    /// The backup's pod.
+    holder: Arc<Pod>,
+    frozen: Vec<Arc<Pod>>,
+}
+
+impl ActivePause {
+    fn freezes(&self, pod_uid: &str) -> bool {
+        self.frozen.iter().any(|pod| uid(pod) == pod_uid)
+    }
 }
 
 impl Pauses {
-    /// Ends the pause of an earlier process.
+    /// Ends the pauses of an earlier process.
     pub fn new(limiter: Limiter, run_dir: &Path) -> Pauses {
         let pauses = Pauses {
             limiter,
-            file: run_dir.join("paused"),
-            turn: tokio::sync::Mutex::default(),
-            holder: parking_lot::Mutex::default(),
-            frozen: watch::Sender::default(),
+            directory: run_dir.to_owned(),
+            active: watch::Sender::default(),
         };
-        pauses.end(false);
+        let ended = fs::read_dir(run_dir).and_then(|entries| {
+            for entry in entries {
+                let entry = entry?;
+                if entry.file_name().to_string_lossy().starts_with(FILE_PREFIX) {
+                    report_unended(pauses.thaw(&entry.path(), false));
+                }
+            }
+            Ok(())
+        });
+        report_unended(ended);
         pauses
     }
 
     fn is_paused(&self, pod: &Pod) -> bool {
-        self.holder
-            .lock()
-            .as_ref()
-            .is_some_and(|holder| is_paused_by(pod, holder))
+        self.active
+            .borrow()
+            .iter()
+            .any(|pause| is_paused_by(pod, &pause.holder))
     }
 
     /// Waits until the pod is not paused. The result changes with the next pause.
-    pub async fn outlast(&self, uid: &str) -> watch::Receiver<Vec<String>> {
-        let mut frozen = self.frozen.subscribe();
-        let _ = frozen
-            .wait_for(|uids| !uids.iter().any(|frozen| frozen == uid))
+    pub async fn outlast(&self, uid: &str) -> watch::Receiver<Vec<ActivePause>> {
+        let mut active = self.active.subscribe();
+        let _ = active
+            .wait_for(|all| !all.iter().any(|pause| pause.freezes(uid)))
             .await;
-        frozen
+        active
     }
 
-    fn end(&self, is_complete: bool) {
-        let ended = fs::read_to_string(&self.file).and_then(|text| {
-            let mut cgroups = text.lines();
-            if let Some(holder) = cgroups.next().filter(|_| !is_complete) {
-                self.limiter.kill(holder);
-            }
-            let thawed: Vec<_> = cgroups.map(|cgroup| self.limiter.thaw(cgroup)).collect();
-            thawed
+    /// Waits for the turn of the holder's claims, and returns the cgroups to freeze. From then on no container of their
+    /// pods is admitted. One that has been is in a cgroup that exists.
+    async fn begin(&self, ctx: &Context, holder: &Arc<Pod>) -> Vec<String> {
+        let mut changes = self.active.subscribe();
+        let mut cgroups = Vec::new();
+        let mut try_begin = |all: &mut Vec<ActivePause>| {
+            let frozen: Vec<Arc<Pod>> = users(ctx, holder)
                 .into_iter()
-                .collect::<io::Result<()>>()
-                .and_then(|()| fs::remove_file(&self.file))
-        });
-        if let Some(error) = ended
-            .err()
-            .filter(|error| error.kind() != io::ErrorKind::NotFound)
-        {
-            tracing::error!(
-                "pods may still be paused for a backup; restart the node process: {error}"
-            );
+                .map(|view| view.pod)
+                .collect();
+            let conflicts = |other: &ActivePause| {
+                share_a_claim(holder, &other.holder)
+                    || frozen.iter().any(|pod| other.freezes(uid(pod)))
+            };
+            if all.iter().any(conflicts) {
+                return false;
+            }
+            cgroups.extend(frozen.iter().map(|pod| cgroup(pod)));
+            all.push(ActivePause {
+                holder: holder.clone(),
+                frozen,
+            });
+            true
+        };
+
+        while !self.active.send_if_modified(&mut try_begin) {
+            // Never closed: `self` holds the sender.
+            let _ = changes.changed().await;
         }
-        *self.holder.lock() = None;
-        self.frozen.send_replace(Vec::new());
+        cgroups
+    }
+
+    fn thaw(&self, file: &Path, is_complete: bool) -> io::Result<()> {
+        let text = fs::read_to_string(file)?;
+        let mut cgroups = text.lines();
+        if let Some(holder) = cgroups.next().filter(|_| !is_complete) {
+            self.limiter.kill(holder);
+        }
+
+        let thawed: Vec<_> = cgroups.map(|cgroup| self.limiter.thaw(cgroup)).collect();
+        thawed.into_iter().collect::<io::Result<()>>()?;
+        fs::remove_file(file)
+    }
+}
+
+fn report_unended(result: io::Result<()>) {
+    if let Some(error) = result
+        .err()
+        .filter(|error| error.kind() != io::ErrorKind::NotFound)
+    {
+        tracing::error!("pods may still be paused for a backup; restart the node process: {error}");
     }
 }
 
 /// Ends the pause, also when its task is dropped.
 struct Pause<'a> {
     pauses: &'a Pauses,
+    holder: &'a Arc<Pod>,
     is_complete: bool,
+}
+
+impl Pause<'_> {
+    fn file(&self) -> PathBuf {
+        self.pauses
+            .directory
+            .join(format!("{FILE_PREFIX}-{}", uid(self.holder)))
+    }
 }
 
 impl Drop for Pause<'_> {
     fn drop(&mut self) {
-        self.pauses.end(self.is_complete);
+        report_unended(self.pauses.thaw(&self.file(), self.is_complete));
+        let is_other = |pause: &ActivePause| !Arc::ptr_eq(&pause.holder, self.holder);
+        self.pauses.active.send_modify(|all| all.retain(is_other));
     }
 }
 
@@ -207,27 +264,16 @@ async fn pause(
         format!("the annotation {PAUSE_SECONDS} must be a number up to {PAUSE_SECONDS_MAX}")
     })?;
     let pauses = &ctx.pauses;
-    let _turn = pauses.turn.lock().await;
-    // From now on none of their containers is admitted. One that has been is in a cgroup that exists.
-    *pauses.holder.lock() = Some(pod.clone());
+    let others = pauses.begin(ctx, pod).await;
     let mut pause = Pause {
         pauses,
+        holder: pod,
         is_complete: false,
     };
-    let (others, uids): (Vec<String>, _) = users(ctx, pod)
-        .into_iter()
-        .map(|view| {
-            (
-                cgroup(&view.pod),
-                view.pod.metadata.uid.clone().unwrap_or_default(),
-            )
-        })
-        .unzip();
-    pauses.frozen.send_replace(uids);
     let began = tokio::time::Instant::now();
     let holding = async {
         fs::write(
-            &pauses.file,
+            pause.file(),
             format!("{}\n{}", cgroup(pod), others.join("\n")),
         )?;
         // All at once: one pod may wait for another.
@@ -262,10 +308,7 @@ async fn pause(
 }
 
 async fn has_exited(ctx: &Context, pod: &Pod, attempt: u32) -> bool {
-    let sandbox = ctx
-        .runtime
-        .sandbox(pod.metadata.uid.as_deref().unwrap_or_default())
-        .await;
+    let sandbox = ctx.runtime.sandbox(uid(pod)).await;
     sandbox
         .iter()
         .flat_map(|sandbox| &sandbox.containers)
@@ -322,8 +365,15 @@ fn users(ctx: &Context, holder: &Pod) -> Vec<PodView> {
 }
 
 fn is_paused_by(pod: &Pod, holder: &Pod) -> bool {
+    annotation(pod, PAUSING_CONTAINER).is_none() && share_a_claim(pod, holder)
+}
+
+fn uid(pod: &Pod) -> &str {
+    pod.metadata.uid.as_deref().unwrap_or_default()
+}
+
+fn share_a_claim(pod: &Pod, holder: &Pod) -> bool {
     pod.metadata.namespace == holder.metadata.namespace
-        && annotation(pod, PAUSING_CONTAINER).is_none()
         && claims(pod).any(|claim| claims(holder).any(|held| held == claim))
 }
 

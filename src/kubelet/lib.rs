@@ -183,6 +183,7 @@ struct Context {
     device_plugins: Arc<device_plugins::DevicePlugins>,
     cgroups: Arc<cgroups::Cgroups>,
     pauses: claim_pause::Pauses,
+    exclusive_claims: volumes::exclusive::ExclusiveClaims,
     /// Volumes of storage drivers.
     csi: Arc<csi::Csi>,
     resource_claims: Arc<resource_claims::ResourceClaims>,
@@ -308,6 +309,7 @@ impl Kubelet {
         ));
         let ctx = Arc::new(Context {
             is_metered: parts.heartbeat.interval.is_some(),
+            exclusive_claims: volumes::exclusive::ExclusiveClaims::default(),
             pauses: claim_pause::Pauses::new(parts.runtime.limiter(), &dirs.run),
             node_name: config.node_name.clone(),
             client: parts.client.clone(),

@@ -287,7 +287,12 @@ async fn sync_status(
     if new == old {
         return Ok(node);
     }
-    let patch = serde_json::json!({"status": new});
+    // A controller writes this field, and may have changed it since it was read.
+    let own = NodeStatus {
+        volumes_attached: None,
+        ..new
+    };
+    let patch = serde_json::json!({"status": own});
     client
         .patch(None, &fixed.name, Some("status"), PatchType::Merge, &patch)
         .await

@@ -148,6 +148,13 @@ fn a_claim_is_saved_restored_and_replicated() {
              containers: [{{name: main, image: 'test.local/busybox:1', command: [sleep, '999']}}]}}"
         )
     };
+    // A pod of another namespace does not take the turn.
+    let stranger = holder("stranger, namespace: kube-public", 3600);
+    node.apply(&stranger.replace(
+        "persistentVolumeClaim: {claimName: data-db-0}",
+        "emptyDir: {}",
+    ));
+    node.wait_for("kube-public", "pod/stranger", "{.status.phase}", "Running");
     node.apply(&holder("slow", 5));
     node.wait_for("default", "pod/slow", "{.status.phase}", "Failed");
     counts(node);

@@ -1,6 +1,6 @@
 //! PersistentVolumeClaims: binding, provisioning and reclaim policies.
 
-use crate::common::eventually;
+use crate::common::{TestNode, eventually, wait_for_output};
 use crate::volumes::{apply, output, pod};
 use crate::{namespace, shared};
 
@@ -9,6 +9,7 @@ tests![
     a_claim_is_bound_to_a_volume_that_fits,
     a_pod_waits_for_its_claim,
     read_write_once_pod_allows_one_pod,
+    a_node_gives_an_exclusive_claim_to_one_pod,
     an_ephemeral_volume_goes_with_its_pod,
     unsupported_volumes_are_refused,
 ];
@@ -265,11 +266,48 @@ fn read_write_once_pod_allows_one_pod() {
         "pvc-alone",
         "pod/second",
         condition,
-        "0/1 nodes are available: node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode. preemption: 0/1 nodes are available: 1 Preemption is not helpful for scheduling.",
+        "0/1 nodes are available: 1 node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode. preemption: 0/1 nodes are available: 1 No preemption victims found for incoming pod.",
     );
     node.kubectl(&["-n", "pvc-alone", "delete", "pod", "first"])
         .must();
     node.wait_for("pvc-alone", "pod/second", "{.status.phase}", "Running");
+}
+
+fn a_node_gives_an_exclusive_claim_to_one_pod() {
+    let mut node = TestNode::start();
+    crate::import_busybox(&node);
+    let writer = |name: &str, line: &str| {
+        let script = format!("while echo {name} >> /v/log; do sleep 0.1; done");
+        user(name, "Always", &script, "mine").replace("spec:\n", &format!("spec:\n  {line}\n"))
+    };
+    let await_log = |node: &TestNode, pod: &str, expected: &str| {
+        crate::volumes::wait_inside(node, "default", pod, "busybox uniq /v/log", expected);
+    };
+    node.apply(&claim("mine", "accessModes: [ReadWriteOncePod]"));
+    node.apply(&writer("low", ""));
+    await_log(&node, "low", "low\n");
+
+    node.kubectl(&["create", "priorityclass", "high", "--value=9"])
+        .must();
+    node.apply(&writer("high", "priorityClassName: high"));
+    await_log(&node, "high", "low\nhigh\n");
+
+    // The next node process meets the new pod first, and no scheduler has seen it.
+    let await_refusal = |node: &TestNode| {
+        let events = || node.kubectl(&["get", "events", "--field-selector=reason=FailedMount"]);
+        wait_for_output(events, &["pod/direct", "already in use by another pod"]);
+        node.kubectl(&["delete", "events", "--field-selector=reason=FailedMount"])
+            .must();
+    };
+    node.apply(&writer("direct", &format!("nodeName: {}", node.name)));
+    await_refusal(&node);
+    node.kill_hard();
+    node.up();
+    await_refusal(&node);
+
+    node.kubectl(&["delete", "pod", "high", "--force"]).must();
+    await_log(&node, "direct", "low\nhigh\ndirect\n");
+    node.reset().must();
 }
 
 fn an_ephemeral_volume_goes_with_its_pod() {

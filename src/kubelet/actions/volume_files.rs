@@ -120,6 +120,10 @@ impl Worker {
             let found =
                 volumes::resolve_claims(&ctx.client, pod, &ctx.node_name, &allowance.outputs);
             claims = found.await.map_err(Failure::of_all)?;
+            if !self.has_sandbox() {
+                let acquired = ctx.exclusive_claims.acquire(&ctx, pod, &claims).await;
+                acquired.map_err(|volume| Failure::new(volume, volumes::exclusive::IN_USE))?;
+            }
         }
         let updates = &mut self.volume_updates;
         let tokens = volumes::token_bytes(pod);

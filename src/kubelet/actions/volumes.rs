@@ -40,7 +40,36 @@ impl Failure {
 }
 
 impl Worker {
+    /// Such a pod keeps its exclusive claims.
+    pub(super) fn has_sandbox(&self) -> bool {
+        matches!(self.state.sandbox, crate::pod::state::Sandbox::Alive { .. })
+    }
+
+    /// Waits for another pod to give up a claim. There is no back-off, because the check costs no request.
+    fn waits_for_claim(&mut self) -> bool {
+        const POLL_MS: i64 = 1000;
+        const POLLS_PER_EVENT: u32 = 600;
+        let pod = without_unused_volumes(&self.pod);
+        let blocked = self.ctx.exclusive_claims.blocked_volume(&self.ctx, &pod);
+        let Some(volume) = blocked.filter(|_| !self.has_sandbox()) else {
+            return false;
+        };
+
+        if self.claim_polls.is_multiple_of(POLLS_PER_EVENT) {
+            self.record_mount_failure(&Failure::new(volume, volumes::exclusive::IN_USE));
+        }
+        self.claim_polls = self.claim_polls.wrapping_add(1);
+        self.state.volumes = Volumes::Retry {
+            at_ms: now_ms() + POLL_MS,
+            failures: 0,
+        };
+        true
+    }
+
     pub(crate) async fn prepare_volumes(&mut self) {
+        if self.waits_for_claim() {
+            return;
+        }
         let created = self.create_volumes().await;
         self.show_too_large(
             created

@@ -191,6 +191,11 @@ impl Pods {
         *self.listed.borrow()
     }
 
+    pub async fn await_listed(&self) {
+        // Never closed: `self` holds the sender.
+        let _ = self.listed.subscribe().wait_for(|listed| *listed).await;
+    }
+
     /// Finds a pod after its worker has recovered the state left by an earlier process.
     pub async fn find_recovered(
         &self,
@@ -198,9 +203,9 @@ impl Pods {
         name: &str,
     ) -> Option<watch::Receiver<PodView>> {
         let settled = async {
-            // Senders outlive these receivers. If one is gone anyway, use the current value.
-            let _ = self.listed.subscribe().wait_for(|listed| *listed).await;
+            self.await_listed().await;
             let mut view = self.find(namespace, name)?;
+            // If the worker is gone, use the current value.
             let _ = view.wait_for(|view| view.is_recovered).await;
             Some(view)
         };

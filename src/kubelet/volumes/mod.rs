@@ -12,6 +12,7 @@ mod atomic_writer;
 mod certificates;
 mod claims;
 mod empty_dir;
+pub mod exclusive;
 mod helper;
 mod host_path;
 pub mod mount_points;

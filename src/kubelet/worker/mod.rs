@@ -92,6 +92,8 @@ pub struct Worker {
     host_changes: Option<u32>,
     /// Failed attempts to unmount the volumes of storage drivers, for the back-off.
     pub(super) unmount_failures: u32,
+    /// How often it has found an exclusive claim in use.
+    pub(super) claim_polls: u32,
 }
 
 enum Next {
@@ -138,6 +140,7 @@ impl Worker {
             is_relabelled: false,
             host_changes: None,
             unmount_failures: 0,
+            claim_polls: 0,
         }
     }
 
