@@ -16,8 +16,31 @@ const BYTES_MIN: usize = 32;
 /// Far more than any key: a larger file is not a key.
 const BYTES_MAX: u64 = 64 << 10;
 
-/// The path of this process's key: one node has one key for all its stores.
-static FILE: OnceLock<PathBuf> = OnceLock::new();
+/// One node has one key for all its stores.
+static FILE: OnceLock<KeyFile> = OnceLock::new();
+
+/// It is read once, because its medium may be removed after the start.
+struct KeyFile {
+    path: PathBuf,
+    key: OnceLock<KeyEncryptionKey>,
+}
+
+impl KeyFile {
+    fn new(path: PathBuf) -> KeyFile {
+        KeyFile {
+            path,
+            key: OnceLock::new(),
+        }
+    }
+
+    fn key(&self) -> Result<KeyEncryptionKey, EngineError> {
+        if let Some(key) = self.key.get() {
+            return Ok(key.clone());
+        }
+        let key = KeyEncryptionKey::read(&self.path)?;
+        Ok(self.key.get_or_init(|| key).clone())
+    }
+}
 
 #[derive(Clone)]
 pub struct KeyEncryptionKey([u8; 32]);
@@ -28,17 +51,15 @@ impl std::fmt::Debug for KeyEncryptionKey {
     }
 }
 
-/// Sets the path of this process's key, which is read when encryption keys are opened. The first call wins.
+/// Sets the path of this process's key, which is read when encryption keys are first opened. The first call wins.
 pub fn set_key_file(path: PathBuf) {
-    let _ = FILE.set(path);
+    let _ = FILE.set(KeyFile::new(path));
 }
 
 impl KeyEncryptionKey {
-    /// Reads this process's key; `None` if it has none.
+    /// This process's key; `None` if it has none.
     pub fn of_process() -> Result<Option<KeyEncryptionKey>, EngineError> {
-        FILE.get()
-            .map(|path| KeyEncryptionKey::read(path))
-            .transpose()
+        FILE.get().map(KeyFile::key).transpose()
     }
 
     pub fn read(path: &Path) -> Result<KeyEncryptionKey, EngineError> {
@@ -82,6 +103,17 @@ impl KeyEncryptionKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_key_file_is_read_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = KeyFile::new(dir.path().join("key"));
+        std::fs::write(&file.path, [1; 32]).unwrap();
+        let first = file.key().unwrap();
+
+        std::fs::remove_file(&file.path).unwrap();
+        assert_eq!(file.key().unwrap().0, first.0);
+    }
 
     #[test]
     fn a_key_is_long_enough_and_the_only_one_that_opens() {
