@@ -198,12 +198,11 @@ pub async fn serve(shared: Arc<MeshState>, address: SocketAddr) {
             sleep(HEAD_START).await;
             continue;
         };
-        // It must not take the packets of a member that uses UDP from the same address and port.
         let Some(permit) = permits
             .clone()
             .try_acquire_owned()
             .ok()
-            .filter(|_| !is_used(&shared, source))
+            .filter(|_| !may_use_udp(&shared, source, address.port()))
         else {
             continue;
         };
@@ -228,6 +227,17 @@ pub async fn serve(shared: Arc<MeshState>, address: SocketAddr) {
             drop(permit);
         });
     }
+}
+
+/// A tunnel must not take the packets of a member that uses UDP from the same address and port, now or after a restart.
+/// A pod's connections have its node's address. Real tunnels come from random ports, and try again.
+fn may_use_udp(shared: &MeshState, source: SocketAddr, own_port: u16) -> bool {
+    let book = shared.table().book.entries();
+    source.port() == own_port
+        || is_used(shared, source)
+        || book
+            .iter()
+            .any(|entry| entry.addresses.contains(&canonical(source)))
 }
 
 fn is_used(shared: &MeshState, source: SocketAddr) -> bool {

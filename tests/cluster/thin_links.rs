@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 tests![
     an_agent_without_udp_goes_through_a_proxy,
+    a_tunnel_from_an_agents_port_gets_no_packets,
     an_idle_agent_is_quiet
 ];
 
@@ -92,6 +93,27 @@ fn an_agent_without_udp_goes_through_a_proxy() {
     works();
     let (log, server) = (lab.nodes[boat].log(), &lab.nodes[0].name);
     assert!(!log.contains(&format!("timed out peer={server}")), "{log}");
+}
+
+fn a_tunnel_from_an_agents_port_gets_no_packets() {
+    let mut lab = Lab::cluster(1, 1);
+    lab.nodes[1].stop();
+
+    // As a pod of the agent could.
+    let (from, to) = ((lab.address(1), 7443), (lab.address(0), 7443));
+    let connecting = lab.network_namespace(1).spawn(move || {
+        let socket = tokio::net::TcpSocket::new_v4()?;
+        socket.bind(from.into())?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .build()?;
+        runtime.block_on(socket.connect(to.into()))?.into_std()
+    });
+    let stream = connecting.join().unwrap().unwrap();
+
+    lab.nodes[1].up_unready();
+    assert!(eventually(|| stream.peek(&mut [0]).is_ok()));
+    assert_eq!(stream.peek(&mut [0]).unwrap(), 0);
 }
 
 fn an_idle_agent_is_quiet() {

@@ -111,7 +111,12 @@ impl Node {
             .into_iter()
             .chain(ingress)
             .filter(|address| !address.ip().is_loopback());
-        let tcp: Vec<u16> = open.map(|address| address.port()).collect();
+        // Nodes without UDP reach the others there.
+        let tunnels = cluster
+            .as_ref()
+            .is_none_or(|cluster| cluster.role != coracle_mesh::join::Role::Agent)
+            .then_some(options.mesh_port);
+        let tcp: Vec<u16> = open.map(|address| address.port()).chain(tunnels).collect();
         let vxlan = cluster
             .is_some_and(|cluster| cluster.overlay == Mode::Vxlan)
             .then_some(overlay::VXLAN_PORT);
