@@ -5,11 +5,15 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
+/// Namespace and name of the ConfigMap with the address pool. Its key is [`POOL_KEY`].
+pub const POOL: (&str, &str) = ("kube-system", "coracle-load-balancer");
+pub const POOL_KEY: &str = "addresses";
+
 /// Maximum number of ranges in a pool.
 const RANGES_MAX: usize = 64;
 
 /// The text of a pool that leaves Services to other load balancers.
-const NONE: &str = "none";
+pub const NONE: &str = "none";
 
 /// First and last address of each range, in the order given; none if other load balancers do the work.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -26,9 +26,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
-/// Namespace and name of the ConfigMap with the address pool. Its key is [`POOL_KEY`].
-pub const POOL: (&str, &str) = ("kube-system", "coracle-load-balancer");
-pub const POOL_KEY: &str = "addresses";
+pub use coracle_object::address_pool::{POOL, POOL_KEY};
 
 pub struct LoadBalancers;
 
