@@ -10,11 +10,11 @@ pub mod informer;
 pub mod kubeconfig;
 pub mod lru;
 pub mod object_versions;
+pub mod outside;
 pub mod recorder;
 pub mod resolve;
 pub mod status_texts;
 pub mod token_bucket;
-pub mod trusted_certificates;
 pub mod unverified_tls;
 pub mod verified_tls;
 
@@ -26,7 +26,9 @@ mod json_position;
 mod lines;
 mod path;
 mod read_object;
+mod system_authorities;
 mod token;
+mod trusted_certificates;
 mod typed;
 
 pub use body::{BODY_BYTES_MAX, read as read_body, read_value};

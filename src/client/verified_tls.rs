@@ -1,20 +1,45 @@
 //! TLS to servers that the cluster's users run, such as webhooks. Their certificates are verified with a bundle of the
 //! user's, or else with the authorities that this machine trusts.
 
+use super::system_authorities::SystemAuthorities;
 use super::trusted_certificates::TrustedCertificates;
-use super::unverified_tls::HTTP_1;
+use super::unverified_tls::{AcceptAnyCertificate, HTTP_1};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
-use rustls_platform_verifier::Verifier;
 use std::io;
 use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+
+/// Which servers' certificates are accepted.
+#[derive(Debug, Clone)]
+pub enum Trust {
+    /// Those of this machine's authorities, and of these.
+    System(Vec<CertificateDer<'static>>),
+    Only(Vec<CertificateDer<'static>>),
+    Any,
+}
+
+impl Trust {
+    /// As Kubernetes reads a bundle in PEM: it replaces this machine's authorities, unless it is empty.
+    pub fn replacing(pem: &[u8]) -> Result<Trust, String> {
+        if pem.is_empty() {
+            return Ok(Trust::System(Vec::new()));
+        }
+        certificates(pem).map(Trust::Only)
+    }
+
+    /// This machine's authorities and those of a bundle in PEM.
+    pub fn adding(pem: Option<&str>) -> Result<Trust, String> {
+        pem.map_or(Ok(Vec::new()), |pem| certificates(pem.as_bytes()))
+            .map(Trust::System)
+    }
+}
 
 /// Does the TLS handshake for HTTP/1.1. `ca_bundle` is PEM; empty: the authorities that this machine trusts.
 /// `certificate`: this client's, for servers that ask for one.
@@ -24,10 +49,8 @@ pub async fn connect(
     ca_bundle: &[u8],
     certificate: Option<Arc<CertifiedKey>>,
 ) -> io::Result<TlsStream<TcpStream>> {
-    let mut config = config(ca_bundle).map_err(io::Error::other)?;
-    if let Some(certificate) = certificate {
-        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certificate));
-    }
+    let config = Trust::replacing(ca_bundle).and_then(|trust| config(trust, certificate));
+    let config = config.map_err(io::Error::other)?;
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     TlsConnector::from(Arc::new(config))
         .connect(name, stream)
@@ -44,22 +67,35 @@ pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> 
     Ok(found)
 }
 
-fn config(ca_bundle: &[u8]) -> Result<ClientConfig, String> {
+pub(crate) fn config(
+    trust: Trust,
+    certificate: Option<Arc<CertifiedKey>>,
+) -> Result<ClientConfig, String> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let failed = |error: rustls::Error| error.to_string();
-    let verifier: Arc<dyn ServerCertVerifier> = if ca_bundle.is_empty() {
-        Arc::new(Verifier::new(provider.clone()).map_err(failed)?)
-    } else {
-        let certificates = certificates(ca_bundle)?;
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates.iter().cloned());
-        let signed = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
-        Arc::new(TrustedCertificates {
+    let verifier: Arc<dyn ServerCertVerifier> = match trust {
+        Trust::System(certificates) => Arc::new(TrustedCertificates {
+            signed: Arc::new(SystemAuthorities::new(
+                certificates.clone(),
+                provider.clone(),
+            )),
             certificates,
-            trusts_system: false,
-            signed: signed.build().map_err(|error| error.to_string())?,
-        })
+            trusts_system: true,
+        }),
+        Trust::Only(certificates) => {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(certificates.iter().cloned());
+            let signed =
+                WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
+            Arc::new(TrustedCertificates {
+                certificates,
+                trusts_system: false,
+                signed: signed.build().map_err(|error| error.to_string())?,
+            })
+        }
+        Trust::Any => Arc::new(AcceptAnyCertificate(provider.clone())),
     };
+
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(failed)?
@@ -67,7 +103,10 @@ fn config(ca_bundle: &[u8]) -> Result<ClientConfig, String> {
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
     config.alpn_protocols = vec![HTTP_1.to_vec()];
-    // Connections are reused, sessions are not: a configuration is dropped after its handshake.
+    if let Some(certificate) = certificate {
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certificate));
+    }
+    // Connections are reused, sessions are not: most configurations serve one handshake.
     config.resumption = Resumption::disabled();
     Ok(config)
 }

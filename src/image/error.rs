@@ -118,8 +118,6 @@ pub enum ImageError {
     Pinned { reference: String },
     #[error("no image {reference} on this node; `coracle image ls` lists the images")]
     NotOnNode { reference: String },
-    #[error("HTTPS is not ready: no default rustls crypto provider is installed in this process")]
-    NoCryptoProvider,
     #[error("cannot {action} {path}: {source}")]
     Io {
         action: &'static str,

@@ -51,6 +51,9 @@ struct SetArgs {
     /// Time between two heartbeats [default: 5m].
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds, requires = "heartbeat")]
     heartbeat_interval: Option<u64>,
+    /// Also trust this certificate authority, beside those of the servers' hosts.
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<std::path::PathBuf>,
 }
 
 fn parse_format(text: &str) -> Result<Format, &'static str> {
@@ -126,6 +129,11 @@ async fn set(client: &Client, args: SetArgs) -> Result<(), anyhow::Error> {
         heartbeat_seconds: args
             .heartbeat_interval
             .unwrap_or(defaults.heartbeat_seconds),
+        authority: args
+            .ca_file
+            .as_deref()
+            .map(super::sign_in_args::read)
+            .transpose()?,
     };
     settings.check().map_err(anyhow::Error::msg)?;
     let secret = settings.to_secret();

@@ -7,7 +7,7 @@
 use super::range::{Continuation, continuation};
 use super::remote::RemoteImage;
 use super::retry;
-use super::session::{RegistryRequest, error_with_causes, stall_message};
+use super::session::{RegistryRequest, stall_message};
 use crate::ImageError;
 use crate::digest::Digest;
 use crate::slots::Slot;
@@ -96,7 +96,7 @@ impl BlobTransfer {
                 }
                 Ok(Ok(None)) if self.size == 0 && self.skip == 0 => return Ok(None),
                 Ok(Ok(None)) => "the response ended early".to_owned(),
-                Ok(Err(error)) => error_with_causes(&error.without_url()),
+                Ok(Err(error)) => coracle_client::outside::with_causes(&error.without_url()),
                 Err(_) => stall_message(stall),
             };
             self.response = None;

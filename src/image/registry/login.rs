@@ -2,7 +2,7 @@
 
 use super::challenge::Challenge;
 use super::retry;
-use super::session::{error_with_causes, read_body, stall_message};
+use super::session::{read_body, stall_message};
 use crate::ImageError;
 use crate::sources::{Credentials, Endpoint};
 use http::header::{CONTENT_TYPE, HeaderValue};
@@ -81,9 +81,9 @@ pub async fn request_token(
             _ => client.get(url),
         }
     };
-    let response = match tokio::time::timeout(stall, request.send()).await {
+    let response = match tokio::time::timeout(stall, coracle_client::outside::send(request)).await {
         Ok(Ok(response)) => response,
-        Ok(Err(error)) => return Ok(Err(error_with_causes(&error.without_url()))),
+        Ok(Err(error)) => return Ok(Err(error.to_string())),
         Err(_) => return Ok(Err(stall_message(stall))),
     };
     let status = response.status();

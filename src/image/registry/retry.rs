@@ -17,20 +17,14 @@ pub const PROGRESS_BYTES: u64 = 32 * 1024;
 /// The first delay is this fraction of the longest one, which is the stall timeout: 250 ms of 30 s.
 const FIRST_FRACTION: u32 = 120;
 
-/// Maximum `Retry-After` that is followed; longer ones are returned to the user as an error.
-const RETRY_AFTER_MAX: Duration = Duration::from_mins(1);
+/// Maximum `Retry-After` that a pull waits for; longer ones are returned to the user as an error.
+pub const RETRY_AFTER_MAX: Duration = Duration::from_mins(1);
 
 /// The delay after `failures` failures in a row, from 1. It doubles up to `stall`, and `jitter` (0 to 1) reduces it by
 /// up to a quarter, so that nodes do not retry at the same time after an outage.
 pub fn backoff(failures: u32, stall: Duration, jitter: f64) -> Duration {
     let delay = exponential(stall / FIRST_FRACTION, failures.saturating_sub(1), stall);
     with_jitter(delay, 1.0 - jitter.clamp(0.0, 1.0) / 2.0)
-}
-
-/// The delay in seconds from a `Retry-After` header (RFC 9110, 10.2.3); its date form is ignored.
-pub fn retry_after(header: &str) -> Option<Duration> {
-    let wait = Duration::from_secs(header.trim().parse().ok()?);
-    (wait <= RETRY_AFTER_MAX).then_some(wait)
 }
 
 /// Whether a later request may succeed after this status: too early, too many requests, or a server error.
@@ -53,8 +47,5 @@ mod tests {
             [250, 500, 1000, 2000, 4000, 8000, 16_000, 30_000, 30_000]
         );
         assert_eq!(backoff(40, stall, 1.0).as_millis(), 22_500);
-        assert_eq!(retry_after(" 5 "), Some(Duration::from_secs(5)));
-        assert_eq!(retry_after("86400"), None);
-        assert_eq!(retry_after("Wed, 21 Oct 2026 07:28:00 GMT"), None);
     }
 }

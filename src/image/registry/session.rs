@@ -9,9 +9,8 @@ use super::tokens::{Key, TokenCache};
 use crate::ImageError;
 use crate::media;
 use crate::sources::{Credentials, Endpoint};
-use http::header::{
-    ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, RANGE, RETRY_AFTER, WWW_AUTHENTICATE,
-};
+use coracle_client::outside::{self, OutsideError, certificate_error, with_causes};
+use http::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, RANGE, WWW_AUTHENTICATE};
 use reqwest::{Client, Method, Response, Url};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -85,12 +84,11 @@ impl Session {
                 Ok(response) if response.status().is_success() => return Ok(response),
                 Ok(response) => {
                     let status = response.status().as_u16();
-                    let header = response.headers().get(RETRY_AFTER);
-                    let delay = header.and_then(|value| value.to_str().ok());
+                    let delay = outside::requested_delay(response.status(), response.headers());
                     let wait = match delay {
                         // `None` if the registry requests a long delay: then fail and leave the delay to the pod's
                         // back-off.
-                        Some(asked) => retry::retry_after(asked),
+                        Some(asked) => (asked <= retry::RETRY_AFTER_MAX).then_some(asked),
                         None => Some(retry::backoff(tries, self.stall, rand::random())),
                     };
                     let error = self.response_error(registry_request, response).await;
@@ -269,22 +267,26 @@ impl Session {
         if let Some(authorization) = authorization {
             headers.insert(AUTHORIZATION, authorization);
         }
-        let request = self.client.request(method, url).headers(headers).send();
+        let request = outside::send(self.client.request(method, url).headers(headers));
         match tokio::time::timeout(self.stall, request).await {
             Ok(Ok(response)) => Ok(Ok(response)),
             // Connection refused or unknown host: a retry within seconds would not help.
-            Ok(Err(error)) if error.is_connect() || error.is_timeout() || error.is_redirect() => {
+            Ok(Err(OutsideError::Request(error)))
+                if error.is_connect() || error.is_timeout() || error.is_redirect() =>
+            {
                 let registry = self.endpoint.host.clone();
                 Err(match certificate_error(&error) {
-                    Some(why) => ImageError::Certificate { registry, why },
+                    Some(why) => ImageError::Certificate {
+                        registry,
+                        why: why.to_string(),
+                    },
                     None => ImageError::Unreachable {
                         registry,
-                        why: error_with_causes(&error.without_url()),
+                        why: with_causes(&error),
                     },
                 })
             }
-            // Do not log the URL, which may be a signed one of the registry's storage.
-            Ok(Err(error)) => Ok(Err(error_with_causes(&error.without_url()))),
+            Ok(Err(error)) => Ok(Err(error.to_string())),
             Err(_) => Err(ImageError::Unreachable {
                 registry: self.endpoint.host.clone(),
                 why: stall_message(self.stall),
@@ -338,18 +340,6 @@ impl Session {
     }
 }
 
-/// Why TLS refused the server's certificate, if it did.
-fn certificate_error(error: &(dyn std::error::Error + 'static)) -> Option<String> {
-    if let Some(refusal @ rustls::Error::InvalidCertificate(_)) = error.downcast_ref() {
-        return Some(refusal.to_string());
-    }
-    // The source of an I/O error is that of the error in it.
-    match error.downcast_ref::<std::io::Error>() {
-        Some(outer) => certificate_error(outer.get_ref()?),
-        None => certificate_error(error.source()?),
-    }
-}
-
 /// `: CODE: message` from distribution's error body.
 fn error_message(body: &[u8]) -> Option<String> {
     #[derive(serde::Deserialize)]
@@ -380,7 +370,7 @@ pub async fn read_body(
         let chunk = tokio::time::timeout(stall, response.chunk())
             .await
             .map_err(|_| stall_message(stall))?
-            .map_err(|error| error_with_causes(&error.without_url()))?;
+            .map_err(|error| with_causes(&error.without_url()))?;
         let Some(chunk) = chunk else {
             return Ok(bytes);
         };
@@ -393,19 +383,4 @@ pub async fn read_body(
 
 pub fn stall_message(stall: Duration) -> String {
     format!("no data arrived for {} s", stall.as_secs_f32())
-}
-
-/// An error with all its causes, because reqwest's own message has few details.
-pub fn error_with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let more = error.to_string();
-        if !text.contains(&more) {
-            text.push_str(": ");
-            text.push_str(&more);
-        }
-        cause = error.source();
-    }
-    text
 }

@@ -150,8 +150,7 @@ impl Alerts {
         };
         let beating = async {
             if let Some(url) = &settings.heartbeat_url {
-                self.beat(url, Duration::from_secs(settings.heartbeat_seconds))
-                    .await;
+                self.beat(url, settings).await;
             }
         };
         tokio::join!(self.elect(), calling, beating);
@@ -282,10 +281,11 @@ impl Alerts {
         }
     }
 
-    async fn beat(&self, url: &str, interval: Duration) {
+    async fn beat(&self, url: &str, settings: &Settings) {
+        let interval = Duration::from_secs(settings.heartbeat_seconds);
         loop {
             self.await_turn().await;
-            let sent = webhook::heartbeat(url).await;
+            let sent = webhook::heartbeat(url, settings).await;
             report(
                 NO_HEARTBEAT,
                 "cannot send the heartbeat",
@@ -346,7 +346,7 @@ pub(crate) async fn send_test(client: &Client) -> Result<(), String> {
         sent.map_err(|error| format!("the webhook fails: {error}"))?;
     }
     match &settings.heartbeat_url {
-        Some(url) => webhook::heartbeat(url)
+        Some(url) => webhook::heartbeat(url, &settings)
             .await
             .map_err(|error| format!("the heartbeat fails: {error}")),
         None => Ok(()),

@@ -1,8 +1,8 @@
 //! The settings of alerts. They are in a Secret, because whoever has a webhook's URL can post to it.
 
+use coracle_client::outside::{Trust, Url};
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -37,6 +37,8 @@ pub struct Settings {
     pub after_seconds: u64,
     pub heartbeat_url: Option<String>,
     pub heartbeat_seconds: u64,
+    /// Certificates in PEM that are trusted beside the host's.
+    pub authority: Option<String>,
 }
 
 impl Default for Settings {
@@ -49,6 +51,7 @@ impl Default for Settings {
             after_seconds: 20,
             heartbeat_url: None,
             heartbeat_seconds: 300,
+            authority: None,
         }
     }
 }
@@ -100,6 +103,7 @@ impl Settings {
                     .to_owned(),
             );
         }
+        Trust::adding(self.authority.as_deref()).map_err(|why| format!("the authority: {why}"))?;
         Ok(())
     }
 

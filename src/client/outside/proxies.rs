@@ -1,0 +1,30 @@
+//! The proxies that the environment names.
+
+use reqwest::{NoProxy, Proxy};
+
+/// As in Go: to a proxy these would mean its own host.
+const LOOPBACK: &str = "localhost,127.0.0.0/8,::1";
+
+fn variable(name: &str) -> Option<String> {
+    let value = std::env::var(name).or_else(|_| std::env::var(name.to_lowercase()));
+    value.ok().filter(|value| !value.is_empty())
+}
+
+/// The first that fits a URL counts.
+pub fn from_environment() -> Result<Vec<Proxy>, reqwest::Error> {
+    let exempt = variable("NO_PROXY").unwrap_or_default();
+    if exempt.trim() == "*" {
+        return Ok(Vec::new());
+    }
+    let exempt = NoProxy::from_string(&format!("{LOOPBACK},{exempt}"));
+
+    let proxies = [
+        variable("HTTPS_PROXY").map(Proxy::https),
+        variable("HTTP_PROXY").map(Proxy::http),
+        variable("ALL_PROXY").map(Proxy::all),
+    ];
+    let proxies = proxies.into_iter().flatten();
+    proxies
+        .map(|proxy| Ok(proxy?.no_proxy(exempt.clone())))
+        .collect()
+}
