@@ -2,10 +2,12 @@
 
 use crate::channel::{Channel, PublicKey, Release, Role};
 use crate::download::{Download, Window};
-use crate::judge::{ENTRY, await_holds, judge};
+use crate::holds::Holds;
+use crate::judge::{ENTRY, judge};
 use crate::source::Source;
 use anyhow::{Context, ensure};
 use coracle_client::Client;
+use coracle_client::outside::Trust;
 use coracle_containment::host_problems::{self, HostProblem};
 use coracle_containment::spawn_blocking;
 use coracle_host::back_off::exponential;
@@ -22,6 +24,10 @@ use tokio::time::{sleep, timeout};
 pub const UNDONE: &str = "ReleaseUndone";
 const REFUSED: &str = "ReleaseRefused";
 const WAITS: &str = "ReleaseWaits";
+const HELD: &str = "ReleaseHeld";
+const HOLD_POLL_SECONDS: u64 = 2;
+/// How often the length of a hold is saved, so that a site which is off each night reaches the alarm too.
+const HOLD_SAVE_SECONDS: u64 = 600;
 const RETRY_MIN: Duration = Duration::from_secs(2);
 /// A release during whose trial the node starts this often may be the cause.
 const STARTS_MAX: u32 = 3;
@@ -31,6 +37,10 @@ const IMPORT_TIMEOUT: Duration = Duration::from_mins(30);
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub source: Source,
+    /// For a web server.
+    pub trust: Trust,
+    /// A hold of this length is an alarm.
+    pub hold_alarm: Duration,
     pub keys: Vec<PublicKey>,
     /// From 0 to 99: the site takes releases with a higher share. `None`: chosen at random, once.
     pub place: Option<u8>,
@@ -136,6 +146,8 @@ struct State {
     trial: Option<(Release, u32)>,
     /// The number of the last release, if it was undone, and why.
     undone: Option<(u64, String)>,
+    /// How long Leases have held releases back since the last trial.
+    held_seconds: u64,
 }
 
 struct Follower {
@@ -174,6 +186,7 @@ pub async fn follow(settings: Settings, folders: Folders, client: Client, images
         match follower.step().await {
             Ok(has_more) => {
                 host_problems::clear(WAITS);
+                host_problems::clear(HELD);
                 failures = 0;
                 sleep(if has_more { Duration::ZERO } else { interval }).await;
             }
@@ -285,17 +298,52 @@ impl Follower {
         self.get_next(state).await
     }
 
+    /// Waits until no Lease holds `release` back.
+    async fn await_holds(&self, state: &mut State, release: &Release) -> Result<(), anyhow::Error> {
+        let objects = |release: &Release| -> Result<serde_json::Value, anyhow::Error> {
+            let path = self.folders.files.join(release.objects()?.content.name());
+            Ok(serde_json::from_slice(&fs::read(path)?)?)
+        };
+        let lists: Result<Vec<_>, _> = state.good.iter().chain([release]).map(objects).collect();
+        let mut holds = Holds::new(&lists?);
+
+        while let Some(lease) = holds.holder(&self.client).await? {
+            let predicate = format!(
+                "holds back release {} for the Lease {lease}",
+                release.number
+            );
+            if state.held_seconds < self.settings.hold_alarm.as_secs() {
+                report(WAITS, predicate, "wait, or delete the Lease");
+            } else {
+                host_problems::clear(WAITS);
+                report(
+                    HELD,
+                    predicate,
+                    "this has lasted longer than --release-hold-alarm: stop its holder, and delete the Lease",
+                );
+            }
+
+            sleep(Duration::from_secs(HOLD_POLL_SECONDS)).await;
+            state.held_seconds += HOLD_POLL_SECONDS;
+            if state.held_seconds.is_multiple_of(HOLD_SAVE_SECONDS) {
+                self.save(state)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns whether a trial has begun.
     async fn get_next(&self, mut state: State) -> Result<bool, anyhow::Error> {
         let Settings {
             source,
+            trust,
             keys,
             place,
             bytes_per_second,
             window,
             ..
         } = &self.settings;
-        let Some((visit, index)) = source.visit(&self.images).await? else {
+        let Some((visit, index)) = source.visit(&self.images, trust).await? else {
             host_problems::clear(REFUSED);
             return Ok(false);
         };
@@ -365,26 +413,17 @@ impl Follower {
                     })?;
             }
         }
-        await_holds(&self.client, |lease| {
-            report(
-                WAITS,
-                format!(
-                    "holds back release {} for the Lease {lease}",
-                    release.number
-                ),
-                "wait, or delete the Lease",
-            );
-        })
-        .await?;
+        self.await_holds(&mut state, release).await?;
         // All of that may have taken days.
         if source
-            .visit(&self.images)
+            .visit(&self.images, trust)
             .await?
             .is_none_or(|(_, now)| now != index)
         {
             return Ok(true);
         }
         tracing::info!("trying release {}", release.number);
+        state.held_seconds = 0;
         (state.tried_serial, state.trial) = (release.serial, Some((release.clone(), 0)));
         self.save(&state)?;
         Ok(true)

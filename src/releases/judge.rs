@@ -1,4 +1,4 @@
-//! Whether a release has become ready, and whether an application holds it back. Only time that the API answers counts.
+//! Whether a release has become ready. Only time that the API answers counts.
 
 use crate::channel::Release;
 use coracle_client::{Client, ClientError, object_path};
@@ -6,14 +6,11 @@ use coracle_manifests::manifest::{COLLECTION, Manifest};
 use coracle_object::json_fields::{integer, list, text};
 use http::Method;
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// The file with a release's objects, and its Manifest.
 pub const ENTRY: &str = "coracle-release.json";
-const HOLDS: &str = "/apis/coordination.k8s.io/v1/leases?labelSelector=coracle.dev%2Fhold-releases";
-const HOLD_SECONDS_MAX: i64 = 24 * 3600;
 const INTERVAL_SECONDS: u64 = 1;
 const WORKLOADS: [(&str, &str); 5] = [
     ("apps", "Deployment"),
@@ -25,37 +22,6 @@ const WORKLOADS: [(&str, &str); 5] = [
 
 async fn get(client: &Client, path: &str) -> Result<Value, ClientError> {
     client.send_value(Method::GET, path, None).await
-}
-
-/// Waits until each Lease with the label is gone, or has not been renewed for its duration. `tell` gets one that holds.
-pub async fn await_holds(client: &Client, tell: impl Fn(&str)) -> Result<(), ClientError> {
-    let mut ends: BTreeMap<String, Instant> = BTreeMap::new();
-    loop {
-        let (leases, before, mut holder) =
-            (get(client, HOLDS).await?, std::mem::take(&mut ends), None);
-        for lease in list(&leases, "/items") {
-            let name = format!(
-                "{}/{}",
-                text(lease, "/metadata/namespace"),
-                text(lease, "/metadata/name")
-            );
-            let (key, seconds) = (
-                format!("{name} {}", text(lease, "/spec/renewTime")),
-                integer(lease, "/spec/leaseDurationSeconds"),
-            );
-            let end = before.get(&key).copied().unwrap_or_else(|| {
-                Instant::now()
-                    + Duration::from_secs(seconds.clamp(0, HOLD_SECONDS_MAX).unsigned_abs())
-            });
-            holder = holder.or((Instant::now() < end).then_some(name));
-            ends.insert(key, end);
-        }
-        let Some(holder) = holder else {
-            return Ok(());
-        };
-        tell(&holder);
-        sleep(Duration::from_secs(2 * INTERVAL_SECONDS)).await;
-    }
 }
 
 /// `checksum` is that of the release's objects. The error says what was not ready.

@@ -4,12 +4,13 @@
 //!
 //! Invariants: nothing is used that the owner's signature does not cover, and no channel older than one that was seen. A release is
 //! applied only when all of it is here, and the one before it too. The state file says which release the folders should have, so a
-//! start finishes what a power cut has interrupted. No decision depends on the date.
+//! start finishes what a power cut has interrupted. Only a Lease that nobody renews is judged by the date.
 
 mod channel;
 mod download;
 mod files;
 mod follow;
+mod holds;
 mod judge;
 mod publish;
 mod source;

@@ -3,6 +3,7 @@
 use crate::channel::{BLOBS, Blob, INDEX, INDEX_BYTES_MAX};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
+use coracle_client::outside::{self, Client, Options, OutsideError, Response, Trust, Url};
 use coracle_image::{Artifact, Images, Reference};
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use std::io::{self, Seek};
@@ -14,7 +15,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     Directory(PathBuf),
-    Web(reqwest::Url),
+    Web(Url),
     Registry(String),
 }
 
@@ -23,7 +24,7 @@ impl std::str::FromStr for Source {
 
     fn from_str(text: &str) -> Result<Source, String> {
         match text.split_once("://") {
-            Some(("http" | "https", _)) => format!("{}/", text.trim_end_matches('/'))
+            Some(("http" | "https", _)) => text
                 .parse()
                 .map(Source::Web)
                 .map_err(|error| error.to_string()),
@@ -41,7 +42,7 @@ pub type Chunks = BoxStream<'static, io::Result<Bytes>>;
 /// A channel during one visit.
 pub enum Visit<'a> {
     Directory(&'a PathBuf),
-    Web(reqwest::Client, &'a reqwest::Url),
+    Web(Client, &'a Url),
     Registry(Artifact),
 }
 
@@ -50,24 +51,17 @@ impl Source {
     pub async fn visit(
         &self,
         images: &Images,
+        trust: &Trust,
     ) -> Result<Option<(Visit<'_>, Vec<u8>)>, anyhow::Error> {
         let visit = match self {
             Source::Directory(path) if !path.join(INDEX).try_exists()? => return Ok(None),
             Source::Directory(path) => Visit::Directory(path),
             Source::Web(url) => {
-                let builder = reqwest::Client::builder()
-                    .connect_timeout(SILENCE_MAX)
-                    .read_timeout(SILENCE_MAX);
-                // A small system may have no certificates.
-                Visit::Web(
-                    if url.scheme() == "http" {
-                        builder.tls_certs_only([])
-                    } else {
-                        builder
-                    }
-                    .build()?,
-                    url,
-                )
+                let options = Options {
+                    read_timeout: Some(SILENCE_MAX),
+                    ..Options::new(trust.clone(), SILENCE_MAX)
+                };
+                Visit::Web(options.client()?, url)
             }
             Source::Registry(name) => Visit::Registry(images.artifact(name).await?),
         };
@@ -82,6 +76,13 @@ impl Source {
         }
         Ok(Some((visit, index)))
     }
+}
+
+/// The URL of a file of the channel. It keeps the query, which may be a token for all files.
+fn file_url(channel: &Url, name: &str) -> Url {
+    let mut url = channel.clone();
+    url.set_path(&format!("{}/{name}", channel.path().trim_end_matches('/')));
+    url
 }
 
 impl Visit<'_> {
@@ -114,28 +115,25 @@ impl Visit<'_> {
                 ))
             }
             Visit::Web(client, url) => {
-                let mut request = client.get(url.join(name)?);
+                let mut request = client.get(file_url(url, name));
                 if from > 0 {
                     request = request.header(http::header::RANGE, format!("bytes={from}-"));
                 }
-                // The URL may have a password.
-                let response = request
-                    .send()
-                    .await
-                    .and_then(reqwest::Response::error_for_status)
-                    .map_err(reqwest::Error::without_url)?;
+                let response = outside::send(request).await?;
+                let response = response.error_for_status().map_err(OutsideError::from)?;
                 let from = if response.status() == http::StatusCode::PARTIAL_CONTENT {
                     from
                 } else {
                     0
                 };
-                let chunks = futures::stream::try_unfold(response, async |mut response| {
-                    let chunk = response
-                        .chunk()
-                        .await
-                        .map_err(|error| io::Error::other(error.without_url()))?;
-                    Ok(chunk.map(|chunk| (chunk, response)))
-                });
+                let chunks =
+                    futures::stream::try_unfold(response, async |mut response: Response| {
+                        let chunk = response
+                            .chunk()
+                            .await
+                            .map_err(|error| io::Error::other(error.without_url()))?;
+                        Ok(chunk.map(|chunk| (chunk, response)))
+                    });
                 Ok((from, chunks.boxed()))
             }
             Visit::Registry(_) => anyhow::bail!("a registry has only blobs"),

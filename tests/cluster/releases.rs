@@ -147,6 +147,7 @@ fn releases_go_out_in_waves_and_a_bad_one_is_undone() {
             format!("key={}", key.trim()),
             format!("wave={wave}"),
             "interval=1".to_owned(),
+            "hold-alarm=4".to_owned(),
         ]
         .map(|option| format!("--release-{option}"))
         .to_vec();
@@ -180,7 +181,13 @@ fn releases_go_out_in_waves_and_a_bad_one_is_undone() {
         &lab.nodes[0],
         "holds back release 2 for the Lease default/sale",
     );
+    await_status(&lab.nodes[0], "ReleaseHeld");
+    lab.nodes[0]
+        .coracle(&["status"])
+        .must_fail_with("ReleaseHeld");
     assert_eq!(number(&lab.nodes[0]), "1");
+    // No release has objects in this namespace.
+    lab.nodes[0].apply("---\n{apiVersion: coordination.k8s.io/v1, kind: Lease, metadata: {name: sale, namespace: kube-public, labels: {coracle.dev/hold-releases: ''}}, spec: {leaseDurationSeconds: 999}}");
     lab.nodes[0]
         .kubectl(&[
             "patch",

@@ -125,6 +125,12 @@ pub struct FollowArgs {
     /// The time of day for downloads, such as 22:00-05:00.
     #[arg(long, value_name = "FROM-TO", requires = "release_channel")]
     release_window: Option<Window>,
+    /// Also trust this certificate authority for the channel's web server. A registry's is named in registries.yaml.
+    #[arg(long, value_name = "FILE", requires = "release_channel")]
+    release_ca_file: Option<PathBuf>,
+    /// Somebody must act when Leases have held releases back for this long [default: 86400].
+    #[arg(long, value_name = "SECONDS", requires = "release_channel")]
+    release_hold_alarm: Option<u32>,
 }
 
 impl FollowArgs {
@@ -133,8 +139,21 @@ impl FollowArgs {
             !is_agent || self.release_channel.is_none(),
             "--release-channel works only on a server"
         );
+        anyhow::ensure!(
+            self.release_ca_file.is_none() || matches!(self.release_channel, Some(Source::Web(_))),
+            "--release-ca-file works only for a channel on a web server"
+        );
+        let authority = self
+            .release_ca_file
+            .as_deref()
+            .map(super::sign_in_args::read);
+        let trust = coracle_client::outside::Trust::adding(authority.transpose()?.as_deref())
+            .map_err(|why| anyhow::anyhow!("--release-ca-file: {why}"))?;
+
         Ok(self.release_channel.clone().map(|source| Settings {
             source,
+            trust,
+            hold_alarm: Duration::from_secs(self.release_hold_alarm.unwrap_or(86_400).into()),
             keys: self.release_key.clone(),
             place: self.release_wave.map(|wave| wave - 1),
             interval: Duration::from_secs(self.release_interval.unwrap_or(3600).into()),
