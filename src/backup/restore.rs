@@ -7,7 +7,7 @@ use coracle_profile::StoreProfile;
 use coracle_raft::{self as raft, OpenError, SnapshotReader};
 use coracle_store::Revision;
 use jiff::Timestamp;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -36,6 +36,8 @@ pub struct RestoreResult {
 pub struct Amendments<'a> {
     /// The store keys of objects that are left out.
     pub omitted: BTreeSet<String>,
+    /// By store key: JSON in place of the snapshot's.
+    pub replaced: BTreeMap<String, Vec<u8>>,
     pub prepare: Option<Prepare<'a>>,
 }
 
@@ -140,7 +142,11 @@ pub async fn restore(
     aside: bool,
     profile: &StoreProfile,
     now: Timestamp,
-    Amendments { omitted, prepare }: Amendments<'_>,
+    Amendments {
+        omitted,
+        mut replaced,
+        prepare,
+    }: Amendments<'_>,
 ) -> Result<RestoreResult, BackupError> {
     let name = path.display().to_string();
     let occupied = ["store", "pki"].map(|part| data_dir.join(part));
@@ -172,6 +178,13 @@ pub async fn restore(
         // Later restores get higher terms.
         let term = now.as_millisecond().max(1).unsigned_abs();
         let rows = rows.filter(move |row| !matches!(row, Ok((key, _)) if omitted.contains(key)));
+        let rows = rows.map(move |row| {
+            let (key, mut row) = row?;
+            if let Some(json) = replaced.remove(&key) {
+                row.json = json.into();
+            }
+            Ok((key, row))
+        });
         raft::build(&building.join("store"), profile, revision, term, rows)
             .await
             .map_err(|e| running(data_dir, e))?;

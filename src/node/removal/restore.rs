@@ -13,7 +13,8 @@ use coracle_mesh::join::Role;
 use coracle_mesh::token_keys::TokenKeys;
 use coracle_mesh::{PeerId, TimeFloor};
 use coracle_object::join_token::{self, JoinToken};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, FieldsMut, text};
+use coracle_object::replication;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +45,8 @@ pub struct SnapshotAccess {
     key_secrets: Vec<String>,
     /// Store keys of the objects to leave out.
     omitted: BTreeSet<String>,
+    /// Replicated volumes by store key, amended so that their copies can bring newer records.
+    volumes: BTreeMap<String, Vec<u8>>,
 }
 
 impl SnapshotAccess {
@@ -61,6 +64,18 @@ impl SnapshotAccess {
                     .pointer(SERVER_LABEL)
                     .map_or(Role::Agent, |_| Role::Server);
                 self.nodes.insert(name.to_owned(), (role, PeerId(id)));
+            }
+        } else if key.starts_with("persistentvolumes/") {
+            let mut volume = object()?;
+            let record = volume.field(["metadata", "annotations", replication::ANNOTATION]);
+            if let Ok(record) = replication::Record::parse(text(record, "")) {
+                let nodes = record.copies.into_keys().collect::<Vec<_>>().join(",");
+                volume.set(
+                    ["metadata", "annotations", replication::RESTORED_FOR],
+                    nodes,
+                );
+                self.volumes
+                    .insert(key.to_owned(), serde_json::to_vec(&volume)?);
             }
         } else if key.starts_with("pods/") && !stolen.is_empty() {
             // Their service account tokens end with them.
@@ -154,6 +169,7 @@ impl SnapshotAccess {
         };
         Ok(Amendments {
             omitted: std::mem::take(&mut self.omitted),
+            replaced: std::mem::take(&mut self.volumes),
             prepare: Some(Box::new(move |pki: &Path| {
                 prepare(pki).map_err(|cause| format!("{cause:#}"))
             })),

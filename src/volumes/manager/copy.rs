@@ -5,7 +5,7 @@ use crate::process::SOCKET;
 use crate::process::frames::{self, Command, Greeting, Status};
 use coracle_client::{ClientError, PatchType};
 use coracle_object::json_fields::FieldsMut;
-use coracle_object::replication::Record;
+use coracle_object::replication::{RESTORED_FOR, Record};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use std::io;
 use std::path::PathBuf;
@@ -108,6 +108,8 @@ pub async fn send(
 pub enum CommitError {
     /// The record has changed; the node now knows a newer one.
     Conflict,
+    /// The API does not allow this change of the newest record.
+    Refused(String),
     Unavailable(String),
 }
 
@@ -115,7 +117,7 @@ impl std::fmt::Display for CommitError {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             CommitError::Conflict => formatter.write_str("its record has just changed"),
-            CommitError::Unavailable(why) => {
+            CommitError::Refused(why) | CommitError::Unavailable(why) => {
                 write!(formatter, "its record cannot be changed: {why}")
             }
         }
@@ -143,6 +145,10 @@ impl Volumes {
                     .patch(None, &copy.name, Some("status"), PatchType::Merge, &patch)
                     .await
                 {
+                    Err(error) if error.to_string().contains(RESTORED_FOR) => {
+                        let refusal = Err(CommitError::Refused(error.to_string()));
+                        return Ok((client.get(None, &copy.name).await?, refusal));
+                    }
                     // A node that the record no longer lists is refused.
                     Err(error) if error.is_conflict() || error.code() == Some(403) => {}
                     result => return result.map(|volume| (volume, Ok(()))),

@@ -7,7 +7,7 @@ use crate::process::{FAILURE, SOCKET, VERB, files};
 use crate::protocol::State;
 use coracle_containment::host_problems::HostProblem;
 use coracle_host::back_off::exponential;
-use coracle_object::replication::{CopyState, Record};
+use coracle_object::replication::{CopyState, RESTORED_FOR, Record};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
@@ -28,6 +28,7 @@ const DEATHS_MAX: u32 = 5;
 /// Of a failure in the record.
 const REASON_CHARS_MAX: usize = 200;
 const FAILED: &str = "VolumeCopyFailed";
+const REFUSED: &str = "VolumeRecordRefused";
 const WAITS: &str = "VolumeWaits";
 
 impl Volumes {
@@ -249,6 +250,7 @@ impl Volumes {
             () = self.store_proposals(copy) => {}
             () = self.keep_links(copy) => {}
         }
+        self.set_problem(REFUSED, &copy.name, None);
         copy.status.send_replace(None);
         std::fs::read_to_string(copy.run_directory.join(FAILURE)).map_or(Ok(()), Err)
     }
@@ -281,6 +283,24 @@ impl Volumes {
                 }
                 _ => Ok(()),
             };
+            if let Err(CommitError::Refused(why)) = &result {
+                let problem = HostProblem {
+                    predicate: format!(
+                        "cannot store its record of the volume {}: {why}",
+                        copy.name
+                    ),
+                    remedy: format!(
+                        "if you have recovered the cluster or the volume, run `coracle annotate --overwrite pv {} {RESTORED_FOR}={}`",
+                        copy.name, self.config.node
+                    ),
+                    is_urgent: true,
+                };
+                self.set_problem(REFUSED, &copy.name, Some(problem));
+                sleep(FAILURE_PAUSE_MIN).await;
+                continue;
+            }
+            self.set_problem(REFUSED, &copy.name, None);
+
             let waits_for = status
                 .map(|status| status.waits_for.join(" and "))
                 .filter(|nodes| !nodes.is_empty());

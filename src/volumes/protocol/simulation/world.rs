@@ -378,7 +378,13 @@ impl World {
             Some(proposal) if self.flaw == Some(Flaw::StaleMark) && self.nodes[node].is_cut_off => {
                 self.tell(node, proposal);
             }
-            Some(proposal) if !self.proposals.contains(&proposal) => self.proposals.push(proposal),
+            Some(proposal) if !self.proposals.contains(&proposal) => {
+                if self.flaw.is_none() && proposal.version == self.record().version + 1 {
+                    let allowed = self.record().check_transition(&proposal, NAMES[node]);
+                    assert_eq!(allowed, Ok(()), "the API would refuse {proposal:?}");
+                }
+                self.proposals.push(proposal);
+            }
             _ => {}
         }
     }

@@ -3,6 +3,10 @@
 //! It is an annotation of the PersistentVolume, so raft orders its changes. Each change is made from one version and
 //! is written only if the object still has that version.
 
+mod transition;
+
+pub use transition::TransitionError;
+
 use k8s_openapi::api::core::v1::PersistentVolume;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -13,6 +17,9 @@ pub const DRIVER: &str = "replicated.coracle.dev";
 /// The StorageClass that every cluster has for them.
 pub const CLASS: &str = "coracle-replicated";
 pub const ANNOTATION: &str = "coracle.dev/replication";
+/// On a PersistentVolume: nodes, separated by commas, that may each replace its record once with any newer one. A restore
+/// sets it, because the copies know what has happened since the snapshot.
+pub const RESTORED_FOR: &str = "coracle.dev/accept-record-from";
 /// The parameter of a StorageClass with the number of copies.
 pub const COPIES_PARAMETER: &str = "copies";
 pub const COPIES_DEFAULT: usize = 2;
