@@ -50,6 +50,7 @@ mod request_metrics;
 mod resource_metrics;
 mod route;
 pub mod server;
+mod settings;
 pub mod status;
 pub mod table;
 pub mod tokens;
@@ -68,6 +69,8 @@ pub use authn::oidc::AuthenticationConfig;
 pub use budgets::share_with_servers;
 pub use discovery::{GIT_VERSION, SOURCE, Source, architecture};
 pub use identity::{Identity, SignCertificate, has_signed};
+pub use node_limits::writes as node_writes;
+pub use settings::Settings;
 pub use transport::{AdminApi, LeaderRoute, LeaderTransport, NodeTransport};
 
 use allocation::ip_families::ServiceNetworks;
@@ -138,8 +141,7 @@ struct Inner {
     identity: Identity,
     started: std::time::Instant,
     tokens: Verifier,
-    toleration_seconds: OnceLock<[i64; 2]>,
-    oidc: OnceLock<Arc<AuthenticationConfig>>,
+    settings: Settings,
     policy: PolicyCache,
     pod_index: node_limits::PodIndex,
     flow_control: flow_control::FlowControl,
@@ -153,8 +155,6 @@ struct Inner {
     any_quota: parking_lot::Mutex<Option<(bool, coracle_store::Watch)>>,
     /// Services may have IPv4 and IPv6 addresses.
     is_dual_stack: AtomicBool,
-    /// Unset: the default.
-    service_network: OnceLock<ipnet::Ipv4Net>,
     /// The current address of this server.
     address: parking_lot::Mutex<std::net::SocketAddr>,
     /// Unset in tests without an admin API.
@@ -205,6 +205,7 @@ impl Api {
         writer: Writer,
         nodes: Arc<dyn NodeTransport>,
         identity: Identity,
+        settings: Settings,
     ) -> Api {
         let outbound = outbound::Outbound::new(store.clone(), nodes.clone());
         Api {
@@ -227,7 +228,6 @@ impl Api {
                 request_metrics: request_metrics::RequestMetrics::default(),
                 audit: audit::Audit::default(),
                 address: parking_lot::Mutex::new(identity.address),
-                service_network: OnceLock::new(),
                 identity,
                 started: std::time::Instant::now(),
                 lease_cache: lease_cache::LeaseCache::default(),
@@ -241,8 +241,7 @@ impl Api {
                 witnesses: OnceLock::new(),
                 agent_networks: OnceLock::new(),
                 more_metrics: OnceLock::new(),
-                oidc: OnceLock::new(),
-                toleration_seconds: OnceLock::new(),
+                settings,
             }),
         }
     }
@@ -268,19 +267,9 @@ impl Api {
         self.inner.is_dual_stack.store(true, Ordering::Relaxed);
     }
 
-    /// Sets the IPv4 network of cluster IPs. Only the first call has an effect.
-    pub fn set_service_network(&self, network: ipnet::Ipv4Net) {
-        let _ = self.inner.service_network.set(network);
-    }
-
     fn service_networks(&self) -> ServiceNetworks {
         ServiceNetworks {
-            v4: self
-                .inner
-                .service_network
-                .get()
-                .copied()
-                .unwrap_or(bootstrap::SERVICE_NETWORK),
+            v4: self.inner.settings.service_network,
             is_dual: self.inner.is_dual_stack.load(Ordering::Relaxed),
         }
     }
@@ -303,11 +292,6 @@ impl Api {
     /// Rejects the certificates of these nodes. Only the first call has an effect.
     pub fn set_removed_nodes(&self, removed: Receiver<BTreeSet<PeerId>>) {
         let _ = self.inner.removed_nodes.set(removed);
-    }
-
-    /// How long new pods tolerate a node that is not ready, and one that is unreachable, unless they say so themselves.
-    pub fn set_toleration_seconds(&self, seconds: [i64; 2]) {
-        let _ = self.inner.toleration_seconds.set(seconds);
     }
 
     /// Adds metrics to those of `/metrics`. Only the first call has an effect.

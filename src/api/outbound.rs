@@ -1,7 +1,7 @@
 //! HTTPS to servers that the cluster's users run: webhooks, aggregated APIs and conversion webhooks.
 //!
 //! A Service is reached through one of its ready endpoints, because the API server need not be on a node with Service
-//! rules. Errors are in upstream's words, since they become part of messages to clients.
+//! rules. A URL is reached by the client for the outside. Errors are in upstream's words, since they become part of messages to clients.
 
 use super::NodeTransport;
 use super::proxy::is_global_unicast;
@@ -12,6 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use coracle_client::https::{ConnectionUse, Dial, HttpsTransport, Stream};
+use coracle_client::outside::{self, OutsideError, Trust};
 use coracle_client::{ClientError, Transport, kubeconfig, unverified_tls, verified_tls};
 use coracle_object::footprint::Footprint;
 use coracle_object::json_fields::{Fields, list, text};
@@ -25,11 +26,15 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 /// Upstream's timeout for connecting, here with the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The default timeout of a webhook, so that a second address gets its turn.
+const URL_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Largest JSON answer: an object of the largest accepted size (3 MiB) as the base64 text of a patch.
 const ANSWER_BYTES_MAX: usize = 5 * 1024 * 1024;
@@ -40,6 +45,8 @@ const REQUESTS_MAX: usize = 32;
 
 /// Longest part of a server's error page in a message.
 const EXCERPT_CHARS_MAX: usize = 500;
+
+const UNKNOWN_AUTHORITY: &str = "x509: certificate signed by unknown authority";
 
 /// The port of a Service if none is given.
 const DEFAULT_PORT: u16 = 443;
@@ -177,48 +184,58 @@ impl Outbound {
         }
     }
 
-    /// Opens a TLS connection for HTTP/1.1.
+    /// Opens a TLS connection for HTTP/1.1 to a Service.
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Box<dyn Stream>, OutboundError> {
         let connecting = timeout(CONNECT_TIMEOUT, self.open(endpoint)).await;
         connecting.map_err(|_| OutboundError::Timeout)?
     }
 
     async fn open(&self, endpoint: &Endpoint) -> Result<Box<dyn Stream>, OutboundError> {
-        let (host, port) = endpoint.authority();
-        let address = match &endpoint.location {
+        let (host, _) = endpoint.authority();
+        let addresses = match &endpoint.location {
             Location::Service {
                 namespace,
                 name,
                 port,
                 ..
-            } => self.service_address(namespace, name, *port).await?,
-            Location::Url(_) => lookup(&host, port).await?,
+            } => self.service_addresses(namespace, name, *port).await?,
+            Location::Url(_) => return Err(OutboundError::NoLocation),
         };
-        let stream = self.nodes.connect(address).await;
-        let stream = stream.map_err(|error| OutboundError::Connect {
-            address,
-            cause: match error.kind() {
-                io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-                _ => error.to_string(),
-            },
-        })?;
-        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let stream = self.connect_any(&addresses).await?;
         let certificate = self.certificate.clone();
         let secured = if endpoint.insecure {
             let protocols = &[unverified_tls::HTTP_1];
-            unverified_tls::connect_as(host, stream, protocols, certificate).await
+            unverified_tls::connect_as(&host, stream, protocols, certificate).await
         } else {
-            verified_tls::connect(host, stream, &endpoint.ca_bundle, certificate).await
+            verified_tls::connect(&host, stream, &endpoint.ca_bundle, certificate).await
         };
         let secured = secured.map_err(|error| {
             OutboundError::Tls(match coracle_client::https::tls_error(&error) {
                 Some(rustls::Error::InvalidCertificate(
                     rustls::CertificateError::UnknownIssuer,
-                )) => "x509: certificate signed by unknown authority".to_owned(),
+                )) => UNKNOWN_AUTHORITY.to_owned(),
                 _ => error.to_string(),
             })
         })?;
         Ok(Box::new(secured))
+    }
+
+    /// Tries the addresses in turn, each for its share of the timeout.
+    async fn connect_any(&self, addresses: &[SocketAddr]) -> Result<TcpStream, OutboundError> {
+        let mut failure = OutboundError::Timeout;
+        for &address in addresses {
+            let share = CONNECT_TIMEOUT / addresses.len() as u32;
+            let cause = match timeout(share, self.nodes.connect(address)).await {
+                Ok(Ok(stream)) => return Ok(stream),
+                Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                    "connection refused".to_owned()
+                }
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => continue,
+            };
+            failure = OutboundError::Connect { address, cause };
+        }
+        Err(failure)
     }
 
     /// Forwards a request over a connection of its own. Bodies are streamed, and the connection can be upgraded.
@@ -236,13 +253,13 @@ impl Outbound {
         response.map_err(|error| OutboundError::Http(error.to_string()))
     }
 
-    /// A random ready endpoint of a Service, if possible of the Service's first IP family.
-    async fn service_address(
+    /// A random ready endpoint of a Service, if possible of the Service's first IP family; or all addresses of its external name.
+    async fn service_addresses(
         &self,
         namespace: &str,
         name: &str,
         port: u16,
-    ) -> Result<SocketAddr, OutboundError> {
+    ) -> Result<Vec<SocketAddr>, OutboundError> {
         let stored = self
             .store
             .get(&Key(format!("services/{namespace}/{name}")))?;
@@ -278,7 +295,7 @@ impl Outbound {
         }
         let chosen = rand::seq::IndexedRandom::choose(&found[..], &mut rand::rng());
         chosen
-            .copied()
+            .map(|address| vec![*address])
             .ok_or_else(|| OutboundError::NoEndpoints(name.to_owned()))
     }
 }
@@ -301,27 +318,26 @@ fn ready_addresses(slice: &Value, port: &str) -> Vec<SocketAddr> {
         .collect()
 }
 
-/// Resolves a host by the machine's resolver.
-async fn lookup(host: &str, port: u16) -> Result<SocketAddr, OutboundError> {
-    let failed = |cause: String| OutboundError::Lookup {
+async fn lookup(host: &str, port: u16) -> Result<Vec<SocketAddr>, OutboundError> {
+    let found = coracle_client::resolve::lookup(host, port).await;
+    found.map_err(|error| OutboundError::Lookup {
         host: host.to_owned(),
-        cause,
-    };
-    let mut found = tokio::net::lookup_host(format!("{host}:{port}"))
-        .await
-        .map_err(|error| failed(error.to_string()))?;
-    found
-        .next()
-        .ok_or_else(|| failed("no such host".to_owned()))
+        cause: error.to_string(),
+    })
 }
 
 /// POSTs JSON to one endpoint and reuses its connections.
 pub struct JsonClient {
     requests: Semaphore,
-    transport: HttpsTransport,
+    transport: JsonTransport,
     /// `https://web.example.svc:443/path`, for messages.
     url: String,
     path: String,
+}
+
+enum JsonTransport {
+    Service(HttpsTransport),
+    Url(outside::Client),
 }
 
 struct EndpointDialer {
@@ -342,16 +358,31 @@ impl JsonClient {
     pub fn new(outbound: Outbound, endpoint: Endpoint) -> Result<JsonClient, OutboundError> {
         let (host, port) = endpoint.authority();
         let path = endpoint.path().to_owned();
-        // The dialer already adds TLS.
-        let server = kubeconfig::Endpoint {
-            server: format!("http://{host}:{port}"),
-            ..kubeconfig::Endpoint::default()
+        let transport = if matches!(endpoint.location, Location::Url(_)) {
+            let trust = Trust::replacing(&endpoint.ca_bundle).map_err(OutboundError::Tls)?;
+            let options = outside::Options {
+                https_only: true,
+                keeps_method: true,
+                ..outside::Options::new(trust, URL_CONNECT_TIMEOUT)
+            };
+            let client = options
+                .client()
+                .map_err(|error| OutboundError::Http(error.to_string()));
+            JsonTransport::Url(client?)
+        } else {
+            // The dialer already adds TLS.
+            let server = kubeconfig::Endpoint {
+                server: format!("http://{host}:{port}"),
+                ..kubeconfig::Endpoint::default()
+            };
+            let dialer = Arc::new(EndpointDialer { outbound, endpoint });
+            let transport = HttpsTransport::with_dial(&server, dialer);
+            JsonTransport::Service(transport.map_err(|_| OutboundError::NoLocation)?)
         };
-        let dialer = Arc::new(EndpointDialer { outbound, endpoint });
-        let transport = HttpsTransport::with_dial(&server, dialer);
+
         Ok(JsonClient {
             requests: Semaphore::new(REQUESTS_MAX),
-            transport: transport.map_err(|_| OutboundError::NoLocation)?,
+            transport,
             url: format!("https://{host}:{port}{path}"),
             path,
         })
@@ -382,21 +413,35 @@ impl JsonClient {
         }
     }
 
-    async fn send(&self, query: &str, body: Bytes) -> Result<Value, OutboundError> {
+    async fn call(&self, query: &str, body: Bytes) -> Result<Response<Body>, String> {
         let request = Request::post(format!("{}{query}", self.path))
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::ACCEPT, "application/json, */*")
             .header(header::USER_AGENT, "kube-apiserver-admission")
-            .body(Body::from(body))
-            .map_err(|error| self.failed(query, error.to_string()))?;
-        let response = self.transport.call(request).await;
-        let response = response.map_err(|error| {
-            let cause = match error {
-                ClientError::Connect { cause, .. } => cause,
-                other => other.to_string(),
-            };
-            self.failed(query, cause)
-        })?;
+            .body(body)
+            .map_err(|error| error.to_string())?;
+
+        match &self.transport {
+            JsonTransport::Service(transport) => {
+                match transport.call(request.map(Body::from)).await {
+                    Err(ClientError::Connect { cause, .. }) => Err(cause),
+                    other => other.map_err(|error| error.to_string()),
+                }
+            }
+            JsonTransport::Url(client) => {
+                let (parts, body) = request.into_parts();
+                let request = client.post(format!("{}{query}", self.url));
+                // Not `outside::send`: one `Retry-After` would fail, or skip, the admission of all other objects.
+                let response = request.headers(parts.headers).body(body).send().await;
+                let response = response.map_err(|error| describe_failure(&error.into()))?;
+                Ok(Response::from(response).map(Body::new))
+            }
+        }
+    }
+
+    async fn send(&self, query: &str, body: Bytes) -> Result<Value, OutboundError> {
+        let response = self.call(query, body).await;
+        let response = response.map_err(|cause| self.failed(query, cause))?;
         let status = response.status();
         let body = axum::body::to_bytes(response.into_body(), ANSWER_BYTES_MAX);
         let body = body.await.map_err(|_| OutboundError::Body)?;
@@ -409,6 +454,19 @@ impl JsonClient {
         charged.map_err(|error| OutboundError::Status(error.message))?;
         Ok(serde_json::from_slice(&body)?)
     }
+}
+
+/// Has Go's words for the two failures that people search for.
+fn describe_failure(error: &OutsideError) -> String {
+    if let OutsideError::Request(error) = error
+        && outside::certificate_error(error)
+            == Some(&rustls::CertificateError::UnknownIssuer.into())
+    {
+        return OutboundError::Tls(UNKNOWN_AUTHORITY.to_owned()).to_string();
+    }
+    error
+        .to_string()
+        .replace("Connection refused", "connect: connection refused")
 }
 
 /// The error that client-go makes of a failed response (`NewGenericServerResponse` in apimachinery).

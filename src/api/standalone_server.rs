@@ -42,7 +42,13 @@ impl StandaloneServer {
             front_proxy: Arc::new(move || front_proxy.front_proxy(PeerId(1))),
             address: "192.0.2.1:6443".parse().unwrap(),
         };
-        let api = Api::new(raft.store.clone(), raft.writer.clone(), nodes, identity);
+        let api = Api::new(
+            raft.store.clone(),
+            raft.writer.clone(),
+            nodes,
+            identity,
+            Default::default(),
+        );
         api.set_agent_networks(Box::new(|networks| {
             let outside = networks
                 .iter()

@@ -100,13 +100,16 @@ impl Node {
                 front_proxy: Arc::new(move || front_proxy.front_proxy(own_id)),
                 address,
             },
+            coracle_api::Settings {
+                service_network: services.range(),
+                toleration_seconds: config.failover.toleration_seconds,
+                authentication: config.authentication.clone(),
+            },
         );
-        api.set_service_network(services.range());
-        api.set_budgets(config.profile.budgets);
-        api.set_toleration_seconds(config.failover.toleration_seconds);
         if let Some(authentication) = &config.authentication {
-            api.set_authentication_config(authentication.clone());
+            authentication.report_objections();
         }
+        api.set_budgets(config.profile.budgets);
         api.set_removed_nodes(membership.mesh.banned());
         api.set_witnesses(membership.mesh.witnesses());
         let control = raft.control();
@@ -116,8 +119,6 @@ impl Node {
         if status.leads && status.members.len() == 1 && raft.writer.has_space() {
             create_default_objects(&api).await?;
         }
-        self.serve_api("API server", &api, listener, &tls);
-        self.serve_kubelet_port(config.kubelet_listen, &config.node_name, &api, &tls);
         let client = |name: &str, groups: &[&str]| {
             let groups = [groups, &[coracle_api::AUTHENTICATED]].concat();
             Client::new(api.in_process_transport(User {
@@ -167,16 +168,21 @@ impl Node {
         if ranges.cluster.v6.is_some() {
             api.enable_dual_stack();
         }
-        let runtime = PodRuntime::open(&config, ranges, services).await?;
-        if let Some(listener) = runtime.route_api_service(&config, port).await? {
-            self.serve_api("API server for pods", &api, listener, &tls);
-        }
         let mesh = &membership.mesh;
-        api_gateway::serve(mesh, &api, &tls, &self.stop);
         api.set_leader_transport(Arc::new(LeaderClient {
             control: control.clone(),
             mesh: mesh.clone(),
         }));
+
+        // Only now is the API configured. Earlier connections have waited in the listener's queue.
+        self.serve_api("API server", &api, listener, &tls);
+        self.serve_kubelet_port(config.kubelet_listen, &config.node_name, &api, &tls);
+
+        let runtime = PodRuntime::open(&config, ranges, services).await?;
+        if let Some(listener) = runtime.route_api_service(&config, port).await? {
+            self.serve_api("API server for pods", &api, listener, &tls);
+        }
+        api_gateway::serve(mesh, &api, &tls, &self.stop);
         mesh.serve(
             Service::Leases,
             Arc::new(LeaderHandler::new(&api, &control)),

@@ -30,6 +30,7 @@ mod load;
 mod memory_cap;
 mod moves;
 mod operators;
+mod outside;
 mod overlay;
 mod partitions;
 mod pod;
@@ -76,6 +77,7 @@ fn main() -> std::process::ExitCode {
         moves,
         operators,
         tokens,
+        outside,
         overlay,
         replacing,
         removal,

@@ -344,6 +344,27 @@ fn a_lone_copy_waits_for_a_person() {
     site.lab.plug(2, true);
     site.await_current(&[1, 2]);
 
+    // The agents know more than a snapshot from before the volume has grown.
+    let snapshot = site.notes.path().join("snapshot").display().to_string();
+    site.node().coracle(&["snapshot", "save", &snapshot]).must();
+    site.kubectl(
+        r#"patch pvc data-db-0 -p {"spec":{"resources":{"requests":{"storage":"48Mi"}}}}"#,
+    );
+    assert!(eventually(|| std::fs::metadata(
+        site.directory(1).join("data")
+    )
+    .unwrap()
+    .len()
+        >= 48 << 20));
+    site.lab.nodes[0].stop();
+    site.on_node(0, &["snapshot", "restore", &snapshot, "--force"])
+        .must();
+    site.lab.nodes[0].up();
+    assert!(eventually(
+        || seen(site.record()).is_some_and(|record| record.bytes == 48 << 20)
+    ));
+    site.await_current(&[1, 2]);
+
     // A copy loses its data.
     std::fs::remove_file(site.directory(2).join("data")).unwrap();
     let version = site.record().unwrap().version;

@@ -235,6 +235,11 @@ fn with_a_configuration_of_expressions() {
         r#"ada ["system:authenticated"] {"example.com/site":["north"]}"#
     );
     whoami(json!({"email": "system:admin@example.com"})).must_fail_with("Unauthorized");
+    // Upstream would not start with this file.
+    whoami(json!({"email_verified": false})).must_fail_with("Unauthorized");
+    assert!(eventually(
+        || seen(node.coracle(&["status"]).stdout).contains("claims.email_verified")
+    ));
     node.reset().must();
 
     let mut many = config.clone();

@@ -65,7 +65,13 @@ impl MemberApi {
         };
         let (store, writer) = (raft.store.clone(), raft.writer.clone());
         Ok(MemberApi {
-            api: Api::new(store, writer, Arc::new(NoNodes), identity),
+            api: Api::new(
+                store,
+                writer,
+                Arc::new(NoNodes),
+                identity,
+                Default::default(),
+            ),
             clock,
         })
     }

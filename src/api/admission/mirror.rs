@@ -59,6 +59,7 @@ mod tests {
             (json!({"nodeName": "n", "volumes": [{"emptyDir": {}}]}), ""),
             (env(json!({"fieldRef": {"fieldPath": "metadata.name"}})), ""),
             (json!({"serviceAccountName": "default"}), "service accounts"),
+            (json!({"resourceClaims": [{}]}), "resourceclaims"),
             (json!({"imagePullSecrets": [{"name": "s"}]}), "secrets"),
             (volume(json!({"secret": {"secretName": "s"}})), "secrets"),
             (volume(json!({"configMap": {"name": "c"}})), "configmaps"),

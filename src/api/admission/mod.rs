@@ -6,6 +6,7 @@
 mod authorizer;
 mod connection;
 mod default_class;
+mod ineffective;
 mod limit_range;
 mod mirror;
 mod namespace_defaults;
@@ -21,6 +22,7 @@ mod service_account;
 mod volume_expansion;
 mod webhooks;
 
+pub(super) use node_restriction::ForbiddenChanges;
 pub(super) use policies::Policies;
 pub(super) use request::AdmissionRequest;
 pub(super) use webhooks::Webhooks;
@@ -28,8 +30,9 @@ pub(super) use webhooks::Webhooks;
 use super::budgets::request::charge_more;
 use super::kinds::{Kind, Subresource, fields, pod_is_mirror};
 use super::status::{ApiError, ApiResult, qualified};
-use super::{Api, Call, decode_stored, flow_control, node_limits};
+use super::{Api, Call, flow_control};
 use crate::authn::certificate_requests;
+use coracle_object::annotations::API_ADDRESS_CLASS;
 use coracle_object::footprint::Footprint;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_object::{json_text, topology};
@@ -43,13 +46,10 @@ impl Api {
     /// Completes a new object. It may run again after a webhook has changed the object.
     pub(super) fn admit(&self, call: &Call<'_>, object: &mut Value) -> ApiResult<()> {
         let kind = call.kind;
-        let node = call.user.and_then(node_limits::node_of);
+        self.restrict_node(call, None, &Value::Null, object)?
+            .map_err(|why| forbidden(kind, object, &why))?;
+
         let verdict = match (kind.group, kind.plural) {
-            ("", "nodes") => restrict_node(self, call, &Value::Null, object),
-            ("", "persistentvolumes") => match node {
-                Some(node) => self.admit_volume(node, object),
-                None => return Ok(()),
-            },
             ("", "persistentvolumeclaims") => {
                 default_class::complete(&self.inner.store, &default_class::STORAGE, object)?;
                 references::volume_attributes(&self.inner.store, object)
@@ -57,18 +57,13 @@ impl Api {
             ("resource.k8s.io", "resourceclaims" | "resourceclaimtemplates") => {
                 references::admin_access(&self.inner.store, object)
             }
-            ("certificates.k8s.io", "podcertificaterequests") => node.map_or(Ok(Ok(())), |node| {
-                references::pod_certificate(&self.inner.store, node, object)
-            }),
-            ("", "pods") => self.admit_pod(kind, node, object),
+            ("", "pods") => self.admit_pod(kind, object),
+            ("", "services") => Ok(check_balancer_class(&Value::Null, object)),
             ("certificates.k8s.io", "certificatesigningrequests") => {
                 Ok(certificate_requests::set_requester(call.user, object))
             }
             ("certificates.k8s.io", "clustertrustbundles") => {
                 self.check_attester(call.user, &Value::Null, object)
-            }
-            ("coordination.k8s.io", "leases") => {
-                Ok(node.map_or(Ok(()), |node| node_restriction::lease(node, object)))
             }
             ("networking.k8s.io", "ingresses") => {
                 default_class::complete(&self.inner.store, &default_class::INGRESS, object)?;
@@ -81,9 +76,6 @@ impl Api {
             }
             ("scheduling.k8s.io", "priorityclasses") => {
                 priority::check_default(&self.inner.store, object)
-            }
-            ("storage.k8s.io", "csinodes") => {
-                Ok(node.map_or(Ok(()), |node| node_restriction::csi_node(node, object)))
             }
             _ => Ok(Ok(())),
         };
@@ -115,14 +107,11 @@ impl Api {
         object: &mut Value,
     ) -> ApiResult<()> {
         let kind = call.kind;
-        let node = call.user.and_then(node_limits::node_of);
+        self.restrict_node(call, part, before, object)?
+            .map_err(|why| forbidden(kind, object, &why))?;
+
         let verdict = match (kind.group, kind.plural, part) {
-            ("", "nodes", _) => restrict_node(self, call, before, object),
-            ("", "pods", Some(Subresource::Status)) => {
-                let labels = |node| node_restriction::pod_status(node, before, object);
-                let addresses = self.check_agent_pod(call.user, before, object)?;
-                Ok(node.map_or(Ok(()), labels).and(addresses))
-            }
+            ("", "services", None) => Ok(check_balancer_class(before, object)),
             ("", "pods", Some(Subresource::Resize)) => self.check_limits(kind, object),
             ("", "persistentvolumeclaims", None) => {
                 match volume_expansion::admit(&self.inner.store, before, object)?
@@ -131,13 +120,6 @@ impl Api {
                     Ok(()) => self.check_limits(kind, object),
                     refused => Ok(refused),
                 }
-            }
-            ("", "persistentvolumeclaims", Some(Subresource::Status)) => Ok(node
-                .map_or(Ok(()), |node| {
-                    node_restriction::claim_status(node, before, object)
-                })),
-            ("storage.k8s.io", "csinodes", None) => {
-                Ok(node.map_or(Ok(()), |node| node_restriction::csi_node(node, object)))
             }
             ("certificates.k8s.io", "clustertrustbundles", None) => {
                 self.check_attester(call.user, before, object)
@@ -155,12 +137,7 @@ impl Api {
         pod_security::admit_change(&self.inner.store, call, part, before, object)
     }
 
-    fn admit_pod(&self, kind: &Kind, node: Option<&str>, pod: &mut Value) -> AdmissionResult {
-        if let Some(node) = node
-            && let Err(why) = mirror::check_creator(pod, node)
-        {
-            return Ok(Err(why));
-        }
+    fn admit_pod(&self, kind: &Kind, pod: &mut Value) -> AdmissionResult {
         // The node runs this pod already.
         if pod_is_mirror(pod) {
             return Ok(mirror::check_references(pod));
@@ -189,15 +166,6 @@ impl Api {
         priority::admit(&self.inner.store, pod)
     }
 
-    fn admit_volume(&self, node: &str, volume: &Value) -> AdmissionResult {
-        let claim = volume.field(["spec", "claimRef"]);
-        let (namespace, name) = (text(claim, "/namespace"), text(claim, "/name"));
-        let key = Key(format!("persistentvolumeclaims/{namespace}/{name}"));
-        let claim = self.inner.store.get(&key)?;
-        let claim = claim.map(|claim| decode_stored(&claim.json)).transpose()?;
-        Ok(node_restriction::volume(node, volume, claim.as_ref()))
-    }
-
     fn check_limits(&self, kind: &Kind, object: &Value) -> AdmissionResult {
         let namespace = text(object, "/metadata/namespace");
         for range in limit_range::ranges(&self.inner.store, namespace)? {
@@ -214,21 +182,17 @@ impl Api {
     }
 }
 
-/// Checks and restricts how an agent writes a Node; `before` is null for a new one.
-fn restrict_node(
-    api: &Api,
-    call: &Call<'_>,
-    before: &Value,
-    object: &mut Value,
-) -> AdmissionResult {
-    let Some(user) = call.user else {
-        return Ok(Ok(()));
-    };
-    match node_restriction::node(user, before, object) {
-        Ok(warnings) => call.warnings.add(warnings),
-        Err(why) => return Ok(Err(why)),
+/// A Service of the API's class gets any address that it names, before all other Services.
+fn check_balancer_class(before: &Value, service: &Value) -> Result<(), String> {
+    if text(service, "/spec/loadBalancerClass") == API_ADDRESS_CLASS
+        && text(service, "/metadata/namespace") != "kube-system"
+        && before.field("spec") != service.field("spec")
+    {
+        return Err(format!(
+            "the class {API_ADDRESS_CLASS} is reserved for the namespace kube-system"
+        ));
     }
-    api.check_agent_node(call.user, before, object)
+    Ok(())
 }
 
 /// The zone and region of a node, which its pods get as labels.

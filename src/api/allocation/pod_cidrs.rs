@@ -41,7 +41,9 @@ impl Api {
         };
         let [old_key, key] = [before, node].map(|node| text(node, KEY_ANNOTATION));
         let mut own_keys = user.extra.get(NODE_KEY).into_iter().flatten();
-        if key != old_key && !own_keys.any(|own| own == key) {
+        // `coracle node remove` finds a node's key by its Node.
+        let must_name_it = before.is_null() && user.extra.contains_key(NODE_KEY);
+        if (key != old_key || must_name_it) && !own_keys.any(|own| own == key) {
             return Ok(Err(format!(
                 "the annotation {NODE_KEY} must be the key of the agent's own certificate"
             )));

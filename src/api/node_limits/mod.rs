@@ -2,11 +2,12 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/node/>
 //!
 //! Upstream keeps a graph of all pods and their references. Here each check reads the node's own pods, which needs far less
-//! memory. `admission/node_restriction.rs` checks what agents write.
+//! memory. [`writes`] lists what agents may write.
 
 mod pod_index;
 mod references;
 mod volume_secrets;
+pub mod writes;
 
 pub(super) use pod_index::{NODE_NAME, PODS, PodIndex, bound_node};
 pub(super) use references::{first_reference, referenced_objects};
@@ -15,7 +16,7 @@ use super::User;
 use super::rbac::rules::{Attributes, Resource};
 use super::status::ApiResult;
 use coracle_object::json_fields::{Fields, list, text};
-use coracle_object::replication;
+use coracle_object::{join_token, json_text, replication};
 use coracle_store::{Key, Store};
 use references::{Reference, is_referenced, uses_claim};
 use serde_json::{Value, json};
@@ -27,8 +28,14 @@ pub(super) const GROUP: &str = "system:nodes";
 /// Servers' certificates have this group in addition to the nodes' group.
 pub(super) const SERVERS: &str = "coracle:servers";
 
-/// The Secret with the key of a replaced cluster CA. Servers read it by their own group's permission.
-const CA_SECRET: (&str, &str) = ("kube-system", "coracle-authority");
+/// Secrets of `kube-system` that no pod makes readable for its node. By name, so that no watch begins before they exist.
+const CLUSTER_SECRETS: &[&str] = &[
+    "coracle-alerts",
+    "coracle-authority",
+    "coracle-removed-nodes",
+    "coracle-snapshot-schedule",
+    "coracle-token-keys",
+];
 
 const CHANGING_VERBS: &[&str] = &["update", "patch", "delete"];
 
@@ -70,6 +77,9 @@ fn check_resource(
     if verb == "deletecollection" {
         return Ok(Err("it can only delete one object at a time"));
     }
+    if !is_known_request(verb, resource) {
+        return Ok(Err("nodes may not make this request, whatever their roles"));
+    }
     if resource.group == "coordination.k8s.io" && resource.resource == "leases" {
         return Ok(check_lease(verb, resource, node));
     }
@@ -96,7 +106,12 @@ fn check_resource(
                 resource.namespace,
                 text(consumer, "/name")
             )))?;
-            if pod.is_some_and(|pod| bound_node(&pod.json).is_some_and(|bound| bound == node)) {
+            // By its UID: the node could create a mirror pod with the name of a deleted one.
+            let is_own = pod.is_some_and(|pod| {
+                json_text::text(&pod.json, "/metadata/uid") == text(consumer, "/uid")
+                    && bound_node(&pod.json).is_some_and(|bound| bound == node)
+            });
+            if is_own {
                 return Ok(Ok(()));
             }
         }
@@ -106,8 +121,8 @@ fn check_resource(
         return Ok(Ok(()));
     }
     let mention = match resource.resource.as_str() {
-        "secrets" if (&*resource.namespace, &*resource.name) == CA_SECRET => {
-            return Ok(Err("only servers may access the key of the cluster CA"));
+        "secrets" if is_cluster_secret(store, resource)? => {
+            return Ok(Err("only servers may access the cluster's own Secrets"));
         }
         "secrets" => Reference::Secret,
         "configmaps" => Reference::ConfigMap,
@@ -123,23 +138,19 @@ fn check_resource(
             let is_used = uses_claim(pods, node, &resource.namespace, &resource.name)?;
             return only_if(is_used, "it may only change claims that its pods use");
         }
-        "persistentvolumeclaims" if changes => {
-            return Ok(Err("it may not change PersistentVolumeClaims"));
-        }
         "persistentvolumes" if changes => {
-            // An agent reports the result of removing a volume. Only the cluster decides which claim may use it.
-            if verb != "delete" && part != "status" {
-                return Ok(Err("it may only change the status of volumes"));
-            }
             let stored = store.get(&Key(format!("persistentvolumes/{}", resource.name)))?;
             let on_it = match stored {
                 Some(stored) => {
                     let volume = super::decode_stored(&stored.json)?;
-                    volume_is_on(&volume, node) || part == "status" && has_copy(&volume, node)
+                    is_to_be_removed(&volume, node) || part == "status" && has_copy(&volume, node)
                 }
                 None => true,
             };
-            return only_if(on_it, "it may only change volumes on itself");
+            return only_if(
+                on_it,
+                "it may only change volumes on itself that are released, or of which it has a copy",
+            );
         }
         _ => return Ok(Ok(())),
     };
@@ -150,6 +161,49 @@ fn check_resource(
     let is_needed = is_referenced(pods, node, resource, mention)?
         || mention == Reference::Secret && volume_secrets::is_needed(pods, node, resource)?;
     only_if(is_needed, why)
+}
+
+/// Whether the request only reads, or is in the table of writes.
+fn is_known_request(verb: &str, resource: &Resource) -> bool {
+    let verb = match verb {
+        "get" | "list" | "watch" => return true,
+        "create" => writes::Verb::Create,
+        "update" | "patch" => writes::Verb::Update,
+        "delete" => writes::Verb::Delete,
+        _ => return false,
+    };
+    writes::find(
+        verb,
+        &resource.group,
+        &resource.resource,
+        &resource.subresource,
+    )
+    .is_some()
+}
+
+fn is_cluster_secret(store: &Store, secret: &Resource) -> ApiResult<bool> {
+    if secret.namespace != "kube-system" {
+        return Ok(false);
+    }
+    if CLUSTER_SECRETS.contains(&secret.name.as_str()) {
+        return Ok(true);
+    }
+    let stored = store.get(&Key(format!("secrets/kube-system/{}", secret.name)))?;
+    Ok(stored.is_some_and(|stored| json_text::text(&stored.json, "/type") == join_token::TYPE))
+}
+
+/// The key of the claim that a PersistentVolume refers to.
+pub(super) fn claim_key(volume: &Value) -> Key {
+    let namespace = text(volume, "/spec/claimRef/namespace");
+    let name = text(volume, "/spec/claimRef/name");
+    Key(format!("persistentvolumeclaims/{namespace}/{name}"))
+}
+
+/// Whether the cluster has left the removal of this local volume to the node.
+pub(super) fn is_to_be_removed(volume: &Value, node: &str) -> bool {
+    volume_is_on(volume, node)
+        && matches!(text(volume, "/status/phase"), "Released" | "Failed")
+        && text(volume, "/spec/persistentVolumeReclaimPolicy") == "Delete"
 }
 
 /// The object that a request names, in a group other than core.

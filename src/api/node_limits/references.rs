@@ -97,6 +97,9 @@ pub fn first_reference(pod: &Value) -> Option<&'static str> {
     if !text(pod, "/spec/serviceAccountName").is_empty() {
         return Some("service accounts");
     }
+    if !list(pod, "/spec/resourceClaims").is_empty() {
+        return Some("resourceclaims");
+    }
     let mut found = None;
     visit_references(&pod["spec"], DEPTH_MAX, &mut |mention, _| {
         found.get_or_insert(match mention {
@@ -151,7 +154,7 @@ fn visit_references(value: &Value, depth: usize, found: &mut dyn FnMut(Reference
                     "configMap" | "configMapRef" | "configMapKeyRef" => {
                         found(Reference::ConfigMap, text(value, "/name"));
                     }
-                    "serviceAccountToken" => found(Reference::Token, ""),
+                    "serviceAccountToken" | "podCertificate" => found(Reference::Token, ""),
                     "persistentVolumeClaim" | "ephemeral" => {
                         found(Reference::PersistentVolumeClaim, "");
                     }

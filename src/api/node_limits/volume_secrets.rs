@@ -7,6 +7,8 @@ use crate::decode_stored;
 use crate::rbac::rules::Resource;
 use crate::status::ApiResult;
 use coracle_object::json_fields::{Fields, text};
+use coracle_object::json_text;
+use coracle_store::Store;
 use serde_json::Value;
 
 /// Volumes read at a time.
@@ -30,12 +32,21 @@ pub fn is_needed(pods: &PodIndex, node: &str, resource: &Resource) -> ApiResult<
         let volume = decode_stored(&json)?;
         let claim = volume.field(["spec", "claimRef"]);
         if names(&volume, &resource.namespace, &resource.name)
+            && is_bound(&pods.store, &volume)?
             && uses_claim(pods, node, text(claim, "/namespace"), text(claim, "/name"))?
         {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+/// Whether the volume's claim names it too. Older versions let a node create volumes with any `claimRef`.
+fn is_bound(store: &Store, volume: &Value) -> ApiResult<bool> {
+    let claim = store.get(&super::claim_key(volume))?;
+    Ok(claim.is_some_and(|claim| {
+        json_text::text(&claim.json, "/spec/volumeName") == text(volume, "/metadata/name")
+    }))
 }
 
 fn names(volume: &Value, namespace: &str, name: &str) -> bool {

@@ -47,6 +47,9 @@ async fn a_scraper_reads_metrics_and_nothing_else() {
         ("reader", "GET /pods", 200),
         // As upstream: this subresource has no path of `nodes/metrics`.
         ("reader", "GET /metrics", 403),
+        ("reader", "GET /stats/summary", 403),
+        ("reader", "GET /logs/", 403),
+        ("reader", "GET /containerLogs/default/web/main", 200),
         // A WebSocket begins with GET.
         ("reader", &format!("GET {exec}"), 403),
         ("reader", &format!("POST {exec}"), 403),

@@ -211,6 +211,7 @@ async fn agents_claim_only_their_own_key_and_addresses() {
         (pod_status, address("10.42.1.2"), 403),
         (create, node("n", "0a", outside.clone()), 403),
         (create, node("n", "0b", inside.clone()), 403),
+        (create, json!({"metadata": {"name": "n"}}), 403),
         (create, node("n", "0a", json!({})), 201),
         (patch, json!({"spec": {"podCIDRs": ["fd00::/64"]}}), 403),
         (patch, json!({"spec": inside}), 200),

@@ -1,6 +1,6 @@
 //! Handles POST on a collection.
 
-use crate::admission::AdmissionRequest;
+use crate::admission::{AdmissionRequest, ForbiddenChanges};
 use crate::allocation::{cluster_ip, node_port, pod_cidrs};
 use crate::audit::{self, CreatedName};
 use crate::budgets::request::charge_object;
@@ -85,22 +85,21 @@ impl Api {
         let generated = metadata::generate_name(&mut object);
         let given = object.field_mut(["metadata", "managedFields"]).take();
         metadata::prepare_create(&mut object, coracle_object::clock::now());
-        if let Some(seconds) = self
-            .inner
-            .toleration_seconds
-            .get()
-            .filter(|_| kind.group.is_empty() && kind.plural == "pods")
+        if kind.group.is_empty()
+            && kind.plural == "pods"
             && let Some(spec) = object.get_mut("spec").filter(|spec| spec.is_object())
         {
-            crate::kinds::default_tolerations(spec, *seconds);
+            crate::kinds::default_tolerations(spec, self.inner.settings.toleration_seconds);
         }
         kind.strategy.default(&mut object);
         charge_object(&object)?;
-        let managers = if let Some(managers) = managers {
-            managers
-        } else {
+        if managers.is_none() {
             object.set(["metadata", "managedFields"], given);
-            self.new_managers(call, None, None, &object).await
+        }
+        let forbidden = ForbiddenChanges::requested(call, &Value::Null, &mut object);
+        let managers = match managers {
+            Some(managers) => managers,
+            None => self.new_managers(call, None, None, &object).await,
         };
         let mut request = AdmissionRequest::new(call, Operation::Create, None);
         if !generated {
@@ -128,6 +127,7 @@ impl Api {
         call.warnings
             .add(metadata::remove_repeated_owners(&mut object));
         kind.strategy.prepare_create(&mut object);
+        forbidden.check(call, &Value::Null, &object)?;
         let name = text(&object, "/metadata/name").to_owned();
         let errors = crate::validation::of_create(call, &object);
         if !errors.is_empty() {
@@ -136,6 +136,7 @@ impl Api {
         self.check_escalation(kind, call.user, None, &object)?;
         self.check_policy_types(kind, &mut object);
         call.warnings.add(kind.strategy.warnings(None, &object));
+        self.warn_of_ineffective(call, &object)?;
         request.set_name(&name);
         request.hides_name = false;
         managed_fields::store(&mut object, &managers);

@@ -6,7 +6,7 @@
 use super::create::ATTEMPTS_MAX;
 use super::patch_body::Patch;
 use super::{apply, update_rules};
-use crate::admission::AdmissionRequest;
+use crate::admission::{AdmissionRequest, ForbiddenChanges};
 use crate::allocation::{cluster_ip, node_port, pod_cidrs};
 use crate::budgets::request::charge_object;
 use crate::encoding::encode::with_revision;
@@ -252,6 +252,7 @@ impl Api {
         let (kind, part) = (call.kind, request.part);
         kind.strategy.default(&mut object);
         charge_object(&object)?;
+        let forbidden = ForbiddenChanges::requested(call, &before, &mut object);
         let managers = match managers {
             Some(managers) => managers,
             None => self.new_managers(call, part, Some(&before), &object).await,
@@ -264,6 +265,7 @@ impl Api {
         let mut object = metadata::match_path(kind, &mut object, namespace, Some(name))
             .and_then(|()| prepared(call, &before, object, part))
             .map_err(|error| error.after_webhooks(&changed_by))?;
+        forbidden.check(call, &before, &object)?;
         self.admit_change(call, part, &before, &mut object)?;
         self.check_escalation(kind, call.user, Some(&before), &object)?;
         let mut object = self.check_and_sign(call, part, &before, object)?;
@@ -271,6 +273,7 @@ impl Api {
         if part.is_none() {
             let warnings = kind.strategy.warnings(Some(&before), &object);
             call.warnings.add(warnings);
+            self.warn_of_ineffective(call, &object)?;
         }
         managed_fields::store(&mut object, &managers);
         if lease_cache::is_lease(kind)

@@ -51,7 +51,8 @@ pub struct SignInArgs {
     oidc_signing_algs: Vec<String>,
 }
 
-fn read(path: &Path) -> anyhow::Result<String> {
+/// Reads a configuration or a bundle of certificates.
+pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     /// Enough for a bundle of all public authorities.
     const BYTES_MAX: u64 = 4 << 20;
     crate::manifest::read_file(path, BYTES_MAX)
@@ -83,10 +84,10 @@ impl SignInArgs {
                 .context("--oidc-required-claim takes CLAIM=VALUE")?;
             Ok(json!({"claim": claim, "requiredValue": value}))
         };
-        let file = json!({"kind": "AuthenticationConfiguration", "jwt": [{
+        let file = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": [{
             "issuer": {"url": url, "audiences": [self.oidc_client_id], "certificateAuthority": self.oidc_ca_file.as_deref().map(read).transpose()?},
             "claimValidationRules": self.oidc_required_claim.iter().map(rule).collect::<anyhow::Result<Vec<_>>>()?,
-            "claimMappings": {"username": {"claim": claim, "prefix": prefix}, "groups": {"claim": self.oidc_groups_claim, "prefix": self.oidc_groups_prefix}},
+            "claimMappings": {"username": {"claim": claim, "prefix": prefix}, "groups": {"claim": self.oidc_groups_claim, "prefix": self.oidc_groups_prefix.as_deref().unwrap_or_default()}},
         }]});
         let default = ["RS256".to_owned()];
         let algorithms = if self.oidc_signing_algs.is_empty() {

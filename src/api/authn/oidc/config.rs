@@ -1,27 +1,33 @@
 //! Upstream's `AuthenticationConfiguration`: which providers count, and how their claims become users.
 //! <https://kubernetes.io/docs/reference/config-api/apiserver-config.v1/#apiserver-config-k8s-io-v1-AuthenticationConfiguration>
 
-use super::Keys;
+use super::keys::Keys;
+use super::objections;
 use super::signature::ALGORITHMS;
 use crate::User;
 use crate::authn::authenticate::authenticated_user;
 use coracle_cel::UnaryProgram;
+use coracle_client::outside::Trust;
+use coracle_containment::host_problems::{self, HostProblem};
 use coracle_object::json_fields::{Fields, list, map, text};
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 /// As upstream.
 const PROVIDERS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub struct AuthenticationConfig {
-    pub(super) providers: Vec<Provider>,
+    pub(super) providers: Vec<Arc<Provider>>,
+    /// Why upstream would refuse it.
+    pub(super) objections: Vec<String>,
 }
 
 #[derive(Debug)]
 pub(super) struct Provider {
     pub issuer: String,
     pub discovery_url: String,
-    pub certificate_authority: String,
+    pub trust: Trust,
     /// Empty: all.
     pub algorithms: Vec<String>,
     pub keys: Keys,
@@ -33,6 +39,9 @@ pub(super) struct Provider {
     groups: Option<Source>,
     uid: Option<Source>,
     extra: Vec<(String, Source)>,
+    needs_verified_email: bool,
+    /// A prefix is missing, so names and groups of Kubernetes' own are refused.
+    refuses_system_names: bool,
 }
 
 #[derive(Debug)]
@@ -94,7 +103,7 @@ impl AuthenticationConfig {
                 ALGORITHMS.join(", ")
             ));
         }
-        let mut providers: Vec<Provider> = Vec::new();
+        let mut providers: Vec<Arc<Provider>> = Vec::new();
         for (index, entry) in list(file, "/jwt").iter().enumerate() {
             if index == PROVIDERS_MAX {
                 return Err(format!("jwt: more than {PROVIDERS_MAX} providers"));
@@ -107,9 +116,28 @@ impl AuthenticationConfig {
             {
                 return Err(format!("jwt[{index}]: its issuer is named twice"));
             }
-            providers.push(provider);
+            providers.push(Arc::new(provider));
         }
-        Ok(AuthenticationConfig { providers })
+        Ok(AuthenticationConfig {
+            providers,
+            objections: objections::of_file(file),
+        })
+    }
+
+    /// Shows in the log and in `coracle status` why upstream would refuse this configuration.
+    pub fn report_objections(&self) {
+        if self.objections.is_empty() {
+            return;
+        }
+        let problem = HostProblem {
+            predicate: format!(
+                "has a configuration for sign-in that Kubernetes refuses: {}",
+                self.objections.join("; ")
+            ),
+            remedy: "correct it, and restart the node".to_owned(),
+            is_urgent: false,
+        };
+        host_problems::set("SignInMisconfigured", problem);
     }
 }
 
@@ -134,12 +162,23 @@ impl Source {
         }
     }
 
+    /// `None`: the value is no string.
+    fn text(&self, claims: &Value) -> Result<Option<String>, String> {
+        Ok(self.value(claims)?.as_str().map(|text| match text {
+            "" => String::new(),
+            text => format!("{}{text}", self.prefix()),
+        }))
+    }
+
+    fn prefix(&self) -> &str {
+        match self {
+            Source::Claim { prefix, .. } => prefix,
+            Source::Expression(_) => "",
+        }
+    }
+
     fn texts(&self, claims: &Value) -> Result<Vec<String>, String> {
-        let prefix = if let Source::Claim { prefix, .. } = self {
-            prefix
-        } else {
-            ""
-        };
+        let prefix = self.prefix();
         Ok(texts(&self.value(claims)?)?
             .iter()
             .map(|text| format!("{prefix}{text}"))
@@ -172,11 +211,8 @@ impl Provider {
         if !url.starts_with("https://") || url == crate::tokens::ISSUER || audiences.is_empty() {
             return Err("the issuer needs an https URL of its own, and an audience".to_owned());
         }
-        let authority = text(issuer, "/certificateAuthority");
-        if !authority.is_empty() {
-            coracle_client::verified_tls::certificates(authority.as_bytes())
-                .map_err(|why| format!("certificateAuthority: {why}"))?;
-        }
+        let trust = Trust::replacing(text(issuer, "/certificateAuthority").as_bytes())
+            .map_err(|why| format!("certificateAuthority: {why}"))?;
         let mappings = only(
             &entry["claimMappings"],
             &["username", "groups", "uid", "extra"],
@@ -246,7 +282,10 @@ impl Provider {
                 },
                 str::to_owned,
             ),
-            certificate_authority: authority.to_owned(),
+            trust,
+            needs_verified_email: text(&mappings["username"], "/claim") == "email"
+                || objections::trusts_any_email(entry),
+            refuses_system_names: objections::without_prefix(entry).next().is_some(),
             algorithms: algorithms.to_vec(),
             keys: Keys::default(),
             audiences,
@@ -269,6 +308,14 @@ impl Provider {
         })
     }
 
+    /// Whether a token says that it is from this provider. Google may leave out the scheme.
+    pub fn is_named_by(&self, claims: &Value) -> bool {
+        match text(claims, "/iss") {
+            "accounts.google.com" => self.issuer == "https://accounts.google.com",
+            issuer => self.issuer == issuer,
+        }
+    }
+
     /// The user that verified claims describe.
     pub fn user(&self, claims: &Value) -> Result<User, String> {
         if !texts(&claims["aud"])?
@@ -282,23 +329,40 @@ impl Provider {
                 return Err(message.clone());
             }
         }
-        let is_by_email = matches!(&self.username, Source::Claim { name, .. } if name == "email");
-        if is_by_email
+        if self.needs_verified_email
             && claims
                 .get("email_verified")
                 .is_some_and(|verified| *verified != true)
         {
             return Err("its email is not verified".to_owned());
         }
-        let optional = |source: &Option<Source>| {
-            source
-                .as_ref()
-                .map_or(Ok(Vec::new()), |source| source.texts(claims))
-        };
-        let [name] = <[String; 1]>::try_from(self.username.texts(claims)?)
-            .map_err(|_| "it has no user name")?;
-        let mut user = authenticated_user(name, optional(&self.groups)?);
-        user.uid = optional(&self.uid)?.concat();
+        // Rules may keep the members of a group out, so unknown groups are not the same as none.
+        if let Some(Source::Claim { name, .. }) = &self.groups
+            && claims.get(name).is_none()
+            && !claims.field(["_claim_names", name]).is_null()
+        {
+            return Err("its groups are a distributed claim, which is not supported".to_owned());
+        }
+
+        let name = self.username.text(claims)?.filter(|name| !name.is_empty());
+        let name = name.ok_or("it has no user name")?;
+        let groups = self
+            .groups
+            .as_ref()
+            .map_or(Ok(Vec::new()), |source| source.texts(claims))?;
+        if self.refuses_system_names
+            && groups
+                .iter()
+                .chain([&name])
+                .any(|name| name.starts_with("system:"))
+        {
+            return Err("its name or a group begins with system:, and no prefix is set".to_owned());
+        }
+
+        let mut user = authenticated_user(name, groups);
+        if let Some(source) = &self.uid {
+            user.uid = source.text(claims)?.ok_or("it has no UID")?;
+        }
         for (key, source) in &self.extra {
             user.extra.insert(key.clone(), source.texts(claims)?);
         }

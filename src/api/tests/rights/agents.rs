@@ -3,6 +3,8 @@
 
 use super::super::{PODS, Server, pod};
 use super::{Value, agent, json, server};
+use coracle_object::replication::{RESTORED_FOR, Record};
+use coracle_object::storage::{LOCAL_PATH_PROVISIONER, SELECTED_NODE, STORAGE_PROVISIONER};
 
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -229,5 +231,177 @@ async fn agents_change_their_own_node_and_pods() {
         message.contains("pods of node \"n\" (10.42.2.0/24)"),
         "{message}"
     );
+    server.raft.close().await;
+}
+
+const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+
+/// Creates a local claim that is scheduled to `n`, with a pod. Returns the volume that `n` creates for it.
+async fn local_volume(server: &Server) -> Value {
+    let annotations = json!({SELECTED_NODE: "n", STORAGE_PROVISIONER: LOCAL_PATH_PROVISIONER});
+    let spec =
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1"}}});
+    let claim = json!({"metadata": {"name": "c", "annotations": annotations}, "spec": spec});
+    let claim = server.request_ok(&format!("POST {CLAIMS}"), claim).await;
+
+    let mut user = pod_with_references("a", "n", "unused");
+    user["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
+    server.request_ok(&format!("POST {PODS}"), user).await;
+
+    let uid = claim["metadata"]["uid"].as_str().unwrap();
+    json!({"metadata": {"name": format!("pvc-{uid}")}, "spec": {
+        "capacity": {"storage": "1"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/x"},
+        "persistentVolumeReclaimPolicy": "Delete", "claimRef": {"namespace": "default", "name": "c", "uid": uid},
+        "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [
+            {"key": "kubernetes.io/hostname", "operator": "In", "values": ["n"]}]}]}}}})
+}
+
+fn changed(object: &Value, change: Value) -> Value {
+    let mut object = object.clone();
+    json_patch::merge(&mut object, &change);
+    object
+}
+
+#[tokio::test]
+async fn a_volume_gives_its_creator_no_secret() {
+    let server = server().await;
+    let volume = local_volume(&server).await;
+    let own = format!("{VOLUMES}/{}", volume["metadata"]["name"].as_str().unwrap());
+    let csi = json!({"driver": "a.example.com", "volumeHandle": "x", "nodePublishSecretRef": {"namespace": "default", "name": "s"}});
+    let with_secret = changed(&volume, json!({"spec": {"hostPath": null, "csi": csi}}));
+    let second = json!({"metadata": {"name": "second"}});
+
+    // An older version has let the agent create this one.
+    let post = format!("POST {VOLUMES}");
+    server
+        .request_ok(&post, changed(&with_secret, second.clone()))
+        .await;
+    let read = |code| (format!("GET {SECRETS}/s"), Value::Null, code);
+    let phase = |phase: &str| json!({"status": {"phase": phase}});
+    let table = vec![
+        read(403),
+        (post.clone(), with_secret, 403),
+        (post.clone(), changed(&volume, second), 403),
+        (
+            post.clone(),
+            changed(&volume, json!({"spec": {"claimRef": {"uid": "other"}}})),
+            403,
+        ),
+        (post, volume, 201),
+        (format!("PATCH {own}/status"), phase("Released"), 403),
+        (format!("DELETE {own}"), Value::Null, 403),
+    ];
+    ask_all(&server, table).await;
+
+    let bind = json!({"spec": {"volumeName": "second"}});
+    server.request_ok(&format!("PATCH {CLAIMS}/c"), bind).await;
+    server
+        .request_ok(&format!("PATCH {own}/status"), phase("Released"))
+        .await;
+    let table = vec![
+        read(404),
+        (format!("PATCH {own}/status"), phase("Available"), 403),
+        (format!("PATCH {own}/status"), phase("Failed"), 200),
+        (format!("DELETE {own}"), Value::Null, 200),
+    ];
+    ask_all(&server, table).await;
+    server.raft.close().await;
+}
+
+#[tokio::test]
+async fn a_record_grows_only_once_after_a_restore() {
+    let server = server().await;
+    let first = Record::new("n", 16 << 20, 2);
+    let patch = |record: &Record| record.patch(jiff::Timestamp::UNIX_EPOCH);
+    let volume = changed(
+        &local_volume(&server).await,
+        json!({"metadata": {"name": "v"}}),
+    );
+    server
+        .request_ok(&format!("POST {VOLUMES}"), changed(&volume, patch(&first)))
+        .await;
+
+    let mounted = first.changed(|next| next.is_mounted = true);
+    let grown = mounted.changed(|next| next.bytes *= 2);
+    let write = |body: Value, code| (format!("PATCH {VOLUMES}/v/status"), body, code);
+    let trust = json!({"metadata": {"annotations": {RESTORED_FOR: "m,n"}}});
+    let table = vec![
+        write(patch(&mounted), 200),
+        write(patch(&grown), 403),
+        write(trust.clone(), 403),
+        write(json!({"status": {"phase": "Released"}}), 403),
+    ];
+    ask_all(&server, table).await;
+
+    server
+        .request_ok(&format!("PATCH {VOLUMES}/v"), trust)
+        .await;
+    let again = grown.changed(|next| next.bytes *= 2);
+    ask_all(
+        &server,
+        vec![write(patch(&grown), 200), write(patch(&again), 403)],
+    )
+    .await;
+    server.raft.close().await;
+}
+
+#[tokio::test]
+async fn no_pod_gives_its_node_the_clusters_secrets() {
+    let server = server().await;
+    let system = "/api/v1/namespaces/kube-system";
+    for (name, kind, code) in [
+        ("coracle-token-keys", "Opaque", 403),
+        ("coracle-alerts", "Opaque", 403),
+        ("join-token-a", coracle_object::join_token::TYPE, 403),
+        ("coracle-of-a-user", "Opaque", 200),
+    ] {
+        let secret = json!({"metadata": {"name": name}, "type": kind});
+        server
+            .request_ok(&format!("POST {system}/secrets"), secret)
+            .await;
+        server
+            .request_ok(
+                &format!("POST {system}/pods"),
+                pod_with_references(name, "n", name),
+            )
+            .await;
+        ask_all(
+            &server,
+            vec![(format!("GET {system}/secrets/{name}"), Value::Null, code)],
+        )
+        .await;
+    }
+    server.raft.close().await;
+}
+
+#[tokio::test]
+async fn agents_speak_only_for_themselves() {
+    let server = server().await;
+    let events = "/api/v1/namespaces/default/events";
+    let event = |host: &str| json!({"metadata": {"name": host}, "source": {"host": host}});
+    server
+        .request_ok(&format!("POST {events}"), event("m"))
+        .await;
+    let lease = |owner: &str| json!({"metadata": {"name": "n", "ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": owner, "uid": "u"}]}});
+    let as_server = json!({"metadata": {"name": "n", "annotations": {"coracle.dev/ingress": "true"},
+        "labels": {"node-role.kubernetes.io/control-plane": "true"}}});
+
+    let table = vec![
+        (format!("POST {events}"), event("o"), 403),
+        (format!("POST {events}"), event("n"), 201),
+        (format!("PATCH {events}/m"), json!({"count": 2}), 403),
+        (format!("PATCH {events}/n"), json!({"count": 2}), 200),
+        (format!("POST {LEASES}"), lease("m"), 403),
+        (format!("POST {LEASES}"), lease("n"), 201),
+        (format!("POST {NODES}"), as_server.clone(), 403),
+    ];
+    ask_all(&server, table).await;
+
+    let mut kubelet = agent("n");
+    kubelet.groups.push(crate::node_limits::SERVERS.to_owned());
+    let (_, node) = server
+        .as_user(Some(kubelet), &format!("POST {NODES}"), as_server.clone())
+        .await;
+    assert_eq!(node["metadata"]["labels"], as_server["metadata"]["labels"]);
     server.raft.close().await;
 }

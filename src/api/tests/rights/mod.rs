@@ -81,7 +81,7 @@ async fn identities(server: &Server) -> Vec<Identity> {
         ("agent", Some(agent("n"))),
         ("removed-agent", Some(agent("gone"))),
         ("removed-server", of_server("old")),
-        ("witness", of_server("vote")),
+        ("server-node", of_server("s")),
     ];
     let identity = |(name, user): (&'static str, Option<User>)| {
         let members = name.starts_with("removed").then_some(REMOVED);

@@ -1,0 +1,158 @@
+//! Warns of well-known settings for other programs that have no effect in this cluster, and of Ingresses that are not served.
+
+use crate::status::ApiResult;
+use crate::{Api, Call, decode_stored};
+use coracle_ingress_rules::annotations::{ForeignAnnotations, SERVE_UNPROTECTED};
+use coracle_ingress_rules::classes::is_ours;
+use coracle_object::address_pool::{NONE, POOL, POOL_KEY};
+use coracle_object::json_fields::{Fields, map, text};
+use coracle_store::{Key, Store};
+use serde_json::Value;
+
+/// The starts of keys, each with the reason why it has no effect.
+type Table = &'static [(&'static str, &'static str)];
+
+const NO_POOL: &str = "the cluster has no address pool (--load-balancer-addresses), so the Service gets the nodes' addresses";
+const ONE_POOL: &str = "the cluster has at most one address pool";
+const OTHER_BALANCER: &str = "it is for another load balancer; use spec.loadBalancerIP";
+const NO_CNI: &str = "Coracle runs no CNI plugins";
+
+const OF_BALANCERS: Table = &[
+    (
+        "service.beta.kubernetes.io/load-balancer-source-ranges",
+        "every client is let in; use spec.loadBalancerSourceRanges",
+    ),
+    ("metallb.io/address-pool", ONE_POOL),
+    ("metallb.universe.tf/address-pool", ONE_POOL),
+    ("kube-vip.io/loadbalancerIPs", OTHER_BALANCER),
+    ("lbipam.cilium.io/ips", OTHER_BALANCER),
+    ("io.cilium/lb-ipam-ips", OTHER_BALANCER),
+];
+const NEEDING_A_POOL: Table = &[
+    ("metallb.io/loadBalancerIPs", NO_POOL),
+    ("metallb.universe.tf/loadBalancerIPs", NO_POOL),
+];
+const OF_K3S: Table = &[(
+    "svccontroller.k3s.cattle.io/",
+    "it is for the load balancer of k3s",
+)];
+const OF_PODS: Table = &[
+    ("k8s.v1.cni.cncf.io/networks", NO_CNI),
+    ("v1.multus-cni.io/", NO_CNI),
+    ("cni.projectcalico.org/", NO_CNI),
+    ("kubernetes.io/ingress-bandwidth", NO_CNI),
+    ("kubernetes.io/egress-bandwidth", NO_CNI),
+];
+
+const ANNOTATIONS: &str = "/metadata/annotations";
+const LABELS: &str = "/metadata/labels";
+
+impl Api {
+    pub(crate) fn warn_of_ineffective(&self, call: &Call<'_>, object: &Value) -> ApiResult<()> {
+        let store = &self.inner.store;
+        let warnings = match (call.kind.group, call.kind.plural) {
+            ("", "pods") => listed(object, ANNOTATIONS, OF_PODS),
+            ("batch", "cronjobs") => listed(
+                object,
+                "/spec/jobTemplate/spec/template/metadata/annotations",
+                OF_PODS,
+            ),
+            ("apps" | "batch", _) | ("", "replicationcontrollers") => {
+                listed(object, "/spec/template/metadata/annotations", OF_PODS)
+            }
+            ("", "nodes") => listed(object, LABELS, OF_K3S),
+            ("", "services") => [of_balancer(store, object)?, of_backend(store, object)?].concat(),
+            ("networking.k8s.io", "ingresses") => of_ingress(store, object)?,
+            ("helm.cattle.io", "helmchartconfigs") => of_chart_config(store, object)?,
+            _ => return Ok(()),
+        };
+        call.warnings.add(warnings);
+        Ok(())
+    }
+}
+
+/// A warning for each key at `pointer` that is in the table.
+fn listed(object: &Value, pointer: &str, table: Table) -> Vec<String> {
+    let warning = |key: &String| {
+        let (_, why) = table.iter().find(|(start, _)| key.starts_with(start))?;
+        Some(format!("{key} has no effect: {why}"))
+    };
+    map(object, pointer).keys().filter_map(warning).collect()
+}
+
+fn of_balancer(store: &Store, service: &Value) -> ApiResult<Vec<String>> {
+    if text(service, "/spec/type") != "LoadBalancer"
+        || !text(service, "/spec/loadBalancerClass").is_empty()
+    {
+        return Ok(Vec::new());
+    }
+    let pool = store.get(&Key(format!("configmaps/{}/{}", POOL.0, POOL.1)))?;
+    let pool = pool.map_or(Ok(Value::Null), |pool| decode_stored(&pool.json))?;
+    let pool = pool.field(["data", POOL_KEY]);
+    if pool == NONE {
+        return Ok(Vec::new());
+    }
+
+    let mut warnings = listed(service, ANNOTATIONS, OF_BALANCERS);
+    warnings.extend(listed(service, LABELS, OF_K3S));
+    if pool.is_null() {
+        warnings.extend(listed(service, ANNOTATIONS, NEEDING_A_POOL));
+        if !text(service, "/spec/loadBalancerIP").is_empty() {
+            warnings.push(format!("spec.loadBalancerIP has no effect: {NO_POOL}"));
+        }
+    }
+    Ok(warnings)
+}
+
+fn is_for_built_in_ingress(store: &Store, ingress: &Value) -> ApiResult<bool> {
+    const CHUNK_ROWS: usize = 16;
+    for class in store.scan("ingressclasses.networking.k8s.io/", CHUNK_ROWS) {
+        if is_ours(ingress, [decode_stored(&class?.json)?].iter()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn ignored_by_ingress(key: &str) -> String {
+    format!("{key} has no effect on the built-in ingress")
+}
+
+fn of_ingress(store: &Store, ingress: &Value) -> ApiResult<Vec<String>> {
+    if !is_for_built_in_ingress(store, ingress)? {
+        return Ok(Vec::new());
+    }
+    let annotations = ForeignAnnotations::of(ingress);
+    let closed = annotations.refusal().map(|why| {
+        format!("this Ingress is not served, because {why}. The annotation {SERVE_UNPROTECTED}=true serves it to everybody")
+    });
+    let ignored = annotations.ignored.into_iter().map(ignored_by_ingress);
+    Ok(closed.into_iter().chain(ignored).collect())
+}
+
+/// Traefik and HAProxy also read annotations of Services.
+fn of_backend(store: &Store, service: &Value) -> ApiResult<Vec<String>> {
+    let annotations = ForeignAnnotations::of(service);
+    let keys = [annotations.closing, annotations.ignored].concat();
+    // An Ingress without a class is ours if our class is the default.
+    if keys.is_empty() || !is_for_built_in_ingress(store, &Value::Null)? {
+        return Ok(Vec::new());
+    }
+    Ok(keys.into_iter().map(ignored_by_ingress).collect())
+}
+
+fn of_chart_config(store: &Store, config: &Value) -> ApiResult<Vec<String>> {
+    let namespace = text(config, "/metadata/namespace");
+    let name = text(config, "/metadata/name");
+    if store
+        .get(&Key(format!(
+            "helmcharts.helm.cattle.io/{namespace}/{name}"
+        )))?
+        .is_some()
+    {
+        return Ok(Vec::new());
+    }
+    Ok(vec![format!(
+        "this HelmChartConfig has no effect until there is a HelmChart {namespace}/{name}; unlike k3s, Coracle brings none"
+    )])
+}
