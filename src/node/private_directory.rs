@@ -38,7 +38,7 @@ pub fn make_private(directory: &Path) -> Result<(), anyhow::Error> {
         .mode(MODE)
         .create(directory)
         .with_context(|| format!("{}: cannot create the directory", directory.display()))?;
-    if let Err(error) = restrict(directory) {
+    if let Err(error) = restrict(directory, set_private_mode) {
         tracing::warn!(
             "{}: other users of this host can read the node's files: {error}; give the node a directory of its own, on a file system with permissions",
             directory.display()
@@ -47,7 +47,11 @@ pub fn make_private(directory: &Path) -> Result<(), anyhow::Error> {
     Ok(())
 }
 
-fn restrict(directory: &Path) -> io::Result<()> {
+fn set_private_mode(directory: &Path) -> io::Result<()> {
+    fs::set_permissions(directory, Permissions::from_mode(MODE))
+}
+
+fn restrict(directory: &Path, set_mode: fn(&Path) -> io::Result<()>) -> io::Result<()> {
     let (directory, user) = (directory.canonicalize()?, geteuid().as_raw());
     let is_private = |found: &fs::Metadata| found.uid() == user && found.mode() & OTHERS == 0;
     if is_private(&fs::metadata(&directory)?) {
@@ -57,7 +61,7 @@ fn restrict(directory: &Path) -> io::Result<()> {
         return Err(io::Error::other("other programs need this directory"));
     }
     std::os::unix::fs::chown(&directory, Some(user), None)?;
-    fs::set_permissions(&directory, Permissions::from_mode(MODE))?;
+    set_mode(&directory)?;
     if is_private(&fs::metadata(&directory)?) {
         Ok(())
     } else {
@@ -88,6 +92,16 @@ mod tests {
             let mode = fs::metadata(at(name)).unwrap().mode();
             assert_eq!(mode & 0o7777, MODE, "{name}");
         }
+    }
+
+    #[test]
+    fn a_file_system_without_permissions_is_noticed() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::set_permissions(directory.path(), Permissions::from_mode(0o755)).unwrap();
+
+        // FAT with the option `quiet` reports success and changes nothing.
+        let error = restrict(directory.path(), |_| Ok(())).unwrap_err();
+        assert_eq!(error.to_string(), "its file system ignores permissions");
     }
 
     #[test]

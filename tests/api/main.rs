@@ -15,6 +15,8 @@ mod applications;
 mod helm;
 mod kubectl;
 mod library;
+mod manual;
+mod node_writes;
 mod policies;
 mod python;
 mod workloads;
@@ -59,6 +61,8 @@ fn main() -> ExitCode {
         helm,
         kubectl,
         library,
+        manual,
+        node_writes,
         policies,
         workloads,
     ])

@@ -8,7 +8,7 @@ use crate::stranger::AcceptAnyServer;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -64,12 +64,24 @@ fn strangers_get_no_room_no_files_and_no_addresses() {
     for directory in &directories {
         fs::create_dir_all(directory).unwrap();
         fs::set_permissions(directory, fs::Permissions::from_mode(0o755)).unwrap();
+        chown(directory, Some(1234), None).unwrap();
     }
+    let audit_log = tempfile::NamedTempFile::new().unwrap();
+    let option = format!("--audit-log={}", audit_log.path().display());
+    lab.nodes[0].options.push(option);
     lab.nodes[0].up();
     for directory in &directories {
-        let mode = fs::metadata(directory).unwrap().permissions().mode();
-        assert_eq!(mode & 0o777, 0o700, "{}", directory.display());
+        let metadata = fs::metadata(directory).unwrap();
+        assert_eq!(metadata.mode() & 0o777, 0o700, "{}", directory.display());
+        assert_eq!(metadata.uid(), 0, "{}", directory.display());
     }
+
+    // A denied request is listed, and written to the audit log.
+    let denied = lab.nodes[0].kubectl(&["get", "--raw=/api/v1/secrets", "--as=stranger"]);
+    denied.must_fail_with("forbidden");
+    lab.nodes[0].coracle(&["audit"]).must_say("stranger (by ");
+    let written = || seen(fs::read_to_string(audit_log.path()).unwrap());
+    assert!(eventually(|| written().contains("\"stranger\"")));
 
     let (agent, token) = (lab.add_node(), lab.token(&["--role=agent"]));
     let [a, b, c, _] = lab.host().octets();
@@ -204,6 +216,7 @@ fn streams_end_with_their_credentials() {
         }
     };
     run_steps(vec![
+        ("delete rolebinding jo".to_owned(), Vec::new()),
         (
             "delete secret session".to_owned(),
             open("bound", 0, Some(bound)),

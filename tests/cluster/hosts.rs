@@ -143,7 +143,8 @@ fn addresses_and_resolvers_come_late_and_change() {
 
     // This card was prepared before the server got its new address.
     let late = lab.add_node();
-    lab.nodes[late].options = lab.nodes[1].options.clone();
+    let stale_options = lab.nodes[1].options.clone();
+    lab.nodes[late].options = stale_options;
     lab.nodes[late].up_unready();
     lab.await_ready(late);
 }

@@ -132,6 +132,14 @@ fn assert_copy_is_refused(lab: &Lab, copy: usize, by: usize, since: usize) {
     node.must_fail_with("NotFound");
 }
 
+/// The IDs of the join tokens that a server lists.
+pub fn join_tokens(lab: &Lab, server: usize) -> Vec<String> {
+    let listed = lab.nodes[server].coracle(&["token", "list", "--no-headers"]);
+    let listed = listed.must().stdout;
+    let ids = listed.lines().filter_map(|line| line.split(' ').next());
+    ids.map(str::to_owned).collect()
+}
+
 fn restart(node: &mut TestNode) {
     node.stop();
     node.up_unready();
@@ -149,6 +157,8 @@ fn stolen_copies_of_removed_nodes_have_no_access() {
         .coracle(&["snapshot", "save", &snapshot])
         .must();
     let rest = [0, 1, honest];
+    let used = join_tokens(&lab, 0).remove(0);
+    lab.token(&[]);
 
     // An agent. Its credentials are valid everywhere until it is removed.
     let copy = start_stolen_copy(&mut lab, agent);
@@ -170,6 +180,10 @@ fn stolen_copies_of_removed_nodes_have_no_access() {
         removed.stdout
     );
     assert!(!removed.stdout.contains("of-others"), "{}", removed.stdout);
+    let left = join_tokens(&lab, 1);
+    assert!(left.len() == 1 && !left.contains(&used), "{left:?}");
+    let pod = lab.nodes[1].kubectl(&["get", "pod", &format!("pod-{agent}")]);
+    pod.must_fail_with("NotFound");
 
     // A server: it can also sign tokens, and has an administrator's certificate.
     let thief = start_stolen_copy(&mut lab, server);
@@ -208,6 +222,7 @@ fn stolen_copies_of_removed_nodes_have_no_access() {
     papers.append(&mut of_server);
     assert_credentials(&lab, &rest, &papers, false);
     assert_copy_is_refused(&lab, thief, 0, 0);
+    assert_eq!(join_tokens(&lab, 0), Vec::<String>::new());
     for secret in ["default/of-the-pod\n", "default/of-others\n"] {
         assert!(removed.stdout.contains(secret), "{}", removed.stdout);
     }

@@ -2,7 +2,9 @@
 
 use crate::common::{CommandResult, coracle, run};
 use crate::lab::Lab;
-use crate::removal::{WHO, bearer, certificate, kubectl_with, pod_with_token};
+use crate::removal::{WHO, bearer, certificate, join_tokens, kubectl_with, pod_with_token};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 
 tests![a_restore_keeps_out_stolen_nodes_and_revoked_tokens];
 
@@ -28,17 +30,7 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
         certificate(&lab.nodes[0].data_dir().join("pki"), "admin"),
         bearer(of_account.stdout.trim()),
     ];
-    let tokens = |lab: &Lab, node: usize| -> Vec<String> {
-        let listed = lab.nodes[node]
-            .coracle(&["token", "list", "--no-headers"])
-            .must();
-        let ids = listed
-            .stdout
-            .lines()
-            .filter_map(|line| line.split(' ').next());
-        ids.map(str::to_owned).collect()
-    };
-    let used = tokens(&lab, 0).remove(0);
+    let used = join_tokens(&lab, 0).remove(0);
     lab.token(&[]);
     let directory = tempfile::tempdir().unwrap();
     let snapshot = directory.path().join("before").display().to_string();
@@ -61,16 +53,20 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
         .must_say(&format!("node {server} (server)"))
         .must_say(&format!("node {agent} (agent)"))
         .must_say(&format!("join token {used}"));
+    let data_dir = lab.nodes[new].data_dir();
+    fs::set_permissions(&data_dir, Permissions::from_mode(0o755)).unwrap();
     let revoked = restore(&lab, new, &snapshot, &["--force", "--revoke-tokens"]).must();
     assert!(
         !revoked.stdout.contains("  join token"),
         "{}",
         revoked.stdout
     );
+    let mode = fs::metadata(&data_dir).unwrap().permissions().mode();
+    assert_eq!(mode & 0o777, 0o700);
 
     // An agent takes its pods and its own token with it. The others' credentials stay.
     restore(&lab, new, &snapshot, &["--force", "--stolen", &agent]).must();
-    let list = std::fs::read_to_string(lab.nodes[new].data_dir().join("removed-nodes.json"));
+    let list = fs::read_to_string(lab.nodes[new].data_dir().join("removed-nodes.json"));
     assert!(
         list.unwrap().contains(&agent),
         "not rejected from the start"
@@ -78,7 +74,7 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
     lab.nodes[new].up();
     assert_accepted(&lab, &of_agent, false);
     assert_accepted(&lab, &of_server, true);
-    let left = tokens(&lab, new);
+    let left = join_tokens(&lab, new);
     assert!(left.len() == 1 && !left.contains(&used), "{left:?}");
 
     // A server had the authority's key.
@@ -88,7 +84,7 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
     lab.nodes[new].up();
     assert_accepted(&lab, &of_agent, false);
     assert_accepted(&lab, &of_server, false);
-    assert_eq!(tokens(&lab, new), Vec::<String>::new());
+    assert_eq!(join_tokens(&lab, new), Vec::<String>::new());
     let token = lab.nodes[new].coracle(&["token", "create"]).must().stdout;
     let joining = lab.add_node();
     lab.join(joining, new, token.trim(), "agent");

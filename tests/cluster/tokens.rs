@@ -96,4 +96,17 @@ fn refused_joins_and_removed_nodes_leave_nothing_behind() {
         listed()
     );
     assert!(eventually(|| founder.coracle(&finish).ok), "{}", listed());
+
+    // After its reset, the removed board joins again with a new token.
+    let token = lab.token(&["--role=agent"]);
+    lab.join(1, 0, &token, "agent");
+    lab.await_ready(1);
+
+    // `--force` finishes a rotation without a node that is off.
+    lab.nodes[1].stop();
+    let founder = &lab.nodes[0];
+    founder.coracle(&["certs", "rotate-ca"]).must();
+    founder.coracle(&finish).must_fail_with(&own);
+    let force = ["certs", "rotate-ca", "--finish", "--force"];
+    assert!(eventually(|| founder.coracle(&force).ok));
 }

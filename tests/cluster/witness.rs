@@ -4,10 +4,11 @@ use crate::common::seen;
 use crate::common::{WAIT_TIMEOUT, eventually, run};
 use crate::lab::Lab;
 use crate::load::client;
+use crate::removal::{WHO, certificate, join_tokens, kubectl_with};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, PostParams};
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
@@ -363,6 +364,26 @@ fn a_witness_only_votes_and_only_when_needed() {
     lab.nodes[WITNESS].binary = None;
     lab.nodes[WITNESS].options.clear();
     run(&mut lab.nodes[WITNESS].up_command()).must_fail_with("coracle witness");
-    lab.nodes[0].coracle(&["node", "remove", &witness]).must();
+    remove_as_stolen(&lab, &witness);
     await_role(&lab, &witness, "");
+}
+
+/// Removes a witness with `--stolen`, and checks that older certificates and join tokens end.
+fn remove_as_stolen(lab: &Lab, witness: &str) {
+    let pki = lab.nodes[0].data_dir().join("pki");
+    let old = tempfile::tempdir().unwrap();
+    for file in ["admin.crt", "admin.key"] {
+        std::fs::copy(pki.join(file), old.path().join(file)).unwrap();
+    }
+    let is_accepted = |keys: &Path, at| kubectl_with(lab, at, &certificate(keys, "admin"), WHO).ok;
+    assert!(is_accepted(old.path(), 0));
+    lab.token(&[]);
+
+    let removed = lab.nodes[0].coracle(&["node", "remove", witness, "--stolen"]);
+    removed.must_say("new certificate authority");
+    for server in [0, 1] {
+        let is_replaced = || is_accepted(&pki, server) && !is_accepted(old.path(), server);
+        assert!(eventually(is_replaced), "server {server}");
+    }
+    assert_eq!(join_tokens(lab, 0), Vec::<String>::new());
 }

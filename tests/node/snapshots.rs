@@ -269,6 +269,8 @@ fn secrets_need_the_key_encryption_key() {
     run(&mut node.up_command()).must_fail_with("encrypted with a key-encryption key");
     node.options.push(option(&other));
     run(&mut node.up_command()).must_fail_with("another key");
+    std::fs::remove_file(&other).expect("the other key");
+    run(&mut node.up_command()).must_fail_with("No such file");
     node.options.pop();
     node.options.push(option(&key));
     node.up();

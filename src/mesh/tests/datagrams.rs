@@ -1,6 +1,7 @@
 //! Datagrams between members, directly and through a relay.
 
 use super::cluster::{Cluster, connect, localhost, until, within_timeout};
+use super::roles::witness;
 use crate::{CallError, DatagramConnection, DatagramHandler, Mesh, Path};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
@@ -170,4 +171,34 @@ async fn a_lane_leads_through_a_relay_until_there_is_a_direct_path() {
     for mesh in [one, two, hub] {
         mesh.stop().await;
     }
+}
+
+#[tokio::test]
+async fn a_witness_sends_no_packets_of_pods() {
+    let cluster = Cluster::new();
+    let server = cluster.start("server");
+    let mut at_server = listen(&server);
+    let old_witness = cluster.start("old");
+    server.add_witnesses([old_witness.id()]);
+
+    for peer in [witness(&cluster), old_witness] {
+        let _at_peer = listen(&peer);
+        connect(&peer, &server).await;
+        // The refusal may arrive before or after the dial returns.
+        if let Ok(connection) = within_timeout(peer.open_datagrams(server.id())).await {
+            let _ = connection.send(Bytes::from_static(b"hi"));
+            assert!(!within_timeout(connection.receive(&mut Vec::new(), 1)).await);
+        }
+        peer.stop().await;
+    }
+
+    // The agent's packet is the first that arrives.
+    let agent = Mesh::start(cluster.config("agent", false)).unwrap();
+    let _at_agent = listen(&agent);
+    connect(&agent, &server).await;
+    let opened = within_timeout(agent.open_datagrams(server.id())).await;
+    opened.unwrap().send(Bytes::from_static(b"hi")).unwrap();
+    assert_eq!(next(&mut at_server).await.0, "agent");
+    agent.stop().await;
+    server.stop().await;
 }

@@ -5,7 +5,7 @@ use super::cluster::{
 };
 use crate::endpoint::{MeshTransport, client_config};
 use crate::time_floor::{EPOCH_SECONDS, TimeFloor};
-use crate::tls::Credentials;
+use crate::tls::{Credentials, join_client};
 use crate::wire::{CloseCode, Header, Kind, VERSIONS, with_prefix};
 use crate::{CallError, Config, Limits, Mesh, MeshIdentity, Service};
 use bytes::Bytes;
@@ -370,4 +370,32 @@ async fn first_flight(credentials: &Credentials, to: &Mesh) -> Vec<u8> {
     drop(connecting);
     packet.truncate(length);
     packet
+}
+
+#[tokio::test]
+async fn unfinished_joins_make_room() {
+    /// Less than the timeout of a join request, which would also make room.
+    const DEADLINE: Duration = Duration::from_secs(9);
+    let cluster = Cluster::new();
+    let mut config = cluster.config("server", true);
+    // Every source must prove its address, and has room for one connection.
+    config.limits.half_open_max = 3;
+    config.limits.half_open_per_source_max = 1;
+    let server = Mesh::start(config).unwrap();
+
+    let tls = join_client(cluster.authority.fingerprint().unwrap(), TimeFloor::new(0));
+    let client = quinn::ClientConfig::new(tls.unwrap());
+    let endpoint = Endpoint::client(localhost(0)).unwrap();
+    let dial = || endpoint.connect_with(client.clone(), server.local_address(), "join.coracle");
+    let evicting = async {
+        let silent = dial().unwrap().await.unwrap();
+        // Others are refused during its grace period.
+        while dial().unwrap().await.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        closed_with(&silent).await
+    };
+    let code = tokio::time::timeout(DEADLINE, evicting).await.unwrap();
+    assert_eq!(code, Some(CloseCode::Slow));
+    server.stop().await;
 }

@@ -8,7 +8,7 @@ use crate::tls::Credentials;
 use bytes::Bytes;
 use std::sync::Arc;
 
-fn witness(cluster: &Cluster) -> Mesh {
+pub fn witness(cluster: &Cluster) -> Mesh {
     let (node, authority) = (cluster.node("witness"), &cluster.authority);
     let signed = authority.sign_witness(&node.request().unwrap(), "witness", EPOCH_SECONDS);
     node.install(&signed.unwrap(), &authority.trusted_pem())
@@ -74,6 +74,31 @@ async fn each_role_reaches_only_its_services() {
         until(&server, peer.id(), |state| state.server == is_server).await;
         peer.stop().await;
     }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn only_servers_raise_the_time_of_others() {
+    let cluster = Cluster::new();
+    let server = cluster.start("server");
+    let later = EPOCH_SECONDS + 24 * 3600;
+    let greet = async |peer: Mesh| {
+        assert!(peer.time().raise(later));
+        connect(&peer, &server).await;
+        peer.stop().await;
+    };
+
+    let old_witness = cluster.start("old");
+    server.add_witnesses([old_witness.id()]);
+    greet(old_witness).await;
+    greet(witness(&cluster)).await;
+    greet(Mesh::start(cluster.config("agent", false)).unwrap()).await;
+    // This is the highest of its own floor and of all that it has recorded.
+    assert!(server.time().for_renewal(true) < later);
+
+    greet(cluster.start("second")).await;
+    greet(cluster.start("third")).await;
+    assert!(server.time().now() >= later);
     server.stop().await;
 }
 

@@ -178,3 +178,61 @@ async fn renew_token_secrets(client: &Client, keys: &TokenKeys) -> Result<(), Ke
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::body::{Body, to_bytes};
+    use coracle_client::Transport;
+    use futures::future::BoxFuture;
+    use http::{Method, Request, Response};
+    use parking_lot::Mutex;
+
+    /// An API that stores the Secret of the keys, and lists no others.
+    struct KeysApi(Arc<Mutex<Vec<u8>>>);
+
+    impl Transport for KeysApi {
+        fn call(
+            &self,
+            request: Request<Body>,
+        ) -> BoxFuture<'static, Result<Response<Body>, ClientError>> {
+            let stored = self.0.clone();
+            Box::pin(async move {
+                let (head, body) = request.into_parts();
+                if head.method != Method::GET {
+                    let secret = to_bytes(body, usize::MAX).await.unwrap();
+                    *stored.lock() = secret.to_vec();
+                } else if !head.uri.path().ends_with(KEYS.name) {
+                    let list = json!({"metadata": {"resourceVersion": "1"}, "items": []});
+                    return Ok(Response::new(Body::from(list.to_string())));
+                }
+                let secret = stored.lock().clone();
+                Ok(Response::new(Body::from(secret)))
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn the_retired_key_is_dropped_after_an_hour() {
+        let directory = tempfile::tempdir().unwrap();
+        let keys = TokenKeys::open(directory.path()).unwrap();
+        let client = Client::new(KeysApi(Arc::default()));
+        let files = keys.now().successor(0).unwrap();
+        keys.install(&files).unwrap();
+        KEYS.publish(&client, None, files).await.unwrap();
+        let mut retired = None;
+        expire_retired(&client, &keys, &mut retired).await.unwrap();
+
+        for (minutes, expected) in [(59, 1), (60, 0)] {
+            let since = Instant::now().checked_sub(Duration::from_mins(minutes));
+            retired.as_mut().unwrap().since = since.unwrap();
+            expire_retired(&client, &keys, &mut retired).await.unwrap();
+            assert_eq!(keys.now().retired.len(), expected, "{minutes}");
+
+            let published = KEYS.get(&client).await.unwrap().unwrap();
+            let follower = TokenKeys::ephemeral().unwrap();
+            assert!(follower.install(&KEYS.read(&published)).unwrap());
+            assert_eq!(follower.now().retired.len(), expected, "{minutes}");
+        }
+    }
+}

@@ -1,9 +1,14 @@
 use super::*;
 use crate::catalog::View;
 use crate::dns::resolvers::Resolvers;
+use crate::dns::{Sockets, serve};
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::rdata::A;
 use hickory_proto::rr::{RData, RecordType};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio_util::sync::CancellationToken;
 
 fn question(name: &str) -> Message {
     let mut message = Message::query();
@@ -54,4 +59,39 @@ fn no_negative_answers_before_the_first_sync() {
     assert_eq!(answer.response_code, ResponseCode::ServFail);
     let answer = said(names(Some(View::new([]))).begin(&bytes, Transport::Udp));
     assert_eq!(answer.response_code, ResponseCode::NXDomain);
+}
+
+#[tokio::test]
+async fn idle_dns_connections_make_room() {
+    /// More than the server has room for.
+    const IDLE_CONNECTIONS: usize = 130;
+    /// Less than the idle timeout, which would also make room.
+    const DEADLINE: Duration = Duration::from_secs(9);
+    let sockets = Sockets {
+        udp: UdpSocket::bind("127.0.0.1:0").await.unwrap(),
+        tcp: TcpListener::bind("127.0.0.1:0").await.unwrap(),
+    };
+    let address = sockets.tcp.local_addr().unwrap();
+    let stop = CancellationToken::new();
+    let serving = tokio::spawn(serve(names(Some(View::new([]))), sockets, stop.clone()));
+
+    let asking = async {
+        let mut idle = Vec::new();
+        for _ in 0..IDLE_CONNECTIONS {
+            idle.push(TcpStream::connect(address).await.unwrap());
+        }
+
+        let mut client = TcpStream::connect(address).await.unwrap();
+        let query = question("ns.dns.cluster.local.").to_vec().unwrap();
+        client.write_u16(query.len() as u16).await.unwrap();
+        client.write_all(&query).await.unwrap();
+        let mut bytes = vec![0; usize::from(client.read_u16().await.unwrap())];
+        client.read_exact(&mut bytes).await.unwrap();
+        assert_eq!(Message::from_vec(&bytes).unwrap().answers.len(), 1);
+        assert_eq!(idle[0].read(&mut [0]).await.unwrap(), 0);
+    };
+    tokio::time::timeout(DEADLINE, asking).await.unwrap();
+
+    stop.cancel();
+    serving.await.unwrap();
 }
