@@ -33,6 +33,7 @@ mod host_changes;
 mod hotplug;
 mod http;
 mod images;
+mod known_node;
 mod lease;
 mod log_links;
 mod machine;

@@ -6,6 +6,7 @@ use super::csi::Csi;
 use super::device_plugins::{DevicePlugins, PluginDevices};
 use super::events::{Kind, RecordEvents, Recorder};
 use super::eviction::Pressure;
+use super::known_node::KnownNode;
 use super::machine::NodeProperties;
 use super::manager::Pods;
 use super::node_conditions::{conditions, with_host_problem};
@@ -211,7 +212,7 @@ pub async fn run(
             ..Scope::default()
         },
     );
-    let mut known = None;
+    let mut known = KnownNode::default();
     loop {
         let sync = async {
             let state = MachineState {
@@ -248,7 +249,7 @@ pub async fn run(
                         "Starting kubelet.".to_string(),
                     );
                 }
-                known = Some(node);
+                known.set(node);
                 CHECK_INTERVAL
             }
             Err(error) => {
@@ -260,8 +261,8 @@ pub async fn run(
             }
         };
         let watching = async {
-            while changes.next().await.is_some() {
-                known = None;
+            while let Some(event) = changes.next().await {
+                known.observe(&event);
             }
         };
         is_periodic = tokio::select! {
