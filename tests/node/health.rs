@@ -12,6 +12,7 @@ tests![
     a_failed_probe_outweighs_a_clean_exit,
     startup_failure_ends_a_pod_that_is_not_restarted,
     readiness_gate,
+    an_overwritten_readiness_is_reported_again,
     a_pod_on_its_way_out_is_still_watched,
     a_sidecars_probes_count,
     the_node_process_may_come_and_go,
@@ -152,6 +153,34 @@ fn startup_failure_ends_a_pod_that_is_not_restarted() {
         "Container main failed startup probe",
     );
     assert_eq!(node.value("probe-never", "pod/never", RESTARTS), "0");
+}
+
+/// The node controller does this to the pods of a node that is just coming back.
+fn an_overwritten_readiness_is_reported_again() {
+    const NAME: &str = "overwritten";
+    let node = namespace(NAME);
+    apply(&node, NAME, "pod", "sleep 600", json!({}), json!({}));
+    let wait_until_ready = || node.wait_for(NAME, "pod/pod", &condition("Ready", "status"), "True");
+    wait_until_ready();
+
+    // Twice within a second, so that the kubelet's answers are the same, needs some tries.
+    let patch =
+        json!({"status": {"conditions": [{"type": "Ready", "status": "False"}]}}).to_string();
+    for _ in 0..5 {
+        for _ in 0..2 {
+            node.kubectl(&[
+                "-n",
+                NAME,
+                "patch",
+                "pod/pod",
+                "--subresource=status",
+                "-p",
+                &patch,
+            ])
+            .must();
+        }
+        wait_until_ready();
+    }
 }
 
 fn readiness_gate() {

@@ -29,6 +29,8 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
+/// The pause before the same status is sent again, because somebody has overwritten it.
+const OVERWRITTEN_RETRY_MS: i64 = 1000;
 /// A changed spec is acted on at once, but reported this much later. Edits come in bursts (`kubectl set`, then `label`),
 /// and a status between them would cost a write to the disks and make the client's next update conflict.
 const EDIT_REPORT_DELAY_MS: i64 = 250;
@@ -65,7 +67,8 @@ pub struct Worker {
     pub(super) pause_until_ms: Option<i64>,
     action_back_off: BackOff,
     pub(super) write_back_off: BackOff,
-    written: Option<PodStatus>,
+    /// The last status sent, and the version that it gave. A webhook may have stored another.
+    written: Option<(PodStatus, u64)>,
     pub(super) report_retry_ms: Option<i64>,
     /// When the last change of the spec is reported.
     edit_report_ms: Option<i64>,
@@ -418,7 +421,14 @@ impl Worker {
             return Box::pin(self.report_to_mirror(now_ms)).await;
         }
         let desired = pod_status(&self.pod, &self.state, &self.ctx.facts, now_ms);
-        if self.pod.status.as_ref() == Some(&desired) || self.written.as_ref() == Some(&desired) {
+        if self.pod.status.as_ref() == Some(&desired) {
+            return self.delete_unreported().await;
+        }
+        if let Some((_, written)) = self.written.as_ref().filter(|(sent, _)| *sent == desired) {
+            if *written < version(&self.pod) {
+                self.written = None;
+                self.report_retry_ms = Some(now_ms + OVERWRITTEN_RETRY_MS);
+            }
             return self.delete_unreported().await;
         }
         if self.api_unreachable {
@@ -443,10 +453,10 @@ impl Worker {
             .await;
         match result {
             Ok(pod) => {
+                self.written = Some((desired, version(&pod)));
                 if version(&pod) > version(&self.pod) {
                     self.take_newer(Arc::new(pod));
                 }
-                self.written = Some(desired);
                 self.write_back_off.reset();
                 self.api_unreachable = false;
                 self.delete_unreported().await;
