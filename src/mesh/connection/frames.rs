@@ -5,9 +5,9 @@ use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use quinn::{ReadError, ReadExactError, RecvStream, SendStream, WriteError};
 
-/// A request whose end arrives more often than this before it is read counts as lost. The sender doubles its timeout after
-/// every two copies, so it has then waited for hundreds of round trips.
-const RETRANSMISSIONS_MAX: usize = 16;
+/// A request whose end arrives more often than this before it is read counts as lost. Each copy needs a packet that was
+/// overtaken by later ones.
+const RETRANSMISSIONS_MAX: usize = 8;
 
 /// Why reading a stream failed.
 #[derive(Debug, thiserror::Error)]
@@ -129,8 +129,10 @@ mod tests {
     use std::time::Duration;
     use tokio::net::UdpSocket;
 
-    /// A client and a server. Once the flag is set, the server's packets are lost.
-    async fn connect(is_mute: Arc<AtomicBool>) -> (Connection, Connection) {
+    const REQUEST: [u8; 600] = [7; 600];
+
+    /// A client and a server. Once the flag is set, a packet with the request waits for its retransmission.
+    async fn connect(delays: Arc<AtomicBool>) -> (Connection, Connection) {
         let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
         let identity = rcgen::generate_simple_self_signed(["server".to_owned()]).unwrap();
         let key = PrivatePkcs8KeyDer::from(identity.signing_key.serialize_der());
@@ -143,11 +145,20 @@ mod tests {
         let (near, far) = (client.local_addr().unwrap(), server.local_addr().unwrap());
         tokio::spawn(async move {
             let mut packet = [0; 2048];
+            let mut delayed: Option<Vec<u8>> = None;
             while let Ok((length, from)) = link.recv_from(&mut packet).await {
-                if from == near || !is_mute.load(Ordering::Relaxed) {
-                    let to = if from == near { far } else { near };
-                    link.send_to(&packet[..length], to).await.unwrap();
+                let to = if from == near { far } else { near };
+                // Larger packets probe the MTU.
+                if to == far && (REQUEST.len()..=1200).contains(&length) {
+                    if delays.swap(false, Ordering::Relaxed) {
+                        delayed = Some(packet[..length].to_vec());
+                        continue;
+                    }
+                    if let Some(original) = delayed.take() {
+                        link.send_to(&original, to).await.unwrap();
+                    }
                 }
+                link.send_to(&packet[..length], to).await.unwrap();
             }
         });
 
@@ -159,27 +170,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_last_message_that_arrived_several_times_is_read_once() {
-        let is_mute = Arc::new(AtomicBool::new(false));
-        let (client, server) = connect(is_mute.clone()).await;
-        // Lost handshake packets would be retransmitted first.
+    async fn a_last_message_that_arrived_twice_is_read_once() {
+        let delays = Arc::new(AtomicBool::new(false));
+        let (client, server) = connect(delays.clone()).await;
         let mut polls = tokio::time::interval(Duration::from_millis(5));
         while client.stats().frame_rx.handshake_done == 0 {
             assert_eq!(client.close_reason(), None);
             polls.tick().await;
         }
 
-        is_mute.store(true, Ordering::Relaxed);
+        delays.store(true, Ordering::Relaxed);
         let mut send = client.open_uni().await.unwrap();
-        send.write_all(b"request").await.unwrap();
+        send.write_all(&REQUEST).await.unwrap();
         send.finish().unwrap();
-        while server.stats().frame_rx.stream < 4 {
+        while server.stats().frame_rx.stream < 2 {
             assert_eq!(server.close_reason(), None);
             polls.tick().await;
         }
 
         let mut receive = server.accept_uni().await.unwrap();
-        assert_eq!(read_last_message(&mut receive, 7).await.unwrap(), "request");
+        assert_eq!(
+            read_last_message(&mut receive, REQUEST.len())
+                .await
+                .unwrap(),
+            REQUEST[..]
+        );
         assert_eq!(receive.read_chunk(1, false).await, Ok(None));
     }
 }
