@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use coracle_api::node_writes::{Rule, TABLE, Verb};
 use coracle_client::https::HttpsTransport;
 use coracle_client::kubeconfig::{self, Sources};
-use coracle_client::{Client, object_path};
+use coracle_client::{Client, ClientError, object_path};
 use coracle_schema::{Scalar, Shape, Type};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -36,7 +36,12 @@ impl Agent {
             .header("impersonate-group", "system:nodes")
             .body(body.to_string().into());
         self.runtime.block_on(async {
-            let response = self.client.request(request.unwrap()).await.unwrap();
+            let response = match self.client.request(request.unwrap()).await {
+                Err(ClientError::Status { code, status }) => {
+                    return json!({"kind": "Status", "code": code, "message": status.message});
+                }
+                other => other.unwrap(),
+            };
             let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
             serde_json::from_slice(&body.unwrap()).unwrap()
         })
