@@ -270,7 +270,7 @@ fn a_failover_does_not_continue_a_series_of_rejections() {
         assert_eq!(cluster.pods.len(), 1, "{kind:?}");
 
         cluster.end_pods(&disrupted("Running", "DeletionByTaintManager"));
-        cluster.reconcile();
+        cluster.wait(1);
         assert_eq!(
             (cluster.pods.len(), cluster.message()),
             (1, None),
