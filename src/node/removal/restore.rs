@@ -68,7 +68,13 @@ impl SnapshotAccess {
         } else if key.starts_with("persistentvolumes/") {
             let mut volume = object()?;
             let record = volume.field(["metadata", "annotations", replication::ANNOTATION]);
-            if let Ok(record) = replication::Record::parse(text(record, "")) {
+            if let Ok(mut record) = replication::Record::parse(text(record, "")) {
+                // The copies of that report may be gone, so no node may delete its own because of it.
+                record.reported_version = 0;
+                volume.set(
+                    ["metadata", "annotations", replication::ANNOTATION],
+                    serde_json::to_string(&record)?,
+                );
                 let nodes = record.copies.into_keys().collect::<Vec<_>>().join(",");
                 volume.set(
                     ["metadata", "annotations", replication::RESTORED_FOR],

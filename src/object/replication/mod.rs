@@ -3,14 +3,18 @@
 //! It is an annotation of the PersistentVolume, so raft orders its changes. Each change is made from one version and
 //! is written only if the object still has that version.
 
+mod history;
+mod placement;
 mod transition;
 
+pub use history::{Generation, History};
+pub use placement::NodeFacts;
 pub use transition::TransitionError;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The provisioner of replicated volumes, and the driver that their PersistentVolumes name.
 pub const DRIVER: &str = "replicated.coracle.dev";
@@ -20,6 +24,8 @@ pub const ANNOTATION: &str = "coracle.dev/replication";
 /// On a PersistentVolume: nodes, separated by commas, that may each replace its record once with any newer one. A restore
 /// sets it, because the copies know what has happened since the snapshot.
 pub const RESTORED_FOR: &str = "coracle.dev/accept-record-from";
+/// On a new PersistentVolume: the kept copy that its primary takes as its data.
+pub const ADOPTS: &str = "coracle.dev/adopts-copy";
 /// The parameter of a StorageClass with the number of copies.
 pub const COPIES_PARAMETER: &str = "copies";
 pub const COPIES_DEFAULT: usize = 2;
@@ -66,6 +72,37 @@ pub struct Record {
     pub scrub_requests: u64,
     /// Each node removes its copy, and then its entry.
     pub is_deleted: bool,
+
+    // Nodes with data format 3 drop the fields below when they store a record, so their defaults must be safe.
+    /// The primary's history when it last reported. Every current copy has at least that.
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    pub history: History,
+    /// The version that the primary made by that report. It proves that the volume then had a working copy.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub reported_version: u64,
+    /// The copies that are being built or have begun to catch up. They hold no state that the volume ever had.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub torn: BTreeSet<String>,
+    /// When this grows, the primary takes its damaged blocks as they are.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub damage_acceptances: u64,
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref)] // serde passes a reference.
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+/// A copy that no record explains, as its node reports it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct KeptCopy {
+    pub name: String,
+    /// The volume that it was made for.
+    pub volume: String,
+    pub bytes: u64,
+    pub formatted_bytes: u64,
+    pub is_torn: bool,
 }
 
 /// The size of the volume for a claim of this size. `None`: it is too large.
@@ -96,6 +133,10 @@ impl Record {
             has_lost_data: false,
             scrub_requests: 0,
             is_deleted: false,
+            history: History::default(),
+            reported_version: 0,
+            torn: BTreeSet::new(),
+            damage_acceptances: 0,
         }
     }
 
@@ -124,6 +165,9 @@ impl Record {
                 "a volume cannot have {} bytes",
                 record.bytes
             )));
+        }
+        if record.history.generations.len() > history::GENERATIONS_MAX {
+            return Err(invalid(&"its history is too long"));
         }
         Ok(record)
     }
@@ -172,9 +216,40 @@ impl Record {
 
     /// Whether data would be lost with this node's copy.
     pub fn depends_on(&self, node: &str) -> bool {
+        self.is_last_copy(node, |_| true)
+    }
+
+    /// Like [`Self::depends_on`], but a copy counts only if its node passes the test.
+    pub fn is_last_copy(&self, node: &str, is_there: impl Fn(&str) -> bool) -> bool {
         self.is_held_by(node)
             && self.formatted_bytes > 0
-            && self.current().all(|current| current == node)
+            && !self.current().any(|other| other != node && is_there(other))
+    }
+
+    /// The copies that lack writes but hold a state that the volume once had, the newest first.
+    pub fn whole_stale_copies(&self) -> Vec<&str> {
+        let mut copies: Vec<(i64, &str)> = self
+            .copies
+            .iter()
+            .filter(|(node, _)| !self.torn.contains(*node))
+            .filter_map(|(node, state)| match state {
+                CopyState::Stale(since) => Some((*since, node.as_str())),
+                _ => None,
+            })
+            .collect();
+        copies.sort_unstable();
+        copies.into_iter().rev().map(|(_, node)| node).collect()
+    }
+
+    /// Whether a person's decision lies between `earlier` and this record.
+    pub fn is_forced_since(&self, earlier: &Record) -> bool {
+        // The decision may have been made on a record that was some epochs behind.
+        self.epoch.saturating_sub(earlier.epoch) > FORCED_STEP / 2
+    }
+
+    pub fn remove_copy(&mut self, node: &str) {
+        self.copies.remove(node);
+        self.torn.remove(node);
     }
 
     /// The next version, with a change.
@@ -194,6 +269,9 @@ impl Record {
 
     /// Sets the state of a listed copy. A primary that is no longer current passes its role on, if it can.
     pub fn set_state(&mut self, node: &str, state: CopyState) {
+        if state == CopyState::Current {
+            self.torn.remove(node);
+        }
         if let Some(listed) = self.copies.get_mut(node) {
             *listed = state;
         }
@@ -203,7 +281,7 @@ impl Record {
         }
     }
 
-    /// Makes this node's copy the only current one. The writes that only others have are lost.
+    /// Makes this node's copy the only current one. The others keep the writes that only they have, in kept copies.
     pub fn forced(&self, node: &str) -> Record {
         let mut next = self.clone();
         for state in next
@@ -214,6 +292,9 @@ impl Record {
             *state = CopyState::Stale(0);
         }
         next.copies.insert(node.to_owned(), CopyState::Current);
+        next.torn.remove(node);
+        next.history = History::default();
+        next.reported_version = 0;
         next.make_primary(node);
         next.epoch = next.epoch.saturating_add(FORCED_STEP);
         next.version = next.version.saturating_add(FORCED_STEP);

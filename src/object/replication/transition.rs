@@ -1,6 +1,6 @@
 //! The changes of a record that a node with a copy may make. Size, placement and deletion are the controller's.
 
-use super::{CopyState, FORCED_STEP, Record};
+use super::{CopyState, Record};
 
 /// Far more than a volume's history. Counters at their limit could no longer fence a primary.
 const JUMP_MAX: u64 = 1 << 32;
@@ -47,6 +47,10 @@ impl Record {
             has_lost_data,
             scrub_requests,
             is_deleted,
+            history,
+            reported_version,
+            torn,
+            damage_acceptances,
         } = next;
         require(*bytes == self.bytes, "bytes")?;
         require(*wanted_copies == self.wanted_copies, "wantedCopies")?;
@@ -56,9 +60,11 @@ impl Record {
         require(sizes.contains(formatted_bytes), "formattedBytes")?;
         let is_listed = |name| self.copies.contains_key(name);
         require(copies.keys().all(is_listed), "copies")?;
+        let may_be_torn = |name| is_listed(name) || self.torn.contains(name);
+        require(torn.iter().all(may_be_torn), "torn")?;
 
-        // `coracle volume recover` has run without a quorum, on a record that may have been some epochs behind.
-        if epoch - self.epoch > FORCED_STEP / 2 {
+        // `coracle volume recover` has run without a quorum.
+        if next.is_forced_since(self) {
             return Ok(());
         }
 
@@ -75,10 +81,29 @@ impl Record {
             *formatted_bytes == self.formatted_bytes || is_primary,
             "formattedBytes",
         )?;
-        let reports_loss = is_primary && *has_lost_data;
         require(
-            *has_lost_data == self.has_lost_data || reports_loss,
+            *has_lost_data == self.has_lost_data || is_primary,
             "hasLostData",
+        )?;
+
+        // A node with data format 3 resets these four.
+        require(
+            *history == self.history || history.is_empty() || is_primary,
+            "history",
+        )?;
+        let is_report = is_primary && reported_version == version;
+        require(
+            [0, self.reported_version].contains(reported_version) || is_report,
+            "reportedVersion",
+        )?;
+        let mut changed = torn.symmetric_difference(&self.torn);
+        require(
+            changed.all(|name| name == node) || torn.is_empty() || is_primary,
+            "torn",
+        )?;
+        require(
+            [0, self.damage_acceptances].contains(damage_acceptances),
+            "damageAcceptances",
         )?;
 
         if *primary == self.primary {
@@ -149,6 +174,12 @@ mod tests {
             (|next| next.formatted_bytes = next.bytes, "a"),
             (|next| next.has_lost_data = true, "a"),
             (|next| next.is_mounted = false, "a"),
+            (|next| next.damage_acceptances = 1, ""),
+            (|next| next.reported_version = next.version + 1, "a"),
+            (|next| next.reported_version = u64::MAX, ""),
+            (|next| next.history.generations.push((1, 1, 1).into()), "a"),
+            (|next| next.torn.extend(["c".to_owned()]), "ac"),
+            (|next| next.torn.extend(["d".to_owned()]), ""),
             (|next| next.set_state("a", Stale(0)), "a"),
             (|next| next.set_state("b", Stale(0)), "ab"),
             (|next| next.set_state("b", Failed("full".into())), "b"),

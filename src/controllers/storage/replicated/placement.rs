@@ -1,19 +1,16 @@
-//! Decides which nodes hold the copies of a volume, and which one is its primary when no node asks for that.
+//! Collects what [`Record::place`] needs to know of the nodes.
 
-use super::{is_ready, is_silent, node};
 use crate::action::Plan;
 use crate::clock;
 use crate::cluster_state::{ClusterState, PodView};
 use crate::node::{condition, readiness};
-use coracle_object::replication::{self, CopyState, Record};
+use coracle_object::replication::{self, NodeFacts, Record};
 use coracle_object::storage::bytes_of;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
 /// How long a node may be away before its copy is rebuilt elsewhere: longer than a reboot with a check of its card.
 const REBUILD_AFTER_SECONDS: i64 = 600;
-/// With those that are being built or have failed. It bounds the record, and the links of a primary.
-const COPIES_MAX: usize = 8;
 
 /// `pods`: those that use the volume and have a node.
 pub fn place(
@@ -22,122 +19,60 @@ pub fn place(
     pods: &[&PodView],
     (now, plan): (Timestamp, &mut Plan),
 ) {
-    let is_used_on = |name: &str| {
-        pods.iter()
-            .any(|pod| !pod.is_terminating() && pod.spec.node_name.as_deref() == Some(name))
+    let mut nodes = Vec::new();
+    for node in state.nodes.iter() {
+        let name = node.metadata.name.clone().unwrap_or_default();
+        let is_on_it =
+            |pod: &&PodView| !pod.is_terminating() && pod.spec.node_name.as_ref() == Some(&name);
+        nodes.push(NodeFacts {
+            is_ready: readiness(node) == "True",
+            is_silent: readiness(node) == "Unknown",
+            may_return: record.copies.contains_key(&name) && may_return(node, now, plan)
+                || readiness(node) == "True",
+            is_open: is_open(node),
+            has_pod: pods.iter().any(is_on_it),
+            room: None,
+            name,
+        });
+    }
+
+    // Finding the room reads all records, and is seldom needed.
+    let is_expected = |node: &&NodeFacts| {
+        node.may_return && record.is_held_by(&node.name) && record.failure(&node.name).is_none()
     };
-    for name in pods.iter().filter_map(|pod| pod.spec.node_name.as_deref()) {
-        if is_used_on(name) && is_ready(state, name) && record.copies.len() < COPIES_MAX {
-            record
-                .copies
-                .entry(name.to_owned())
-                .or_insert(CopyState::Stale(0));
+    if nodes.iter().filter(is_expected).count() < record.wanted_copies {
+        for (facts, node) in nodes.iter_mut().zip(state.nodes.iter()) {
+            facts.room = room(state, node, record);
         }
     }
-    add_copies(state, record, now, plan);
-
-    // Without a file system, any copy is as good as the one that has failed.
-    let usable = record
-        .copies
-        .keys()
-        .find(|name| record.failure(name).is_none())
-        .cloned();
-    if let Some(name) =
-        usable.filter(|_| record.formatted_bytes == 0 && record.current().next().is_none())
-    {
-        record.set_state(&name, CopyState::Current);
-    }
-    let successor = record
-        .current()
-        .filter(|name| is_ready(state, name))
-        .max_by_key(|name| is_used_on(name))
-        .map(str::to_owned);
-    if let Some(name) =
-        successor.filter(|_| is_silent(state, &record.primary) && !is_used_on(&record.primary))
-    {
-        record.make_primary(&name);
-    }
-
-    let is_good = |name: &str| record.is_current(name) && is_ready(state, name);
-    let good = record.copies.keys().filter(|name| is_good(name)).count();
-    let spare = record.copies.keys().filter(|name| {
-        **name != record.primary
-            && !is_used_on(name)
-            && good - usize::from(is_good(name)) >= record.wanted_copies
-    });
-    if let Some(name) = spare
-        .min_by_key(|name| (is_good(name), node(state, name).is_some_and(is_open)))
-        .cloned()
-    {
-        record.copies.remove(&name);
-    }
+    record.place(&nodes);
 }
 
-/// Adds copies on the nodes with the most room, until enough are there or may return.
-fn add_copies(state: &ClusterState, record: &mut Record, now: Timestamp, plan: &mut Plan) {
-    let mut may_return = |name: &str| {
-        let Some(ready) = node(state, name).and_then(|node| condition(node, "Ready")) else {
-            return false;
-        };
-        let since = ready
-            .last_transition_time
-            .as_ref()
-            .filter(|_| ready.status != "True");
-        let end = since.map(|since| clock::after(since.0, REBUILD_AFTER_SECONDS));
-        if let Some(end) = end.filter(|end| *end > now) {
-            clock::requeue_at(plan, end, now);
-        }
-        end.is_none_or(|end| end > now)
+fn may_return(node: &Node, now: Timestamp, plan: &mut Plan) -> bool {
+    let Some(ready) = condition(node, "Ready") else {
+        return false;
     };
-    let expected = record
-        .copies
-        .keys()
-        .filter(|name| record.failure(name).is_none() && may_return(name))
-        .count();
-    // Without a source, a new copy would stay empty.
-    let has_source =
-        record.formatted_bytes == 0 || record.current().any(|name| is_ready(state, name));
-    if expected >= record.wanted_copies || !has_source {
-        return;
+    let since = ready.last_transition_time.as_ref();
+    let Some(since) = since.filter(|_| ready.status != "True") else {
+        return true;
+    };
+
+    let end = clock::after(since.0, REBUILD_AFTER_SECONDS);
+    if end > now {
+        clock::requeue_at(plan, end, now);
     }
-    let room = |node: &Node| {
-        let name = node
-            .metadata
-            .name
-            .clone()
-            .filter(|name| !record.copies.contains_key(name))?;
-        let allocatable = bytes_of(
-            node.status
-                .as_ref()?
-                .allocatable
-                .as_ref()?
-                .get("ephemeral-storage")?,
-        );
-        let placed = replication::placed_bytes(state.volumes.iter().map(AsRef::as_ref), &name);
-        Some((
-            u64::try_from(allocatable)
-                .ok()?
-                .checked_sub(placed)?
-                .checked_sub(record.bytes)?,
-            name,
-        ))
-    };
-    let mut candidates: Vec<(u64, String)> = state
-        .nodes
-        .iter()
-        .filter(|node| is_open(node))
-        .filter_map(|node| room(node))
-        .collect();
-    candidates.sort();
-    let count =
-        (record.wanted_copies - expected).min(COPIES_MAX.saturating_sub(record.copies.len()));
-    record.copies.extend(
-        candidates
-            .into_iter()
-            .rev()
-            .take(count)
-            .map(|(_, name)| (name, CopyState::Stale(0))),
-    );
+    end > now
+}
+
+/// The bytes that the node would have left beside a copy of this volume.
+fn room(state: &ClusterState, node: &Node, record: &Record) -> Option<u64> {
+    let name = node.metadata.name.as_deref()?;
+    let allocatable = node.status.as_ref()?.allocatable.as_ref()?;
+    let placed = replication::placed_bytes(state.volumes.iter().map(AsRef::as_ref), name);
+    u64::try_from(bytes_of(allocatable.get("ephemeral-storage")?))
+        .ok()?
+        .checked_sub(placed)?
+        .checked_sub(record.bytes)
 }
 
 /// Whether an ordinary pod could follow a copy to this node.

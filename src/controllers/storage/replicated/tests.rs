@@ -82,6 +82,9 @@ fn copies_and_primaries_follow_nodes_and_pods() {
         ("A b", "a B", "a-", ""),
         ("B A", "a B", "a-", "delete a Some(0)"),
         ("B A", "A B", "a-", ""),
+        // The record changes when a node is removed, but not when the last one is.
+        ("A B", "A", "a", "epoch 1 on a: ab"),
+        ("A B", "C", "", ""),
     ];
     for (copies, nodes, pods, expected) in table {
         assert_eq!(
