@@ -17,15 +17,33 @@ pub struct HostProblem {
     pub is_urgent: bool,
 }
 
-/// By code, as `coracle status` shows it.
+/// By code, as `coracle status` shows it. A code with several subjects has `CODE/SUBJECT` for each.
 pub type Report = BTreeMap<String, HostProblem>;
 
 static PROBLEMS: Mutex<Report> = Mutex::new(BTreeMap::new());
 
 /// Replaces the problem with this code, and logs a new one.
 pub fn set(code: &'static str, problem: HostProblem) {
+    insert(code, problem);
+}
+
+/// Sets or clears the problem of one subject, such as a volume.
+pub fn set_for(code: &'static str, subject: &str, problem: Option<HostProblem>) {
+    let key = format!("{code}/{subject}");
+    match problem {
+        Some(problem) => insert(&key, problem),
+        None => drop(PROBLEMS.lock().remove(&key)),
+    }
+}
+
+/// The code in a key of a [`Report`].
+pub fn code_of(key: &str) -> &str {
+    key.split_once('/').map_or(key, |(code, _)| code)
+}
+
+fn insert(key: &str, problem: HostProblem) {
     let mut problems = PROBLEMS.lock();
-    if problems.get(code) == Some(&problem) {
+    if problems.get(key) == Some(&problem) {
         return;
     }
     let HostProblem {
@@ -38,7 +56,7 @@ pub fn set(code: &'static str, problem: HostProblem) {
     } else {
         tracing::warn!("this node {predicate}; {remedy}");
     }
-    problems.insert(code.to_owned(), problem);
+    problems.insert(key.to_owned(), problem);
 }
 
 pub fn clear(code: &'static str) {

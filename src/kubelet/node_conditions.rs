@@ -132,7 +132,8 @@ pub fn with_host_problem(
     problems: &host_problems::Report,
     now_ms: i64,
 ) -> Vec<NodeCondition> {
-    if let Some((code, problem)) = problems.iter().find(|(_, problem)| problem.is_urgent) {
+    if let Some((key, problem)) = problems.iter().find(|(_, problem)| problem.is_urgent) {
+        let code = host_problems::code_of(key);
         let message = format!("the node {}; {}", problem.predicate, problem.remedy);
         set(&mut list, HOST_PROBLEM, true, (code, &message), now_ms);
     } else if list.iter().any(|condition| condition.type_ == HOST_PROBLEM) {

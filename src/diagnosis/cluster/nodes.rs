@@ -110,7 +110,8 @@ pub fn node_problems(facts: &NodeFacts<'_>) -> Vec<Problem> {
 
 /// What a node says about its host.
 pub fn host_problems(node: &str, report: &host_problems::Report) -> Vec<Problem> {
-    let problems = report.iter().map(|(code, problem)| {
+    let problems = report.iter().map(|(key, problem)| {
+        let code = host_problems::code_of(key);
         let cause = Cause::new(format!("node {node} {}", problem.predicate)).mend(&problem.remedy);
         let severity = if problem.is_urgent {
             Severity::Act
