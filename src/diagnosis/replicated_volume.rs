@@ -43,6 +43,11 @@ pub fn problems(volume: &Value, nodes: &[Value], now: i64) -> Vec<Problem> {
             return vec![problem("VolumeUnavailable", Severity::Act, cause)];
         }
     };
+    let exists = |node: &str| {
+        nodes
+            .iter()
+            .any(|found| text(found, "/metadata/name") == node)
+    };
     let is_ready = |node: &str| {
         nodes.iter().any(|found| {
             text(found, "/metadata/name") == node
@@ -54,7 +59,11 @@ pub fn problems(volume: &Value, nodes: &[Value], now: i64) -> Vec<Problem> {
         .iter()
         .filter_map(|(node, state)| match state {
             CopyState::Failed(reason) => Some(format!("the copy on {node} has failed: {reason}")),
+            _ if !exists(node) => Some(format!("node {node} was removed")),
             _ if !is_ready(node) => Some(format!("node {node} is not ready")),
+            CopyState::Stale(_) if record.torn.contains(node) => Some(format!(
+                "the copy on {node} is torn: it is new, has lost its files, or has not finished catching up"
+            )),
             CopyState::Stale(_) => Some(format!("the copy on {node} is behind")),
             CopyState::Current => None,
         });
@@ -71,11 +80,23 @@ pub fn problems(volume: &Value, nodes: &[Value], now: i64) -> Vec<Problem> {
     let current = record.current().filter(|node| is_ready(node)).count();
     let mut problems = Vec::new();
     if current == 0 {
-        let mut cause = explained(format!("{subject} has no current copy on a ready node"))
-            .mend("bring back a node with a current copy");
-        if let Some((node, _)) = behind.min_by_key(|(_, seconds)| *seconds) {
-            cause = cause.mend("only if none will return, go on with an older copy; the writes that it lacks are lost").command(format!("coracle volume recover {name} --node {node}"));
+        let mut cause = explained(format!("{subject} has no current copy on a ready node"));
+        if record.current().any(exists) {
+            cause = cause.mend("bring back a node with a current copy");
         }
+        let whole = record.whole_stale_copies();
+        cause = match whole.iter().find(|node| is_ready(node)) {
+            Some(node) => cause
+                .mend("only if no current copy will return, go on with an older one, without the writes that it lacks")
+                .command(format!("coracle volume recover {name} --node {node}")),
+            None if whole.iter().any(|node| exists(node)) => cause.mend(format!(
+                "an older, whole copy is on {}; if no current one will return, bring that back or restore a backup",
+                whole.join(" and ")
+            )),
+            None => cause.mend(
+                "otherwise take a copy that a node keeps (VolumeOrphaned, VolumeDiverged), or restore a backup",
+            ),
+        };
         problems.push(problem("VolumeUnavailable", Severity::Act, cause));
     } else if current < record.wanted_copies {
         let cause = explained(format!(
@@ -106,10 +127,20 @@ pub fn problems(volume: &Value, nodes: &[Value], now: i64) -> Vec<Problem> {
         );
     }
     if record.has_lost_data {
-        let cause = Cause::new(format!("{subject} has damaged data"))
-            .because("a region failed its checksum, and no copy had it intact");
+        let mut cause = Cause::new(format!("{subject} has damaged data")).because(
+            "blocks have failed their checksums and no copy has supplied them, or a torn copy was taken",
+        );
+        let away = record
+            .copies
+            .keys()
+            .filter(|node| exists(node) && !is_ready(node));
+        for node in away {
+            cause = cause.mend(format!(
+                "bring back node {node}, whose copy may have those blocks"
+            ));
+        }
         let cause = cause
-            .mend("let the application check its data, or restore a backup; then end this warning")
+            .mend("restore a backup; or accept the loss, which makes the blocks readable as they are, and let the application check its data")
             .command(format!("coracle volume accept-damage {name}"));
         problems.push(problem("VolumeDamaged", Severity::Act, cause));
     }
@@ -153,8 +184,26 @@ mod tests {
         );
         assert_eq!(
             judge(CopyState::Stale(9000), &["b"]),
-            "VolumeUnavailable Act 3"
+            "VolumeUnavailable Act 2"
         );
         assert_eq!(problems(&json!({}), &[], 0)[0].code, "VolumeUnavailable");
+    }
+
+    #[test]
+    fn only_a_whole_copy_is_offered() {
+        let advice = |torn: &[&str]| {
+            let mut record = Record::new("a", 1 << 30, 2);
+            record.copies.insert("b".to_owned(), CopyState::Stale(5));
+            record.copies.insert("c".to_owned(), CopyState::Stale(9));
+            record
+                .torn
+                .extend(torn.iter().map(|node| (*node).to_owned()));
+            let volume = json!({"metadata": {"name": "v", "annotations": {ANNOTATION: json!(record).to_string()}}});
+            let node = |name| json!({"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+            json!(problems(&volume, &["b", "c"].map(node), 10)[0].fix).to_string()
+        };
+        assert!(advice(&[]).contains("recover v --node c"));
+        assert!(advice(&["c"]).contains("recover v --node b"));
+        assert!(!advice(&["b", "c"]).contains("volume recover"));
     }
 }

@@ -87,7 +87,12 @@ impl VolumeStates {
                 CopyState::Stale(since) => {
                     let lag = now.saturating_sub(*since).max(0);
                     state.lag_seconds = state.lag_seconds.max(lag);
-                    format!("{node} (behind for {})", human_duration(lag))
+                    let torn = if record.torn.contains(node) {
+                        ", torn"
+                    } else {
+                        ""
+                    };
+                    format!("{node} (behind for {}{torn})", human_duration(lag))
                 }
                 CopyState::Failed(_) => format!("{node} (failed)"),
             });
