@@ -15,6 +15,6 @@ mod process;
 mod protocol;
 
 pub use helper::{VERB as HELPER_VERB, main as helper_main};
-pub use manager::{Config, Volumes, last_copies, recover_here};
+pub use manager::{Config, RecoverError, Volumes, last_copies, recover_here};
 pub use process::{VERB as PROCESS_VERB, main as process_main};
 pub use protocol::fuzz_messages;

@@ -19,6 +19,7 @@ const TRIAL_TIMEOUT: Duration = Duration::from_millis(4500);
 const GATEWAYS_MAX: usize = 8;
 
 /// `?probe=GATEWAY,…` tries the pods' network, `write=true` the disk, and `history=true` adds the load of the last hour.
+/// `kept=true` lists the copies of volumes that no record explains.
 pub async fn report(State(server): State<Server>, request: Request<Body>) -> Response<Body> {
     let query = query(request.uri());
     let probing = async {
@@ -52,7 +53,12 @@ pub async fn report(State(server): State<Server>, request: Request<Body>) -> Res
     let cpus = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
     let wear = flash_devices(root).iter().map(|device| device.tenths).max();
     let disk = filesystem(&server.ctx.dirs.pods);
+    let kept = match &server.ctx.csi.replicated {
+        Some(volumes) if flag(&query, "kept") => Some(volumes.kept_copies().await),
+        _ => None,
+    };
     let value = json!({
+        "keptCopies": kept.and_then(Result::ok),
         "cpuPercent": node.cpu_rate.map(|rate| rate / cpus / 10_000_000),
         "memoryUsedBytes": node.memory.working_set(),
         "memoryBytes": node.memory.total,

@@ -1,19 +1,22 @@
 //! What the node knows of one of its copies, and how it changes the volume's record.
 
+use super::kept::Reason;
 use super::{Config, DIRECTORY, Volumes};
 use crate::process::SOCKET;
 use crate::process::frames::{self, Command, Greeting, Status};
 use coracle_client::{ClientError, PatchType};
 use coracle_object::json_fields::FieldsMut;
-use coracle_object::replication::{RESTORED_FOR, Record};
+use coracle_object::replication::{ADOPTS, RESTORED_FOR, Record};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::{Notify, mpsc, watch};
+use tokio_util::sync::CancellationToken;
 
 /// Long enough for an election.
 const API_TIMEOUT: Duration = Duration::from_secs(3);
@@ -22,12 +25,19 @@ const API_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone)]
 pub struct Stored {
     pub record: Record,
+    /// It comes from a snapshot.
+    pub is_restored: bool,
+    /// The kept copy that the volume is made of.
+    pub adopts: Option<String>,
     resource_version: Option<String>,
 }
 
 impl Stored {
     pub fn of(volume: &PersistentVolume) -> Option<Stored> {
+        let annotations = volume.metadata.annotations.as_ref()?;
         Some(Stored {
+            is_restored: annotations.contains_key(RESTORED_FOR),
+            adopts: annotations.get(ADOPTS).cloned(),
             record: Record::of(volume)?.ok()?,
             resource_version: volume.metadata.resource_version.clone(),
         })
@@ -46,6 +56,13 @@ pub struct LocalCopy {
     /// Held while the file system is mounted, grown or unmounted.
     pub operation: Arc<tokio::sync::Mutex<()>>,
     pub operation_ended: Notify,
+    /// The process has sent a status since the watchdog last looked.
+    pub has_answered: AtomicBool,
+    /// What its directory says, if that is known.
+    pub is_marked_alone: parking_lot::Mutex<Option<bool>>,
+    pub kept: parking_lot::Mutex<Option<Reason>>,
+    /// Ends its task.
+    pub stop: CancellationToken,
 }
 
 impl LocalCopy {
@@ -59,6 +76,10 @@ impl LocalCopy {
             commands: parking_lot::Mutex::default(),
             operation: Arc::default(),
             operation_ended: Notify::new(),
+            has_answered: AtomicBool::new(false),
+            is_marked_alone: parking_lot::Mutex::default(),
+            kept: parking_lot::Mutex::default(),
+            stop: config.stop.child_token(),
         }
     }
 

@@ -1,18 +1,20 @@
 //! The node's part: one task for each copy on this node, and what the kubelet asks of them.
 
 mod copy;
+mod kept;
 mod links;
 mod mounting;
 mod supervisor;
+mod watchdog;
 
 use crate::process::frames::{self, Greeting, Status};
 use crate::process::{SOCKET, files};
 use copy::{LocalCopy, Stored};
 use coracle_client::Client;
 use coracle_client::informer::Event;
-use coracle_containment::host_problems::{self, HostProblem};
 use coracle_mesh::{Mesh, PeerId, Service};
 use k8s_openapi::api::core::v1::PersistentVolume;
+use kept::Reason;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 
 /// In the data directory and in the run directory, with a directory for each volume.
 const DIRECTORY: &str = "volumes";
-const ORPHANED: &str = "VolumeOrphaned";
 
 pub type FindPeer = Box<dyn Fn(&str) -> Option<PeerId> + Send + Sync>;
 
@@ -43,8 +44,6 @@ pub struct Volumes {
     config: Config,
     /// By the name of the PersistentVolume.
     copies: Mutex<BTreeMap<String, Arc<LocalCopy>>>,
-    /// By code and volume.
-    problems: Mutex<BTreeMap<(&'static str, String), HostProblem>>,
 }
 
 impl Volumes {
@@ -54,7 +53,6 @@ impl Volumes {
         let volumes = Arc::new(Volumes {
             config,
             copies: Mutex::default(),
-            problems: Mutex::default(),
         });
         volumes.config.mesh.serve(
             Service::Volume,
@@ -96,18 +94,9 @@ impl Volumes {
             ),
         }
         for copy in gone {
-            let problem = HostProblem {
-                predicate: format!(
-                    "has a copy of the volume {}, which the cluster does not know",
-                    copy.name
-                ),
-                remedy: format!(
-                    "create the PersistentVolume again; or, if its data is not needed, delete {} and reboot",
-                    copy.directory.display()
-                ),
-                is_urgent: false,
-            };
-            self.set_problem(ORPHANED, &copy.name, Some(problem));
+            if *copy.kept.lock() != Some(Reason::Diverged) {
+                self.set_kept(&copy, Some(Reason::Unknown));
+            }
         }
     }
 
@@ -115,7 +104,10 @@ impl Volumes {
         let (Some(name), Some(stored)) = (&volume.metadata.name, Stored::of(volume)) else {
             return;
         };
-        self.set_problem(ORPHANED, name, None);
+        let is_unknown = |copy: &Arc<LocalCopy>| *copy.kept.lock() == Some(Reason::Unknown);
+        if let Some(copy) = self.copy(name).filter(is_unknown) {
+            self.set_kept(&copy, None);
+        }
         if stored.record.copies.contains_key(&self.config.node) || self.copy(name).is_some() {
             self.add(name, Some(stored));
         }
@@ -125,8 +117,7 @@ impl Volumes {
         let mut copies = self.copies.lock();
         let copy = copies.entry(name.to_owned()).or_insert_with(|| {
             let copy = Arc::new(LocalCopy::new(name, &self.config));
-            let supervising = self
-                .config
+            let supervising = copy
                 .stop
                 .clone()
                 .run_until_cancelled_owned(self.clone().supervise(copy.clone()));
@@ -142,18 +133,12 @@ impl Volumes {
     fn copy(&self, name: &str) -> Option<Arc<LocalCopy>> {
         self.copies.lock().get(name).cloned()
     }
+}
 
-    /// Of each code, `coracle status` shows the problem of the first volume.
-    fn set_problem(&self, code: &'static str, volume: &str, problem: Option<HostProblem>) {
-        let mut problems = self.problems.lock();
-        match problem {
-            Some(problem) => problems.insert((code, volume.to_owned()), problem),
-            None => problems.remove(&(code, volume.to_owned())),
-        };
-        match problems.iter().find(|((known, _), _)| *known == code) {
-            Some((_, problem)) => host_problems::set(code, problem.clone()),
-            None => host_problems::clear(code),
-        }
+fn remove_directory(directory: &Path) -> io::Result<()> {
+    match coracle_host::remove_dir_all(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
     }
 }
 
@@ -173,24 +158,55 @@ fn names(data_dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// The volumes that may have no current copy but this node's, as far as it knows.
+/// The copies on this node that may have data which no other has, as far as it knows.
 pub fn last_copies(data_dir: &Path) -> io::Result<Vec<String>> {
     let mut names = names(data_dir)?;
     names.retain(|name| {
-        files::read_state(&data_dir.join(DIRECTORY).join(name))
-            .map_or(true, |state| state.record.depends_on(&state.node))
+        let directory = data_dir.join(DIRECTORY).join(name);
+        let is_alone = directory.join(watchdog::ALONE).try_exists().unwrap_or(true);
+        files::read_state(&directory).map_or(true, |state| state.may_be_last(is_alone))
     });
     Ok(names)
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    #[error("no copy of the volume {0} runs on this node: {1}")]
+    NoCopy(String, io::Error),
+    #[error(
+        "this node's copy is torn: it was being built or catching up, and mixes old and new data; --force takes it anyway"
+    )]
+    Torn,
+    #[error(
+        "the volume works: this copy is linked to another current one; --force goes on alone anyway"
+    )]
+    HasPartner,
+}
+
 /// Makes this node's copy the only current one, without a quorum. Its node stores that when it can.
-pub fn recover_here(run_dir: &Path, name: &str) -> io::Result<()> {
-    let mut socket =
-        std::os::unix::net::UnixStream::connect(run_dir.join(DIRECTORY).join(name).join(SOCKET))?;
-    socket.set_read_timeout(Some(Duration::from_secs(30)))?;
-    frames::write_json(&mut socket, &Greeting::Force)?;
-    serde_json::from_slice::<Status>(
-        frames::read(&mut socket, &mut vec![0; frames::HEADER_BYTES_MAX])?.0,
-    )?;
-    Ok(())
+pub fn recover_here(run_dir: &Path, name: &str, is_forced: bool) -> Result<(), RecoverError> {
+    let ask = |greeting: &Greeting| -> io::Result<Status> {
+        let path = run_dir.join(DIRECTORY).join(name).join(SOCKET);
+        let mut socket = std::os::unix::net::UnixStream::connect(path)?;
+        socket.set_read_timeout(Some(Duration::from_secs(30)))?;
+        frames::write_json(&mut socket, greeting)?;
+        let mut buffer = vec![0; frames::HEADER_BYTES_MAX];
+        Ok(serde_json::from_slice(
+            frames::read(&mut socket, &mut buffer)?.0,
+        )?)
+    };
+
+    let answer = match ask(&Greeting::Recover) {
+        // A process with data format 3 hangs up.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => ask(&Greeting::Force),
+        Ok(status) if is_forced && (status.is_torn || status.has_partner) => ask(&Greeting::Force),
+        answer => answer,
+    };
+    match answer.map_err(|error| RecoverError::NoCopy(name.to_owned(), error))? {
+        Status { is_torn: true, .. } => Err(RecoverError::Torn),
+        Status {
+            has_partner: true, ..
+        } => Err(RecoverError::HasPartner),
+        _ => Ok(()),
+    }
 }

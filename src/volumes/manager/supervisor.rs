@@ -1,11 +1,14 @@
 //! Keeps the process of a copy running, exchanges records with it, and removes a copy that is no longer wanted.
 
 use super::copy::{CommitError, LocalCopy, send};
-use super::{ORPHANED, Volumes};
+use super::kept::Reason;
+use super::watchdog::STALLED;
+use super::{Volumes, remove_directory};
 use crate::process::frames::{self, Command, Greeting, Status};
 use crate::process::{FAILURE, SOCKET, VERB, files};
-use crate::protocol::State;
-use coracle_containment::host_problems::HostProblem;
+use crate::protocol::{Disposition, State};
+use coracle_containment::host_problems::{self, HostProblem};
+use coracle_containment::storage::report_repair;
 use coracle_host::back_off::exponential;
 use coracle_object::replication::{CopyState, RESTORED_FOR, Record};
 use std::io;
@@ -13,6 +16,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::UnixStream;
@@ -25,6 +29,8 @@ const FAILURE_PAUSE_MIN: Duration = Duration::from_secs(5);
 const FAILURE_PAUSE_MAX: Duration = Duration::from_mins(10);
 /// A process that is killed this often without a long run counts as failed.
 const DEATHS_MAX: u32 = 5;
+/// The primary reports within this time after a copy was dropped, which lets that copy go.
+const KEPT_AFTER: Duration = Duration::from_secs(10);
 /// Of a failure in the record.
 const REASON_CHARS_MAX: usize = 200;
 const FAILED: &str = "VolumeCopyFailed";
@@ -37,8 +43,9 @@ impl Volumes {
             () = self.keep_running(&copy) => {}
             () = self.follow_mount(&copy) => {}
         }
-        for code in [FAILED, WAITS, ORPHANED] {
-            self.set_problem(code, &copy.name, None);
+        self.set_kept(&copy, None);
+        for code in [FAILED, WAITS] {
+            host_problems::set_for(code, &copy.name, None);
         }
     }
 
@@ -103,36 +110,61 @@ impl Volumes {
                     }
                     state => Some(state?),
                 };
-            let _ = copy
-                .stored
-                .subscribe()
-                .wait_for(|stored| stored.is_some() || state.is_some())
-                .await;
-            let stored = copy
-                .stored
-                .borrow()
+            let mut changes = copy.stored.subscribe();
+            let stored = changes.borrow_and_update().clone();
+            let records = stored.iter().map(|stored| &stored.record);
+            let newest = records
+                .chain(state.iter().map(|state| &state.record))
+                .max_by_key(|record| (record.epoch, record.version));
+            let Some(record) = newest.cloned() else {
+                let _ = changes.changed().await;
+                continue;
+            };
+
+            let has_data = copy.directory.join(files::DATA).try_exists()?;
+            let adopts = stored.as_ref().and_then(|stored| stored.adopts.as_ref());
+            let is_first = record.epoch == 1 && record.primary == self.config.node;
+            if let Some(name) = adopts.filter(|_| is_first && state.is_none() && !has_data)
+                && self.adopt(copy, name, record.clone()).await?
+            {
+                continue;
+            }
+
+            let mut new = State::new(&self.config.node, record.clone());
+            new.history = new.history.filter(|_| !has_data);
+            let is_restored = stored.is_none_or(|stored| stored.is_restored);
+            match state
                 .as_ref()
-                .map(|stored| stored.record.clone());
-            let records = stored
-                .into_iter()
-                .chain(state.as_ref().map(|state| state.record.clone()));
-            let record = records
-                .max_by_key(|record| (record.epoch, record.version))
-                .ok_or(io::ErrorKind::NotFound)?;
-            if record.is_held_by(&self.config.node) {
-                let new = State {
-                    node: self.config.node.clone(),
-                    record,
-                    is_complete: false,
-                    has_unreported_loss: false,
-                };
-                self.spawn(copy, state.is_none().then_some(new)).await?;
-                return copy.connect(&Greeting::Control).await.map(Some);
+                .unwrap_or(&new)
+                .disposition(&record, is_restored)
+            {
+                Disposition::Run => {
+                    self.end_keeping(copy);
+                    self.spawn(copy, state.is_none().then_some(new)).await?;
+                    return copy.connect(&Greeting::Control).await.map(Some);
+                }
+                Disposition::SetAside if copy.mounts()?.is_empty() => self.set_aside(copy).await?,
+                Disposition::Remove if self.remove(copy).await? => return Ok(None),
+                Disposition::Keep => {
+                    if timeout(KEPT_AFTER, changes.changed()).await.is_err() {
+                        self.keep_unlisted(copy);
+                        let _ = changes.changed().await;
+                    }
+                }
+                Disposition::SetAside | Disposition::Remove => sleep(RETRY).await,
             }
-            if self.remove(copy).await? {
-                return Ok(None);
-            }
-            sleep(RETRY).await;
+        }
+    }
+
+    fn keep_unlisted(&self, copy: &LocalCopy) {
+        if copy.kept.lock().is_none() {
+            self.set_kept(copy, Some(Reason::Unlisted));
+        }
+    }
+
+    fn end_keeping(&self, copy: &LocalCopy) {
+        if *copy.kept.lock() == Some(Reason::Unlisted) {
+            self.set_kept(copy, None);
         }
     }
 
@@ -181,18 +213,14 @@ impl Volumes {
         }
         let shared = copy.clone();
         let removing = coracle_containment::spawn_blocking(move || {
-            [&shared.directory, &shared.run_directory]
-                .into_iter()
-                .try_for_each(|directory| match coracle_host::remove_dir_all(directory) {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                    result => result,
-                })
+            remove_directory(&shared.directory)?;
+            remove_directory(&shared.run_directory)
         });
         removing.await??;
         let node = &self.config.node;
         let leave = |record: &Record| {
             (record.is_deleted && record.copies.contains_key(node))
-                .then(|| record.changed(|next| drop(next.copies.remove(node))))
+                .then(|| record.changed(|next| next.remove_copy(node)))
         };
         if let Err(error) = self.change(copy, leave).await {
             tracing::debug!(volume = copy.name, "{error}");
@@ -215,19 +243,18 @@ impl Volumes {
         let ((mut input, mut output), (sender, mut commands)) = (socket.split(), mpsc::channel(4));
         *copy.commands.lock() = Some(sender);
         let reading = async {
-            let mut repaired = None;
             while let Ok(status) = receive(&mut input).await {
-                if repaired
-                    .replace(status.repaired)
-                    .is_some_and(|before| before < status.repaired)
-                {
-                    coracle_containment::storage::report_repair(format!(
-                        "a damaged region of the volume {} was replaced with that of another copy",
-                        copy.name
-                    ));
+                if let Some(before) = &*copy.status.borrow() {
+                    report_repairs(&copy.name, before, &status);
                 }
-                self.set_problem(FAILED, &copy.name, None);
-                copy.status.send_replace(Some(status));
+                host_problems::set_for(FAILED, &copy.name, None);
+                copy.has_answered.store(true, Ordering::Relaxed);
+                let status = Some(status);
+                copy.status.send_if_modified(|known| {
+                    let is_news = *known != status;
+                    *known = status;
+                    is_news
+                });
             }
         };
         let writing = async {
@@ -244,15 +271,19 @@ impl Volumes {
                 }
             }
         };
-        tokio::select! {
-            () = reading => {}
-            () = writing => {}
-            () = self.store_proposals(copy) => {}
-            () = self.keep_links(copy) => {}
+        let fault = tokio::select! {
+            () = reading => None,
+            () = writing => None,
+            () = self.store_proposals(copy) => None,
+            () = self.keep_links(copy) => None,
+            fault = self.watch_process(copy) => Some(fault),
+        };
+        for code in [REFUSED, STALLED] {
+            host_problems::set_for(code, &copy.name, None);
         }
-        self.set_problem(REFUSED, &copy.name, None);
         copy.status.send_replace(None);
-        std::fs::read_to_string(copy.run_directory.join(FAILURE)).map_or(Ok(()), Err)
+        let failure = || std::fs::read_to_string(copy.run_directory.join(FAILURE)).ok();
+        fault.or_else(failure).map_or(Ok(()), Err)
     }
 
     async fn store_proposals(self: &Arc<Self>, copy: &LocalCopy) {
@@ -263,6 +294,20 @@ impl Volumes {
                 .as_ref()
                 .map(|stored| stored.record.clone());
             let status = statuses.borrow_and_update().clone();
+            if let Some((status, known)) = status.as_ref().zip(known.as_ref())
+                && status.record.is_newer_than(known)
+                && !known.is_held_by(&self.config.node)
+            {
+                // A snapshot from before this copy was made has been restored. It may not store its record.
+                tokio::select! {
+                    () = sleep(KEPT_AFTER) => self.keep_unlisted(copy),
+                    _ = stored.changed() => continue,
+                }
+                let _ = stored.changed().await;
+                continue;
+            }
+            self.end_keeping(copy);
+
             let result = match (&status, known) {
                 // A snapshot was restored, or a person has decided without a quorum. If the watch is only late, this conflicts.
                 (Some(status), Some(known)) if status.record.is_newer_than(&known) => {
@@ -295,11 +340,11 @@ impl Volumes {
                     ),
                     is_urgent: true,
                 };
-                self.set_problem(REFUSED, &copy.name, Some(problem));
+                host_problems::set_for(REFUSED, &copy.name, Some(problem));
                 sleep(FAILURE_PAUSE_MIN).await;
                 continue;
             }
-            self.set_problem(REFUSED, &copy.name, None);
+            host_problems::set_for(REFUSED, &copy.name, None);
 
             let waits_for = status
                 .map(|status| status.waits_for.join(" and "))
@@ -310,7 +355,7 @@ impl Volumes {
                 is_urgent: true,
             });
             if problem.is_some() || !matches!(result, Err(CommitError::Conflict)) {
-                self.set_problem(WAITS, &copy.name, problem);
+                host_problems::set_for(WAITS, &copy.name, problem);
             }
             if result.is_err() {
                 sleep(RETRY).await;
@@ -339,7 +384,7 @@ impl Volumes {
                 .as_ref()
                 .is_none_or(|stored| stored.record.depends_on(node)),
         };
-        self.set_problem(FAILED, &copy.name, Some(problem));
+        host_problems::set_for(FAILED, &copy.name, Some(problem));
         let fail = |record: &Record| {
             let is_new = record.is_held_by(node)
                 && record.failure(node).is_none()
@@ -351,6 +396,19 @@ impl Volumes {
         while self.change(copy, fail).await.is_err() {
             sleep(RETRY).await;
         }
+    }
+}
+
+fn report_repairs(volume: &str, before: &Status, now: &Status) {
+    if now.repaired > before.repaired {
+        report_repair(format!(
+            "a damaged region of the volume {volume} was replaced with that of another copy"
+        ));
+    }
+    if now.unconfirmed > before.unconfirmed {
+        report_repair(format!(
+            "blocks of the volume {volume} were probably being written when the node stopped; another copy was away, so they were taken unchecked"
+        ));
     }
 }
 

@@ -1,9 +1,15 @@
-//! The files of a copy: `data` is the volume's image, `checksums` its table, and `state.json` the rest.
+//! The files of a copy.
+//!
+//! `data` is the volume's image, `checksums` has the regions' entries, `blocks` the blocks' entries, `position` the count of
+//! flushes, and `state.json` the rest. A process with data format 3 keeps only `data`, `checksums` and part of the state. It
+//! also cuts `checksums` to its last entry, so an extra entry at the end proves that none has run since.
 
+use super::holes::HoleFiller;
 use crate::protocol::{Disk, File, State, initial_entry};
-use coracle_object::replication::REGION_BYTES;
+use coracle_object::replication::{History, REGION_BYTES};
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl};
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, fstatfs};
 use std::fs;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -13,9 +19,9 @@ use std::path::{Path, PathBuf};
 /// The longest request of FUSE by default.
 pub const CHUNK_BYTES: usize = 128 << 10;
 pub const BLOCK_BYTES: usize = 4096;
-/// A copy leaves a tenth of the disk free, but at most this, so that it does not make its node evict pods.
-const SPARE_BYTES_MAX: u64 = 2 << 30;
+pub const DATA: &str = "data";
 const STATE: &str = "state.json";
+const ENTRY_BYTES: u64 = 8;
 
 pub fn read_state(directory: &Path) -> io::Result<State> {
     let text = coracle_host::mirror::read(&directory.join(STATE))?;
@@ -29,11 +35,15 @@ pub fn write_state(directory: &Path, state: &State) -> io::Result<()> {
 pub struct Files {
     directory: PathBuf,
     data: fs::File,
-    table: fs::File,
+    regions: fs::File,
+    blocks: fs::File,
+    position: fs::File,
+    /// On ext4 a sync of one file flushes the whole card, and overwriting another needs no more than that.
+    shares_flushes: bool,
+    holes: HoleFiller,
     /// Has room for a chunk at an aligned address.
     buffer: Box<[u8]>,
-    /// Up to here, a full disk does not affect the volume.
-    pub reserved_bytes: u64,
+    reserved_bytes: u64,
 }
 
 impl Files {
@@ -48,58 +58,153 @@ impl Files {
                 .mode(0o600)
                 .open(directory.join(name))
         };
-        let (data, table) = (open("data")?, open("checksums")?);
+        let data = open(DATA)?;
         // Waits for an earlier process to end.
         data.lock()?;
         // The volume's own file system caches the data already. Some file systems refuse this, and cache it again.
         let _ = fcntl(data.as_raw_fd(), FcntlArg::F_SETFL(OFlag::O_DIRECT));
-        let (mut state, found) = (read_state(directory)?, data.metadata()?);
-        if found.len() < state.record.bytes {
-            state.is_complete = false;
-            write_state(directory, &state)?;
-            table.set_len(0)?;
-        }
-        let buffer = vec![0; CHUNK_BYTES + BLOCK_BYTES].into();
+        let found = data.metadata()?;
         let mut files = Files {
             directory: directory.to_owned(),
+            shares_flushes: fstatfs(&data)?.filesystem_type() == EXT4_SUPER_MAGIC,
             data,
-            table,
-            buffer,
+            regions: open("checksums")?,
+            blocks: open("blocks")?,
+            position: open("position")?,
+            holes: HoleFiller::default(),
+            buffer: vec![0; CHUNK_BYTES + BLOCK_BYTES].into(),
             reserved_bytes: found.len().min(found.blocks() * 512),
         };
+
+        let mut state = read_state(directory)?;
+        let legacy_length = found.len().div_ceil(REGION_BYTES) * ENTRY_BYTES;
+        if found.len() < state.record.bytes {
+            state.is_complete = false;
+            state.history = Some(History::default());
+            write_state(directory, &state)?;
+            files.regions.set_len(0)?;
+            files.forget_blocks()?;
+        } else if files.regions.metadata()?.len() == legacy_length {
+            if state.history.take().is_some() {
+                write_state(directory, &state)?;
+            }
+            files.forget_blocks()?;
+        }
+
+        if files.position.metadata()?.len() < BLOCK_BYTES as u64 {
+            files.position.write_all_at(&[0; BLOCK_BYTES], 0)?;
+            files.position.sync_data()?;
+        }
         files.grow(state.record.bytes)?;
         fs::File::open(directory)?.sync_all()?;
         Ok((files, state))
     }
 
+    fn forget_blocks(&self) -> io::Result<()> {
+        for file in [&self.blocks, &self.position] {
+            if file.metadata()?.len() > 0 {
+                file.set_len(0)?;
+                file.sync_all()?;
+            }
+        }
+        Ok(())
+    }
+
     /// Allocates the space of the whole volume.
     pub fn reserve(&mut self, bytes: u64) -> io::Result<()> {
-        let disk = nix::sys::statvfs::fstatvfs(&self.data)?;
-        #[allow(clippy::useless_conversion)] // They are narrower on some architectures.
-        let [all, free] = [disk.blocks(), disk.blocks_available()]
-            .map(|blocks| u64::from(blocks) * disk.fragment_size() as u64);
-        let (needed, room) = (
-            bytes.saturating_sub(self.reserved_bytes),
-            free.saturating_sub(SPARE_BYTES_MAX.min(all / 10)),
-        );
-        if needed > room {
-            return Err(io::Error::other(format!(
-                "it needs {} MiB, and the disk has {} MiB to spare",
-                needed >> 20,
-                room >> 20
-            )));
-        }
-        match fallocate(
-            self.data.as_raw_fd(),
-            FallocateFlags::FALLOC_FL_KEEP_SIZE,
-            0,
-            bytes.try_into().map_err(io::Error::other)?,
-        ) {
+        super::space::allocate(&self.directory, &self.data, self.reserved_bytes, bytes)?;
+        let length = slots_length(bytes).try_into().map_err(io::Error::other)?;
+        let keep_size = FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        match fallocate(self.blocks.as_raw_fd(), keep_size, 0, length) {
             Ok(()) | Err(Errno::EOPNOTSUPP) => self.reserved_bytes = bytes,
             Err(error) => return Err(error.into()),
         }
         Ok(())
     }
+
+    /// Whether somebody has deleted or replaced the data. It then exists only while this process runs.
+    pub fn is_unlinked(&self) -> bool {
+        self.data.metadata().is_ok_and(|found| found.nlink() == 0)
+    }
+
+    fn grow(&mut self, bytes: u64) -> io::Result<()> {
+        let old = self.data.metadata()?.len();
+        // A copy that exists goes on without the new space. The file system does not grow into it while a copy lacks it.
+        if let Err(error) = self.reserve(bytes)
+            && old == 0
+        {
+            return Err(error);
+        }
+
+        let bytes = bytes.max(old);
+        self.write_initial_entries(old.div_ceil(REGION_BYTES), bytes.div_ceil(REGION_BYTES))?;
+        self.set_lengths(bytes)
+    }
+
+    fn shrink(&mut self, bytes: u64) -> io::Result<()> {
+        self.set_lengths(bytes)?;
+        self.reserved_bytes = self.reserved_bytes.min(bytes);
+        self.write_initial_entries(bytes / REGION_BYTES, bytes / REGION_BYTES)
+    }
+
+    /// Those of the regions from `first` to `end`, and the extra one after them.
+    fn write_initial_entries(&self, first: u64, end: u64) -> io::Result<()> {
+        const PER_BLOCK: u64 = BLOCK_BYTES as u64 / ENTRY_BYTES;
+        self.regions.set_len((end + 1) * ENTRY_BYTES)?;
+        let block = initial_entry().repeat(PER_BLOCK as usize);
+        for region in (first..=end).step_by(PER_BLOCK as usize) {
+            let length = (end + 1 - region).min(PER_BLOCK) * ENTRY_BYTES;
+            let entries = block.split_at(length as usize).0;
+            self.regions.write_all_at(entries, region * ENTRY_BYTES)?;
+        }
+        self.regions.sync_data()
+    }
+
+    fn set_lengths(&self, bytes: u64) -> io::Result<()> {
+        for (file, length) in [(&self.blocks, slots_length(bytes)), (&self.data, bytes)] {
+            if file.metadata()?.len() != length {
+                file.set_len(length)?;
+                file.sync_data()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn file(&self, file: File) -> &fs::File {
+        match file {
+            File::Data => &self.data,
+            File::Regions => &self.regions,
+            File::Blocks => &self.blocks,
+            File::Position => &self.position,
+        }
+    }
+
+    fn sync_data_and_blocks(&mut self) -> io::Result<()> {
+        let zeros = aligned(&mut self.buffer, CHUNK_BYTES)?;
+        self.holes.fill(&self.data, zeros)?;
+
+        if self.shares_flushes {
+            write_back(&self.blocks)?;
+        } else {
+            self.blocks.sync_data()?;
+        }
+        self.data.sync_data()
+    }
+}
+
+fn slots_length(bytes: u64) -> u64 {
+    bytes.div_ceil(REGION_BYTES) * Files::SLOT_BYTES
+}
+
+/// Hands a file's changed pages to the card, without a flush.
+fn write_back(file: &fs::File) -> io::Result<()> {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+        | libc::SYNC_FILE_RANGE_WRITE
+        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    #[allow(unsafe_code)]
+    // SAFETY: the call takes only numbers.
+    let result = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) };
+    Ok(Errno::result(result).map(drop)?)
 }
 
 fn aligned(buffer: &mut [u8], length: usize) -> io::Result<&mut [u8]> {
@@ -115,19 +220,27 @@ impl Disk for Files {
     const BLOCK_BYTES: u64 = BLOCK_BYTES as u64;
 
     fn read(&mut self, file: File, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        if file == File::Table {
-            return self.table.read_exact_at(buffer, offset);
+        if file == File::Data {
+            let aligned = aligned(&mut self.buffer, buffer.len())?;
+            self.data.read_exact_at(aligned, offset)?;
+            buffer.copy_from_slice(aligned);
+            return Ok(());
         }
-        let aligned = aligned(&mut self.buffer, buffer.len())?;
-        self.data.read_exact_at(aligned, offset)?;
-        buffer.copy_from_slice(aligned);
-        Ok(())
+        match self.file(file).read_exact_at(buffer, offset) {
+            // Zeros claim nothing, so the data is then checked in another way.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                buffer.fill(0);
+                Ok(())
+            }
+            result => result,
+        }
     }
 
     fn write(&mut self, file: File, offset: u64, data: &[u8]) -> io::Result<()> {
-        if file == File::Table {
-            return self.table.write_all_at(data, offset);
+        if file != File::Data {
+            return self.file(file).write_all_at(data, offset);
         }
+        self.holes.note_write(offset / REGION_BYTES);
         let aligned = aligned(&mut self.buffer, data.len())?;
         aligned.copy_from_slice(data);
         self.data.write_all_at(aligned, offset)
@@ -135,40 +248,31 @@ impl Disk for Files {
 
     fn sync(&mut self, file: File) -> io::Result<()> {
         match file {
-            File::Data => self.data.sync_data(),
-            File::Table => self.table.sync_data(),
+            File::Data => self.sync_data_and_blocks(),
+            file => self.file(file).sync_data(),
         }
     }
 
-    fn grow(&mut self, bytes: u64) -> io::Result<()> {
-        let (entry, old) = (initial_entry(), self.data.metadata()?.len());
-        // A copy that exists goes on without the new space. The file system does not grow into it while the primary lacks it.
-        if let Err(error) = self.reserve(bytes)
-            && old == 0
-        {
-            return Err(error);
+    fn resize(&mut self, bytes: u64) -> io::Result<()> {
+        if bytes < self.data.metadata()?.len() {
+            return self.shrink(bytes);
         }
-        let (first, end) = (
-            old.div_ceil(REGION_BYTES),
-            bytes.max(old).div_ceil(REGION_BYTES),
-        );
-        self.table.set_len(end * entry.len() as u64)?;
-        let block = entry.repeat(BLOCK_BYTES / entry.len());
-        for region in (first..end).step_by(BLOCK_BYTES / entry.len()) {
-            let length = (end - region)
-                .saturating_mul(entry.len() as u64)
-                .min(BLOCK_BYTES as u64);
-            self.table.write_all_at(
-                block.split_at(length as usize).0,
-                region * entry.len() as u64,
-            )?;
-        }
-        self.table.sync_data()?;
-        self.data.set_len(bytes.max(old))?;
-        self.data.sync_data()
+        self.grow(bytes)
+    }
+
+    fn reserved_bytes(&self) -> u64 {
+        self.reserved_bytes
     }
 
     fn save(&mut self, state: &State) -> io::Result<()> {
+        // The file system has grown while this copy was behind. Catching up would fill the disk.
+        let record = &state.record;
+        if record.is_held_by(&state.node)
+            && !record.is_current(&state.node)
+            && self.reserved_bytes < record.formatted_bytes
+        {
+            self.reserve(record.formatted_bytes)?;
+        }
         write_state(&self.directory, state)
     }
 }
@@ -178,33 +282,62 @@ mod tests {
     use super::*;
     use coracle_object::replication::Record;
 
+    fn counted() -> Option<History> {
+        Some(History {
+            generations: vec![(7, 1, 5).into()],
+            acknowledged: 5,
+        })
+    }
+
+    /// Opens the files with a state that claims everything. Returns what is left of that, and the regions' entries.
+    fn reopen(path: &Path) -> (bool, Option<History>, Vec<u8>) {
+        let mut state = State::new("a", Record::new("a", 16 << 20, 2));
+        state.is_complete = true;
+        state.history = counted();
+        write_state(path, &state).unwrap();
+        let state = Files::open(path).unwrap().1;
+        let entries = fs::read(path.join("checksums")).unwrap();
+        (state.is_complete, state.history, entries)
+    }
+
+    fn directory() -> (tempfile::TempDir, PathBuf) {
+        let volumes = tempfile::tempdir().unwrap();
+        super::super::space::set_threshold(volumes.path(), |_| 0).unwrap();
+        let path = volumes.path().join("v");
+        fs::create_dir(&path).unwrap();
+        (volumes, path)
+    }
+
     #[test]
     fn a_copy_that_has_lost_files_claims_nothing() {
-        let directory = tempfile::tempdir().unwrap();
-        let (path, record) = (directory.path(), Record::new("a", 16 << 20, 2));
-        let reopen = || {
-            write_state(
-                path,
-                &State {
-                    node: "a".to_owned(),
-                    record: record.clone(),
-                    is_complete: true,
-                    has_unreported_loss: false,
-                },
-            )
-            .unwrap();
-            let is_complete = Files::open(path).unwrap().1.is_complete;
-            (is_complete, fs::read(path.join("checksums")).unwrap())
-        };
-        let empty = initial_entry().repeat(16);
-        assert_eq!(
-            [reopen(), reopen()],
-            [(false, empty.clone()), (true, empty.clone())]
-        );
+        let (_volumes, path) = directory();
+        let empty = initial_entry().repeat(17);
+        let nothing = Some(History::default());
+        assert_eq!(reopen(&path), (false, nothing.clone(), empty.clone()));
+        assert_eq!(reopen(&path), (true, counted(), empty.clone()));
+
         fs::remove_file(path.join("checksums")).unwrap();
-        assert_eq!(reopen(), (true, vec![0; 128]));
-        fs::write(path.join("checksums"), [7; 128]).unwrap();
+        let all_open = [&[0; 128], &empty[..8]].concat();
+        assert_eq!(reopen(&path), (true, counted(), all_open));
+
+        fs::write(path.join("checksums"), [7; 136]).unwrap();
         fs::write(path.join("data"), "cut off").unwrap();
-        assert_eq!(reopen(), (false, [&[0; 8], &empty[8..]].concat()));
+        let first_open = [&[0; 8], &empty[8..]].concat();
+        assert_eq!(reopen(&path), (false, nothing, first_open));
+    }
+
+    #[test]
+    fn what_format_3_has_not_kept_up_is_forgotten() {
+        let (_volumes, path) = directory();
+        reopen(&path);
+        fs::write(path.join("blocks"), [7; 4096]).unwrap();
+        fs::write(path.join("checksums"), [9; 128]).unwrap();
+
+        let (is_complete, history, entries) = reopen(&path);
+        assert_eq!(
+            (is_complete, history, &entries[..128]),
+            (true, None, &[9; 128][..])
+        );
+        assert_eq!(fs::read(path.join("blocks")).unwrap(), [0; 16 * 4096]);
     }
 }

@@ -17,6 +17,8 @@ pub enum Greeting {
     Link(String),
     /// A person wants this copy to go on alone. The answer is a [`Status`].
     Force,
+    /// The same, unless the copy is torn or a current primary serves the volume.
+    Recover,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,6 +29,8 @@ pub enum Command {
     Detach,
     /// Tries again to allocate space that the volume has grown into.
     Reserve,
+    /// Asks for the status, also if it has not changed.
+    Ping,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,8 +44,23 @@ pub struct Status {
     pub has_device: bool,
     /// The copies that a flush has waited for in vain.
     pub waits_for: Vec<String>,
+    /// On the primary: the least of all current copies.
     pub reserved_bytes: u64,
     pub repaired: u64,
+    /// False for a process with data format 3, which also lacks the fields below.
+    #[serde(default)]
+    pub answers_pings: bool,
+    /// A current copy has not said yet how much it has reserved.
+    #[serde(default)]
+    pub awaits_copies: bool,
+    #[serde(default)]
+    pub has_partner: bool,
+    #[serde(default)]
+    pub is_torn: bool,
+    #[serde(default)]
+    pub is_unlinked: bool,
+    #[serde(default)]
+    pub unconfirmed: u64,
 }
 
 pub fn lengths(header: &[u8], data: &[u8]) -> [u8; 8] {

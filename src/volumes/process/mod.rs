@@ -5,11 +5,14 @@
 pub mod files;
 pub mod frames;
 pub mod fuse;
+mod holes;
+pub mod space;
 
 use crate::protocol::{Links, Message, Outcome, Replica};
 use files::{CHUNK_BYTES, Files};
 use frames::{Command, Greeting, HEADER_BYTES_MAX, Status};
 use fuse::{Fuse, Operation};
+use ring::rand::SystemRandom;
 use std::io;
 use std::net::Shutdown;
 use std::os::fd::{AsFd, AsRawFd, RawFd};
@@ -94,14 +97,22 @@ struct Process {
     links: Sockets,
     device: Option<Device>,
     attached: (u64, Option<String>),
+    /// The stored record may list this copy again, although the one on the card does not.
+    awaits_record: bool,
+    is_unlinked: bool,
     buffer: Box<[u8]>,
 }
 
 impl Process {
     fn open(directory: &Path, run_directory: PathBuf) -> io::Result<Process> {
         let (files, state) = Files::open(directory)?;
+        let seed = ring::rand::generate(&SystemRandom::new())
+            .map_err(|_| io::Error::other("the kernel gives no random numbers"))?;
+        let seed = u64::from_le_bytes(seed.expose());
         Ok(Process {
-            replica: Replica::open(files, state, Duration::ZERO)?,
+            replica: Replica::open(files, state, seed, Duration::ZERO)?,
+            awaits_record: true,
+            is_unlinked: false,
             run_directory,
             started: Instant::now(),
             listener: io::stdin().as_fd().try_clone_to_owned()?.into(),
@@ -116,9 +127,16 @@ impl Process {
     /// Ends when the record no longer has this copy.
     fn run(mut self) -> io::Result<()> {
         let mut waits = Vec::new();
-        while self.replica.is_wanted() {
+        while self.replica.is_wanted() || self.awaits_record {
             let next = self.replica.tick(&mut self.links, self.started.elapsed())?;
+            let was_held = self
+                .device
+                .as_ref()
+                .is_some_and(|device| device.held.is_some());
             let is_retried = self.finish_requests()?;
+            if was_held && !is_retried {
+                continue;
+            }
             self.report();
             waits.clear();
             let links = self.links.0.iter().map(|(_, socket)| socket.as_raw_fd());
@@ -191,7 +209,10 @@ impl Process {
                 Ok(Ok(command)) => self.obey(command)?,
                 // A command of a later version.
                 Ok(Err(_)) => {}
-                Err(_) => self.control = None,
+                Err(_) => {
+                    self.control = None;
+                    self.awaits_record = false;
+                }
             }
         } else if let Some(device) = self
             .device
@@ -220,21 +241,19 @@ impl Process {
         });
         let now = self.started.elapsed();
         match greeted {
-            Ok((Greeting::Control, socket)) => self.control = Some((socket, None)),
+            Ok((Greeting::Control, socket)) => {
+                self.replica.enable_reports(false);
+                self.control = Some((socket, None));
+            }
             Ok((Greeting::Link(name), socket)) => {
                 self.links.close(&name);
                 self.links.0.push((name.clone(), socket));
                 self.replica.connected(&name, &mut self.links, now);
             }
-            Ok((Greeting::Force, mut socket)) => {
-                let had_device = self
-                    .device
-                    .as_ref()
-                    .is_some_and(|device| device.epoch == self.replica.record().epoch);
-                self.replica.force(&mut self.links, now)?;
-                // The file system has seen no other writer, so it goes on.
-                if let Some(device) = self.device.as_mut().filter(|_| had_device) {
-                    device.epoch = self.replica.record().epoch;
+            Ok((greeting @ (Greeting::Force | Greeting::Recover), mut socket)) => {
+                let is_safe = self.replica.is_whole() && !self.replica.has_partner();
+                if is_safe || matches!(greeting, Greeting::Force) {
+                    self.force()?;
                 }
                 let _ = frames::write_json(&mut socket, &self.status());
             }
@@ -243,9 +262,28 @@ impl Process {
         Ok(())
     }
 
+    fn force(&mut self) -> io::Result<()> {
+        let epoch = self.replica.record().epoch;
+        self.replica
+            .force(&mut self.links, self.started.elapsed())?;
+        // The file system has seen no other writer, so it goes on.
+        if let Some(device) = self.device.as_mut().filter(|device| device.epoch == epoch) {
+            device.epoch = self.replica.record().epoch;
+        }
+        Ok(())
+    }
+
     fn obey(&mut self, command: Command) -> io::Result<()> {
         match command {
+            Command::Ping => {
+                self.replica.enable_reports(true);
+                self.is_unlinked = self.replica.disk().is_unlinked();
+                if let Some((_, last_status)) = &mut self.control {
+                    *last_status = None;
+                }
+            }
             Command::SetRecord(record) => {
+                self.awaits_record = false;
                 self.replica
                     .set_record(record, &mut self.links, self.started.elapsed())?;
             }
@@ -292,10 +330,11 @@ impl Process {
             )) if !replica.is_valid(offset, length) => fuse.refuse(unique, libc::EINVAL),
             Some((unique, Operation::Read { offset, length })) => {
                 let data = self.buffer.split_at_mut(length).0;
-                if replica.read(offset, data, now)? == Outcome::Busy {
-                    return Ok(true);
+                match replica.read(offset, data, now)? {
+                    Outcome::Done => fuse.reply(unique, data),
+                    Outcome::Busy => return Ok(true),
+                    Outcome::Damaged => fuse.refuse(unique, libc::EIO),
                 }
-                fuse.reply(unique, data);
             }
             Some((unique, Operation::Write { offset, length })) => {
                 if replica.write(offset, fuse.data(length), &mut self.links, now)? == Outcome::Busy
@@ -318,6 +357,7 @@ impl Process {
 
     fn status(&mut self) -> Status {
         let now = self.started.elapsed();
+        let (reserved_bytes, is_known) = self.replica.common_reserved_bytes();
         Status {
             record: self.replica.record().clone(),
             proposal: self.replica.proposal(now),
@@ -325,7 +365,13 @@ impl Process {
             attached: self.attached.clone(),
             has_device: self.device.is_some(),
             waits_for: self.replica.overdue(now).cloned().collect(),
-            reserved_bytes: self.replica.disk().reserved_bytes,
+            reserved_bytes,
+            answers_pings: true,
+            awaits_copies: !is_known,
+            has_partner: self.replica.has_partner(),
+            is_torn: !self.replica.is_whole(),
+            is_unlinked: self.is_unlinked,
+            unconfirmed: self.replica.unconfirmed,
             repaired: self.replica.repaired,
         }
     }

@@ -1,5 +1,8 @@
 //! Messages between the primary and another copy. Their order here is part of the protocol: only add at the end.
+//!
+//! A copy with data format 3 knows those up to `Damaged`, and ignores the data of `Hello` and `Flush`.
 
+use coracle_object::replication::History;
 use serde::{Deserialize, Serialize};
 
 /// The checksums in one message: those of 128 MiB.
@@ -7,7 +10,7 @@ pub const CHECKSUMS_MAX: u64 = 128;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// The primary's first message. A copy with another epoch or size closes the link.
+    /// The primary's first message, with an [`Introduction`] as its data. A copy with another epoch or size closes the link.
     Hello {
         epoch: u64,
         bytes: u64,
@@ -16,7 +19,8 @@ pub enum Message {
     Write {
         offset: u64,
     },
-    /// `is_complete`: the copy has got all regions that differed.
+    /// `is_complete`: the copy has got all regions that differed. The data is then the primary's history; otherwise its
+    /// newest generation, if the flush has writes.
     Flush {
         number: u64,
         is_complete: bool,
@@ -48,6 +52,54 @@ pub enum Message {
     Damaged {
         region: u64,
     },
+    /// The answer to an introduction. If `is_covered` is false, the copy ignores all that follows but `Diverged`.
+    Welcome {
+        history: Option<History>,
+        is_whole: bool,
+        is_covered: bool,
+    },
+    /// The copy has writes that the volume has gone on without. It is set aside.
+    Diverged,
+    /// Flushes no longer wait for the copy, so what it gets from now on tears it.
+    LeftBehind,
+    /// The flushes up to this count have returned.
+    Acknowledged {
+        count: u64,
+    },
+    /// The space that the copy has allocated.
+    Reserved {
+        bytes: u64,
+    },
+    /// Asks for a region's blocks. Those that match their checksums come as `Write`, the others as `Unverified`, and
+    /// then comes `Fetched`.
+    FetchBlocks {
+        region: u64,
+    },
+    Unverified {
+        offset: u64,
+    },
+    /// In place of a write: the primary has this block damaged, and this is the checksum that it should have.
+    Lost {
+        block: u64,
+        sum: u64,
+    },
+    /// Like `Compare` for one region, but it is read.
+    Verify {
+        region: u64,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Introduction {
+    pub history: Option<History>,
+    /// As after [`Message::LeftBehind`].
+    pub is_left_behind: bool,
+}
+
+/// The data of a message.
+pub fn encode(value: &impl Serialize) -> Vec<u8> {
+    // Only a full buffer or a sequence of unknown length could fail.
+    postcard::to_stdvec(value).unwrap_or_default()
 }
 
 /// Decodes any bytes as a message, and checks that it is the same after a round trip.
@@ -55,5 +107,12 @@ pub fn fuzz_messages(bytes: &[u8]) {
     if let Ok(message) = postcard::from_bytes::<Message>(bytes) {
         let again = postcard::to_stdvec(&message).and_then(|bytes| postcard::from_bytes(&bytes));
         assert_eq!(again, Ok(message));
+    }
+    if let Ok(Introduction {
+        history: Some(history),
+        ..
+    }) = postcard::from_bytes(bytes)
+    {
+        assert!(history.covers(&history));
     }
 }

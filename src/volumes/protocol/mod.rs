@@ -1,26 +1,39 @@
 //! What one copy of a volume does. Time, messages and the record come in as arguments; the disk and the links are traits.
 //!
 //! The primary sends each write to the other copies, over one ordered link each. A new link begins with a comparison of
-//! all regions' checksums, so no copy has to remember what another one has missed.
+//! the histories, and then of all regions' checksums, so no copy has to remember what another one has missed.
 
+mod catch_up;
 mod damage;
+mod disk;
+mod entries;
 mod message;
 mod primary;
+mod record;
 mod regions;
+mod safeguard;
 mod secondary;
 #[cfg(test)]
 mod simulation;
 mod stall;
+mod state;
 mod sweep;
+#[cfg(test)]
+mod tests;
 
+pub use disk::{Disk, File};
+pub use entries::initial_entry;
 pub use message::{Message, fuzz_messages};
-pub use regions::{Disk, File, initial_entry};
+pub use state::{Disposition, State};
 
-use coracle_object::replication::{CopyState, Record};
-use damage::Repair;
-use primary::Session;
+use catch_up::Session;
+use coracle_object::replication::Record;
+use damage::{Damage, Repair};
+use message::Introduction;
+use record::Reporting;
 use regions::Regions;
-use serde::{Deserialize, Serialize};
+use safeguard::Safeguard;
+use secondary::Follower;
 use stall::StallTimeout;
 use std::collections::BTreeMap;
 use std::io;
@@ -29,19 +42,6 @@ use sweep::Sweep;
 
 /// How long a flush waits for a copy without a link, as during a restart of its node process.
 const GRACE: Duration = Duration::from_secs(2);
-
-/// What a copy keeps beside its data.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct State {
-    pub node: String,
-    /// The newest record that it has seen.
-    pub record: Record,
-    /// It has been current, and has not lost its files since.
-    pub is_complete: bool,
-    /// The record does not say yet that a region was lost.
-    pub has_unreported_loss: bool,
-}
 
 /// The links to the other copies. A link that fails is reported by [`Replica::disconnected`].
 pub trait Links {
@@ -55,12 +55,16 @@ pub enum Outcome {
     Done,
     /// A region is being repaired; try again after the next event.
     Busy,
+    /// No copy that answers has these blocks intact.
+    Damaged,
 }
 
 enum Link {
     /// Waits for the primary's greeting.
     Opened,
-    Secondary,
+    /// The primary lacks writes that this copy has acknowledged.
+    Refused,
+    Secondary(Follower),
     Primary(Session),
 }
 
@@ -70,6 +74,10 @@ struct Peer {
     behind_since: Duration,
     /// We may have proposed, from this version, to call it current. Until a later version is known, that may still happen.
     proposed_from: Option<u64>,
+    /// It may lack what this process has written, so its blocks cannot stand for ours.
+    has_missed_writes: bool,
+    /// What it has last said of its space.
+    reserved_bytes: Option<u64>,
 }
 
 /// An error of any method is one of the disk. The copy must then not be used any more.
@@ -80,30 +88,52 @@ pub struct Replica<D> {
     /// The number of the last flush, and of the last one that the file system has asked for.
     flushes: u64,
     awaited: u64,
+    /// The number of the flush that covers the last write.
+    last_write_flush: u64,
+    has_unflushed_writes: bool,
+    /// Random, for the IDs of generations.
+    seed: u64,
+    /// The newest generation is this process's, in this epoch.
+    has_own_generation: bool,
+    /// When the last acknowledgement is stored and sent, unless a flush does that before.
+    announce_at: Option<Duration>,
     /// When the file system last read or wrote.
     used_at: Option<Duration>,
+    reporting: Reporting,
     repair: Option<Repair>,
+    damage: Damage,
     sweep: Sweep,
     pub stall_timeout: StallTimeout,
-    /// Damaged regions that were replaced with those of another copy.
+    /// Damaged regions that were mended from another copy.
     pub repaired: u64,
+    /// How often doubtful blocks were believed while a copy was away.
+    pub unconfirmed: u64,
 }
 
 impl<D: Disk> Replica<D> {
-    pub fn open(disk: D, state: State, now: Duration) -> io::Result<Replica<D>> {
+    pub fn open(disk: D, mut state: State, seed: u64, now: Duration) -> io::Result<Replica<D>> {
+        let count = state.record.bytes / D::REGION_BYTES;
         let mut replica = Replica {
-            regions: Regions::open(disk)?,
+            regions: Regions::open(disk, count, state.history.as_mut())?,
+            reporting: Reporting::new(&state.record, now),
             state,
             peers: BTreeMap::new(),
             flushes: 0,
             awaited: 0,
+            last_write_flush: 0,
+            has_unflushed_writes: false,
+            seed,
+            has_own_generation: false,
+            announce_at: None,
             used_at: None,
             repair: None,
+            damage: Damage::default(),
             sweep: Sweep::new(now),
             stall_timeout: StallTimeout::default(),
             repaired: 0,
+            unconfirmed: 0,
         };
-        replica.add_peers(now);
+        replica.follow_record(now);
         // What an earlier process has proposed is unknown.
         for peer in replica.peers.values_mut() {
             peer.proposed_from = Some(replica.state.record.version);
@@ -116,7 +146,7 @@ impl<D: Disk> Replica<D> {
     }
 
     pub fn is_wanted(&self) -> bool {
-        self.state.record.is_held_by(&self.state.node)
+        self.state.record.is_held_by(&self.state.node) && !self.state.is_diverged
     }
 
     pub fn disk(&mut self) -> &mut D {
@@ -128,142 +158,74 @@ impl<D: Disk> Replica<D> {
         let State { node, record, .. } = &self.state;
         record.primary == *node
             && record.is_current(node)
-            && !record.is_deleted
-            && self.is_complete()
+            && self.is_wanted()
+            && self.is_whole()
+            && !self.has_gone_back()
     }
 
-    fn is_complete(&self) -> bool {
+    /// Whether it holds a state that the volume once had.
+    pub fn is_whole(&self) -> bool {
         self.state.is_complete || self.state.record.formatted_bytes == 0
+    }
+
+    /// Whether it lacks writes that every current copy must have, as after an older image of its card was restored.
+    fn has_gone_back(&self) -> bool {
+        let lacks_reported = self.state.history.as_ref().is_some_and(|history| {
+            !history.covers(&self.state.record.history) && Safeguard::RollbackCheck.is_on()
+        });
+        lacks_reported || self.reporting.better_history.is_some()
+    }
+
+    /// Whether it has a link to another copy, and both have caught up.
+    pub fn has_partner(&self) -> bool {
+        self.peers.values().any(|peer| match &peer.link {
+            Some(Link::Primary(session)) => session.has_flushed(0),
+            Some(Link::Secondary(follower)) => follower.has_caught_up,
+            _ => false,
+        })
+    }
+
+    /// The space that all current copies have allocated, and whether each of them has answered.
+    pub fn common_reserved_bytes(&self) -> (u64, bool) {
+        let mut bytes = self.regions.disk.reserved_bytes();
+        let mut is_known = true;
+        for (name, peer) in &self.peers {
+            if self.is_serving() && self.state.record.is_current(name) {
+                bytes = bytes.min(peer.reserved_bytes.unwrap_or(u64::MAX));
+                is_known &= peer.session().is_some_and(Session::has_answered);
+            }
+        }
+        (bytes, is_known)
     }
 
     fn region_count(&self) -> u64 {
         self.state.record.bytes / D::REGION_BYTES
     }
 
-    fn add_peers(&mut self, now: Duration) {
-        for name in self
-            .state
-            .record
-            .copies
-            .keys()
-            .filter(|name| **name != self.state.node)
-        {
-            self.peers.entry(name.clone()).or_insert(Peer {
-                link: None,
-                behind_since: now,
-                proposed_from: None,
-            });
-        }
+    fn save(&mut self) -> io::Result<()> {
+        self.regions.disk.save(&self.state)
     }
 
-    /// Takes a record that raft has committed. Older ones are ignored.
-    pub fn set_record(
-        &mut self,
-        record: Record,
-        links: &mut impl Links,
-        now: Duration,
-    ) -> io::Result<()> {
-        if !record.is_newer_than(&self.state.record) {
-            return Ok(());
-        }
-        if record.bytes > self.state.record.bytes {
-            self.regions.disk.grow(record.bytes)?;
-        }
-        let was_serving = self.is_serving();
-        let old = std::mem::replace(&mut self.state.record, record);
-        let State {
-            node,
-            record,
-            is_complete,
-            has_unreported_loss,
-        } = &mut self.state;
-        *is_complete |=
-            old.formatted_bytes == 0 && old.is_current(node) && record.epoch == old.epoch;
-        *has_unreported_loss &= !record.has_lost_data;
-        self.regions.disk.save(&self.state)?;
-
-        let record = &self.state.record;
-        let is_new_epoch = record.epoch != old.epoch;
-        let ends_links =
-            is_new_epoch || record.bytes != old.bytes || was_serving != self.is_serving();
-        self.peers.retain(|name, peer| {
-            let stays = record.is_held_by(name);
-            if (ends_links || !stays) && peer.link.take().is_some() {
-                links.close(name);
-                peer.behind_since = now;
-            }
-            if is_new_epoch {
-                // A controller has taken the volume from that node, so it is gone.
-                let has_failed = *name == old.primary && old.is_mounted;
-                peer.behind_since = if has_failed {
-                    now.saturating_sub(GRACE)
-                } else {
-                    now
-                };
-            }
-            peer.proposed_from = peer
-                .proposed_from
-                .filter(|version| *version >= record.version);
-            stays
-        });
-        if is_new_epoch {
-            (self.awaited, self.repair) = (0, None);
-        }
-        if record.scrub_requests != old.scrub_requests {
-            self.sweep.scrub_now(now);
-        }
-        self.add_peers(now);
-        Ok(())
-    }
-
-    /// Goes on with this copy alone, because a person says so.
-    pub fn force(&mut self, links: &mut impl Links, now: Duration) -> io::Result<()> {
-        self.state.is_complete = true;
-        self.set_record(self.state.record.forced(&self.state.node), links, now)
-    }
-
-    /// The record that this copy wants next. It may be stored only in place of the version before it.
-    pub fn proposal(&mut self, now: Duration) -> Option<Record> {
-        let State { node, record, .. } = &self.state;
-        if !record.is_held_by(node) {
-            return None;
-        }
-        if record.failure(node).is_some() || record.is_current(node) && !self.is_complete() {
-            return Some(record.changed(|next| next.set_state(node, CopyState::Stale(0))));
-        }
-        if !self.is_serving() {
-            return None;
-        }
-        let (mut next, mut is_needed) = (record.clone(), self.state.has_unreported_loss);
-        next.has_lost_data |= self.state.has_unreported_loss;
-        for name in self.overdue(now) {
-            // Also if it is stale already: the new version ends an earlier proposal.
-            is_needed = true;
-            if record.is_current(name) {
-                next.set_state(name, CopyState::Stale(0));
-            }
-        }
-        for (name, peer) in &mut self.peers {
-            if matches!(record.copies.get(name), Some(CopyState::Stale(_)))
-                && peer.session().is_some_and(|session| session.has_flushed(0))
-            {
-                is_needed = true;
-                next.set_state(name, CopyState::Current);
-                peer.proposed_from = Some(record.version);
-            }
-        }
-        is_needed.then(|| next.changed(|_| {}))
+    /// Whether flushes return without this copy.
+    fn is_left_behind(&self, name: &str) -> bool {
+        let is_proposed = |peer: &Peer| peer.proposed_from.is_some();
+        !self.state.record.is_current(name) && !self.peers.get(name).is_some_and(is_proposed)
     }
 
     /// A link to another copy has opened, in place of any earlier one.
     pub fn connected(&mut self, name: &str, links: &mut impl Links, now: Duration) {
         self.disconnected(name, now);
         let is_serving = self.is_serving();
+        let is_left_behind = self.is_left_behind(name);
         match self.peers.get_mut(name) {
             Some(peer) if is_serving => {
                 let Record { epoch, bytes, .. } = self.state.record;
-                links.send(name, &Message::Hello { epoch, bytes }, &[]);
-                peer.link = Some(Link::Primary(Session::new(now)));
+                let introduction = message::encode(&Introduction {
+                    history: self.state.history.clone(),
+                    is_left_behind,
+                });
+                links.send(name, &Message::Hello { epoch, bytes }, &introduction);
+                peer.link = Some(Link::Primary(Session::new(is_left_behind, now)));
             }
             Some(peer) => peer.link = Some(Link::Opened),
             None => links.close(name),
@@ -274,6 +236,9 @@ impl<D: Disk> Replica<D> {
         if let Some(peer) = self.peers.get_mut(name) {
             if peer.session().is_some_and(Session::has_caught_up) {
                 peer.behind_since = now;
+            }
+            if let Some(session) = peer.session() {
+                peer.has_missed_writes |= session.flushed < self.last_write_flush;
             }
             peer.link = None;
         }
@@ -290,11 +255,13 @@ impl<D: Disk> Replica<D> {
         now: Duration,
     ) -> io::Result<()> {
         let is_valid = match self.peers.get(name).and_then(|peer| peer.link.as_ref()) {
-            Some(Link::Primary(_)) => self.receive_as_primary(name, (message, data), now)?,
-            Some(Link::Secondary) => {
+            Some(Link::Primary(_)) => self.receive_as_primary(name, (message, data), links, now)?,
+            Some(Link::Secondary(_)) => {
                 self.receive_as_secondary(name, (message, data), links, now)?
             }
-            Some(Link::Opened) => self.accept(name, &message),
+            Some(Link::Opened) => self.accept(name, (message, data), links)?,
+            Some(Link::Refused) if message == Message::Diverged => self.diverge()?,
+            Some(Link::Refused) => true,
             None => false,
         };
         if !is_valid {
@@ -313,6 +280,7 @@ impl<D: Disk> Replica<D> {
         /// The precision of timeouts.
         const BUSY_TICK: Duration = Duration::from_millis(50);
         let is_busy = self.is_serving() && self.lead(links, now)?;
+        self.report_space(links);
         self.advance_repair(links, now)?;
         let next = self.advance_sweep(links, now)?;
         Ok(if is_busy || self.repair.is_some() {

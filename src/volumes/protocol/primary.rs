@@ -1,98 +1,47 @@
-//! The primary's part: reads, writes and flushes, and bringing other copies up to date.
+//! The primary's part: reads, writes and flushes.
 
-use super::message::{CHECKSUMS_MAX, Message};
-use super::regions::{Disk, Entry, File, UNKNOWN};
+use super::catch_up::Session;
+use super::damage::Purpose;
+use super::disk::Disk;
+use super::message::{self, Message};
+use super::regions::length_in_region;
 use super::{GRACE, Links, Outcome, Peer, Replica};
-use std::collections::BTreeSet;
+use coracle_object::replication::{Generation, History};
 use std::io;
 use std::time::Duration;
+use twox_hash::XxHash64;
 
-/// While the volume was used this recently, copying regions takes only half of the time.
-const IN_USE: Duration = Duration::from_secs(1);
-/// If a region takes longer, the disks are slow, and copying leaves a quarter of the time to their other users.
-const SLOW_REGION: Duration = Duration::from_millis(80);
-/// A copy that reports more damaged regions at once gets a new comparison instead.
-const DIFFERING_MAX: usize = 4 * CHECKSUMS_MAX as usize;
-
-/// The one question that a copy is asked at a time, apart from flushes.
-enum Question {
-    /// With our checksums at that place in the link. Later writes go to both copies.
-    Compare(Vec<u64>),
-    Replace {
-        region: u64,
-        began: Duration,
-    },
-}
-
-/// The primary's end of a link.
-pub struct Session {
-    /// The regions before this one have been compared.
-    compared: u64,
-    differing: BTreeSet<u64>,
-    question: Option<Question>,
-    paused_until: Duration,
-    /// The first flush that was sent after all regions were equal.
-    complete_from: Option<u64>,
-    flush_sent: u64,
-    flushed: u64,
-    /// When it last answered, or had nothing to answer.
-    heard_at: Duration,
-}
-
-impl Session {
-    pub fn new(now: Duration) -> Session {
-        Session {
-            compared: 0,
-            differing: BTreeSet::new(),
-            question: None,
-            paused_until: now,
-            complete_from: None,
-            flush_sent: 0,
-            flushed: 0,
-            heard_at: now,
-        }
-    }
-
-    pub fn has_caught_up(&self) -> bool {
-        self.complete_from.is_some()
-    }
-
-    /// Whether the copy's disk has all writes before this flush.
-    pub fn has_flushed(&self, number: u64) -> bool {
-        self.complete_from
-            .is_some_and(|first| self.flushed >= number.max(first))
-    }
-
-    pub fn replace_later(&mut self, region: u64) {
-        self.differing.insert(region);
-    }
-
-    fn owes_answer(&self) -> bool {
-        self.question.is_some() || self.flushed < self.flush_sent
-    }
-
-    fn send(&mut self, name: &str, message: &Message, links: &mut impl Links, now: Duration) {
-        if !self.owes_answer() {
-            self.heard_at = now;
-        }
-        if let Message::Flush { number, .. } = message {
-            self.flush_sent = *number;
-        }
-        links.send(name, message, &[]);
-    }
-}
+/// The next flush carries an acknowledgement for free. After this time it is sent on its own.
+const ANNOUNCE_AFTER: Duration = Duration::from_millis(100);
+/// A copy with an unknown history counts on from the record's version times this, past all counts of earlier versions.
+const FLUSHES_PER_VERSION: u64 = 1 << 28;
 
 impl<D: Disk> Replica<D> {
     /// The caller has checked that this copy is serving, and that the bytes are valid.
     pub fn read(&mut self, offset: u64, buffer: &mut [u8], now: Duration) -> io::Result<Outcome> {
         self.used_at = Some(now);
-        for region in self.regions_of(offset, buffer.len()).into_iter().flatten() {
-            if let Entry::Damaged(checksum) = self.regions.entry(region)? {
-                self.start_repair(region, checksum, now);
+        let (first, second) = buffer.split_at_mut(length_in_region::<D>(offset, buffer.len()));
+        let second_offset = offset + first.len() as u64;
+        for (offset, part) in [(offset, first), (second_offset, second)] {
+            if part.is_empty() || self.regions.read_verified(offset, part)? {
+                continue;
+            }
+            if self.repair.is_some() {
+                return Ok(Outcome::Busy);
+            }
+            let blocks = offset / D::BLOCK_BYTES..(offset + part.len() as u64) / D::BLOCK_BYTES;
+            if self.damage.fails_read(&blocks) {
+                return Ok(Outcome::Damaged);
+            }
+
+            // The checksums of the blocks may only be missing.
+            let region = offset / D::REGION_BYTES;
+            self.regions.check(region)?;
+            if !self.regions.read_verified(offset, part)? {
+                self.start_repair(region, Purpose::Read(blocks));
                 return Ok(Outcome::Busy);
             }
         }
-        self.regions.disk.read(File::Data, offset, buffer)?;
         Ok(Outcome::Done)
     }
 
@@ -109,39 +58,114 @@ impl<D: Disk> Replica<D> {
         if self.repair.is_some() {
             return Ok(Outcome::Busy);
         }
+        // Opening a region drops its checksum, which may be all that tells which copy has it intact.
         for region in self.regions_of(offset, data.len()).into_iter().flatten() {
-            if let Entry::Damaged(checksum) = self.regions.open_for_write(region, now)? {
-                self.start_repair(region, checksum, now);
+            if !self.regions.is_ready_for_write(region)? && self.damage.is_untried(region) {
+                self.start_repair(region, Purpose::Background);
                 return Ok(Outcome::Busy);
             }
         }
-        self.sweep.written(now);
-        for (name, _) in self
-            .peers
-            .iter()
-            .filter(|(_, peer)| peer.session().is_some())
-        {
-            links.send(name, &Message::Write { offset }, data);
+
+        self.has_unflushed_writes = true;
+        self.last_write_flush = self.flushes + 1;
+        for (name, peer) in &mut self.peers {
+            match peer.session() {
+                Some(_) => links.send(name, &Message::Write { offset }, data),
+                None => peer.has_missed_writes = true,
+            }
         }
-        self.regions.disk.write(File::Data, offset, data)?;
+        self.store(offset, data, now)?;
         Ok(Outcome::Done)
+    }
+
+    /// Writes to the card. Returns a region in which that has found bad blocks.
+    pub(super) fn store(
+        &mut self,
+        offset: u64,
+        data: &[u8],
+        now: Duration,
+    ) -> io::Result<Option<u64>> {
+        self.sweep.written(now);
+        let (first, second) = data.split_at(length_in_region::<D>(offset, data.len()));
+        let mut damaged = None;
+        for (offset, part) in [(offset, first), (offset + first.len() as u64, second)] {
+            if !part.is_empty() && self.regions.write(offset, part, now)? {
+                damaged = Some(offset / D::REGION_BYTES);
+            }
+        }
+        Ok(damaged)
     }
 
     /// Starts a flush, and returns its number for [`Self::is_flushed`].
     pub fn flush(&mut self, links: &mut impl Links, now: Duration) -> io::Result<u64> {
         self.flushes += 1;
         self.awaited = self.flushes;
+        let has_writes = std::mem::take(&mut self.has_unflushed_writes);
+        let is_new_generation = has_writes && !self.has_own_generation;
+        let mut position = Vec::new();
+        if has_writes {
+            self.count_flush();
+            self.announce_at = None;
+            let history = self.state.history.as_ref();
+            let newest = history.and_then(|history| history.generations.last());
+            position = message::encode(&History {
+                generations: newest.copied().into_iter().collect(),
+                acknowledged: history.map_or(0, |history| history.acknowledged),
+            });
+        }
+
         let message = Message::Flush {
             number: self.flushes,
             is_complete: false,
         };
         for (name, peer) in &mut self.peers {
             if let Some(session) = peer.session_mut().filter(|session| session.has_caught_up()) {
-                session.send(name, &message, links, now);
+                session.send(name, (&message, &position), links, now);
             }
         }
-        self.regions.disk.sync(File::Data)?;
+        self.sync(has_writes, is_new_generation)?;
         Ok(self.flushes)
+    }
+
+    /// Syncs the data, and what has changed of the history.
+    pub(super) fn sync(&mut self, has_advanced: bool, must_save: bool) -> io::Result<()> {
+        match self.state.history.as_ref().filter(|_| has_advanced) {
+            Some(history) if !must_save => self.regions.sync_at(history)?,
+            _ => self.regions.sync()?,
+        }
+        if must_save {
+            self.save()?;
+        }
+        Ok(())
+    }
+
+    /// Adds a flush to the history, in a generation of this process. Returns its count.
+    pub(super) fn count_flush(&mut self) -> u64 {
+        let record = &self.state.record;
+        let count = match &self.state.history {
+            Some(history) => history.last().saturating_add(1),
+            None => record.version.saturating_mul(FLUSHES_PER_VERSION),
+        };
+        let history = self.state.history.get_or_insert_default();
+        let own = history.generations.last().copied();
+        let mut generation = own.filter(|_| self.has_own_generation).unwrap_or_else(|| {
+            let id = XxHash64::oneshot(self.seed ^ record.epoch, &count.to_le_bytes());
+            Generation::from((id as u32, count, count))
+        });
+
+        generation.last = count;
+        history.extend(generation);
+        self.has_own_generation = true;
+        count
+    }
+
+    /// Returns whether that is news.
+    pub(super) fn acknowledge(&mut self, count: u64) -> bool {
+        self.state.history.as_mut().is_some_and(|history| {
+            let before = history.acknowledged;
+            history.acknowledge(count);
+            history.acknowledged > before
+        })
     }
 
     pub fn is_flushed(&self, number: u64) -> bool {
@@ -153,7 +177,7 @@ impl<D: Disk> Replica<D> {
         self.peers.iter().filter(move |(name, peer)| {
             match peer.session().filter(|session| session.has_caught_up()) {
                 Some(session) => !session.has_flushed(number),
-                None => self.state.record.is_current(name) || peer.proposed_from.is_some(),
+                None => !self.is_left_behind(name),
             }
         })
     }
@@ -169,143 +193,34 @@ impl<D: Disk> Replica<D> {
         overdue.map(|(name, _)| name)
     }
 
-    /// Returns whether the message made sense.
-    pub(super) fn receive_as_primary(
-        &mut self,
-        name: &str,
-        (message, data): (Message, &[u8]),
-        now: Duration,
-    ) -> io::Result<bool> {
-        let (count, is_in_use) = (
-            self.region_count(),
-            self.used_at.is_some_and(|used| now < used + IN_USE),
-        );
-        let Some(session) = self.peers.get_mut(name).and_then(Peer::session_mut) else {
-            return Ok(false);
-        };
-        if session.owes_answer() {
-            self.stall_timeout
-                .record(now.saturating_sub(session.heard_at), now);
-        }
-        session.heard_at = now;
-        match (message, &session.question) {
-            (Message::Flushed { number }, _) if number <= session.flush_sent => {
-                session.flushed = number;
-            }
-            (Message::Checksums(theirs), Some(Question::Compare(ours))) if !theirs.is_empty() => {
-                for (theirs, ours) in theirs.iter().zip(ours) {
-                    if theirs != ours || *ours == UNKNOWN {
-                        session.differing.insert(session.compared);
-                    }
-                    session.compared += 1;
-                }
-                session.question = None;
-            }
-            (Message::Replaced, Some(Question::Replace { began, .. })) => {
-                let took = now.saturating_sub(*began);
-                if is_in_use {
-                    session.paused_until = now + took;
-                } else if took > SLOW_REGION {
-                    session.paused_until = now + took / 3;
-                }
-                session.question = None;
-            }
-            // A copy reports a write to a damaged region, also one that is part of its replacement.
-            (Message::Damaged { region }, Some(Question::Replace { region: sent, .. }))
-                if region == *sent => {}
-            (Message::Damaged { region }, _)
-                if region < count && session.differing.len() < DIFFERING_MAX =>
-            {
-                session.replace_later(region);
-            }
-            (message, _) => return self.receive_for_repair(name, (message, data)),
-        }
-        Ok(true)
-    }
-
-    /// Advances each session by a step. Returns whether anything is in progress.
+    /// Notes finished flushes, and advances each session by a step. Returns whether anything is in progress.
     pub(super) fn lead(&mut self, links: &mut impl Links, now: Duration) -> io::Result<bool> {
         // A flush that has ended must not make a copy stale that leaves later.
-        if self.is_flushed(self.awaited) {
+        if self.awaited > 0 && self.is_flushed(self.awaited) {
             self.awaited = 0;
+            if self.acknowledge(u64::MAX) {
+                self.announce_at = Some(now + ANNOUNCE_AFTER);
+            }
         }
-        let (mut is_busy, mut after) = (self.awaited > 0, None::<String>);
-        let count = self.region_count();
-        while let Some(name) = self.next_busy(after.as_deref(), count) {
-            is_busy = true;
-            self.advance(&name, links, now)?;
-            after = Some(name);
+        if self.announce_at.take_if(|at| now >= *at).is_some() {
+            self.announce(links)?;
         }
-        Ok(is_busy)
+
+        let is_catching_up = self.advance_sessions(links, now)?;
+        Ok(is_catching_up || self.awaited > 0 || self.announce_at.is_some())
     }
 
-    /// The next copy with something to do.
-    fn next_busy(&self, after: Option<&str>, count: u64) -> Option<String> {
-        let is_busy = |session: &Session| {
-            session.owes_answer()
-                || !session.differing.is_empty()
-                || session.compared < count
-                || !session.has_caught_up()
-        };
-        let mut later = self
-            .peers
-            .iter()
-            .filter(|(name, _)| Some(name.as_str()) > after);
-        later
-            .find(|(_, peer)| peer.session().is_some_and(is_busy))
-            .map(|(name, _)| name.clone())
-    }
-
-    fn advance(&mut self, name: &str, links: &mut impl Links, now: Duration) -> io::Result<()> {
-        let count = self.region_count();
-        let Some(session) = self.peers.get_mut(name).and_then(Peer::session_mut) else {
+    fn announce(&mut self, links: &mut impl Links) -> io::Result<()> {
+        let Some(history) = &self.state.history else {
             return Ok(());
         };
-        if session.owes_answer() && now >= session.heard_at + self.stall_timeout.get(now) {
-            let heard_at = session.heard_at;
-            self.close(name, links, heard_at);
-        } else if session.question.is_some() || now < session.paused_until || self.repair.is_some()
-        {
-            // It waits.
-        } else if let Some(region) = session.differing.first().copied() {
-            if let Entry::Damaged(checksum) = self.regions.verify(region)? {
-                self.start_repair(region, checksum, now);
-                return Ok(());
+        let count = history.acknowledged;
+        for (name, peer) in &self.peers {
+            let is_following = |session: &Session| session.has_caught_up() && !session.is_legacy();
+            if peer.session().is_some_and(is_following) {
+                links.send(name, &Message::Acknowledged { count }, &[]);
             }
-            self.regions.read(region, |offset, chunk| {
-                links.send(name, &Message::Write { offset }, chunk);
-            })?;
-            session.send(name, &Message::Replace { region }, links, now);
-            session.differing.remove(&region);
-            session.question = Some(Question::Replace { region, began: now });
-        } else if session.compared < count {
-            let first = session.compared;
-            let ours = self
-                .regions
-                .checksums(first, CHECKSUMS_MAX.min(count - first))?;
-            session.send(
-                name,
-                &Message::Compare {
-                    first,
-                    count: ours.len() as u64,
-                },
-                links,
-                now,
-            );
-            session.question = Some(Question::Compare(ours));
-        } else if !session.has_caught_up() {
-            self.flushes += 1;
-            session.send(
-                name,
-                &Message::Flush {
-                    number: self.flushes,
-                    is_complete: true,
-                },
-                links,
-                now,
-            );
-            session.complete_from = Some(self.flushes);
         }
-        Ok(())
+        self.regions.note_position(history)
     }
 }

@@ -1,12 +1,16 @@
-//! A slow pass over all regions. It closes those that are no longer written and, as a scrub, verifies the others.
+//! A slow pass over all regions. It closes those that are no longer written and, as a scrub, verifies the others
+//! and then compares the copies.
 
-use super::regions::{Disk, EMPTY, Entry};
-use super::{Links, Replica};
+use super::disk::Disk;
+use super::entries::{EMPTY, RegionEntry};
+use super::{Links, Peer, Replica};
 use std::io;
 use std::time::Duration;
 
 /// Opening a region again costs a read and a sync, so one that is written every few minutes stays open.
 const CLOSE_AFTER: Duration = Duration::from_mins(5);
+/// After an unmount, unless the next pod writes again. Closed regions leave no doubt after a power cut.
+const CLOSE_AFTER_UNMOUNT: Duration = Duration::from_secs(10);
 /// The first scrub comes early, because boards may be switched off every day.
 const FIRST_SCRUB: Duration = Duration::from_hours(1);
 const SCRUB_INTERVAL: Duration = Duration::from_hours(7 * 24);
@@ -26,6 +30,8 @@ enum Kind {
 
 pub struct Sweep {
     close_at: Option<Duration>,
+    /// Regions that were last written before this are closed, however young.
+    unmounted_at: Option<Duration>,
     scrub_at: Duration,
     /// With its next region, and the time for that.
     running: Option<(Kind, u64, Duration)>,
@@ -35,6 +41,7 @@ impl Sweep {
     pub fn new(now: Duration) -> Sweep {
         Sweep {
             close_at: Some(now + CLOSE_AFTER),
+            unmounted_at: None,
             scrub_at: now + FIRST_SCRUB,
             running: None,
         }
@@ -42,6 +49,15 @@ impl Sweep {
 
     pub fn written(&mut self, now: Duration) {
         self.close_at.get_or_insert(now + CLOSE_AFTER);
+    }
+
+    pub fn close_soon(&mut self, now: Duration) {
+        self.unmounted_at = Some(now);
+        self.close_at = Some(now + CLOSE_AFTER_UNMOUNT);
+    }
+
+    fn is_in_use(&self, written_at: Duration, now: Duration) -> bool {
+        now < written_at + CLOSE_AFTER && Some(written_at) > self.unmounted_at
     }
 
     pub fn scrub_now(&mut self, now: Duration) {
@@ -69,29 +85,28 @@ impl<D: Disk> Replica<D> {
         };
         let (mut cost, mut has_read) = (0, false);
         while region < self.region_count() && cost < STEP_COST_MAX && !has_read {
-            match self.regions.entry(region)? {
-                Entry::Open
-                    if kind != Kind::Requested
-                        && self
-                            .regions
-                            .written_at(region)
-                            .is_some_and(|at| now < at + CLOSE_AFTER) =>
-                {
+            let written_at = self.regions.written_at(region);
+            let is_in_use = written_at.is_some_and(|at| self.sweep.is_in_use(at, now));
+            let check = match self.regions.entry(region)? {
+                RegionEntry::Open if is_in_use && kind != Kind::Requested => {
                     self.sweep.written(now);
+                    has_read = kind == Kind::Scrub;
+                    has_read.then(|| self.regions.check(region)).transpose()?
                 }
-                Entry::Open => {
-                    self.regions.close(region)?;
+                RegionEntry::Open => {
                     has_read = true;
+                    Some(self.regions.close(region)?)
                 }
-                _ if kind == Kind::Closing => {}
+                _ if kind == Kind::Closing => None,
                 entry => {
                     cost += EMPTY_REGION_COST;
-                    has_read = entry != Entry::Closed(EMPTY);
-                    if let Entry::Damaged(checksum) = self.regions.verify(region)? {
-                        self.found_damage(region, checksum, links, now);
-                        has_read = true;
-                    }
+                    has_read = entry != RegionEntry::Closed(EMPTY);
+                    Some(self.regions.check(region)?)
                 }
+            };
+            if check.is_some_and(|check| !check.is_good()) {
+                self.found_damage(region, links);
+                has_read = true;
             }
             (region, cost) = (region + 1, cost + 1);
         }
@@ -101,6 +116,12 @@ impl<D: Disk> Replica<D> {
             now
         };
         self.sweep.running = (region < self.region_count()).then_some((kind, region, next));
+
+        if self.sweep.running.is_none() && kind != Kind::Closing {
+            for session in self.peers.values_mut().filter_map(Peer::session_mut) {
+                session.compare_again();
+            }
+        }
         Ok(next)
     }
 }

@@ -21,7 +21,7 @@ pub struct RemoveArgs {
     /// existing kubeconfigs and join tokens then stop working.
     #[arg(long)]
     stolen: bool,
-    /// Remove it although a replicated volume has no current copy elsewhere.
+    /// Remove it although a replicated volume has no current copy on another ready node.
     #[arg(long)]
     destroy_volumes: bool,
 }
@@ -34,16 +34,7 @@ pub async fn run(args: RemoveArgs, session: &Session) -> Outcome {
         let name = member
             .as_ref()
             .map_or_else(|_| typed.to_owned(), |member| text(member, "name"));
-        let mut volumes = crate::admin::volume::replicated(&client.clone().with_cached_reads())
-            .await?
-            .into_iter();
-        if let Some((_, claim, _)) = volumes
-            .find(|(.., record)| record.as_ref().is_ok_and(|record| record.depends_on(&name)))
-        {
-            anyhow::bail!(
-                "claim {claim} has no current copy but that on {name}: wait until `coracle volume ls` shows another, or use --destroy-volumes"
-            );
-        }
+        crate::admin::volume::check_removal(&client.clone().with_cached_reads(), &name).await?;
     }
     let key = match member {
         Ok(member) => Some(text(&member, "key")),

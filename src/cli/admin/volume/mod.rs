@@ -2,6 +2,7 @@
 
 mod backup;
 mod job;
+mod recovery;
 mod replace;
 
 use crate::Outcome;
@@ -11,7 +12,6 @@ use anyhow::Context;
 use clap::Subcommand;
 use coracle_client::{Client, ListParams, PatchType};
 use coracle_diagnosis::cluster::volume_states;
-use coracle_node::host_record::HostRecord;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::replication::Record;
 use job::Objects;
@@ -39,15 +39,13 @@ enum VolumeVerb {
     Restore(backup::RestoreArgs),
     /// Make all copies verify their data now, and repair each other. `coracle status` shows what they find.
     Scrub(Named),
-    /// Go on with one copy alone. Writes that only other copies have are lost.
-    Recover {
-        #[command(flatten)]
-        volume: Named,
-        /// The node with that copy. Without it: this node, which needs root and the volume's name, but no quorum.
-        #[arg(long)]
-        node: Option<String>,
-    },
-    /// End the warning about data that no copy had intact.
+    /// Go on with one copy alone. The volume then lacks the writes that only other copies have.
+    Recover(recovery::RecoverArgs),
+    /// Make a new claim of a copy that a node keeps, and that no volume has.
+    Adopt(recovery::AdoptArgs),
+    /// Delete a copy that a node keeps, and that no volume has.
+    Discard(recovery::KeptArgs),
+    /// Accept the loss of blocks that no copy has intact. They can then be read as they are, and the warning ends.
     AcceptDamage(Named),
 }
 
@@ -82,42 +80,52 @@ pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
         }
         VolumeVerb::AcceptDamage(Named { name }) => {
             change(&client.connect()?, &name, |record| {
-                Ok(record.changed(|next| next.has_lost_data = false))
+                Ok(record.changed(|next| {
+                    next.has_lost_data = false;
+                    next.damage_acceptances += 1;
+                }))
             })
             .await?;
             println!("{name} no longer counts as damaged.");
         }
-        VolumeVerb::Recover {
-            volume: Named { name },
-            node: Some(node),
-        } => {
-            let force = |record: &Record| {
-                anyhow::ensure!(
-                    record.is_held_by(&node),
-                    "node {node} has no copy of {name}; `coracle volume ls` lists them"
-                );
-                Ok(record.forced(&node))
-            };
-            change(&client.connect()?, &name, force).await?;
-            println!("{name} goes on with the copy on {node}.");
-        }
-        VolumeVerb::Recover {
-            volume: Named { name },
-            node: None,
-        } => {
-            super::host::require_root("volume recover")?;
-            let record = HostRecord::read(&client.data_dir)?
-                .context("no node runs here; name one with --node")?;
-            coracle_volumes::recover_here(&record.run_dir, &name)
-                .with_context(|| format!("no copy of the volume {name} runs on this node"))?;
-            println!("{name} goes on with this node's copy.");
-        }
+        VolumeVerb::Recover(args) => Box::pin(recovery::recover(args, client)).await?,
+        VolumeVerb::Adopt(args) => Box::pin(recovery::adopt(&client.connect()?, args)).await?,
+        VolumeVerb::Discard(args) => Box::pin(recovery::discard(&client.connect()?, args)).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
+/// Refuses if data could be lost with this node. Only copies on ready nodes count, because others may be gone.
+pub async fn check_removal(client: &Client, node: &str) -> Result<(), anyhow::Error> {
+    let ready = recovery::ready_nodes(client).await?;
+    let override_it = "or use --destroy-volumes";
+    for (volume, claim, record) in replicated(client).await? {
+        let record = record.map_err(|why| {
+            anyhow::anyhow!(
+                "the copies of volume {volume} are unknown, because {why}: mend that, {override_it}"
+            )
+        })?;
+        anyhow::ensure!(
+            !record.is_last_copy(node, |other| ready.contains(other)),
+            "claim {claim} has no current copy but that on {node}, or none on a ready node: wait until `coracle volume ls` shows another, {override_it}"
+        );
+    }
+
+    // A node that cannot say keeps its files all the same, and `coracle reset` asks again.
+    if ready.contains(node)
+        && let Ok(kept) = recovery::kept_copies(client, node).await
+        && let Some(copy) = kept.first()
+    {
+        anyhow::bail!(
+            "node {node} keeps the copy {}, which no volume has: adopt or discard it as `coracle status` says, {override_it}",
+            copy.name
+        );
+    }
+    Ok(())
+}
+
 /// The replicated volumes, each with its claim as `namespace/name`.
-pub async fn replicated(
+async fn replicated(
     client: &Client,
 ) -> Result<Vec<(String, String, Result<Record, String>)>, anyhow::Error> {
     let (volumes, _) = client
@@ -190,6 +198,21 @@ async fn list(client: &Client) -> Result<(), anyhow::Error> {
     Ok(())
 }
 
+/// `name` is that of a claim, or else of a PersistentVolume.
+async fn volume_name(session: &Session, name: &str) -> Result<String, anyhow::Error> {
+    let claim = session
+        .client
+        .get::<PersistentVolumeClaim>(Some(&session.namespace), name);
+    match claim.await {
+        Ok(claim) => claim
+            .spec
+            .and_then(|spec| spec.volume_name)
+            .with_context(|| format!("claim {name} has no volume yet")),
+        Err(error) if error.is_not_found() => Ok(name.to_owned()),
+        Err(error) => Err(error.into()),
+    }
+}
+
 /// Changes the record of a volume, again after a conflict.
 async fn change(
     session: &Session,
@@ -197,17 +220,7 @@ async fn change(
     change: impl Fn(&Record) -> Result<Record, anyhow::Error>,
 ) -> Result<(), anyhow::Error> {
     let client = &session.client;
-    let volume_name = match client
-        .get::<PersistentVolumeClaim>(Some(&session.namespace), name)
-        .await
-    {
-        Ok(claim) => claim
-            .spec
-            .and_then(|spec| spec.volume_name)
-            .with_context(|| format!("claim {name} has no volume yet"))?,
-        Err(error) if error.is_not_found() => name.to_owned(),
-        Err(error) => return Err(error.into()),
-    };
+    let volume_name = volume_name(session, name).await?;
     loop {
         let volume: PersistentVolume = client.get(None, &volume_name).await?;
         let record = Record::of(&volume)

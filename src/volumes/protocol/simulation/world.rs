@@ -1,19 +1,20 @@
-//! The nodes, the network and raft of the simulation, and the model of what each block may hold.
+//! The nodes, the network and raft of the simulation.
 
+use super::application::Mount;
 use super::disk::{BLOCK, Card, Slot};
-use crate::protocol::{Disk, Links, Message, Outcome, Replica, State};
+use super::model::{Model, ROT};
+use crate::protocol::safeguard::{REMOVED, Safeguard};
+use crate::protocol::secondary::Follower;
+use crate::protocol::{Disk, Disposition, Link, Links, Message, Outcome, Replica, State};
 use coracle_object::replication::{CopyState, Record};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::time::Duration;
 
-const NAMES: [&str; 3] = ["a", "b", "c"];
+pub const NAMES: [&str; 3] = ["a", "b", "c"];
 const STEPS: usize = 1500;
-const BYTES_MAX: u64 = 8 * Slot::REGION_BYTES;
-/// The bit that rot flips. No write has it.
-const ROT: u64 = 1 << 62;
 
 /// A safeguard that is taken out, to show that the simulation notices.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -24,14 +25,17 @@ pub enum Flaw {
     StaleMark,
     /// A copy answers a flush without getting it.
     Sync,
+    /// `node remove` and `reset` believe the record, and the controller leaves removed nodes in it.
+    RemovalGuard,
+    Without(Safeguard),
 }
 
 /// By sender and receiver, while the sender believes that the link is open.
-type Queues = BTreeMap<(usize, usize), VecDeque<(Message, Vec<u8>)>>;
+pub type Queues = BTreeMap<(usize, usize), VecDeque<(Message, Vec<u8>)>>;
 
-struct Network<'a>(usize, &'a mut Queues);
+pub struct Network<'a>(usize, &'a mut Queues);
 
-fn number_of(name: &str) -> usize {
+pub fn number_of(name: &str) -> usize {
     NAMES.iter().position(|known| *known == name).unwrap()
 }
 
@@ -47,307 +51,289 @@ impl Links for Network<'_> {
     }
 }
 
-/// A file system on a primary. Its writes have ascending numbers.
-struct Mount {
-    epoch: u64,
-    /// What each block holds, if it has read or written it.
-    seen: BTreeMap<u64, u64>,
-    /// Flushes in progress, each with what it covers.
-    flushes: Vec<(u64, BTreeMap<u64, u64>)>,
-}
-
 #[derive(Default)]
-struct Node {
-    disk: Slot,
-    replica: Option<Replica<Slot>>,
-    mount: Option<Mount>,
-    is_cut_off: bool,
+pub struct Node {
+    pub disk: Slot,
+    pub replica: Option<Replica<Slot>>,
+    pub mount: Option<Mount>,
+    pub is_off: bool,
+    pub is_cut_off: bool,
+    pub is_removed: bool,
+    pub had_partner: bool,
+    /// An older image of its card, with the rounds of flushes until then.
+    pub image: Option<(Card, u64)>,
+    /// It runs on such an image, and has not caught up since.
+    pub has_gone_back: bool,
 }
 
-pub struct World {
-    random: SmallRng,
-    flaw: Option<Flaw>,
-    now: Duration,
-    nodes: [Node; 3],
-    queues: Queues,
-    /// All records that raft has committed, and proposals on their way.
-    records: Vec<Record>,
-    proposals: Vec<Record>,
-    writes: u64,
-    /// For each block, the epoch and the number of the last write that a flush has covered.
-    flushed: BTreeMap<u64, (u64, u64)>,
-    /// The epoch of each write.
-    epochs: Vec<u64>,
-    has_rot: bool,
-    has_reported_loss: bool,
-    /// Flushes, mounts and repaired regions.
-    counts: [u64; 3],
+#[derive(Debug, Default)]
+pub struct Counts {
+    pub flushes: u64,
+    pub mounts: u64,
+    pub repaired: u64,
+    pub failed_reads: u64,
+    pub believed_rot: u64,
+    /// Of those: a card that was away had the block intact.
+    pub believed_while_away: u64,
+    pub older_cards: u64,
+    pub restores: u64,
+    pub recoveries: u64,
+    pub resets: u64,
+    pub forks: u64,
+    pub kept: u64,
 }
 
-impl World {
-    pub fn new(seed: u64, flaw: Option<Flaw>) -> World {
+pub struct World<'a> {
+    pub random: SmallRng,
+    pub flaw: Option<Flaw>,
+    pub now: Duration,
+    pub nodes: [Node; 3],
+    /// The copies that were set aside.
+    pub kept: Vec<Card>,
+    pub queues: Queues,
+    /// The records that raft has committed since the last restore, and proposals on their way.
+    pub records: Vec<Record>,
+    pub proposals: Vec<Record>,
+    pub snapshot: Option<Record>,
+    pub is_restored: bool,
+    pub pod: Option<usize>,
+    /// Whether the controller waits for nodes that are away.
+    pub is_patient: bool,
+    pub is_idle: bool,
+    pub model: Model,
+    /// Flushes with writes, each begun after the one before it had returned.
+    pub rounds: u64,
+    pub rotten_entries: BTreeSet<usize>,
+    /// What this seed does.
+    pub has_rot: bool,
+    pub has_older_cards: bool,
+    pub gives_risky_orders: bool,
+    /// The volume was recovered or restored, or was mounted on an older card.
+    pub may_have_forked: bool,
+    pub was_recovered: bool,
+    pub has_accepted_damage: bool,
+    pub counts: &'a mut Counts,
+    failure: Option<String>,
+    is_traced: bool,
+}
+
+impl World<'_> {
+    pub fn new(seed: u64, flaw: Option<Flaw>, counts: &mut Counts) -> World<'_> {
+        REMOVED.set(match flaw {
+            Some(Flaw::Without(safeguard)) => Some(safeguard),
+            _ => None,
+        });
         let mut random = SmallRng::seed_from_u64(seed);
         let mut record = Record::new("a", 5 * Slot::REGION_BYTES, random.random_range(2..=3));
         record.formatted_bytes = record.bytes;
-        record.copies.extend(
-            NAMES[1..record.wanted_copies]
-                .iter()
-                .map(|name| ((*name).to_owned(), CopyState::Stale(0))),
-        );
         let nodes: [Node; 3] = Default::default();
-        nodes[0].disk.0.borrow_mut().state = Some(State {
-            node: "a".to_owned(),
-            record: record.clone(),
-            is_complete: true,
-            has_unreported_loss: false,
-        });
+        let mut state = State::new("a", record.clone());
+        state.is_complete = true;
+        nodes[0].disk.0.borrow_mut().state = Some(state);
+
+        let is_basic = matches!(flaw, Some(Flaw::Fencing | Flaw::StaleMark | Flaw::Sync));
         World {
-            has_rot: flaw.is_none() && random.random_ratio(1, 3),
+            has_rot: random.random_ratio(1, 3) && !is_basic,
+            has_older_cards: random.random_ratio(1, 2) && !is_basic,
+            gives_risky_orders: random.random_ratio(1, 2) && !is_basic,
             random,
             flaw,
             now: Duration::ZERO,
             nodes,
+            kept: Vec::new(),
             queues: Queues::new(),
             records: vec![record],
             proposals: Vec::new(),
-            writes: 0,
-            flushed: BTreeMap::new(),
-            epochs: vec![0],
-            has_reported_loss: false,
-            counts: [0; 3],
+            snapshot: None,
+            is_restored: false,
+            pod: None,
+            is_patient: true,
+            is_idle: false,
+            model: Model::new(),
+            rounds: 0,
+            rotten_entries: BTreeSet::new(),
+            may_have_forked: false,
+            was_recovered: false,
+            has_accepted_damage: false,
+            counts,
+            failure: None,
+            is_traced: std::env::var_os("VOLUME_SEED").is_some(),
         }
     }
 
-    /// Returns the numbers of flushes, mounts and repaired regions, and 1 if damage was reported.
-    pub fn run(mut self) -> Result<[u64; 4], String> {
+    pub fn run(mut self) -> Result<(), String> {
         for _ in 0..STEPS {
-            if self.random.random_ratio(1, 25) {
-                self.cause_fault();
+            match self.random.random_range(0..50) {
+                0 | 1 => self.cause_fault(),
+                2 => self.give_order(),
+                _ => {}
             }
             self.step()?;
+            self.failure.take().map_or(Ok(()), Err)?;
         }
         self.converge()?;
-        let [flushes, mounts, repaired] = self.counts;
-        Ok([flushes, mounts, repaired, u64::from(self.has_reported_loss)])
+        self.failure.take().map_or(Ok(()), Err)?;
+        self.check_nothing_lost()
     }
 
-    fn record(&self) -> &Record {
+    pub fn trace(&self, line: impl FnOnce() -> String) {
+        if self.is_traced {
+            println!("{:>9.1?} {}", self.now, line());
+        }
+    }
+
+    fn note(&mut self, result: Result<(), String>) {
+        self.failure = self.failure.take().or(result.err());
+    }
+
+    pub fn record(&self) -> &Record {
         self.records.last().unwrap()
     }
 
-    fn commit(&mut self, change: impl FnOnce(&mut Record)) {
-        self.records.push(self.record().changed(change));
+    pub fn push_record(&mut self, record: Record) {
+        self.trace(|| format!("record {}", serde_json::json!(record)));
+        self.records.push(record);
+    }
+
+    pub fn commit(&mut self, change: impl FnOnce(&mut Record)) {
+        self.push_record(self.record().changed(change));
     }
 
     /// Calls a running copy, and does what its process does after each event.
-    fn with<T>(
+    pub fn with<T>(
         &mut self,
         node: usize,
         call: impl FnOnce(&mut Replica<Slot>, &mut Network, Duration) -> io::Result<T>,
     ) -> Option<T> {
-        let (replica, mut network) = (
-            self.nodes[node].replica.as_mut()?,
-            Network(node, &mut self.queues),
-        );
+        let replica = self.nodes[node].replica.as_mut()?;
+        let mut network = Network(node, &mut self.queues);
         let result = call(replica, &mut network, self.now)
             .and_then(|result| replica.tick(&mut network, self.now).map(|_| result));
-        self.has_reported_loss |= replica.state.has_unreported_loss;
-        self.counts[2] += std::mem::take(&mut replica.repaired);
+        self.counts.repaired += std::mem::take(&mut replica.repaired);
+        let (epoch, is_serving) = (replica.record().epoch, replica.is_serving());
+        let is_wanted = replica.is_wanted();
+        let entry = &mut self.nodes[node];
+        entry.had_partner = entry.replica.as_ref().unwrap().has_partner();
+        entry.has_gone_back &= !entry.had_partner || is_serving;
+        entry
+            .mount
+            .take_if(|mount| mount.epoch != epoch || !is_serving);
+
+        let checked = self.check_believed(node);
+        self.note(checked);
+        let checked = self.check_overwritten(node);
+        self.note(checked);
         if result.is_err() {
             let loses_power = self.random.random();
             self.stop(node, loses_power);
             if !loses_power && self.is_redundant(node) {
-                self.commit(|record| {
-                    record.set_state(NAMES[node], CopyState::Failed(String::new()));
-                });
+                let failed = CopyState::Failed(String::new());
+                self.commit(|record| record.set_state(NAMES[node], failed));
             }
             return None;
         }
-        let Node {
-            replica: Some(replica),
-            mount,
-            ..
-        } = &mut self.nodes[node]
-        else {
-            unreachable!()
-        };
-        mount.take_if(|mount| mount.epoch != replica.record().epoch || !replica.is_serving());
-        if let Some(mount) = mount {
-            for (_, covered) in mount
-                .flushes
-                .extract_if(.., |(number, _)| replica.is_flushed(*number))
-            {
-                self.counts[0] += 1;
-                for (block, write) in covered {
-                    let known = self.flushed.entry(block).or_default();
-                    *known = (mount.epoch, write).max(*known);
-                }
-            }
+
+        let checked = self.finish_flushes(node);
+        self.note(checked);
+        if !is_wanted {
+            self.stop(node, false);
         }
         result.ok()
     }
 
-    fn stop(&mut self, node: usize, loses_power: bool) {
-        (self.nodes[node].replica, self.nodes[node].mount) = (None, None);
+    pub fn stop(&mut self, node: usize, loses_power: bool) {
+        self.trace(|| format!("{} stops; power cut: {loses_power}", NAMES[node]));
+        let entry = &mut self.nodes[node];
+        entry.replica = None;
+        entry.mount = None;
+        entry.is_off |= loses_power;
         self.queues.retain(|(from, _), _| *from != node);
-        let mut card = self.nodes[node].disk.0.borrow_mut();
+        let mut card = entry.disk.0.borrow_mut();
         card.fails_after = None;
         if loses_power {
             card.lose_power(&mut self.random);
         }
     }
 
+    pub fn wipe(&mut self, node: usize) {
+        self.trace(|| format!("{} is wiped", NAMES[node]));
+        *self.nodes[node].disk.0.borrow_mut() = Card::default();
+        self.nodes[node].has_gone_back = false;
+        let checked = self.check_nothing_lost();
+        self.note(checked);
+    }
+
+    /// Does what the node does with a copy that has no process.
     fn start(&mut self, node: usize) {
+        self.nodes[node].is_off = false;
         let mut disk = self.nodes[node].disk.clone();
-        let stored = disk.0.borrow().state.clone();
-        let state = stored.unwrap_or_else(|| State {
-            node: NAMES[node].to_owned(),
-            record: self.record().clone(),
-            is_complete: false,
-            has_unreported_loss: false,
-        });
-        if state.record.is_held_by(NAMES[node]) || self.record().is_held_by(NAMES[node]) {
-            let opened = disk
-                .grow(state.record.bytes)
-                .and_then(|()| disk.save(&state))
-                .and_then(|()| Replica::open(disk, state, self.now));
-            self.nodes[node].replica = opened.ok();
-        }
-        if self.nodes[node].replica.is_none() {
-            self.stop(node, true);
-        }
-    }
-
-    fn has_other_complete_copy(&self, node: usize) -> bool {
-        let is_complete = |name: &str| {
-            self.nodes[number_of(name)]
-                .disk
-                .0
-                .borrow()
-                .state
-                .as_ref()
-                .is_some_and(|state| state.is_complete)
+        let own = disk.0.borrow().state.clone();
+        let stored = Some(self.record()).filter(|_| !self.nodes[node].is_cut_off);
+        let records = stored.into_iter().chain(own.iter().map(|own| &own.record));
+        let newest = records.max_by_key(|record| (record.epoch, record.version));
+        let Some(record) = newest.cloned() else {
+            return;
         };
-        self.record()
-            .current()
-            .any(|name| name != NAMES[node] && is_complete(name))
-    }
 
-    /// Whether another copy has everything, so that this one may be destroyed.
-    fn is_redundant(&self, node: usize) -> bool {
-        // A proposal on its way could make the other one stale.
-        let is_undisturbed = self
-            .proposals
-            .iter()
-            .all(|proposal| proposal.version <= self.record().version);
-        is_undisturbed && self.has_other_complete_copy(node)
-    }
-
-    fn cause_fault(&mut self) {
-        let (node, other) = (
-            self.random.random_range(0..3),
-            self.random.random_range(0..3),
-        );
-        let name = NAMES[node];
-        match self.random.random_range(0..16) {
-            0 => self.stop(node, true),
-            1 => self.stop(node, false),
-            2 if self.random.random_ratio(1, 3) => (0..3).for_each(|node| self.stop(node, true)),
-            3 | 4 => {
-                self.nodes[node].disk.0.borrow_mut().fails_after =
-                    Some(self.random.random_range(0..12));
+        let has_copy = own.is_some();
+        let state = own.unwrap_or_else(|| State::new(NAMES[node], record.clone()));
+        match state.disposition(&record, self.is_restored) {
+            Disposition::Run => {
+                self.trace(|| format!("{} starts: {}", NAMES[node], serde_json::json!(state)));
+                let bytes = state.record.bytes.max(disk.reserved_bytes());
+                let seed = self.random.random();
+                let opened = disk
+                    .resize(bytes)
+                    .and_then(|()| disk.save(&state))
+                    .and_then(|()| Replica::open(disk, state, seed, self.now));
+                match opened {
+                    Ok(mut replica) => {
+                        replica.enable_reports(true);
+                        self.nodes[node].replica = Some(replica);
+                        self.tell(node, record);
+                    }
+                    Err(_) => self.stop(node, true),
+                }
             }
-            5 => self.nodes[node].is_cut_off = true,
-            6 => drop(self.queues.remove(&(node, other))),
-            7..10 if self.record().is_current(name) => {
-                self.commit(|record| record.make_primary(name));
+            Disposition::SetAside => {
+                self.kept.push(disk.0.borrow().clone());
+                self.counts.kept += 1;
+                self.wipe(node);
             }
-            10 => self.now += Duration::from_hours([0, 1, 7 * 24][other]) + Duration::from_mins(6),
-            // One failure at a time: a copy that is being rebuilt has no other source.
-            11 if self.is_redundant(node)
-                && self.record().primary != name
-                && self.flaw.is_none() =>
-            {
-                self.stop(node, true);
-                *self.nodes[node].disk.0.borrow_mut() = Card::default();
-            }
-            12 if !self.record().is_held_by(name) => self
-                .commit(|record| drop(record.copies.insert(name.to_owned(), CopyState::Stale(0)))),
-            // Not after both other cards were lost before anybody has noticed: two copies do not promise that.
-            12 if self.record().primary != name
-                && self
-                    .record()
-                    .current()
-                    .filter(|current| *current != name)
-                    .count()
-                    >= 2
-                && self.has_other_complete_copy(node) =>
-            {
-                self.commit(|record| drop(record.copies.remove(name)));
-            }
-            13 => self
-                .commit(|record| record.bytes = BYTES_MAX.min(record.bytes + Slot::REGION_BYTES)),
-            14 => self.commit(|record| record.scrub_requests += 1),
-            15 if self.has_rot => self.rot(node),
-            _ => {}
-        }
-    }
-
-    /// Flips a bit of the table, or of a region with a checksum.
-    fn rot(&mut self, node: usize) {
-        let mut card = self.nodes[node].disk.0.borrow_mut();
-        let Card { data, table, .. } = &mut *card;
-        let block = self.random.random_range(0..BYTES_MAX as usize / BLOCK);
-        let entry = block / 4 * BLOCK..(block / 4 + 1) * BLOCK;
-        if table.durable.get(entry.clone()).is_some_and(|bytes| {
-            bytes != [0; BLOCK] && bytes[7] < 128 && table.cached[entry.clone()] == *bytes
-        }) {
-            let (content, at) = if self.random.random_ratio(1, 4) {
-                (table, entry.start)
-            } else {
-                (data, block * BLOCK)
-            };
-            // Each copy rots in its own way.
-            for bytes in [&mut content.cached, &mut content.durable] {
-                bytes[at + 7] |= (ROT >> 56) as u8;
-                bytes[at + 6] |= 1 << node;
-            }
+            Disposition::Remove if has_copy => self.wipe(node),
+            Disposition::Keep | Disposition::Remove => {}
         }
     }
 
     fn step(&mut self) -> Result<(), String> {
-        let (node, other) = (
-            self.random.random_range(0..3),
-            self.random.random_range(0..3),
-        );
-        let is_reachable = !self.nodes[node].is_cut_off;
-        match self.random.random_range(0..32) {
-            0 if self.nodes[node].replica.is_none() => self.start(node),
-            1 if self.random.random_ratio(1, 3) => self.nodes[node].is_cut_off = false,
+        let node = self.random.random_range(0..3);
+        let other = self.random.random_range(0..3);
+        let entry = &self.nodes[node];
+        let is_reachable = !entry.is_cut_off;
+        match self.random.random_range(0..33) {
+            0 | 1 if entry.replica.is_none() && !entry.is_removed => self.start(node),
+            1 if other == 0 => self.nodes[node].is_cut_off = false,
             2 | 3 => {
                 self.now += Duration::from_millis(self.random.random_range(0..600));
                 self.with(node, |_, _, _| Ok(()));
             }
             4..7 if is_reachable => {
-                let age = if self.random.random_ratio(1, 3) {
-                    self.random.random_range(0..self.records.len().min(4))
-                } else {
-                    0
-                };
+                let late = self.random.random_range(0..self.records.len().min(4));
+                let age = if other == 0 { late } else { 0 };
                 self.tell(node, self.records[self.records.len() - 1 - age].clone());
             }
             7..10 if is_reachable || self.flaw == Some(Flaw::StaleMark) => self.propose(node),
-            10 | 11 if !self.proposals.is_empty() => {
-                let proposal = self
-                    .proposals
-                    .swap_remove(self.random.random_range(0..self.proposals.len()));
+            10..13 if !self.proposals.is_empty() => {
+                let index = self.random.random_range(0..self.proposals.len());
+                let proposal = self.proposals.swap_remove(index);
                 self.store(proposal);
             }
-            12..15 => self.connect(node, other),
-            15..23 => (0..3).try_for_each(|node| self.use_volume(node))?,
+            13..16 => self.connect(node, other),
+            16..23 if !self.is_idle => (0..3).try_for_each(|node| self.use_volume(node))?,
+            23 if other == 0 => self.reconcile(),
             _ => {
                 for (from, to) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
-                    for _ in 0..self.random.random_range(0..6) {
+                    for _ in 0..self.random.random_range(0..8) {
                         self.deliver(from, to);
                     }
                 }
@@ -360,27 +346,27 @@ impl World {
         self.with(node, |replica, network, now| {
             replica.set_record(record, network, now)
         });
-        if self.nodes[node]
-            .replica
-            .as_ref()
-            .is_some_and(|replica| !replica.record().is_held_by(NAMES[node]))
-        {
-            self.stop(node, false);
-            *self.nodes[node].disk.0.borrow_mut() = Card::default();
-        }
     }
 
     fn propose(&mut self, node: usize) {
-        match self
-            .with(node, |replica, _, now| Ok(replica.proposal(now)))
-            .flatten()
-        {
-            Some(proposal) if self.flaw == Some(Flaw::StaleMark) && self.nodes[node].is_cut_off => {
-                self.tell(node, proposal);
+        let Some(replica) = &self.nodes[node].replica else {
+            return;
+        };
+        // As the node does after a restore or a recovery.
+        let own = replica.record().clone();
+        if own.is_newer_than(self.record()) && !self.nodes[node].is_cut_off {
+            if self.record().is_held_by(NAMES[node]) {
+                self.push_record(own);
             }
-            Some(proposal) if !self.proposals.contains(&proposal) => {
-                if self.flaw.is_none() && proposal.version == self.record().version + 1 {
-                    let allowed = self.record().check_transition(&proposal, NAMES[node]);
+            return;
+        }
+
+        let proposal = self.with(node, |replica, _, now| Ok(replica.proposal(now)));
+        match proposal.flatten() {
+            Some(proposal) if self.nodes[node].is_cut_off => self.tell(node, proposal),
+            Some(proposal) if own == *self.record() && !self.proposals.contains(&proposal) => {
+                if self.flaw.is_none() {
+                    let allowed = own.check_transition(&proposal, NAMES[node]);
                     assert_eq!(allowed, Ok(()), "the API would refuse {proposal:?}");
                 }
                 self.proposals.push(proposal);
@@ -390,8 +376,8 @@ impl World {
     }
 
     fn store(&mut self, proposal: Record) {
-        if proposal.version == self.record().version + 1 {
-            self.records.push(proposal);
+        if proposal.version == self.record().version + 1 && proposal.is_newer_than(self.record()) {
+            self.push_record(proposal);
         }
         let version = self.record().version;
         self.proposals.retain(|proposal| proposal.version > version);
@@ -399,31 +385,29 @@ impl World {
 
     /// As the nodes do it: the primary opens a link when it has none.
     fn connect(&mut self, from: usize, to: usize) {
-        let is_up =
-            |node: usize| self.nodes[node].replica.is_some() && !self.nodes[node].is_cut_off;
-        let is_primary = self.nodes[from]
-            .replica
-            .as_ref()
-            .is_some_and(Replica::is_serving);
-        if from != to
-            && is_primary
-            && is_up(from)
-            && is_up(to)
-            && !self.queues.contains_key(&(from, to))
+        let is_up = |node: &Node| node.replica.is_some() && !node.is_cut_off;
+        let sender = self.nodes[from].replica.as_ref();
+        if from == to
+            || !sender.is_some_and(Replica::is_serving)
+            || !is_up(&self.nodes[from])
+            || !is_up(&self.nodes[to])
+            || self.queues.contains_key(&(from, to))
         {
-            self.queues
-                .extend([((from, to), VecDeque::new()), ((to, from), VecDeque::new())]);
-            let is_fenced = self.flaw != Some(Flaw::Fencing);
-            for (node, peer) in [(to, from), (from, to)] {
-                self.with(node, |replica, network, now| {
-                    if node == to && !is_fenced {
-                        replica.accept(NAMES[peer], &Message::Replaced);
-                        return Ok(());
-                    }
+            return;
+        }
+
+        self.queues
+            .extend([((from, to), VecDeque::new()), ((to, from), VecDeque::new())]);
+        let is_fenced = self.flaw != Some(Flaw::Fencing);
+        for (node, peer) in [(to, from), (from, to)] {
+            self.with(node, |replica, network, now| {
+                if node == to && !is_fenced {
+                    replica.set_link(NAMES[peer], Link::Secondary(Follower::default()));
+                } else {
                     replica.connected(NAMES[peer], network, now);
-                    Ok(())
-                });
-            }
+                }
+                Ok(())
+            });
         }
     }
 
@@ -446,6 +430,7 @@ impl World {
             }
             Some(Some((Message::Hello { .. }, _))) if self.flaw == Some(Flaw::Fencing) => {}
             Some(Some((message, data))) => {
+                self.trace(|| format!("{} > {}: {message:?} {data:x?}", NAMES[from], NAMES[to]));
                 self.with(to, |replica, network, now| {
                     replica.receive(NAMES[from], (message, &data), network, now)
                 });
@@ -461,121 +446,90 @@ impl World {
         }
     }
 
-    fn use_volume(&mut self, node: usize) -> Result<(), String> {
-        let Some(replica) = self.nodes[node]
-            .replica
-            .as_ref()
-            .filter(|replica| replica.is_serving())
-        else {
-            return Ok(());
-        };
-        let Record { epoch, bytes, .. } = *replica.record();
-        if self.nodes[node].mount.is_none() {
-            self.nodes[node].mount = Some(Mount {
-                epoch,
-                seen: BTreeMap::new(),
-                flushes: Vec::new(),
-            });
-            self.counts[1] += 1;
-        }
-        let blocks = self.random.random_range(1..=2);
-        let first = self.random.random_range(0..=bytes / BLOCK as u64 - blocks);
-        match self.random.random_range(0..4) {
-            0 => {
-                let covered = self.nodes[node].mount.as_ref().unwrap().seen.clone();
-                let number = self.with(node, |replica, network, now| replica.flush(network, now));
-                if let (Some(number), Some(mount)) = (number, &mut self.nodes[node].mount) {
-                    mount.flushes.push((number, covered));
-                }
-                self.with(node, |_, _, _| Ok(()));
-            }
-            1 => return self.check_block(node, first, true),
-            _ => {
-                self.writes += 1;
-                self.epochs.push(epoch);
-                let data = self.writes.to_le_bytes().repeat(blocks as usize);
-                let outcome = self.with(node, |replica, network, now| {
-                    replica.write(first * BLOCK as u64, &data, network, now)
-                });
-                if let (Some(Outcome::Done), Some(mount)) = (outcome, &mut self.nodes[node].mount) {
-                    mount
-                        .seen
-                        .extend((first..first + blocks).map(|block| (block, self.writes)));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// A block holds what this mount has seen there, and nothing older than any flush in its epoch or before.
-    fn check_block(&mut self, node: usize, block: u64, may_be_rotten: bool) -> Result<(), String> {
-        let mut bytes = [0; BLOCK];
-        let outcome = self.with(node, |replica, _, now| {
-            replica.read(block * BLOCK as u64, &mut bytes, now)
-        });
-        let (write, Some(Outcome::Done), Some(mount)) = (
-            u64::from_le_bytes(bytes),
-            outcome,
-            &mut self.nodes[node].mount,
-        ) else {
-            return Ok(());
-        };
-        if write & ROT != 0 {
-            return if may_be_rotten || self.has_reported_loss {
-                Ok(())
-            } else {
-                Err(format!("block {block} is rotten in silence"))
-            };
-        }
-        if let Some(seen) = mount
-            .seen
-            .insert(block, write)
-            .filter(|seen| *seen != write)
-        {
-            return Err(format!(
-                "block {block} has changed from write {seen} to {write} under its file system"
-            ));
-        }
-        let (epoch, flushed) = self.flushed.get(&block).copied().unwrap_or_default();
-        if epoch <= mount.epoch
-            && (self.epochs[write as usize], write) < (self.epochs[flushed as usize], flushed)
-        {
-            return Err(format!(
-                "block {block} on {} has write {write}, but {flushed} was flushed",
-                NAMES[node]
-            ));
-        }
-        Ok(())
-    }
-
-    /// Without faults, all copies become current and equal.
+    /// Without faults, all copies become current and equal, and each block that one of them has intact can be read.
     fn converge(&mut self) -> Result<(), String> {
-        for round in 0..120 {
-            if round % 40 == 39 {
+        self.trace(|| "no more faults".to_owned());
+        self.pod = None;
+        self.is_patient = true;
+        for round in 0..200 {
+            if round % 50 == 30 {
                 self.commit(|record| record.scrub_requests += 1);
+            }
+            if round % 20 == 19 && self.record().current().next().is_none() {
+                self.recover_best_copy()?;
             }
             self.settle();
         }
-        (0..60).for_each(|_| self.settle());
         let record = self.record().clone();
         if record.current().count() < record.copies.len() {
             return Err(format!("not all copies have become current: {record:?}"));
         }
+
         let primary = number_of(&record.primary);
-        self.use_volume(primary)?;
+        if self.nodes[primary].mount.is_none() {
+            self.use_volume(primary)?;
+        }
         (0..3).for_each(|_| self.settle());
-        (0..record.bytes / BLOCK as u64)
-            .try_for_each(|block| self.check_block(primary, block, false))?;
-        let data = |name: &str| {
-            self.nodes[number_of(name)].disk.0.borrow().data.cached[..record.bytes as usize]
-                .to_vec()
+        if !self.is_mounted(primary) {
+            return Err("the volume cannot be mounted".to_owned());
+        }
+        for block in 0..record.formatted_bytes as usize / BLOCK {
+            self.check_converged(&record, block)?;
+        }
+        Ok(())
+    }
+
+    /// Only a card or the cluster that has gone back in time may need a person.
+    fn recover_best_copy(&mut self) -> Result<(), String> {
+        if !self.may_have_forked && !self.has_older_cards {
+            return Err(format!("no copy is current: {:?}", self.record()));
+        }
+        let rank = |node: &usize| {
+            let card = self.nodes[*node].disk.0.borrow();
+            let is_whole = card.state.as_ref().map(|state| state.is_complete);
+            (is_whole, self.model.is_all_on(&card))
         };
-        match record
-            .current()
-            .find(|name| data(name) != data(&record.primary))
-        {
-            Some(name) => Err(format!("the copy on {name} differs")),
-            None => Ok(()),
+        let best = (0..3).max_by_key(rank).unwrap();
+        let is_torn = rank(&best).0 != Some(true);
+        // The check for torn copies is off with rot.
+        self.has_rot |= is_torn;
+        self.force(best, is_torn);
+        Ok(())
+    }
+
+    fn check_converged(&mut self, record: &Record, block: usize) -> Result<(), String> {
+        let primary = number_of(&record.primary);
+        let mut outcome = self.read(primary, block)?;
+        for _ in 0..20 {
+            if outcome == Some(Outcome::Busy) {
+                self.settle();
+                outcome = self.read(primary, block)?;
+            }
+        }
+
+        let content = |name: &str| self.nodes[number_of(name)].disk.0.borrow().block(block);
+        let own = content(&record.primary).unwrap();
+        let is_flushed = |write: u64| {
+            let mut promises = self.model.promises[block].iter();
+            promises.any(|promise| promise.write == write && !promise.is_abandoned)
+        };
+        match outcome {
+            Some(Outcome::Done) if record.current().all(|name| content(name) == Some(own)) => {
+                Ok(())
+            }
+            Some(Outcome::Done) => Err(format!("the copies differ in block {block}")),
+            Some(Outcome::Damaged)
+                if own & ROT != 0
+                    && is_flushed(own & !ROT)
+                    && !self.rotten_entries.contains(&block)
+                    && record
+                        .current()
+                        .any(|name| content(name) == Some(own & !ROT)) =>
+            {
+                Err(format!("block {block} stays damaged beside an intact one"))
+            }
+            Some(Outcome::Damaged) if self.has_rot => Ok(()),
+            _ => Err(format!("block {block} cannot be read")),
         }
     }
 
@@ -583,6 +537,7 @@ impl World {
         self.now += Duration::from_millis(200);
         for node in 0..3 {
             self.nodes[node].is_cut_off = false;
+            self.nodes[node].is_removed = false;
             self.nodes[node].disk.0.borrow_mut().fails_after = None;
             if self.nodes[node].replica.is_none() {
                 self.start(node);
@@ -594,8 +549,9 @@ impl World {
             }
             for other in 0..3 {
                 self.connect(node, other);
-                (0..4).for_each(|_| self.deliver(node, other));
+                (0..12).for_each(|_| self.deliver(node, other));
             }
         }
+        self.reconcile();
     }
 }

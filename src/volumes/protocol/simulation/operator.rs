@@ -1,0 +1,148 @@
+//! The controller and the operator. Both decide by the product's own rules.
+
+use super::disk::{BLOCK, Slot};
+use super::model::BLOCKS;
+use super::world::{Flaw, NAMES, World, number_of};
+use crate::protocol::Disk;
+use coracle_object::replication::NodeFacts;
+use rand::Rng;
+
+impl World<'_> {
+    fn is_ready(&self, node: usize) -> bool {
+        let node = &self.nodes[node];
+        !node.is_removed && !node.is_cut_off && !node.is_off
+    }
+
+    pub fn reconcile(&mut self) {
+        let counts_removed = self.flaw == Some(Flaw::RemovalGuard);
+        let facts = |node: usize| NodeFacts {
+            name: NAMES[node].to_owned(),
+            is_ready: self.is_ready(node),
+            is_silent: !self.is_ready(node),
+            may_return: self.is_ready(node) || self.is_patient,
+            is_open: self.is_ready(node),
+            has_pod: self.pod == Some(node) && self.is_ready(node),
+            room: Some(node as u64),
+        };
+        let nodes: Vec<NodeFacts> = (0..3)
+            .filter(|node| !self.nodes[*node].is_removed || counts_removed)
+            .map(facts)
+            .collect();
+
+        let mut next = self.record().clone();
+        next.place(&nodes);
+        if next != *self.record() {
+            self.commit(|record| *record = next);
+        }
+    }
+
+    pub fn give_order(&mut self) {
+        let node = self.random.random_range(0..3);
+        let kind = self.random.random_range(0..14);
+        self.trace(|| format!("order {kind} for {}", NAMES[node]));
+        match kind {
+            0 => self.commit(|record| {
+                record.bytes = ((BLOCKS * BLOCK) as u64).min(record.bytes + Slot::REGION_BYTES);
+            }),
+            1 if node == 0 => self.commit(|record| record.bytes = record.formatted_bytes),
+            1 => self.commit(|record| record.formatted_bytes = record.bytes),
+            2 => self.commit(|record| record.scrub_requests += 1),
+            3 => self.pod = Some(node).filter(|_| self.random.random()),
+            4 => self.is_patient = node != 0,
+            5 | 6 => self.remove(node),
+            7 | 8 if self.nodes[node].is_removed => self.reset(node),
+            9 if self.gives_risky_orders => self.recover(node),
+            10 if self.gives_risky_orders && !self.record().is_current(NAMES[node]) => {
+                self.switch_off_all_but(node);
+                self.recover(node);
+            }
+            11 | 12 if self.gives_risky_orders => self.save_or_restore_snapshot(),
+            13 if self.record().has_lost_data && node == 0 => {
+                self.has_accepted_damage = true;
+                self.commit(|record| {
+                    record.has_lost_data = false;
+                    record.damage_acceptances += 1;
+                });
+            }
+            _ => {}
+        }
+    }
+
+    /// `coracle node remove`, without `--destroy-volumes`.
+    fn remove(&mut self, node: usize) {
+        // A card that has failed in silence is beyond any rule.
+        let is_there = |name: &str| {
+            let other = &self.nodes[number_of(name)];
+            let is_sound = other
+                .replica
+                .as_ref()
+                .is_some_and(|replica| replica.is_whole());
+            self.is_ready(number_of(name)) && is_sound && !other.has_gone_back
+        };
+        let is_guarded = self.flaw != Some(Flaw::RemovalGuard);
+        if self
+            .record()
+            .is_last_copy(NAMES[node], |name| is_there(name) || !is_guarded)
+        {
+            return;
+        }
+        self.stop(node, true);
+        self.nodes[node].is_removed = true;
+    }
+
+    /// `coracle reset` without `--destroy-volumes`, and a new join. After a refusal the node is brought back as it is.
+    fn reset(&mut self, node: usize) {
+        let is_alone = !self.nodes[node].had_partner && self.flaw != Some(Flaw::RemovalGuard);
+        let state = self.nodes[node].disk.0.borrow().state.clone();
+        if state.is_none_or(|state| !state.may_be_last(is_alone)) {
+            self.wipe(node);
+            self.counts.resets += 1;
+        }
+        self.nodes[node].is_removed = false;
+    }
+
+    /// `coracle volume recover`, without `--force`: for the cluster's record, or on the node itself.
+    fn recover(&mut self, node: usize) {
+        let record = self.record();
+        if record.current().any(|name| self.is_ready(number_of(name))) || !self.is_ready(node) {
+            let replica = self.nodes[node].replica.as_ref();
+            let is_allowed =
+                replica.is_some_and(|replica| replica.is_whole() && !replica.has_partner());
+            if is_allowed && self.nodes[node].is_cut_off {
+                self.note_recovery(node);
+                self.with(node, |replica, network, now| replica.force(network, now));
+            }
+        } else if record.whole_stale_copies().contains(&NAMES[node]) {
+            self.force(node, false);
+        }
+    }
+
+    fn note_recovery(&mut self, node: usize) {
+        self.may_have_forked = true;
+        self.was_recovered = true;
+        self.model
+            .abandon_all_but(&self.nodes[node].disk.0.borrow());
+        self.counts.recoveries += 1;
+    }
+
+    pub fn force(&mut self, node: usize, takes_torn: bool) {
+        self.note_recovery(node);
+        let mut record = self.record().forced(NAMES[node]);
+        record.has_lost_data |= takes_torn;
+        self.push_record(record);
+    }
+
+    fn save_or_restore_snapshot(&mut self) {
+        let Some(mut record) = self.snapshot.take() else {
+            self.snapshot = Some(self.record().clone());
+            return;
+        };
+        record.reported_version = 0;
+        self.records.clear();
+        self.push_record(record);
+        self.proposals.clear();
+        self.may_have_forked = true;
+        self.is_restored = true;
+        self.counts.restores += 1;
+    }
+}
