@@ -1,25 +1,35 @@
 #!/usr/bin/env bash
 # A replicated claim beside a local one, on the same three nodes. Each has a card of its own: ext4 on a loop device. As root.
 #
-#   volumes.sh CORACLE [SECONDS]      of each timed load; default 15
+#   volumes.sh CORACLE [SECONDS [MILLISECONDS]]      of each timed load, default 15; and of each flush of a card, default 10
 set -euo pipefail
-coracle=$(realpath "$1") seconds=${2:-15}
+coracle=$(realpath "$1") seconds=${2:-15} flush_ms=${3:-10}
 # shellcheck source=tests/applications/databases.sh
 . "$(dirname "$0")/../tests/applications/databases.sh"
 
-for node in 1 2 3; do give_card "$node"; done
+slow_down() { [ "$flush_ms" = 0 ] || "$(dirname "$0")/slow_flush.py" "$1" "$1" "$flush_ms"; }
+for node in 1 2 3; do give_card "$node" slow_down; done
+flushes() { awk '{print $16}' "/sys/block/${cards[$1]}/stat"; }
 written() { awk '{printf "%.0f", $7 * 512}' "/sys/block/${cards[$1]}/stat"; }
 in_pod() { kubectl exec "$class" -- sh -ec "$1"; }
 
 # measure NAME UNIT SCRIPT: the script prints a count and its seconds.
 measure() {
-  local before count took
+  local before flushes_before count took
   sync --file-system "$work/1"
-  before=$(written 1)
+  before=$(written 1) flushes_before=$(flushes 1)
   read -r count took < <(in_pod "$3")
   sync --file-system "$work/1"
-  awk -v count="$count" -v took="$took" -v bytes=$(($(written 1) - before)) -v name="$class: $1" -v unit="$2" \
-    'BEGIN {printf "%-50s %8.0f %s/s %9.1f KiB each on the writer'"'"'s card\n", name, count / took, unit, bytes / count / 1024}'
+  echo "$class;$1;$2;$count;$took;$(($(flushes 1) - flushes_before));$(($(written 1) - before))" >> "$work/results"
+}
+
+print_results() {
+  echo "Each flush takes $flush_ms ms. Flushes and KiB are those of the writer's card, for each commit or MiB."
+  awk -F ';' '
+    BEGIN {printf "%-38s %21s %6s %15s %17s\n", "local / replicated", "a second", "ratio", "flushes", "KiB"}
+    $1 ~ /local/ {rate[$2] = $4 / $5; flushes[$2] = $6 / $4; kib[$2] = $7 / $4 / 1024; next}
+    {printf "%-38s %9.1f / %9.1f %6.2f %6.2f / %6.2f %7.1f / %7.1f\n", $2 ", " $3, rate[$2], $4 / $5, $4 / $5 / rate[$2],
+      flushes[$2], $6 / $4, kib[$2], $7 / $4 / 1024}' "$work/results"
 }
 
 commits() {
@@ -58,6 +68,7 @@ for class in coracle-local-path coracle-replicated; do
   measure "sequential write" MiB "$(timed_dd 'if=/dev/zero of=/data/large conv=fsync')"
   measure "sequential read" MiB "$(timed_dd 'if=/data/large of=/dev/null iflag=direct')"
 done
+print_results
 for pid in $(pgrep -f "volume-copy $work"); do echo "process of a copy: $(grep -E '^(Pss|Anonymous):' "/proc/$pid/smaps_rollup" | xargs)"; done
 
 kubectl cordon node1 > /dev/null

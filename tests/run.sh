@@ -66,10 +66,11 @@ repeat() {
 
 lint_scripts() {
   local python=target/tools/linters/bin/python
-  "$python" -m ruff format --no-cache --check tests/endurance &&
-    "$python" -m ruff check --no-cache tests/endurance &&
-    "$python" -m mypy --strict --cache-dir target/mypy tests/endurance &&
-    shellcheck dev tests/run.sh tests/endurance/*.sh
+  local sources=(tests/endurance benches/slow_flush.py) rules=(--no-cache --config tests/endurance/ruff.toml)
+  "$python" -m ruff format "${rules[@]}" --check "${sources[@]}" &&
+    (cd tests/endurance && "../../$python" -m ruff check --no-cache --config ruff.toml . ../../benches/slow_flush.py) &&
+    "$python" -m mypy --strict --cache-dir target/mypy "${sources[@]}" &&
+    shellcheck --external-sources dev tests/run.sh tests/endurance/*.sh benches/volumes.sh
 }
 
 # endurance SCENARIO OPTION…: runs it with the binary of the tests.

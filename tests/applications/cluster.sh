@@ -32,10 +32,12 @@ wire() {
     route add default via $NET.254"
 }
 
-# give_card NUMBER: the node's data will be on ext4 on a loop device, whose name is in `cards`. Its run directory is in memory.
+# give_card NUMBER [COMMAND...]: the node's data will be on ext4 on a loop device, whose name is in `cards`. Its run directory is
+# in memory. The command may mount another file over the card's image, whose path it gets.
 give_card() {
   truncate --size 6G "$work/card$1"
   mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 "$work/card$1"
+  [ $# = 1 ] || "${@:2}" "$work/card$1"
   mount --mkdir -o loop,noatime "$work/card$1" "$work/$1"
   mount --mkdir -t tmpfs none "$work/$1/memory"
   # shellcheck disable=SC2034 # For the caller.
@@ -84,13 +86,14 @@ PYTHON
 reset_node() { in_node "$1" "$coracle" reset --yes --destroy-volumes --data-dir "$work/$1/data" --run-dir "$work/$1/memory/run" > /dev/null; }
 
 finish() {
-  local code=$? node
+  local code=$? node card
   [ "$code" = 0 ] || diagnose >&2 || true
   # shellcheck disable=SC2046 # One word for each process.
   kill $(jobs -p) 2> /dev/null || true
   wait
   for node in "${!nodes[@]}"; do reset_node "$node"; done
   for node in "${!nodes[@]}"; do ! mountpoint -q "$work/$node" || umount --lazy "$work/$node"; done
+  for card in "$work"/card?; do ! mountpoint -q "$card" || umount --lazy "$card"; done
   rm -rf --one-file-system "$work"
 }
 
