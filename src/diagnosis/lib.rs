@@ -7,6 +7,7 @@
 
 pub mod applied_manifest;
 pub mod cause;
+pub mod claim_conditions;
 pub mod cluster;
 pub mod conditions;
 mod config;

@@ -130,6 +130,7 @@ pub fn claim(case: &ObjectFacts) -> Vec<Cause> {
         let problems = crate::replicated_volume::problems(volume, &case.nodes, case.now);
         return problems
             .into_iter()
+            .chain(crate::claim_conditions::problems(&case.object))
             .map(crate::cluster::Problem::into_cause)
             .collect();
     }
@@ -201,6 +202,10 @@ fn unbound(case: &ObjectFacts) -> Cause {
             cause
                 .because(format!("storage class {class:?} waits for the first pod that uses it (WaitForFirstConsumer), and there is none yet"))
                 .mend("this is normal: start a pod that uses it")
+        }
+        Some(object) if text(object, "/provisioner") == coracle_object::replication::DRIVER => {
+            let cause = cause.because("a replicated claim needs a ready node without a taint that has room for it");
+            crate::claim_conditions::make_room(cause).command(case.command(&format!("describe pvc {}", case.name())))
         }
         Some(object) => cause
             .because(format!(

@@ -43,6 +43,9 @@ pub fn problems(volume: &Value, nodes: &[Value], now: i64) -> Vec<Problem> {
             return vec![problem("VolumeUnavailable", Severity::Act, cause)];
         }
     };
+    if let Some(cause) = crate::claim_conditions::without_room(&subject, &record) {
+        return vec![problem("VolumeWaitsForRoom", Severity::Act, cause)];
+    }
     let is_ready = |node: &str| {
         nodes.iter().any(|found| {
             text(found, "/metadata/name") == node

@@ -60,7 +60,7 @@ pub fn causes(facts: &PodFacts) -> Vec<Cause> {
         causes.push(volume(facts, message));
     }
     // The literals are the words of other schedulers, and of older Kubernetes.
-    let checks: [(&[&str], Check); 7] = [
+    let checks: [(&[&str], Check); 8] = [
         (&[reason::INSUFFICIENT, reason::TOO_MANY_PODS], resources),
         (&[reason::TAINT, "had taint"], taints),
         (
@@ -68,6 +68,10 @@ pub fn causes(facts: &PodFacts) -> Vec<Cause> {
             selector,
         ),
         (&[reason::CORDONED], cordoned),
+        (
+            &["enough free storage", "failed copy of the volume"],
+            storage,
+        ),
         (&[reason::PORTS, "free host ports"], ports),
         (
             &[
@@ -108,6 +112,10 @@ pub fn causes(facts: &PodFacts) -> Vec<Cause> {
 
 fn unschedulable(problem: &str, message: &str) -> Cause {
     Cause::new(format!("it cannot be scheduled: {problem}")).said(message)
+}
+
+fn storage(_: &PodFacts, message: &str) -> Cause {
+    super::claim_conditions::make_room(unschedulable("nodes have no room for its claim", message))
 }
 
 fn resources(facts: &PodFacts, message: &str) -> Cause {

@@ -30,7 +30,9 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Sorted. kube-scheduler and autoscalers avoid a node that does not declare a feature that a pod uses.
-const DECLARED_FEATURES: [&str; 3] = [
+const DECLARED_FEATURES: [&str; 4] = [
+    // For the controller of replicated volumes: this node records a new size before it grows a file system.
+    "CoracleVolumeResizeRollback",
     "InPlacePodLevelResourcesVerticalScaling",
     "InPlacePodVerticalScalingInitContainers",
     "RestartAllContainersOnContainerExits",

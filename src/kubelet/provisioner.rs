@@ -23,7 +23,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
 /// Wait after a failure; it doubles each time.
 const RETRY_MIN: Duration = Duration::from_secs(5);
@@ -53,23 +52,16 @@ pub async fn run(ctx: Arc<Context>, root: PathBuf, stop: CancellationToken) {
     let mut waiting: BTreeMap<String, Work> = BTreeMap::new();
     let mut retry: Option<Instant> = None;
     let mut back_off = BackOff::default();
-    // Of drivers' volumes, by claim. Each has a task, because drivers may hang.
-    let mut expansions: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
         let wake = retry.unwrap_or_else(Instant::now);
         tokio::select! {
-            () = stop.cancelled() => return,
+            () = stop.cancelled() => return ctx.csi.stop_expansions(),
             Some(event) = claims.next() => for claim in objects(event) {
                 if is_wanted(&claim, &ctx.node_name) {
                     let key = claim.metadata.uid.clone().unwrap_or_default();
                     waiting.insert(key, Work::Create(Box::new(claim)));
-                } else if crate::csi::is_expansion_pending(&claim) {
-                    let key = claim.metadata.uid.clone().unwrap_or_default();
-                    let (csi, recorder) = (ctx.csi.clone(), ctx.recorder.clone());
-                    let expanding = csi.expand_in_background(Box::new(claim), recorder);
-                    let expanding = AbortOnDropHandle::new(tokio::spawn(expanding));
-                    expansions.retain(|_, task| !task.is_finished());
-                    expansions.insert(key, expanding);
+                } else {
+                    ctx.csi.follow_expansion(claim, ctx.recorder.clone());
                 }
             },
             Some(event) = volumes.next() => for volume in objects(event) {

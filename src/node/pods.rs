@@ -117,6 +117,8 @@ impl Node {
             .start_overlay(&config, &network, &role.client, cluster, others)
             .await?;
         let places = other_nodes.clone();
+        let settings = config.settings.clone();
+        let [pods_dir, images_dir] = ["pods", "images"].map(|name| config.data_dir.join(name));
         let replicated_volumes = coracle_volumes::Volumes::start(coracle_volumes::Config {
             node: config.node_name.clone(),
             data_dir: config.data_dir.clone(),
@@ -130,6 +132,9 @@ impl Node {
                     .iter()
                     .find(|node| node.name == name)
                     .map(|node| node.peer)
+            }),
+            eviction_threshold: Box::new(move |capacity| {
+                settings.disk_threshold(capacity, &pods_dir, &images_dir)
             }),
             stop: self.stop.child_token(),
         })

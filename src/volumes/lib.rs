@@ -3,7 +3,7 @@
 //! - [`protocol`]: what a copy does, without I/O.
 //! - [`process`]: the process of one copy. It outlives the node process, like a shim.
 //! - [`manager`]: the node's part. It starts these processes, carries their links over the mesh, and stores their records.
-//! - [`helper`]: formats, mounts and grows file systems, in a child process.
+//! - [`helper`]: formats, checks, mounts and grows file systems, in a child process.
 //!
 //! Invariants: a flush returns when every copy that the record may call current has synced. A copy takes writes only from
 //! the primary of its newest epoch. The node process never waits for a volume's device, because that may wait for the node
@@ -15,6 +15,8 @@ mod process;
 mod protocol;
 
 pub use helper::{VERB as HELPER_VERB, main as helper_main};
-pub use manager::{Config, Volumes, last_copies, recover_here};
+pub use manager::{
+    Config, Finding, GrowthError, Volumes, last_copies, recover_here, set_condition,
+};
 pub use process::{VERB as PROCESS_VERB, main as process_main};
 pub use protocol::fuzz_messages;

@@ -45,6 +45,7 @@ mod stranger;
 mod thin_links;
 mod tokens;
 mod upgrades;
+mod volume_sizes;
 mod volumes;
 mod watching;
 mod witness;
@@ -89,6 +90,7 @@ fn main() -> std::process::ExitCode {
         console,
         images,
         volumes,
+        volume_sizes,
     ];
     // The tests mostly wait. Each has a network of its own, because their labs may have the same addresses.
     common::suite::run(&all, 3, |test| {

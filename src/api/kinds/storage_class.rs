@@ -34,11 +34,35 @@ pub fn validate_parameters(object: &Value, errors: &mut Errors) {
     }
 }
 
-/// The only parameter of replicated volumes.
-fn validate_copies(class: &Value, errors: &mut Errors) {
+/// Charts set this parameter for any CSI driver.
+const FS_TYPE_PARAMETER: &str = "csi.storage.k8s.io/fstype";
+
+fn validate_replicated(class: &Value, errors: &mut Errors) {
     for (key, value) in map(class, "/parameters") {
-        errors.check_supported("parameters", key, &[COPIES_PARAMETER]);
-        errors.check_supported(format!("parameters[{key}]"), text(value, ""), &["2", "3"]);
+        let values: &[&str] = match key.as_str() {
+            COPIES_PARAMETER => &["2", "3"],
+            FS_TYPE_PARAMETER => &["ext4"],
+            _ => {
+                errors.check_supported("parameters", key, &[COPIES_PARAMETER, FS_TYPE_PARAMETER]);
+                continue;
+            }
+        };
+        errors.check_supported(format!("parameters[{key}]"), text(value, ""), values);
+    }
+
+    for (field, detail) in [
+        (
+            "mountOptions",
+            "replicated volumes are mounted with fixed options",
+        ),
+        (
+            "allowedTopologies",
+            "the copies of a replicated volume follow its pods: give those a node affinity, and taint nodes that should get no copies",
+        ),
+    ] {
+        if !list(class, &format!("/{field}")).is_empty() {
+            errors.push(FieldError::forbidden(field, detail));
+        }
     }
 }
 
@@ -104,22 +128,21 @@ impl Strategy for StorageClass {
         );
         validate_parameters(object, &mut errors);
         validate_topologies(list(object, "/allowedTopologies"), &mut errors);
+        if provisioner == DRIVER {
+            validate_replicated(object, &mut errors);
+        }
         // Other provisioners may support these fields; the built-in one does not.
-        if [LOCAL_PATH_PROVISIONER, DRIVER].contains(&provisioner) {
+        if provisioner == LOCAL_PATH_PROVISIONER {
             if text(object, "/volumeBindingMode") == "Immediate" {
                 let detail = "local volumes are created on the node of the first pod that uses them: use WaitForFirstConsumer";
                 errors.push(FieldError::forbidden("volumeBindingMode", detail));
             }
-            let mut unsupported = vec![
+            let unsupported = [
                 "parameters",
                 "mountOptions",
                 "allowedTopologies",
                 "allowVolumeExpansion",
             ];
-            if provisioner == DRIVER {
-                unsupported = vec!["mountOptions", "allowedTopologies"];
-                validate_copies(object, &mut errors);
-            }
             for field in unsupported {
                 let is_set = match &object[field] {
                     Value::Null | Value::Bool(false) => false,
@@ -192,6 +215,14 @@ mod tests {
             (
                 json!({"provisioner": LOCAL_PATH_PROVISIONER, "parameters": {"a": "b"}}),
                 "volumeBindingMode parameters",
+            ),
+            (
+                json!({"provisioner": DRIVER, "parameters": {"copies": "3", FS_TYPE_PARAMETER: "ext4"}}),
+                "",
+            ),
+            (
+                json!({"provisioner": DRIVER, "parameters": {FS_TYPE_PARAMETER: "xfs"}, "mountOptions": ["ro"]}),
+                "parameters[csi.storage.k8s.io/fstype] mountOptions",
             ),
             (json!({"reclaimPolicy": "Recycle"}), "reclaimPolicy"),
             (json!({"volumeBindingMode": "Late"}), "volumeBindingMode"),

@@ -61,6 +61,7 @@ impl Api {
             let now = metadata::timestamp(coracle_object::clock::now());
             let mut ops = Vec::new();
             if !needs_no_budget(pod) {
+                self.check_last_copies(pod)?;
                 ops.extend(self.update_budget(budgets, namespace, name, pod, &now)?);
             }
             set_disruption_target(pod, &now);

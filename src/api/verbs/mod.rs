@@ -6,6 +6,7 @@ pub mod create;
 pub mod delete;
 pub mod eviction;
 pub mod follow_up;
+mod last_copy;
 pub mod patch_body;
 pub mod read;
 pub mod scale;

@@ -1,5 +1,6 @@
 //! Plans the writes for a claim or a volume.
 
+use super::replicated::has_copies_to_delete;
 use super::uses_claim;
 use crate::action::{Action, Target};
 use crate::clock;
@@ -229,7 +230,9 @@ pub fn plan_volume(state: &ClusterState, volume: &PersistentVolume, now: Timesta
         );
         state.claims.get(&key).filter(|claim| refers_to(r, claim))
     });
-    if volume.metadata.deletion_timestamp.is_some() {
+    // Such a volume is released first, like any other.
+    let awaits_copies = has_copies_to_delete(volume) && phase(volume) != "Failed";
+    if volume.metadata.deletion_timestamp.is_some() && !awaits_copies {
         let finalizers = without(&volume.metadata, VOLUME_FINALIZER);
         return match finalizers {
             Some(finalizers) if claim.is_none() => {

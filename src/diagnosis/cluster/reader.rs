@@ -8,6 +8,7 @@ use super::unhealthy_pods::{Unhealthy, failed_jobs, pod_problem};
 use super::volumes::VolumeStates;
 use super::{PodCounts, Problem};
 use crate::cause::Cause;
+use crate::claim_conditions;
 use crate::gather::{fetch, gather, items};
 use crate::replicated_volume;
 use coracle_client::{Client, ClientError, object_path};
@@ -183,7 +184,10 @@ impl<'a> Reader<'a> {
             .await
         {
             self.judge("/api/v1/persistentvolumeclaims", &mut |claim| {
-                Vec::from_iter(claim_problem(claim, &classes, now))
+                let mut problems = claim_conditions::problems(&claim);
+                problems.retain(|_| !is_ignored(&claim));
+                problems.extend(claim_problem(claim, &classes, now));
+                problems
             })
             .await;
         }

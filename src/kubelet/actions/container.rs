@@ -262,6 +262,9 @@ impl Worker {
         held.map_err(|e| config(e.0))?;
         let mut mounts = volumes::mounts(&draft.mounts, &self.volume_updates.places)
             .map_err(|e| config(e.to_string()))?;
+        volumes::prepare_remote_sub_paths(&draft.mounts, &self.volume_updates.places)
+            .await
+            .map_err(|e| config(e.to_string()))?;
         mounts.extend(
             self.termination_message_mount(container, attempt, &mounts)
                 .map_err(|e| create(e.to_string()))?,

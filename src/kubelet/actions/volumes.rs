@@ -208,7 +208,12 @@ impl Worker {
                 let claim = self.ctx.client.get(Some(self.namespace()), &claim).await;
                 let claim = claim.map_err(|error| failed(error.to_string()))?;
                 if crate::csi::is_expansion_pending(&claim) {
-                    let expanding = Box::pin(self.ctx.csi.expand(&claim));
+                    let recorder = self.ctx.recorder.clone();
+                    let expanding = Box::pin(self.ctx.csi.expand_at_mount(
+                        &planned.driver,
+                        claim,
+                        recorder,
+                    ));
                     expanding.await.map_err(failed)?;
                 }
             }

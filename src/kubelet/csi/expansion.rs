@@ -7,15 +7,21 @@ use crate::events::{Kind, Recorder};
 use crate::spec::volumes::CsiVolume;
 use coracle_client::PatchType;
 use coracle_object::quantity::Quantity;
+use coracle_volumes::{Finding, GrowthError, set_condition};
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio_util::task::AbortOnDropHandle;
 
 /// The condition of a claim that waits for a node.
 const PENDING: &str = "FileSystemResizePending";
 const RESIZING: &str = "Resizing";
+/// The condition that says why the node has failed.
+const NODE_ERROR: &str = "NodeResizeError";
+/// How long a pod waits for its replicated claim to show the new size.
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pauses after failures; doubles with each.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_mins(2);
@@ -27,11 +33,63 @@ pub fn is_pending(claim: &PersistentVolumeClaim) -> bool {
     conditions.any(|condition| condition.type_ == PENDING && condition.status == "True")
 }
 
+/// Why a volume has not grown.
+#[derive(Debug, thiserror::Error)]
+enum ExpansionError {
+    #[error(transparent)]
+    Replicated(#[from] GrowthError),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<String> for ExpansionError {
+    fn from(message: String) -> ExpansionError {
+        ExpansionError::Other(message)
+    }
+}
+
 impl Csi {
+    /// Starts growing the volume of a claim that waits for that, in place of any earlier attempt.
+    pub fn follow_expansion(self: &Arc<Csi>, claim: PersistentVolumeClaim, recorder: Recorder) {
+        let uid = claim.metadata.uid.clone().unwrap_or_default();
+        let mut expansions = self.expansions.lock();
+        expansions.retain(|_, task| !task.is_finished());
+        if is_pending(&claim) {
+            let expanding = self.clone().expand_in_background(Box::new(claim), recorder);
+            expansions.insert(uid, AbortOnDropHandle::new(tokio::spawn(expanding)));
+        }
+    }
+
+    pub fn stop_expansions(&self) {
+        self.expansions.lock().clear();
+    }
+
+    /// As upstream, a pod waits until a driver has grown its volume. A replicated volume is usable at its old size.
+    pub async fn expand_at_mount(
+        self: &Arc<Csi>,
+        driver: &str,
+        claim: PersistentVolumeClaim,
+        recorder: Recorder,
+    ) -> Result<(), String> {
+        if self.built_in(driver).is_none() {
+            return self
+                .expand(&claim)
+                .await
+                .map(drop)
+                .map_err(|error| error.to_string());
+        }
+
+        let expanded = tokio::time::timeout(MOUNT_TIMEOUT, self.expand(&claim)).await;
+        if !matches!(expanded, Ok(Ok(_))) {
+            self.follow_expansion(claim, recorder);
+        }
+        Ok(())
+    }
+
     /// Tries until the claim's volume has grown or no pod on this node uses it. The claim's events say what happens.
-    pub async fn expand_in_background(
+    async fn expand_in_background(
         self: Arc<Csi>,
-        claim: Box<PersistentVolumeClaim>,
+        mut claim: Box<PersistentVolumeClaim>,
         recorder: Recorder,
     ) {
         let mut retry = RETRY_MIN;
@@ -62,16 +120,47 @@ impl Csi {
                 ..ObjectReference::default()
             };
             recorder.record(about, kind, reason, message);
-            if result.is_ok() {
+            let Err(error) = result else {
                 return;
+            };
+            if let ExpansionError::Replicated(error) = error {
+                self.report_growth_error(&claim, &error).await;
             }
+
             tokio::time::sleep(retry).await;
             retry = (retry * 2).min(RETRY_MAX);
+            match self.reread(&claim).await {
+                Some(newest) if !is_pending(&newest) => return,
+                Some(newest) => *claim = newest,
+                None => {}
+            }
+        }
+    }
+
+    async fn reread(&self, claim: &PersistentVolumeClaim) -> Option<PersistentVolumeClaim> {
+        let name = claim.metadata.name.as_deref()?;
+        self.client
+            .get(claim.metadata.namespace.as_deref(), name)
+            .await
+            .ok()
+    }
+
+    /// If this fails, the next attempt reports again.
+    async fn report_growth_error(&self, claim: &PersistentVolumeClaim, error: &GrowthError) {
+        let finding = Finding {
+            reason: match error {
+                GrowthError::NoRoom(_) => "NoRoom",
+                GrowthError::Failed(_) => "GrowthFailed",
+            },
+            message: error.to_string(),
+        };
+        if let Err(error) = set_condition(&self.client, claim, NODE_ERROR, Some(&finding)).await {
+            tracing::warn!(%error, "a claim does not show why it has not grown");
         }
     }
 
     /// Grows the claim's volume. False: no pod on this node uses it.
-    pub async fn expand(&self, claim: &PersistentVolumeClaim) -> Result<bool, String> {
+    async fn expand(&self, claim: &PersistentVolumeClaim) -> Result<bool, ExpansionError> {
         let spec = claim.spec.as_ref();
         let name = spec.and_then(|spec| spec.volume_name.as_deref());
         let name = name.unwrap_or_default();
@@ -113,10 +202,9 @@ impl Csi {
                 .expand(&wanted, paths, bytes, &capability, &secrets)
                 .await?;
         }
-        let mut conditions = claim.status.clone().unwrap_or_default().conditions;
-        if let Some(conditions) = &mut conditions {
-            conditions.retain(|condition| ![PENDING, RESIZING].contains(&&*condition.type_));
-        }
+        // By their keys, because the claim may have got other conditions meanwhile.
+        let conditions =
+            [PENDING, RESIZING, NODE_ERROR].map(|kind| json!({"type": kind, "$patch": "delete"}));
         let patch = json!({"status": {"capacity": {"storage": size}, "conditions": conditions,
             "allocatedResourceStatuses": null}});
         let (namespace, claim) = (&claim.metadata.namespace, &claim.metadata.name);
@@ -124,7 +212,7 @@ impl Csi {
             namespace.as_deref(),
             claim.as_deref().unwrap_or_default(),
             Some("status"),
-            PatchType::Merge,
+            PatchType::StrategicMerge,
             &patch,
         );
         patched.await.map_err(|error| error.to_string())?;

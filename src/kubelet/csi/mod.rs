@@ -50,6 +50,8 @@ pub struct Csi {
     in_use: Mutex<BTreeSet<String>>,
     /// Those that the Node object lists. The controller detaches no volume that is in use.
     reported: watch::Sender<BTreeSet<String>>,
+    /// The volumes that are being grown, by their claims' UIDs. Each has a task, because drivers may hang.
+    expansions: Mutex<BTreeMap<String, tokio_util::task::AbortOnDropHandle<()>>>,
     /// Wakes the node status loop.
     pub node_changed: Arc<tokio::sync::Notify>,
     /// The built-in driver.
@@ -81,6 +83,7 @@ impl Csi {
             client,
             drivers: Mutex::default(),
             locks: Mutex::default(),
+            expansions: Mutex::default(),
             reported: watch::Sender::default(),
             node_changed,
             replicated,

@@ -1,9 +1,11 @@
 //! Reservations and eviction thresholds: defaults of the board's profile, overridden by the command line.
 
 use super::threshold::{Signal, Threshold, parse_hard, parse_reclaims, parse_soft};
+use crate::stats::filesystem;
 use coracle_object::duration::parse_non_negative_ms;
 use coracle_object::quantity::Quantity;
 use coracle_profile::Profile;
+use std::path::Path;
 
 /// How long a pressure condition stays after its signal was last seen (upstream's default).
 const PRESSURE_TRANSITION: &str = "5m";
@@ -130,6 +132,23 @@ impl Settings {
         })
     }
 
+    /// The free bytes below which pods are evicted, for a disk of this capacity. It counts as the disk of pods or images
+    /// if it is as large as theirs, because subvolumes of one disk have different device numbers.
+    pub fn disk_threshold(&self, capacity: u64, pods_dir: &Path, images_dir: &Path) -> u64 {
+        let is_on_it =
+            |directory| filesystem(directory).is_none_or(|disk| disk.capacity_bytes == capacity);
+        let applies = |threshold: &&Threshold| match threshold.signal {
+            Signal::NodefsAvailable => is_on_it(pods_dir),
+            Signal::ImagefsAvailable => is_on_it(images_dir),
+            _ => false,
+        };
+        let thresholds = self.thresholds.iter().filter(applies);
+        thresholds
+            .map(|threshold| threshold.amount.of(capacity))
+            .max()
+            .unwrap_or(0)
+    }
+
     /// Bytes of `capacity` kept free by the hard threshold of `signal`.
     pub fn hard_bytes(&self, signal: Signal, capacity: i64) -> i64 {
         let hard = |one: &&Threshold| one.signal == signal && one.grace_ms.is_none();
@@ -203,6 +222,24 @@ mod tests {
         assert_eq!(settings.hard_bytes(Signal::MemoryAvailable, 1000), 0);
         assert_eq!(settings.reserved.memory_bytes, 100 << 20);
         assert_eq!(settings.reserved.cpu_milli, 100);
+    }
+
+    #[test]
+    fn the_highest_threshold_of_a_disk_counts() {
+        let root = Path::new("/");
+        let capacity = filesystem(root).unwrap().capacity_bytes;
+        let threshold = |soft: &str, capacity| {
+            let flags = Flags {
+                eviction_soft: Some(soft.into()),
+                eviction_soft_grace_period: Some("nodefs.available=1m".into()),
+                ..Flags::default()
+            };
+            let settings = Settings::new(&coracle_profile::named("pi-4").unwrap(), &flags);
+            settings.unwrap().disk_threshold(capacity, root, root)
+        };
+        assert_eq!(threshold("", capacity), capacity * 15 / 100);
+        assert_eq!(threshold("nodefs.available<50%", capacity), capacity / 2);
+        assert_eq!(threshold("", capacity + 4096), 0);
     }
 
     #[test]

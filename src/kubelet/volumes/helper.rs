@@ -3,6 +3,7 @@
 
 use super::Ownership;
 use super::nfs::program as nfs;
+use coracle_runtime::subpath;
 use nix::mount::{MntFlags, umount2};
 use std::ffi::OsStr;
 use std::io::Read;
@@ -16,6 +17,10 @@ pub const VERB: &str = "volume-helper";
 const UNMOUNT: &str = "unmount";
 /// Applies `fsGroup`; after it come the directory, the group, and whether only a mismatch of the root counts.
 const SET_GROUP: &str = "set-group";
+/// Creates and checks a sub path; after it come the volume's directory and the path.
+const SUB_PATH: &str = "sub-path";
+/// The container waits after this time, and is tried again.
+const SUB_PATH_DEADLINE: Duration = Duration::from_secs(10);
 /// Enough for millions of files on an SD card.
 const SET_GROUP_DEADLINE: Duration = Duration::from_hours(1);
 const PROGRAM: &str = "/proc/self/exe";
@@ -54,6 +59,9 @@ pub fn main(arguments: &[String]) -> ExitCode {
                 .apply(Path::new(root), false)
                 .map_err(|error| error.to_string())
         }
+        [SUB_PATH, root, path] => subpath::open_or_create(Path::new(root), Path::new(path))
+            .map(drop)
+            .map_err(|error| error.to_string()),
         _ => Err(
             "`coracle volume-helper` is an internal command; the node process runs it".to_owned(),
         ),
@@ -132,6 +140,18 @@ pub fn apply_in_child(ownership: Ownership, root: &Path) -> Result<(), String> {
         Ended::Successfully => Ok(()),
         Ended::WithError(message) => Err(message),
         Ended::ByDeadline => Err("fsGroup was not applied within an hour".to_owned()),
+    }
+}
+
+/// Creates and checks a sub path of a volume on a server. Blocks.
+pub fn prepare_sub_path(root: &Path, path: &str) -> Result<(), String> {
+    match run(
+        &[SUB_PATH.as_ref(), root.as_os_str(), path.as_ref()],
+        SUB_PATH_DEADLINE,
+    ) {
+        Ended::Successfully => Ok(()),
+        Ended::WithError(message) => Err(message),
+        Ended::ByDeadline => Err("the volume does not answer".to_owned()),
     }
 }
 

@@ -74,10 +74,7 @@ pub enum VolumeError {
     Unknown(String),
     /// The message of kubelet's `makeMounts`.
     #[error("failed to prepare subPath for volumeMount {volume:?}: {cause}")]
-    SubPath {
-        volume: String,
-        cause: subpath::SubPathError,
-    },
+    SubPath { volume: String, cause: String },
     #[error(
         "{path} is still a mount point and was not removed, to protect the mounted data; unmount it"
     )]
@@ -187,8 +184,33 @@ pub fn mount_bytes(drafts: &[DraftMount], volumes: &BTreeMap<String, VolumePath>
     sizes.fold(0, usize::saturating_add)
 }
 
-/// The mounts of one container. Creates and checks sub paths, so that an error is reported before the start; the shim
-/// resolves them again when it mounts, and alone does it on remote volumes.
+/// Creates and checks the sub paths on remote volumes, which [`mounts`] must not touch.
+pub async fn prepare_remote_sub_paths(
+    drafts: &[DraftMount],
+    volumes: &BTreeMap<String, VolumePath>,
+) -> Result<(), VolumeError> {
+    for draft in drafts.iter().filter(|draft| !draft.sub_path.is_empty()) {
+        let Some(found) = volumes.get(&draft.volume).filter(|found| found.is_remote) else {
+            continue;
+        };
+
+        let root = found.path.clone();
+        let path = draft.sub_path.clone();
+        let prepared =
+            coracle_containment::spawn_blocking(move || helper::prepare_sub_path(&root, &path))
+                .await;
+        prepared
+            .unwrap_or_else(|error| Err(error.to_string()))
+            .map_err(|cause| VolumeError::SubPath {
+                volume: draft.volume.clone(),
+                cause,
+            })?;
+    }
+    Ok(())
+}
+
+/// The mounts of one container. Creates and checks local sub paths, so that an error is reported before the start; the
+/// shim resolves them again when it mounts.
 pub fn mounts(
     drafts: &[DraftMount],
     volumes: &BTreeMap<String, VolumePath>,
@@ -211,7 +233,7 @@ pub fn mounts(
                 subpath::open_or_create(&found.path, &sub_path).map_err(|cause| {
                     VolumeError::SubPath {
                         volume: draft.volume.clone(),
-                        cause,
+                        cause: cause.to_string(),
                     }
                 })?;
             }

@@ -1,12 +1,18 @@
 //! The node's part: one task for each copy on this node, and what the kubelet asks of them.
 
+mod conditions;
 mod copy;
+mod growth;
+mod health;
 mod links;
 mod mounting;
 mod supervisor;
 
+pub use conditions::{Finding, set_condition};
+pub use growth::GrowthError;
+
 use crate::process::frames::{self, Greeting, Status};
-use crate::process::{SOCKET, files};
+use crate::process::{SOCKET, files, space};
 use copy::{LocalCopy, Stored};
 use coracle_client::Client;
 use coracle_client::informer::Event;
@@ -36,6 +42,8 @@ pub struct Config {
     pub mesh: Mesh,
     /// Finds another node by its name.
     pub find_peer: FindPeer,
+    /// From the capacity of the copies' disk: the free bytes below which this node evicts pods.
+    pub eviction_threshold: Box<dyn Fn(u64) -> u64 + Send + Sync>,
     pub stop: CancellationToken,
 }
 
@@ -60,6 +68,9 @@ impl Volumes {
             Service::Volume,
             Arc::new(links::Incoming(Arc::downgrade(&volumes))),
         );
+        if !names.is_empty() {
+            volumes.store_threshold();
+        }
         for name in names {
             volumes.add(&name, None);
         }
@@ -137,6 +148,14 @@ impl Volumes {
             copy
         });
         copy.stored.send_replace(stored);
+    }
+
+    /// A full disk must not keep the copies from starting. They then go by the last threshold.
+    fn store_threshold(&self) {
+        let directory = self.config.data_dir.join(DIRECTORY);
+        if let Err(error) = space::set_threshold(&directory, &self.config.eviction_threshold) {
+            tracing::warn!("cannot store the eviction threshold for replicated volumes: {error}");
+        }
     }
 
     fn copy(&self, name: &str) -> Option<Arc<LocalCopy>> {

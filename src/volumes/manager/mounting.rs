@@ -1,12 +1,14 @@
-//! Mounts a volume once for all pods of this node, grows and unmounts it, and ends the pods of a mount that has failed.
+//! Mounts a volume once for all pods of this node, unmounts it, and ends the pods of a mount that has failed.
 
 use super::Volumes;
-use super::copy::{CommitError, LocalCopy};
-use crate::helper::{self, FORMAT, GROW, MOUNT, RESIZE, UNMOUNT};
+use super::copy::LocalCopy;
+use super::growth::await_room;
+use super::health::Health;
+use crate::helper::{self, FORMAT, MOUNT, SALVAGE, UNMOUNT};
 use crate::process::DEVICE;
 use crate::process::frames::{Command, Status};
 use coracle_client::{DeleteParams, ListParams};
-use coracle_object::replication::Record;
+use coracle_object::replication::{REGION_BYTES, Record};
 use futures::future::{BoxFuture, FutureExt};
 use k8s_openapi::api::core::v1::Pod;
 use std::ffi::OsStr;
@@ -19,15 +21,29 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// After this time the pod's events say what it waits for, and the kubelet tries again.
-const PATIENCE: Duration = Duration::from_secs(15);
+pub(super) const PATIENCE: Duration = Duration::from_secs(15);
 /// For the process to answer, also on a slow card.
-const PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// For the kernel to let go of a file system that was unmounted.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_secs(1);
 
+/// Why a step of the helper has failed, with its message.
+pub(super) enum StepError {
+    /// A repair would overwrite blocks that cannot be read.
+    Unreadable(String),
+    Failed(String),
+}
+
+impl From<StepError> for String {
+    fn from(error: StepError) -> String {
+        let (StepError::Unreadable(message) | StepError::Failed(message)) = error;
+        message
+    }
+}
+
 impl LocalCopy {
-    fn mount_point(&self) -> PathBuf {
+    pub(super) fn mount_point(&self) -> PathBuf {
         self.run_directory.join("mount")
     }
 
@@ -55,7 +71,7 @@ impl LocalCopy {
         Ok(points)
     }
 
-    fn is_mounted(&self) -> Result<bool, String> {
+    pub(super) fn is_mounted(&self) -> Result<bool, String> {
         Ok(!self.mounts().map_err(|error| error.to_string())?.is_empty())
     }
 }
@@ -90,8 +106,12 @@ impl Volumes {
                 }
                 Some(_) => "this node's copy is not current yet".to_owned(),
             })?;
-        self.operate(&copy, |volumes, copy| volumes.mount_copy(copy).boxed())
-            .await?;
+        let mounted = self
+            .operate(&copy, |volumes, copy| volumes.mount_copy(copy).boxed())
+            .await;
+        // A Job may end before the next regular report.
+        self.report(&copy, None).await;
+        mounted?;
         Ok(copy.mount_point())
     }
 
@@ -118,18 +138,8 @@ impl Volumes {
         futures::future::join_all(unmounting).await;
     }
 
-    /// Grows the mounted file system to the size in the record, which is at least `bytes`.
-    pub async fn grow(self: &Arc<Self>, name: &str, bytes: u64) -> Result<(), String> {
-        let copy = self.copy(name).ok_or("this node has no copy")?;
-        copy.await_status(PATIENCE, |status| status.record.bytes >= bytes)
-            .await
-            .map_err(|_| "this node's copy has not grown yet")?;
-        self.operate(&copy, |volumes, copy| volumes.grow_copy(copy).boxed())
-            .await
-    }
-
     /// Runs one operation at a time, each to its end, whether or not the caller still waits.
-    async fn operate(
+    pub(super) async fn operate(
         self: &Arc<Self>,
         copy: &Arc<LocalCopy>,
         operation: Operation,
@@ -161,9 +171,19 @@ impl Volumes {
                 .borrow()
                 .as_ref()
                 .is_some_and(|status| status.has_device);
-            return is_served
-                .then_some(())
-                .ok_or_else(|| "its earlier mount has failed, and is being removed".to_owned());
+            if !is_served {
+                return Err("its earlier mount has failed, and is being removed".to_owned());
+            }
+            let health = Health::default().measure(&copy.mount_point());
+            if !health.is_ok_and(|health| health.has_errors) {
+                return Ok(());
+            }
+
+            // If each pod joined the mount of the one before it, the file system would never be repaired.
+            if copy.mounts().map_err(|error| error.to_string())?.len() > 1 {
+                return Err("its file system has errors, and is repaired when the pods that use it have stopped".to_owned());
+            }
+            self.unmount_copy(copy).await?;
         }
         let take = |record: &Record| {
             (!record.is_mounted && record.is_current(node)).then(|| {
@@ -186,47 +206,62 @@ impl Volumes {
                 |error| error.to_string(),
             )
         })?;
-        let Record {
-            bytes,
-            formatted_bytes,
-            ..
-        } = status.record;
-        if formatted_bytes < bytes && status.reserved_bytes >= bytes {
-            self.run_on_device(copy, if formatted_bytes == 0 { FORMAT } else { RESIZE })
-                .await?;
-            match self.record_size(copy, &status.record).await {
-                // Data may be written only after all know that there is a file system.
-                Err(error) if formatted_bytes == 0 => return Err(error),
-                _ => {}
-            }
+        let bytes = self.size_for_mount(copy, &status).await?;
+        match self.run_on_device(copy, MOUNT, bytes).await {
+            Err(StepError::Unreadable(why)) => self.salvage(copy, bytes, &why).await,
+            result => result.map_err(String::from),
         }
-        self.run_on_device(copy, MOUNT).await
     }
 
-    /// Notes that the file system fills the volume of this record.
-    async fn record_size(
+    /// Formats a new volume. Returns the size that the file system may have: its old one if it cannot grow now.
+    async fn size_for_mount(
         self: &Arc<Self>,
         copy: &LocalCopy,
-        filled: &Record,
-    ) -> Result<(), String> {
-        let note = |record: &Record| {
-            (record.epoch == filled.epoch && record.formatted_bytes < filled.bytes)
-                .then(|| record.changed(|next| next.formatted_bytes = filled.bytes))
+        status: &Status,
+    ) -> Result<u64, String> {
+        let record = &status.record;
+        if record.formatted_bytes >= record.bytes {
+            return Ok(record.formatted_bytes);
+        }
+
+        let has_room = await_room(copy).await;
+        if record.formatted_bytes > 0 {
+            return Ok(self
+                .commit_growth(copy)
+                .await
+                .unwrap_or(record.formatted_bytes));
+        }
+
+        // The request may have been raised before the first mount. A copy starts only with the size before that.
+        let bytes = match status.reserved_bytes / REGION_BYTES * REGION_BYTES {
+            reserved if reserved > 0 && !has_room => reserved.min(record.bytes),
+            _ => record.bytes,
         };
-        self.change(copy, note)
-            .await
-            .map_err(|error| error.to_string())?;
-        let noted = copy
-            .await_status(PROCESS_TIMEOUT, |status| {
-                status.record.formatted_bytes >= filled.bytes
-            })
-            .await;
-        noted
-            .map(drop)
-            .map_err(|_| CommitError::Conflict.to_string())
+        self.run_on_device(copy, FORMAT, bytes).await?;
+        // Data may be written only after all know that there is a file system.
+        self.record_size(copy, record.epoch, bytes).await?;
+        Ok(bytes)
     }
 
-    async fn run_on_device(&self, copy: &LocalCopy, step: &str) -> Result<(), String> {
+    /// Lets e2fsck overwrite unreadable blocks, unless a copy that is away may have them intact.
+    async fn salvage(&self, copy: &LocalCopy, bytes: u64, why: &str) -> Result<(), String> {
+        let status = copy.status.borrow().clone();
+        let record = status.ok_or(why)?.record;
+        let is_away = |node: &&String| !record.is_current(node) && record.failure(node).is_none();
+        if let Some(node) = record.copies.keys().find(is_away) {
+            return Err(format!(
+                "{why}; the copy on {node} may have them, so bring that node back or remove it"
+            ));
+        }
+        Ok(self.run_on_device(copy, SALVAGE, bytes).await?)
+    }
+
+    async fn run_on_device(
+        &self,
+        copy: &LocalCopy,
+        step: &str,
+        bytes: u64,
+    ) -> Result<(), StepError> {
         let number = copy
             .status
             .borrow()
@@ -237,22 +272,33 @@ impl Volumes {
         let status = copy
             .await_status(PROCESS_TIMEOUT, |status| status.attached.0 == number)
             .await
-            .map_err(|_| "the process of this node's copy does not answer")?;
+            .map_err(|_| {
+                StepError::Failed("the process of this node's copy does not answer".to_owned())
+            })?;
         if let Some(error) = status.attached.1 {
-            return Err(format!(
+            return Err(StepError::Failed(format!(
                 "cannot use FUSE (it needs the kernel's module fuse): {error}"
-            ));
+            )));
         }
-        let result = self
-            .run_helper(step, &[copy.run_directory.join(DEVICE), copy.mount_point()])
-            .await;
+
+        let arguments = [
+            copy.run_directory.join(DEVICE),
+            copy.mount_point(),
+            bytes.to_string().into(),
+            copy.repairs_file(),
+        ];
+        let result = self.run_helper(step, &arguments).await;
         if result.is_err() {
             copy.command(Command::Detach).await;
         }
         result
     }
 
-    async fn run_helper(&self, step: &str, arguments: &[impl AsRef<OsStr>]) -> Result<(), String> {
+    pub(super) async fn run_helper(
+        &self,
+        step: &str,
+        arguments: &[impl AsRef<OsStr>],
+    ) -> Result<(), StepError> {
         let mut command = tokio::process::Command::new(&self.config.executable);
         command
             .args([helper::VERB, step])
@@ -261,12 +307,20 @@ impl Volumes {
         let output = command
             .output()
             .await
-            .map_err(|error| format!("cannot start a process: {error}"))?;
-        output
-            .status
-            .success()
-            .then_some(())
-            .ok_or_else(|| String::from_utf8_lossy(&output.stderr).into_owned())
+            .map_err(|error| StepError::Failed(format!("cannot start a process: {error}")))?;
+
+        let message = String::from_utf8_lossy(&output.stderr).into_owned();
+        match output.status.code() {
+            Some(0) if message.is_empty() => Ok(()),
+            Some(0) => {
+                tracing::warn!("a volume is mounted with its old size and layout: {message}");
+                Ok(())
+            }
+            Some(code) if code == i32::from(helper::UNREADABLE) => {
+                Err(StepError::Unreadable(message))
+            }
+            _ => Err(StepError::Failed(message)),
+        }
     }
 
     async fn unmount_copy(self: &Arc<Self>, copy: &LocalCopy) -> Result<(), String> {
@@ -283,23 +337,6 @@ impl Volumes {
             copy.command(Command::Detach).await;
         }
         Ok(())
-    }
-
-    async fn grow_copy(self: &Arc<Self>, copy: &LocalCopy) -> Result<(), String> {
-        copy.command(Command::Reserve).await;
-        let status = copy
-            .await_status(PROCESS_TIMEOUT, |status| {
-                status.reserved_bytes >= status.record.bytes
-            })
-            .await;
-        let record = status
-            .map_err(|_| "this node's disk has no room for the new size")?
-            .record;
-        if record.formatted_bytes < record.bytes {
-            self.run_helper(GROW, &[copy.mount_point(), record.bytes.to_string().into()])
-                .await?;
-        }
-        self.record_size(copy, &record).await
     }
 
     /// Keeps the record true about the mount, and removes a mount whose device is gone. Never returns.

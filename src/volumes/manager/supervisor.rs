@@ -36,6 +36,8 @@ impl Volumes {
         tokio::select! {
             () = self.keep_running(&copy) => {}
             () = self.follow_mount(&copy) => {}
+            () = self.follow_health(&copy) => {}
+            () = super::growth::keep_reserving(&copy) => {}
         }
         for code in [FAILED, WAITS, ORPHANED] {
             self.set_problem(code, &copy.name, None);
@@ -160,6 +162,7 @@ impl Volumes {
             std::os::unix::net::UnixListener::bind(shared.run_directory.join(SOCKET))
         });
         let listener = OwnedFd::from(listening.await??);
+        self.store_threshold();
         let mut command = tokio::process::Command::new(&self.config.executable);
         command
             .arg(VERB)

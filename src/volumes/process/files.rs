@@ -2,8 +2,7 @@
 
 use crate::protocol::{Disk, File, State, initial_entry};
 use coracle_object::replication::REGION_BYTES;
-use nix::errno::Errno;
-use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use std::fs;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -13,8 +12,6 @@ use std::path::{Path, PathBuf};
 /// The longest request of FUSE by default.
 pub const CHUNK_BYTES: usize = 128 << 10;
 pub const BLOCK_BYTES: usize = 4096;
-/// A copy leaves a tenth of the disk free, but at most this, so that it does not make its node evict pods.
-const SPARE_BYTES_MAX: u64 = 2 << 30;
 const STATE: &str = "state.json";
 
 pub fn read_state(directory: &Path) -> io::Result<State> {
@@ -74,30 +71,8 @@ impl Files {
 
     /// Allocates the space of the whole volume.
     pub fn reserve(&mut self, bytes: u64) -> io::Result<()> {
-        let disk = nix::sys::statvfs::fstatvfs(&self.data)?;
-        #[allow(clippy::useless_conversion)] // They are narrower on some architectures.
-        let [all, free] = [disk.blocks(), disk.blocks_available()]
-            .map(|blocks| u64::from(blocks) * disk.fragment_size() as u64);
-        let (needed, room) = (
-            bytes.saturating_sub(self.reserved_bytes),
-            free.saturating_sub(SPARE_BYTES_MAX.min(all / 10)),
-        );
-        if needed > room {
-            return Err(io::Error::other(format!(
-                "it needs {} MiB, and the disk has {} MiB to spare",
-                needed >> 20,
-                room >> 20
-            )));
-        }
-        match fallocate(
-            self.data.as_raw_fd(),
-            FallocateFlags::FALLOC_FL_KEEP_SIZE,
-            0,
-            bytes.try_into().map_err(io::Error::other)?,
-        ) {
-            Ok(()) | Err(Errno::EOPNOTSUPP) => self.reserved_bytes = bytes,
-            Err(error) => return Err(error.into()),
-        }
+        super::space::allocate(&self.directory, &self.data, self.reserved_bytes, bytes)?;
+        self.reserved_bytes = bytes;
         Ok(())
     }
 }
@@ -169,6 +144,14 @@ impl Disk for Files {
     }
 
     fn save(&mut self, state: &State) -> io::Result<()> {
+        // The file system has grown while this copy was behind. Catching up would fill the disk.
+        let record = &state.record;
+        if record.is_held_by(&state.node)
+            && !record.is_current(&state.node)
+            && self.reserved_bytes < record.formatted_bytes
+        {
+            self.reserve(record.formatted_bytes)?;
+        }
         write_state(&self.directory, state)
     }
 }

@@ -5,6 +5,7 @@
 pub mod files;
 pub mod frames;
 pub mod fuse;
+pub mod space;
 
 use crate::protocol::{Links, Message, Outcome, Replica};
 use files::{CHUNK_BYTES, Files};

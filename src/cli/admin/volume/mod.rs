@@ -2,6 +2,7 @@
 
 mod backup;
 mod job;
+mod repairs;
 mod replace;
 
 use crate::Outcome;
@@ -47,7 +48,7 @@ enum VolumeVerb {
         #[arg(long)]
         node: Option<String>,
     },
-    /// End the warning about data that no copy had intact.
+    /// End the warning about data that no copy had intact, or that e2fsck has repaired.
     AcceptDamage(Named),
 }
 
@@ -81,10 +82,12 @@ pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
             println!("The copies of {name} are being verified.");
         }
         VolumeVerb::AcceptDamage(Named { name }) => {
-            change(&client.connect()?, &name, |record| {
+            let session = client.connect()?;
+            change(&session, &name, |record| {
                 Ok(record.changed(|next| next.has_lost_data = false))
             })
             .await?;
+            repairs::accept(&session, &name).await?;
             println!("{name} no longer counts as damaged.");
         }
         VolumeVerb::Recover {

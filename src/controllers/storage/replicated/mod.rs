@@ -3,8 +3,10 @@
 //! The nodes move the data, and say which copies are current. Invariants: a copy is removed only while enough others are
 //! current, and a pod of a silent node is removed only after its volumes have another primary.
 
+mod growth;
 mod placement;
 mod provisioning;
+mod room;
 #[cfg(test)]
 mod tests;
 
@@ -15,18 +17,12 @@ use crate::action::{Action, Plan, Target};
 use crate::cluster_state::{Change, ClusterState, Key, ObjectId, PodView, controller, key};
 use crate::node::readiness;
 use crate::runner::Controller;
-use coracle_client::recorder::Kind;
-use coracle_object::json_fields::FieldsMut;
-use coracle_object::replication::{self, Record};
-use coracle_object::storage::{bytes_of, requested_bytes};
+use coracle_object::replication::Record;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use serde_json::json;
 use std::sync::Arc;
 
 const NAME: &str = "persistentvolume-controller";
-/// The condition of a claim whose file system a node has to grow.
-const RESIZE_PENDING: &str = "FileSystemResizePending";
 
 pub struct ReplicatedVolumes;
 
@@ -125,8 +121,9 @@ impl Controller for ReplicatedVolumes {
             pods.iter()
                 .filter_map(|pod| release_pod(state, &record, pod)),
         );
-        plan.actions
-            .extend(claim.and_then(|claim| grow(volume, &record, claim, now)));
+        if let Some(claim) = claim {
+            growth::follow_request(state, (volume, &record), claim, (now, &mut plan));
+        }
         plan
     }
 }
@@ -147,6 +144,19 @@ fn delete(target: Target, grace_period_seconds: Option<i64>) -> Action {
         grace_period_seconds,
         propagation: None,
     }
+}
+
+/// Whether the volume has copies that go with its claim. Its object has to outlast them, also if it is deleted first.
+pub fn has_copies_to_delete(volume: &PersistentVolume) -> bool {
+    let Some(spec) = &volume.spec else {
+        return false;
+    };
+    let was_bound = spec
+        .claim_ref
+        .as_ref()
+        .is_some_and(|claim| claim.uid.is_some());
+    let has_copies = matches!(Record::of(volume), Some(Ok(record)) if !record.copies.is_empty());
+    was_bound && has_copies && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete")
 }
 
 /// The object goes after the copies, so that a node that is away learns of the deletion.
@@ -210,60 +220,6 @@ fn has_only(state: &ClusterState, pod: &PodView, test: impl Fn(&Record) -> bool)
     !pod.spec.volumes.is_empty()
         && !pod.spec.has_remote_volume
         && volumes_of(state, pod).all(passes)
-}
-
-/// Raises the size of the volume, and then asks for a node to grow its file system.
-fn grow(
-    volume: &PersistentVolume,
-    record: &Record,
-    claim: &PersistentVolumeClaim,
-    now: Timestamp,
-) -> Option<Action> {
-    let capacity = volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?;
-    let target = Target::of::<PersistentVolumeClaim>(&claim.metadata);
-    if requested_bytes(claim) > bytes_of(capacity) {
-        let Some(bytes) = replication::volume_bytes(requested_bytes(claim)) else {
-            return Some(Action::event(
-                &target,
-                Kind::Warning,
-                "VolumeResizeFailed",
-                provisioning::too_large(),
-            ));
-        };
-        let mut action = store(
-            volume,
-            &record.changed(|next| next.bytes = bytes.max(record.bytes)),
-            now,
-        );
-        if let Action::Patch { patch, .. } = &mut action {
-            patch.set(
-                ["spec", "capacity"],
-                json!(claim.spec.as_ref()?.resources.as_ref()?.requests),
-            );
-        }
-        return Some(action);
-    }
-    let status = claim.status.as_ref()?;
-    let mut conditions = status.conditions.clone().unwrap_or_default();
-    if bytes_of(status.capacity.as_ref()?.get("storage")?) >= bytes_of(capacity)
-        || conditions
-            .iter()
-            .any(|condition| condition.type_ == RESIZE_PENDING)
-    {
-        return None;
-    }
-    conditions.push(k8s_openapi::api::core::v1::PersistentVolumeClaimCondition {
-        type_: RESIZE_PENDING.to_owned(),
-        status: "True".to_owned(),
-        last_transition_time: Some(crate::clock::to_time(now)),
-        ..Default::default()
-    });
-    Some(Action::Patch {
-        target,
-        subresource: Some("status"),
-        resource_version: claim.metadata.resource_version.clone(),
-        patch: json!({"status": {"conditions": conditions}}),
-    })
 }
 
 fn volume_of<'a>(

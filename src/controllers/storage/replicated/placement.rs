@@ -5,8 +5,7 @@ use crate::action::Plan;
 use crate::clock;
 use crate::cluster_state::{ClusterState, PodView};
 use crate::node::{condition, readiness};
-use coracle_object::replication::{self, CopyState, Record};
-use coracle_object::storage::bytes_of;
+use coracle_object::replication::{CopyState, Record};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
@@ -106,19 +105,8 @@ fn add_copies(state: &ClusterState, record: &mut Record, now: Timestamp, plan: &
             .name
             .clone()
             .filter(|name| !record.copies.contains_key(name))?;
-        let allocatable = bytes_of(
-            node.status
-                .as_ref()?
-                .allocatable
-                .as_ref()?
-                .get("ephemeral-storage")?,
-        );
-        let placed = replication::placed_bytes(state.volumes.iter().map(AsRef::as_ref), &name);
         Some((
-            u64::try_from(allocatable)
-                .ok()?
-                .checked_sub(placed)?
-                .checked_sub(record.bytes)?,
+            super::room::room(state, node)?.checked_sub(record.bytes)?,
             name,
         ))
     };

@@ -1,6 +1,9 @@
-//! Creates the PersistentVolume of a replicated claim, once the scheduler has selected the node of its first pod.
+//! Creates the PersistentVolume of a replicated claim: on the node of its first pod, or at once on the one with the most room.
 
+use super::placement::is_open;
+use super::room::room;
 use crate::action::{Action, Plan, Target};
+use crate::clock;
 use crate::cluster_state::{Change, ClusterState, Key, ObjectId};
 use crate::runner::Controller;
 use coracle_client::recorder::Kind;
@@ -12,6 +15,9 @@ use coracle_object::storage::{
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::json;
+
+/// For a claim that binds immediately and has found no node.
+const RETRY_SECONDS: i64 = 15;
 
 pub struct ReplicatedClaims;
 
@@ -26,7 +32,7 @@ impl Controller for ReplicatedClaims {
 
     fn affected_keys(&self, _: &ClusterState, change: &Change) -> Vec<Key> {
         match change {
-            Change::Claim(diff) if diff.new.as_deref().and_then(selected_node).is_some() => {
+            Change::Claim(diff) if diff.new.as_deref().is_some_and(is_waiting) => {
                 diff.key().into_iter().collect()
             }
             _ => Vec::new(),
@@ -34,27 +40,55 @@ impl Controller for ReplicatedClaims {
     }
 
     fn reconcile(&self, state: &ClusterState, key: &Key, now: Timestamp) -> Plan {
-        Plan::of(Vec::from_iter(
-            state
-                .claims
-                .get(key)
-                .and_then(|claim| provision(state, claim, now)),
-        ))
+        let claim = state.claims.get(key).filter(|claim| is_waiting(claim));
+        let action = claim.and_then(|claim| provision(state, claim, now));
+        let is_refused = !matches!(action, None | Some(Action::Create { .. }));
+
+        let mut plan = Plan::of(Vec::from_iter(action));
+        if is_refused {
+            clock::requeue_at(&mut plan, clock::after(now, RETRY_SECONDS), now);
+        }
+        plan
     }
 }
 
-/// The node for the first copy, if the claim waits for a replicated volume.
-fn selected_node(claim: &PersistentVolumeClaim) -> Option<&String> {
-    let annotations = claim.metadata.annotations.as_ref()?;
-    let is_waiting = annotations.get(STORAGE_PROVISIONER)? == DRIVER
+fn annotation<'a>(claim: &'a PersistentVolumeClaim, name: &str) -> Option<&'a str> {
+    claim
+        .metadata
+        .annotations
+        .as_ref()?
+        .get(name)
+        .map(String::as_str)
+}
+
+/// Whether the claim waits for a replicated volume.
+fn is_waiting(claim: &PersistentVolumeClaim) -> bool {
+    let volume = claim
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.volume_name.as_ref());
+    annotation(claim, STORAGE_PROVISIONER) == Some(DRIVER)
         && claim.metadata.deletion_timestamp.is_none()
-        && claim
-            .spec
-            .as_ref()?
-            .volume_name
-            .as_ref()
-            .is_none_or(String::is_empty);
-    annotations.get(SELECTED_NODE).filter(|_| is_waiting)
+        && volume.is_none_or(String::is_empty)
+}
+
+/// The size of the claim's volume, and the node of its first copy.
+fn size_and_node<'a>(
+    state: &'a ClusterState,
+    claim: &'a PersistentVolumeClaim,
+) -> Result<(u64, &'a str), String> {
+    check_supported(claim)?;
+    let bytes = replication::volume_bytes(requested_bytes(claim)).ok_or_else(too_large)?;
+    if let Some(node) = annotation(claim, SELECTED_NODE) {
+        return Ok((bytes, node));
+    }
+
+    let open = state.nodes.iter().filter(|node| is_open(node));
+    let rooms = open.filter_map(|node| Some((room(state, node)?, node.metadata.name.as_deref()?)));
+    match rooms.max() {
+        Some((room, node)) if room >= bytes => Ok((bytes, node)),
+        _ => Err("no ready node without a taint has enough free storage".to_owned()),
+    }
 }
 
 pub fn too_large() -> String {
@@ -69,18 +103,21 @@ fn provision(
     claim: &PersistentVolumeClaim,
     now: Timestamp,
 ) -> Option<Action> {
-    let (node, meta, spec) = (selected_node(claim)?, &claim.metadata, claim.spec.as_ref()?);
+    let (meta, spec) = (&claim.metadata, claim.spec.as_ref()?);
     let class = state
         .classes
         .get(&(String::new(), spec.storage_class_name.clone()?))?;
+    let is_immediate = class.volume_binding_mode.as_deref() == Some("Immediate");
+    if !is_immediate && annotation(claim, SELECTED_NODE).is_none() {
+        return None;
+    }
+
     let name = format!("pvc-{}", meta.uid.as_ref()?);
     if state.volumes.get(&(String::new(), name.clone())).is_some() {
         return None;
     }
-    let bytes = match check_supported(claim)
-        .and_then(|()| replication::volume_bytes(requested_bytes(claim)).ok_or_else(too_large))
-    {
-        Ok(bytes) => bytes,
+    let (bytes, node) = match size_and_node(state, claim) {
+        Ok(found) => found,
         Err(why) => {
             return Some(Action::event(
                 &Target::of::<PersistentVolumeClaim>(meta),
@@ -115,4 +152,42 @@ fn provision(
         target: Target::named::<PersistentVolume>("", &name),
         object,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coracle_object::replication::ANNOTATION;
+
+    /// The node of the first copy, or whether the claim is tried again.
+    fn outcome(mode: &str, size: &str) -> Result<String, bool> {
+        let node = |name: &str, storage: &str, is_cordoned: bool| {
+            json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "spec": {"unschedulable": is_cordoned},
+                "status": {"allocatable": {"ephemeral-storage": storage}, "conditions": [{"type": "Ready", "status": "True"}]}})
+        };
+        let state = ClusterState::of(&[
+            node("a", "2Gi", false),
+            node("b", "1Gi", false),
+            node("c", "9Gi", true),
+            json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "own"}, "provisioner": DRIVER, "volumeBindingMode": mode}),
+            json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "c", "namespace": "n", "uid": "u", "annotations": {STORAGE_PROVISIONER: DRIVER}},
+                "spec": {"storageClassName": "own", "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}}}),
+        ]);
+        let plan =
+            ReplicatedClaims.reconcile(&state, &("n".into(), "c".into()), Timestamp::UNIX_EPOCH);
+        let Some(Action::Create { object, .. }) = plan.actions.first() else {
+            return Err(plan.requeue_after.is_some());
+        };
+        let record = object["metadata"]["annotations"][ANNOTATION]
+            .as_str()
+            .unwrap();
+        Ok(Record::parse(record).unwrap().primary)
+    }
+
+    #[test]
+    fn an_immediate_claim_takes_the_open_node_with_the_most_room() {
+        assert_eq!(outcome("Immediate", "1Gi"), Ok("a".to_owned()));
+        assert_eq!(outcome("Immediate", "3Gi"), Err(true));
+        assert_eq!(outcome("WaitForFirstConsumer", "1Gi"), Err(false));
+    }
 }

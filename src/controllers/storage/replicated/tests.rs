@@ -2,7 +2,7 @@
 
 use super::*;
 use coracle_object::replication::{ANNOTATION, CopyState, DRIVER};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Copies: the first is the primary; capitals are current, and `!` follows a failed one. Nodes: capitals are ready, `?`
 /// follows one that is silent for an hour, and others have just fallen silent. Pods: their nodes; `-` follows a terminating one.
@@ -90,4 +90,22 @@ fn copies_and_primaries_follow_nodes_and_pods() {
             "{copies} / {nodes} / {pods}"
         );
     }
+}
+
+#[test]
+fn a_volume_that_is_deleted_before_its_claim_outlasts_its_copies() {
+    let is_let_go = |policy: &str, has_copy: bool| {
+        let mut record = Record::new("a", 1 << 30, 2);
+        record.copies.retain(|_, _| has_copy);
+        let state = ClusterState::of(&[json!({"apiVersion": "v1", "kind": "PersistentVolume",
+            "metadata": {"name": "v", "deletionTimestamp": "2030-01-01T00:00:00Z", "finalizers": ["kubernetes.io/pv-protection"],
+                "annotations": {ANNOTATION: json!(record).to_string()}},
+            "spec": {"csi": {"driver": DRIVER, "volumeHandle": "v"}, "persistentVolumeReclaimPolicy": policy,
+                "claimRef": {"namespace": "n", "name": "c", "uid": "u"}}, "status": {"phase": "Bound"}})]);
+        let key = (String::new(), "v".to_owned());
+        let plan = crate::storage::Volumes.reconcile(&state, &key, Timestamp::UNIX_EPOCH);
+        format!("{:?}", plan.actions).contains("finalizers")
+    };
+    assert!(!is_let_go("Delete", true));
+    assert!(is_let_go("Delete", false) && is_let_go("Retain", true));
 }
