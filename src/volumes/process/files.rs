@@ -268,6 +268,7 @@ impl Disk for Files {
         // The file system has grown while this copy was behind. Catching up would fill the disk.
         let record = &state.record;
         if record.is_held_by(&state.node)
+            && !state.is_diverged
             && !record.is_current(&state.node)
             && self.reserved_bytes < record.formatted_bytes
         {

@@ -3,6 +3,7 @@
 mod backup;
 mod job;
 mod recovery;
+mod repairs;
 mod replace;
 
 use crate::Outcome;
@@ -45,7 +46,7 @@ enum VolumeVerb {
     Adopt(recovery::AdoptArgs),
     /// Delete a copy that a node keeps, and that no volume has.
     Discard(recovery::KeptArgs),
-    /// Accept the loss of blocks that no copy has intact. They can then be read as they are, and the warning ends.
+    /// Accept the loss of blocks that no copy has intact, which can then be read as they are, or repairs by e2fsck.
     AcceptDamage(Named),
 }
 
@@ -79,13 +80,15 @@ pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
             println!("The copies of {name} are being verified.");
         }
         VolumeVerb::AcceptDamage(Named { name }) => {
-            change(&client.connect()?, &name, |record| {
+            let session = client.connect()?;
+            change(&session, &name, |record| {
                 Ok(record.changed(|next| {
                     next.has_lost_data = false;
                     next.damage_acceptances += 1;
                 }))
             })
             .await?;
+            repairs::accept(&session, &name).await?;
             println!("{name} no longer counts as damaged.");
         }
         VolumeVerb::Recover(args) => Box::pin(recovery::recover(args, client)).await?,

@@ -1,11 +1,11 @@
 //! Collects what [`Record::place`] needs to know of the nodes.
 
+use super::room::room;
 use crate::action::Plan;
 use crate::clock;
 use crate::cluster_state::{ClusterState, PodView};
 use crate::node::{condition, readiness};
-use coracle_object::replication::{self, NodeFacts, Record};
-use coracle_object::storage::bytes_of;
+use coracle_object::replication::{NodeFacts, Record};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
@@ -42,7 +42,7 @@ pub fn place(
     };
     if nodes.iter().filter(is_expected).count() < record.wanted_copies {
         for (facts, node) in nodes.iter_mut().zip(state.nodes.iter()) {
-            facts.room = room(state, node, record);
+            facts.room = room(state, node).and_then(|room| room.checked_sub(record.bytes));
         }
     }
     record.place(&nodes);
@@ -62,17 +62,6 @@ fn may_return(node: &Node, now: Timestamp, plan: &mut Plan) -> bool {
         clock::requeue_at(plan, end, now);
     }
     end > now
-}
-
-/// The bytes that the node would have left beside a copy of this volume.
-fn room(state: &ClusterState, node: &Node, record: &Record) -> Option<u64> {
-    let name = node.metadata.name.as_deref()?;
-    let allocatable = node.status.as_ref()?.allocatable.as_ref()?;
-    let placed = replication::placed_bytes(state.volumes.iter().map(AsRef::as_ref), name);
-    u64::try_from(bytes_of(allocatable.get("ephemeral-storage")?))
-        .ok()?
-        .checked_sub(placed)?
-        .checked_sub(record.bytes)
 }
 
 /// Whether an ordinary pod could follow a copy to this node.
