@@ -11,6 +11,7 @@
 //! Controllers know nothing about containers or storage of objects.
 
 pub mod action;
+pub mod backups;
 pub mod cluster_state;
 pub mod owner_references;
 pub mod runner;
@@ -97,6 +98,7 @@ pub fn all(settings: Settings) -> Vec<Box<dyn Controller>> {
     let certificate_pem = settings.certificate_pem;
     vec![
         Box::new(attach_detach::VolumeAttachments),
+        Box::new(backups::BackupSchedules),
         Box::new(cluster_role_aggregation::AggregatedRoles),
         Box::new(cron_job::CronJobs {
             time_zone: coracle_object::cron::local_time_zone::host_time_zone(),

@@ -117,7 +117,7 @@ fn is_out_of_service(node: &Node) -> bool {
 }
 
 /// Marks the pod as failed and force-deletes it. Empty: that is done, and finalizers of others hold the pod.
-fn terminate(pod: &PodView, why: Option<PodCondition>) -> Vec<Action> {
+pub fn terminate(pod: &PodView, why: Option<PodCondition>) -> Vec<Action> {
     let target = Target::of::<PodView>(&pod.metadata);
     let mut actions = Vec::new();
     if !pod.is_finished() {

@@ -53,7 +53,7 @@ mod tree;
 mod types;
 mod unpack;
 mod verify;
-mod xattr;
+pub mod xattr;
 mod zstd;
 
 pub use artifact::Artifact;

@@ -10,7 +10,7 @@ use std::os::fd::AsRawFd;
 /// Maximum size of a value and of a list of names in Linux (xattr(7)).
 const BYTES_MAX: usize = 64 * 1024;
 
-pub(super) fn set(file: &File, name: &CStr, value: &[u8]) -> Result<(), Errno> {
+pub fn set(file: &File, name: &CStr, value: &[u8]) -> Result<(), Errno> {
     // SAFETY: `name` is NUL-terminated, `value` is valid for its length, and the descriptor is open for the call.
     let result = unsafe {
         libc::fsetxattr(
@@ -24,7 +24,7 @@ pub(super) fn set(file: &File, name: &CStr, value: &[u8]) -> Result<(), Errno> {
     Errno::result(result).map(drop)
 }
 
-pub(super) fn get(file: &File, name: &CStr) -> Result<Vec<u8>, Errno> {
+pub fn get(file: &File, name: &CStr) -> Result<Vec<u8>, Errno> {
     let mut value = vec![0_u8; BYTES_MAX];
     // SAFETY: `name` is NUL-terminated, `value` is valid for its length, and the descriptor is open for the call.
     let length = unsafe {

@@ -2,12 +2,14 @@
 //!
 //! Their hooks run before its first container, and after the pause. Invariants: a pause ends, and a container that outlives its
 //! pause is killed before the others go on. A file on tmpfs lets the next node process do that. Two pauses run at the same time only if
-//! they share neither a claim nor a pod.
+//! they share neither a claim nor a pod. The backups of one claim run one after the other, so that each may remove the locks that
+//! earlier ones have left in the repository.
 
 use crate::Context;
 use crate::events::{Kind, RecordEvents};
 use crate::manager::PodView;
 use crate::spec::resources::cgroup;
+use crate::volumes::VolumePath;
 use coracle_object::backup::{
     AFTER_HOOK, BEFORE_HOOK, PAUSE_SECONDS, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX,
     PAUSING_CONTAINER,
@@ -15,6 +17,7 @@ use coracle_object::backup::{
 use coracle_runtime::ContainerState;
 use coracle_runtime::cgroups::limits::Limiter;
 use k8s_openapi::api::core::v1::Pod;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +26,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 pub const POLL: Duration = Duration::from_millis(100);
+const TURN_POLL: Duration = Duration::from_secs(1);
 const HOOK_TIMEOUT: Duration = Duration::from_mins(30);
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
@@ -34,6 +38,8 @@ pub struct Pauses {
     limiter: Limiter,
     directory: PathBuf,
     active: watch::Sender<Vec<ActivePause>>,
+    /// The uids of the backups that have got their turn. Each has it until its pod has finished.
+    turns: parking_lot::Mutex<Vec<String>>,
 }
 
 pub struct ActivePause {
@@ -55,6 +61,7 @@ impl Pauses {
             limiter,
             directory: run_dir.to_owned(),
             active: watch::Sender::default(),
+            turns: parking_lot::Mutex::default(),
         };
         let ended = fs::read_dir(run_dir).and_then(|entries| {
             for entry in entries {
@@ -83,6 +90,29 @@ impl Pauses {
             .wait_for(|all| !all.iter().any(|pause| pause.freezes(uid)))
             .await;
         active
+    }
+
+    /// Fails while another backup of one of the pod's claims is at work.
+    fn take_turn(&self, pod: &Pod, views: impl FnOnce() -> Vec<PodView>) -> bool {
+        let mut turns = self.turns.lock();
+        let mut backups = views();
+        backups.retain(|view| !view.is_finished && is_backup(&view.pod));
+        turns.retain(|turn| turn != uid(pod) && backups.iter().any(|view| uid(&view.pod) == turn));
+
+        // A container may have outlived the node process that gave its pod the turn.
+        let is_at_work = |view: &PodView| {
+            turns.iter().any(|turn| turn == uid(&view.pod))
+                || !view.is_recovered
+                || view.containers.values().any(|container| container.running)
+        };
+        let is_free = !backups.iter().any(|view| {
+            uid(&view.pod) != uid(pod) && share_a_claim(&view.pod, pod) && is_at_work(view)
+        });
+
+        if is_free {
+            turns.push(uid(pod).to_owned());
+        }
+        is_free
     }
 
     /// Waits for the turn of the holder's claims, and returns the cgroups to freeze. From then on no container of their
@@ -222,6 +252,13 @@ impl Backup {
 
 async fn run(ctx: Arc<Context>, mut view: watch::Receiver<PodView>, phase: watch::Sender<Phase>) {
     let pod = view.borrow().pod.clone();
+    while !ctx.pauses.take_turn(&pod, || ctx.pods.views()) {
+        if view.borrow().is_finished || view.has_changed().is_err() {
+            return;
+        }
+        sleep(TURN_POLL).await;
+    }
+
     let working = async {
         run_hooks(&ctx, &pod, BEFORE_HOOK).await?;
         phase.send_replace(Phase::Prepared);
@@ -365,7 +402,28 @@ fn users(ctx: &Context, holder: &Pod) -> Vec<PodView> {
 }
 
 fn is_paused_by(pod: &Pod, holder: &Pod) -> bool {
-    annotation(pod, PAUSING_CONTAINER).is_none() && share_a_claim(pod, holder)
+    !is_backup(pod) && share_a_claim(pod, holder)
+}
+
+pub fn is_backup(pod: &Pod) -> bool {
+    annotation(pod, PAUSING_CONTAINER).is_some()
+}
+
+/// Tells a backup's container that the directory of its claim is not the one that the volume began with.
+pub fn recreation_variable(
+    pod: &Pod,
+    places: &BTreeMap<String, VolumePath>,
+) -> io::Result<Option<String>> {
+    if !is_backup(pod) {
+        return Ok(None);
+    }
+
+    for directory in crate::volumes::claim_paths(pod, places).values() {
+        if let Some(token) = crate::volumes::recreation::token(directory)? {
+            return Ok(Some(format!("VOLUME_RECREATED={token}")));
+        }
+    }
+    Ok(None)
 }
 
 fn uid(pod: &Pod) -> &str {

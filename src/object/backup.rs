@@ -1,9 +1,15 @@
-//! What the command line, the kubelet and `status` share about backups of claims. A CronJob makes them with restic.
+//! What the command line, the controllers, the kubelet and `status` share about backups of claims. A CronJob makes them with restic.
 
 use sha2::{Digest, Sha256};
 
 /// On a CronJob: the claim that it saves.
 pub const BACKUP_OF: &str = "coracle.dev/backup-of";
+/// On the same CronJob: why it makes no backups, as the name of a [`Wait`].
+pub const BACKUP_WAITS: &str = "coracle.dev/backup-waits";
+/// On the same CronJob: the Job that has found damage in the repository.
+pub const BACKUP_DAMAGED: &str = "coracle.dev/backup-damaged";
+/// On a claim: the PersistentVolume that `restore` or `replicate` has filled for it. Backups go on with that volume.
+pub const FILLED_VOLUME: &str = "coracle.dev/filled-volume";
 /// On a pod: while this container of it runs, the other pods that use its claims are paused.
 pub const PAUSING_CONTAINER: &str = "coracle.dev/pausing-container";
 /// On the same pod: after this many seconds the container is killed, and the others go on.
@@ -13,6 +19,44 @@ pub const PAUSE_SECONDS_MAX: u64 = 3600;
 /// On the other pods: a command that runs in them, as a JSON array or as a line for `sh`.
 pub const BEFORE_HOOK: &str = "coracle.dev/before-backup";
 pub const AFTER_HOOK: &str = "coracle.dev/after-backup";
+
+/// Exit codes of a backup's containers that another try would not change. restic's own end at 12, apart from 130.
+pub const EXIT_NEW_VOLUME: i32 = 20;
+pub const EXIT_EMPTY_VOLUME: i32 = 21;
+pub const EXIT_DAMAGED: i32 = 22;
+
+/// Why a schedule makes no backups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wait {
+    /// The claim is missing or unbound, or no ready node has its data.
+    NoVolume,
+    /// The earlier backups were made of another volume.
+    NewVolume,
+    /// The volume has lost all its files.
+    EmptyVolume,
+}
+
+impl Wait {
+    pub fn name(self) -> &'static str {
+        match self {
+            Wait::NoVolume => "no-volume",
+            Wait::NewVolume => "new-volume",
+            Wait::EmptyVolume => "empty-volume",
+        }
+    }
+
+    pub fn parse(name: &str) -> Option<Wait> {
+        [Wait::NoVolume, Wait::NewVolume, Wait::EmptyVolume]
+            .into_iter()
+            .find(|wait| wait.name() == name)
+    }
+}
+
+/// The exit code that has failed a Job by its `podFailurePolicy`, from the message of its condition `Failed`.
+pub fn final_exit_code(message: &str) -> Option<i32> {
+    let (_, rest) = message.split_once(" failed with exit code ")?;
+    rest.split(' ').next()?.parse().ok()
+}
 
 /// The limit for the name of a CronJob.
 const NAME_BYTES_MAX: usize = 52;

@@ -1,13 +1,16 @@
 //! Backups of claims by the real restic, and claims that get a new volume.
 
 use crate::common::suite::cannot_run;
-use crate::common::{CommandResult, TestNode, eventually, run, seen};
+use crate::common::{CommandResult, TestNode, eventually, run, seen, wait_for_output};
 use crate::lab::Lab;
 use crate::services::clients::import_busybox;
 use std::path::Path;
 use std::process::Command;
 
-tests![a_claim_is_saved_restored_and_replicated];
+tests![
+    a_claim_is_saved_restored_and_replicated,
+    the_advice_about_backups_works
+];
 
 const RESTIC: &str = "test.local/restic:1";
 
@@ -43,7 +46,28 @@ spec:
           while :; do echo >> a; echo >> m; echo >> z; sleep 0.002; done
 "#;
 
-fn a_claim_is_saved_restored_and_replicated() {
+/// Like a database, it initialises a volume that is empty.
+const NOTES: &str = r#"
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: notes}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: notes}
+spec:
+  selector: {matchLabels: {app: notes}}
+  template:
+    metadata: {labels: {app: notes}}
+    spec:
+      terminationGracePeriodSeconds: 0
+      volumes: [{name: v, persistentVolumeClaim: {claimName: notes}}]
+      containers:
+      - name: main
+        image: test.local/restic:1
+        volumeMounts: [{name: v, mountPath: /v}]
+        command: [sh, -c, "test -e /v/db || echo fresh > /v/db; exec sleep 9999"]
+"#;
+
+fn write_restic_image(path: &str) {
     let restic = run(Command::new("sh").args([
         "-c",
         "restic forget --help | grep -q unsafe-allow && command -v restic",
@@ -51,13 +75,82 @@ fn a_claim_is_saved_restored_and_replicated() {
     if !restic.ok {
         cannot_run("needs restic 0.17 or later");
     }
-    let (mut lab, files) = (Lab::cluster(1, 1), tempfile::tempdir().unwrap());
-    let path = |name: &str| files.path().join(name).to_string_lossy().into_owned();
     crate::busybox::write_archive_with_program(
-        Path::new(&path("image")),
+        Path::new(path),
         RESTIC,
         Path::new(restic.stdout.trim()),
     );
+}
+
+fn the_advice_about_backups_works() {
+    let files = tempfile::tempdir().unwrap();
+    let path = |name: &str| files.path().join(name).to_string_lossy().into_owned();
+    write_restic_image(&path("image"));
+    let lab = Lab::cluster(1, 0);
+    let node = &lab.nodes[0];
+    let coracle = |line: &str| node.coracle(&line.split(' ').collect::<Vec<_>>());
+    let shell = |line: &str| node.kubectl(&["exec", "notes-0", "--", "sh", "-c", line]);
+    let holds = |text: &str| assert!(eventually(|| seen(shell("cat /v/db").stdout).trim() == text));
+    let advised = |code: &str, command: &str| {
+        wait_for_output(
+            || coracle("status -o json"),
+            &[code, &format!("coracle {command}")],
+        );
+        command.to_owned()
+    };
+    let is_quiet = || eventually(|| !seen(coracle("status").stdout).contains("backups of claim"));
+    let set_schedule = |command: &str, place: &str, password: &str| {
+        std::fs::create_dir_all(path(place)).unwrap();
+        std::fs::write(path("password"), password).unwrap();
+        let command = command.replace("PLACE", &path(place));
+        let command = command.replace("FILE", &path("password"));
+        coracle(&format!("{command} --image {RESTIC} --keep-last 1"))
+    };
+
+    coracle(&format!("image import {}", path("image"))).must();
+    node.apply(NOTES);
+    holds("fresh");
+    shell("echo precious > /v/db").must();
+    let schedule = "volume backup notes --repository PLACE --password-file FILE";
+    set_schedule(schedule, "first", "sesame").must();
+    set_schedule(schedule, "first", "typo").must_fail_with("the schedule was not changed");
+
+    // The directory is lost, and the volume keeps its name.
+    let directory = node.value("default", "pv", "{.items[0].spec.hostPath.path}");
+    std::fs::remove_dir_all(directory).unwrap();
+    coracle("delete pod notes-0").must();
+    holds("fresh");
+    coracle("volume backup notes").must_fail_with("made of another volume");
+    coracle(&advised("BackupWaits", "volume restore notes --replace")).must();
+    holds("precious");
+    coracle("volume backup notes").must();
+
+    shell("rm /v/db").must();
+    coracle("volume backup notes").must_fail_with("has no files any more");
+    coracle(&advised(
+        "BackupWaits",
+        "volume backup notes --accept-volume",
+    ))
+    .must();
+    assert!(is_quiet());
+    coracle("volume restore notes --replace").must();
+    holds("precious");
+
+    // Only the pack with this file's data is so large, and no later backup needs to read it.
+    shell("head -c 99999 /dev/urandom > /v/large").must();
+    coracle("volume backup notes").must();
+    let rot = "for pack in $(find \"$0\" -size +90k -type f); do chmod +w $pack; echo rot | dd of=$pack bs=1 seek=999 conv=notrunc; done";
+    run(Command::new("sh").args(["-c", rot, &path("first")])).must();
+    coracle("volume backup notes").must_fail_with("The repository is damaged");
+    set_schedule(&advised("BackupDamaged", schedule), "second", "sesame").must();
+    assert!(is_quiet());
+}
+
+fn a_claim_is_saved_restored_and_replicated() {
+    let files = tempfile::tempdir().unwrap();
+    let path = |name: &str| files.path().join(name).to_string_lossy().into_owned();
+    write_restic_image(&path("image"));
+    let mut lab = Lab::cluster(1, 1);
     import_busybox(&lab, &[0, 1]);
     let names = [0, 1].map(|node| lab.nodes[node].name.clone());
     lab.nodes[0]

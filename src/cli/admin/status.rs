@@ -115,7 +115,22 @@ fn report(status: &ClusterStatus, headers: bool) -> String {
             );
         }
     }
-    out + &daily_writes(&status.nodes)
+    out + &last_backups(status) + &daily_writes(&status.nodes)
+}
+
+/// A line about the claim whose last backup is the oldest.
+fn last_backups(status: &ClusterStatus) -> String {
+    let scheduled = status.volumes.iter().filter(|volume| volume.has_backups);
+    let Some(oldest) = scheduled.clone().min_by_key(|volume| &volume.last_backup) else {
+        return String::new();
+    };
+
+    let age = oldest.backup_age(time::unix_seconds(&status.time).unwrap_or_default());
+    let claim = format!("claim {}/{}", oldest.namespace, oldest.claim);
+    match scheduled.count() {
+        1 => format!("Last backup: {age} ({claim})\n"),
+        count => format!("Last backup: {age} ({claim}, the oldest of {count})\n"),
+    }
 }
 
 /// One line for each of the nodes that write most.

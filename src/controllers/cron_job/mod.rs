@@ -74,7 +74,7 @@ impl Controller for CronJobs {
             return plan;
         }
         delete_old_jobs(cron_job, spec, &children, &mut plan);
-        if spec.suspend == Some(true) {
+        if spec.suspend == Some(true) || crate::backups::is_held(state, cron_job) {
             return plan;
         }
         // Validation rejects invalid schedules and reports the reason.

@@ -1,5 +1,6 @@
 //! Reads the cluster's objects page by page, and collects their problems. A kind that cannot be read is a problem too.
 
+use super::backups::{backup_problems, is_explained_by_schedule};
 use super::objects::{
     claim_problem, helm_chart_problem, is_ignored, manifest_problem, workload_problem,
 };
@@ -55,6 +56,8 @@ pub struct Reader<'a> {
     namespace: Option<&'a str>,
     pub problems: Vec<Problem>,
     pub volumes: VolumeStates,
+    /// The CronJobs that back up claims, without their templates.
+    schedules: Vec<Value>,
 }
 
 impl<'a> Reader<'a> {
@@ -64,6 +67,7 @@ impl<'a> Reader<'a> {
             namespace,
             problems: Vec::new(),
             volumes: VolumeStates::default(),
+            schedules: Vec::new(),
         }
     }
 
@@ -118,17 +122,20 @@ impl<'a> Reader<'a> {
                 take(&pod);
             })
             .await;
+        let mut schedules = Vec::new();
         for (group, resource, kind) in WORKLOADS {
             let mut judge = |workload| {
                 routing.add_workload(&workload);
                 if kind == "CronJob" {
                     volumes.add_cron_job(&workload);
+                    schedules.extend(super::backups::schedule(&workload));
                 }
                 Vec::from_iter(workload_problem(kind, &workload))
             };
             has_pods &= self.judge(&self.path(group, resource), &mut judge).await;
         }
         self.volumes = volumes;
+        self.schedules = schedules;
         if !has_services || !has_pods {
             return;
         }
@@ -175,6 +182,10 @@ impl<'a> Reader<'a> {
         self.read("/apis/batch/v1/jobs", |job| jobs.push(job)).await;
         self.problems
             .extend(jobs.iter().filter_map(|job| workload_problem("Job", job)));
+        for schedule in &self.schedules {
+            self.problems.extend(backup_problems(schedule, &jobs, now));
+        }
+        jobs.retain(|job| !is_explained_by_schedule(job, &self.schedules));
         self.problems.extend(failed_jobs(jobs, now));
         if self
             .read("/apis/storage.k8s.io/v1/storageclasses", |class| {

@@ -238,6 +238,10 @@ impl Worker {
         devices
             .add_cdi(&claimed.iter().map(String::as_str).collect::<Vec<_>>())
             .map_err(config)?;
+        let recreated = crate::claim_pause::recreation_variable(&pod, &self.volume_updates.places);
+        let recreated =
+            recreated.map_err(|e| config(format!("cannot identify the claim's directory: {e}")))?;
+        devices.env.extend(recreated);
         let services = ctx.services.variables(&pod, &allowance.inputs).await;
         let services = services.map_err(|e| config(e.0))?;
         let inputs = ContainerInputs {

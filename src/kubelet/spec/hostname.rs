@@ -20,10 +20,15 @@ pub fn hostname(pod: &Pod, node_name: &str) -> String {
     if let Some(given) = hostname.filter(|h| !h.is_empty()) {
         return given.to_string();
     }
-    let name = pod.metadata.name.as_deref().unwrap_or_default();
+    // restic removes the lock of a killed process at once only under the host name that has made it.
+    let name = if crate::claim_pause::is_backup(pod) {
+        format!("backup-on-{node_name}")
+    } else {
+        pod.metadata.name.clone().unwrap_or_default()
+    };
     let start = name.get(..name.floor_char_boundary(HOSTNAME_BYTES_MAX));
     start
-        .unwrap_or(name)
+        .unwrap_or(&name)
         .trim_end_matches(['-', '.'])
         .to_string()
 }

@@ -24,6 +24,9 @@ pub fn prepare(path: &Path, kind: &str) -> Result<PathBuf, VolumeError> {
                 report_problem(problem, "restore it from your backup", LOSS_SHOWN);
             }
             fs::create_dir_all(path).map_err(disk("create", path))?;
+            if is_claim_directory(path) {
+                super::recreation::mark(path);
+            }
             fs::set_permissions(path, fs::Permissions::from_mode(0o755))
                 .map_err(disk("set the mode of", path))?;
         }

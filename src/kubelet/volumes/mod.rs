@@ -20,6 +20,7 @@ mod mount_table;
 mod nfs;
 mod object_versions;
 mod ownership;
+pub mod recreation;
 mod remove;
 mod tokens;
 mod trust_bundles;

@@ -1,33 +1,20 @@
-//! Backups of claims by restic in a Job. Each claim has a repository of its own, so no backup waits for another one's lock.
+//! `coracle volume backup` and `backups`. The Jobs themselves are in `controllers/backups/`.
 
-use super::job::{
-    CLAIM, CRON_JOB, IMAGE, JOB, Objects, SECRET, claim_volume, container, job_spec, owned_by,
-};
+use super::job::{CLAIM, CRON_JOB, IMAGE, JOB, Objects, SECRET, VOLUME, owned_by};
 use super::replace::{Filling, NewClaim, replace};
-use anyhow::{Context, ensure};
+use super::rest_server;
+use anyhow::{Context, bail, ensure};
 use base64::Engine;
+use coracle_client::ListParams;
+use coracle_controllers::backups::{self, current_job_spec, nodes_with_data, set_variable};
+use coracle_diagnosis::pod_facts::condition;
 use coracle_object::backup::{
-    BACKUP_OF, PAUSE_SECONDS, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX, PAUSING_CONTAINER,
-    object_name, schedule_name,
+    BACKUP_OF, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX, object_name, schedule_name,
 };
-use coracle_object::json_fields::{Fields, FieldsMut, list, text};
+use coracle_object::json_fields::{Fields, FieldsMut, text};
+use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
-use std::path::PathBuf;
-
-/// The first pass sends most of the data while the claim's pods run. Only a person creates a repository: later, one that is
-/// missing is a fault. restic would wait a quarter of an hour for a server that is away. Its code 3 means that files
-/// have vanished meanwhile.
-const DRAFT: &str = r#"[ -z "$MAY_CREATE" ] || timeout 120 restic init || true
-timeout 120 restic cat config > /dev/null
-restic unlock
-restic backup --host coracle --tag draft --no-scan /data || [ $? = 3 ]"#;
-const SAVE: &str = "exec restic backup --host coracle --tag consistent --no-scan /data";
-const PRUNE: &str = r#"restic forget --quiet --retry-lock 10m --tag draft --unsafe-allow-remove-all
-restic forget --quiet --retry-lock 10m --tag consistent --prune "$@"
-restic snapshots --compact --latest 1"#;
-const LIST: &str = "exec restic snapshots --compact --no-lock --tag consistent";
-const RESTORE: &str = r#"restic restore "$1" --no-lock --tag consistent --target / --sparse --verify
-sync -f /data"#;
+use std::path::{Path, PathBuf};
 
 /// Passed on from the environment of the command.
 const CREDENTIALS: [&str; 5] = [
@@ -37,8 +24,8 @@ const CREDENTIALS: [&str; 5] = [
     "RESTIC_REST_USERNAME",
     "RESTIC_REST_PASSWORD",
 ];
-/// A scheduled backup that hangs fails before the next day's.
-const DEADLINE_SECONDS: u32 = 23 * 3600;
+/// How often a backup that a person waits for tries for half a minute to get another host's lock.
+const LOCK_TRIES: &str = "2";
 
 #[derive(Debug, clap::Args)]
 pub struct Place {
@@ -52,7 +39,10 @@ pub struct Place {
     /// Certificates to trust for the repository's server.
     #[arg(long, value_name = "FILE", requires = "repository")]
     ca_file: Option<PathBuf>,
-    /// An image with sh and restic 0.17 or later.
+    /// The proxy through which the pod reaches the repository's server, such as http://proxy:3128.
+    #[arg(long, value_name = "URL", requires = "repository")]
+    proxy: Option<String>,
+    /// An image with sh, timeout, sync and restic 0.17 or later.
     #[arg(long, default_value = IMAGE, requires = "repository")]
     image: String,
 }
@@ -80,11 +70,30 @@ pub struct BackupArgs {
     /// A backup fails rather than pause the claim's pods for longer.
     #[arg(long, default_value_t = PAUSE_SECONDS_DEFAULT, requires = "repository", value_parser = clap::value_parser!(u64).range(1..=PAUSE_SECONDS_MAX))]
     pause_seconds: u64,
+    /// How much of the repository each backup reads back and verifies: a size such as 500M, a share such as 5%, or 0.
+    #[arg(long, default_value = "32M", value_name = "AMOUNT", requires = "repository", value_parser = parse_read_back)]
+    read_back: String,
+    /// Go on with the claim's volume, although it is empty or not the one of the earlier backups. Those are kept.
+    #[arg(long)]
+    accept_volume: bool,
+}
+
+fn parse_read_back(amount: &str) -> Result<String, &'static str> {
+    let is_within = |number: &str, max: u32| number.parse().is_ok_and(|n: u32| n > 0 && n <= max);
+    let share = amount.strip_suffix('%');
+    let size = amount.strip_suffix(['K', 'M', 'G', 'T']);
+
+    let is_valid = amount == "0"
+        || share.is_some_and(|share| is_within(share, 100))
+        || size.is_some_and(|size| is_within(size, 1_000_000));
+    is_valid
+        .then(|| amount.to_owned())
+        .ok_or("expected a size such as 500M, a share such as 5%, or 0")
 }
 
 #[derive(Debug, clap::Args)]
 pub struct SourceArgs {
-    claim: String,
+    pub(super) claim: String,
     #[command(flatten)]
     place: Place,
     /// The claim that was backed up, if it is another: NAME or NAMESPACE/NAME.
@@ -108,11 +117,9 @@ pub struct RestoreArgs {
 
 /// What a pod needs to open the repository of one claim.
 pub struct Repository {
-    image: String,
+    pub(super) location: backups::Repository,
     /// restic's variables, as the `data` of a Secret.
-    secret: Value,
-    /// A volume, if it is a directory.
-    directory: Option<Value>,
+    pub(super) secret: Value,
 }
 
 impl Repository {
@@ -131,70 +138,45 @@ impl Repository {
             is_directory || base.starts_with("s3:") || base.starts_with("rest:"),
             "--repository must begin with s3:, rest: or /"
         );
-        let read = |path: &PathBuf| {
-            let text = std::fs::read(path)
-                .map_err(anyhow::Error::from)
-                .and_then(|bytes| Ok(coracle_object::text::decode(bytes)?));
-            text.with_context(|| format!("cannot read {}", path.display()))
-        };
-        let password = read(password_file)?
-            .lines()
-            .next()
-            .unwrap_or_default()
-            .trim()
-            .to_owned();
         ensure!(
-            !password.is_empty(),
-            "the first line of {} is empty",
-            password_file.display()
+            !is_directory || place.proxy.is_none(),
+            "--proxy is for a repository on a server"
         );
-        let location = format!(
-            "{}/{namespace}/{claim}",
-            if is_directory {
-                "/repository"
-            } else {
-                base.trim_end_matches('/')
-            }
-        );
-        let mut variables = vec![
-            ("RESTIC_REPOSITORY", location),
-            ("RESTIC_PASSWORD", password),
-        ];
-        variables.extend(
-            CREDENTIALS
-                .into_iter()
-                .filter(|_| !is_directory)
-                .filter_map(|name| Some((name, std::env::var(name).ok()?))),
-        );
-        if let Some(path) = &place.ca_file {
-            variables.extend([
-                ("CERTIFICATES", read(path)?),
-                ("RESTIC_CACERT", "/cache/ca.pem".to_owned()),
-            ]);
+
+        let mut variables = vec![("RESTIC_PASSWORD", read_password(password_file)?)];
+        if is_directory {
+            let location = format!("/repository/{namespace}/{claim}");
+            variables.push(("RESTIC_REPOSITORY", location));
+        } else {
+            variables.extend(server_variables(base, namespace, claim));
         }
+        if let Some(proxy) = &place.proxy {
+            variables.extend(["HTTP_PROXY", "HTTPS_PROXY"].map(|name| (name, proxy.clone())));
+        }
+        if let Some(path) = &place.ca_file {
+            variables.push(("CERTIFICATES", read_text(path)?));
+            variables.push(("RESTIC_CACERT", "/cache/ca.pem".to_owned()));
+        }
+
+        let encode = |value| base64::engine::general_purpose::STANDARD.encode(value);
         Ok(Some(Repository {
-            image: place.image.clone(),
+            location: backups::Repository {
+                image: place.image.clone(),
+                directory: is_directory.then(|| base.clone()),
+            },
             secret: variables
                 .into_iter()
-                .map(|(name, value)| {
-                    (
-                        name,
-                        base64::engine::general_purpose::STANDARD.encode(value),
-                    )
-                })
+                .map(|(name, value)| (name, encode(value)))
                 .collect(),
-            // It must exist: otherwise a disk that is not mounted would fill the card.
-            directory: is_directory.then(
-                || json!({"name": "repository", "hostPath": {"path": base, "type": "Directory"}}),
-            ),
         }))
     }
 
-    async fn of(objects: Objects<'_>, source: &SourceArgs) -> Result<Repository, anyhow::Error> {
-        let (own, of) = (
-            &*objects.0.namespace,
-            source.of.as_ref().unwrap_or(&source.claim),
-        );
+    pub(super) async fn of(
+        objects: Objects<'_>,
+        source: &SourceArgs,
+    ) -> Result<Repository, anyhow::Error> {
+        let own = &*objects.0.namespace;
+        let of = source.of.as_ref().unwrap_or(&source.claim);
         let (namespace, claim) = of.split_once('/').unwrap_or((own, of));
         if let Some(repository) = Repository::at(&source.place, namespace, claim)? {
             return Ok(repository);
@@ -203,43 +185,42 @@ impl Repository {
             namespace == own,
             "a claim of another namespace needs --repository and --password-file"
         );
+
         let schedule = schedule_of(objects, claim).await?;
-        let pod = schedule.field(["spec", "jobTemplate", "spec", "template", "spec"]);
+        let secret = objects.get(SECRET, &schedule_name(claim)).await?;
         Ok(Repository {
-            image: text(pod, "/containers/0/image").to_owned(),
-            secret: objects
-                .get(SECRET, &schedule_name(claim))
-                .await?
-                .field("data")
-                .clone(),
-            directory: list(pod, "/volumes")
-                .iter()
-                .find(|volume| text(volume, "/name") == "repository")
-                .cloned(),
+            location: backups::Repository::of_job(schedule.field(["spec", "jobTemplate", "spec"])),
+            secret: secret.field("data").clone(),
         })
     }
 
-    /// The `spec` of a Job with a container for each name, script and arguments.
-    fn job_spec(
+    pub(super) fn restore_job(&self, secret: &str, snapshot: &str, claim: &str) -> Value {
+        self.location.restore_job(secret, snapshot, claim)
+    }
+
+    /// Runs a Job that needs no claim, with a Secret of its name, and returns its output.
+    async fn run(
         &self,
-        secret: &str,
-        steps: &[(&str, &str, &[String])],
-        claim: Option<Value>,
-    ) -> Value {
-        let containers = steps.iter().map(|(name, script, arguments)| {
-            let script = format!("printf %s \"$CERTIFICATES\" > /cache/ca.pem\n{script}");
-            let mut container = container(name, &self.image, &script, arguments);
-            container.set("envFrom", json!([{"secretRef": {"name": secret}}]));
-            // Less memory, for a little more time.
-            container.set("env", json!([{"name": "RESTIC_CACHE_DIR", "value": "/cache"}, {"name": "TMPDIR", "value": "/cache"}, {"name": "GOGC", "value": "20"}, {"name": "GOMAXPROCS", "value": "2"}]));
-            container
-        });
-        let volumes: Vec<Value> = [json!({"name": "cache", "emptyDir": {}})]
-            .into_iter()
-            .chain(self.directory.clone())
-            .chain(claim)
-            .collect();
-        job_spec(containers.collect(), &volumes)
+        objects: Objects<'_>,
+        name: &str,
+        mut spec: Value,
+        node: Option<String>,
+    ) -> Result<String, anyhow::Error> {
+        if let Some(node) = node {
+            let selector = json!({"kubernetes.io/hostname": node});
+            spec.set(["template", "spec", "nodeSelector"], selector);
+        }
+        // In case this command is cut off.
+        spec.set("ttlSecondsAfterFinished", 60);
+
+        objects.delete(JOB, name).await?;
+        let job = json!({"metadata": {"name": name}, "spec": spec});
+        let job = objects.create(JOB, &job).await?;
+        self.store(objects, &job).await?;
+
+        let output = objects.finish(&job).await;
+        objects.delete(JOB, name).await?;
+        output
     }
 
     /// Stores the Secret under the name of its owner.
@@ -253,6 +234,38 @@ impl Repository {
     }
 }
 
+fn read_text(path: &Path) -> Result<String, anyhow::Error> {
+    let text = std::fs::read(path)
+        .map_err(anyhow::Error::from)
+        .and_then(|bytes| Ok(coracle_object::text::decode(bytes)?));
+    text.with_context(|| format!("cannot read {}", path.display()))
+}
+
+fn read_password(path: &Path) -> Result<String, anyhow::Error> {
+    let text = read_text(path)?;
+    let password = text.lines().next().unwrap_or_default().trim();
+    ensure!(
+        !password.is_empty(),
+        "the first line of {} is empty",
+        path.display()
+    );
+    Ok(password.to_owned())
+}
+
+fn server_variables(base: &str, namespace: &str, claim: &str) -> Vec<(&'static str, String)> {
+    let base = base.trim_end_matches('/');
+    let nested = format!("{base}/{namespace}/{claim}");
+    let mut variables = match rest_server::flat_location(base, namespace, claim) {
+        // Other servers of that protocol accept any path, so an earlier release may have made the repository there.
+        Some(flat) => vec![("RESTIC_REPOSITORY", flat), ("FORMER_REPOSITORY", nested)],
+        None => vec![("RESTIC_REPOSITORY", nested)],
+    };
+
+    let credentials = CREDENTIALS.into_iter();
+    variables.extend(credentials.filter_map(|name| Some((name, std::env::var(name).ok()?))));
+    variables
+}
+
 async fn schedule_of(objects: Objects<'_>, claim: &str) -> Result<Value, anyhow::Error> {
     let found = objects.find(CRON_JOB, &schedule_name(claim)).await?;
     let found =
@@ -262,64 +275,141 @@ async fn schedule_of(objects: Objects<'_>, claim: &str) -> Result<Value, anyhow:
     })
 }
 
+/// Where a claim's data can be read.
+enum DataLocation {
+    Node(String),
+    /// No ready node has it.
+    Lost,
+    /// It is not tied to a node, or the user may not read volumes and nodes.
+    Unknown,
+}
+
+impl DataLocation {
+    async fn of(objects: Objects<'_>, claim: &Value) -> Result<DataLocation, anyhow::Error> {
+        if text(claim, "/status/phase") != "Bound" {
+            return Ok(DataLocation::Lost);
+        }
+
+        let reading = async {
+            let volume = objects.get(VOLUME, text(claim, "/spec/volumeName")).await?;
+            let everything = ListParams::default();
+            let (nodes, _) = objects.0.client.list::<Node>(None, &everything).await?;
+            Ok::<_, coracle_client::ClientError>((volume, nodes))
+        };
+        let (volume, nodes) = match reading.await {
+            Err(error) if error.is_not_found() => return Ok(DataLocation::Lost),
+            Err(error) if error.code() == Some(403) => return Ok(DataLocation::Unknown),
+            read => read?,
+        };
+        let Some(holders) = nodes_with_data(&serde_json::from_value(volume)?) else {
+            return Ok(DataLocation::Unknown);
+        };
+
+        let is_ready = |name: &String| {
+            let node = nodes
+                .iter()
+                .find(|node| node.metadata.name.as_ref() == Some(name));
+            text(condition(&json!(node), "Ready"), "/status") == "True"
+        };
+        let node = holders.into_iter().find(is_ready);
+        Ok(node.map_or(DataLocation::Lost, DataLocation::Node))
+    }
+
+    /// The node that is sure to have the repository's directory. Mounting the claim would find it too, but hangs if that is lost.
+    fn node_for(self, repository: &Repository) -> Option<String> {
+        match self {
+            DataLocation::Node(name) if repository.location.directory.is_some() => Some(name),
+            _ => None,
+        }
+    }
+}
+
 /// Sets the schedule if a repository is given, and makes a backup now.
 pub async fn back_up(objects: Objects<'_>, args: &BackupArgs) -> Result<(), anyhow::Error> {
-    let (claim, name) = (&args.claim, schedule_name(&args.claim));
-    let found = objects.get(CLAIM, claim).await?;
+    let name = &args.claim;
+    let claim = objects.get(CLAIM, name).await?;
     ensure!(
-        text(&found, "/status/phase") == "Bound",
-        "claim {claim} has no volume"
+        text(&claim, "/status/phase") == "Bound",
+        "claim {name} has no volume"
     );
     ensure!(
-        text(&found, "/spec/accessModes/0") != "ReadWriteOncePod",
-        "claim {claim} is ReadWriteOncePod, so a backup's pod cannot read it"
+        text(&claim, "/spec/accessModes/0") != "ReadWriteOncePod",
+        "claim {name} is ReadWriteOncePod, so a backup's pod cannot read it"
     );
-    let repository = Repository::at(&args.place, &objects.0.namespace, claim)?;
-    if let Some(repository) = &repository {
-        let is_taken = objects.find(CRON_JOB, &name).await?.is_some_and(|known| {
-            known.field(["metadata", "annotations", BACKUP_OF]) != claim.as_str()
-        }) || objects
-            .find(SECRET, &name)
-            .await?
-            .is_some_and(|known| text(&known, "/metadata/ownerReferences/0/name") != name);
-        ensure!(
-            !is_taken,
-            "a CronJob or a Secret named {name} serves something else"
-        );
-        let schedule = objects.put(CRON_JOB, &cron_job(args, repository)).await?;
-        repository.store(objects, &schedule).await?;
-        println!(
-            "CronJob {name} makes backups at \"{}\". One is made now.",
-            args.schedule
-        );
+    let data = DataLocation::of(objects, &claim).await?;
+    if matches!(data, DataLocation::Lost) {
+        bail!("no ready node has the data of claim {name}; `coracle status` says why");
     }
-    let schedule = schedule_of(objects, claim).await?;
-    let mut spec = schedule.field(["spec", "jobTemplate", "spec"]).clone();
+
+    if let Some(repository) = Repository::at(&args.place, &objects.0.namespace, name)? {
+        let node = data.node_for(&repository);
+        set_schedule(objects, args, &repository, node).await?;
+    }
+
+    let schedule = schedule_of(objects, name).await?;
+    let metadata = json!({"generateName": format!("{}-", schedule_name(name)), "ownerReferences": owned_by(&schedule)});
+    let mut spec = current_job_spec(
+        &serde_json::from_value(schedule)?,
+        &serde_json::from_value(claim)?,
+    );
     spec.set("backoffLimit", 0);
     spec.set("activeDeadlineSeconds", Value::Null);
-    if let Some(Value::Array(variables)) = spec
-        .pointer_mut("/template/spec/initContainers/0/env")
-        .filter(|_| repository.is_some())
-    {
-        variables.push(json!({"name": "MAY_CREATE", "value": "yes"}));
+    set_variable(&mut spec, "LOCK_TRIES", LOCK_TRIES);
+    if args.accept_volume {
+        set_variable(&mut spec, "ACCEPT_VOLUME", "yes");
     }
-    let metadata =
-        json!({"generateName": format!("{name}-"), "ownerReferences": owned_by(&schedule)});
-    print!(
-        "{}",
-        objects
-            .finish(
-                &objects
-                    .create(JOB, &json!({"metadata": metadata, "spec": spec}))
-                    .await?
-            )
-            .await?
+
+    let job = json!({"metadata": metadata, "spec": spec});
+    let job = objects.create(JOB, &job).await?;
+    print!("{}", objects.finish(&job).await?);
+    Ok(())
+}
+
+/// Changes nothing unless the repository opens: the schedule's Secret may be the only record of the right password.
+async fn set_schedule(
+    objects: Objects<'_>,
+    args: &BackupArgs,
+    repository: &Repository,
+    node: Option<String>,
+) -> Result<(), anyhow::Error> {
+    let name = schedule_name(&args.claim);
+    let old = objects.find(CRON_JOB, &name).await?;
+    let old_secret = objects.find(SECRET, &name).await?;
+    let is_taken = old.as_ref().is_some_and(|old| {
+        old.field(["metadata", "annotations", BACKUP_OF]) != args.claim.as_str()
+    }) || old_secret
+        .is_some_and(|old| text(&old, "/metadata/ownerReferences/0/name") != name);
+    ensure!(
+        !is_taken,
+        "a CronJob or a Secret named {name} serves something else"
+    );
+
+    let trial = object_name("open-backups", &args.claim);
+    let spec = repository.location.create_job(&trial);
+    let opened = repository.run(objects, &trial, spec, node).await;
+    opened.context("the schedule was not changed")?;
+
+    // Running Jobs would mix two repositories, and failed ones tell of the earlier settings.
+    if let Some(old) = old {
+        for job in objects.list(JOB, "").await? {
+            if text(&job, "/metadata/ownerReferences/0/uid") == text(&old, "/metadata/uid")
+                && text(condition(&job, "Complete"), "/status") != "True"
+            {
+                objects.delete(JOB, text(&job, "/metadata/name")).await?;
+            }
+        }
+    }
+
+    let schedule = objects.put(CRON_JOB, &cron_job(args, repository)).await?;
+    repository.store(objects, &schedule).await?;
+    println!(
+        "CronJob {name} makes backups at \"{}\". One is made now.",
+        args.schedule
     );
     Ok(())
 }
 
 fn cron_job(args: &BackupArgs, repository: &Repository) -> Value {
-    let name = schedule_name(&args.claim);
     let keep = [
         ("last", args.keep_last),
         ("daily", args.keep_daily),
@@ -327,53 +417,25 @@ fn cron_job(args: &BackupArgs, repository: &Repository) -> Value {
         ("monthly", args.keep_monthly),
     ];
     let keep = keep.map(|(period, count)| format!("--keep-{period}={count}"));
-    let steps: [(&str, &str, &[String]); 3] = [
-        ("draft", DRAFT, &[]),
-        ("save", SAVE, &[]),
-        ("prune", PRUNE, &keep),
-    ];
-    let mut spec =
-        repository.job_spec(&name, &steps, Some(claim_volume("data", &args.claim, true)));
-    spec.set("backoffLimit", 2);
-    spec.set("activeDeadlineSeconds", DEADLINE_SECONDS);
-    spec.set(
-        ["template", "metadata", "annotations"],
-        json!({PAUSING_CONTAINER: "save", PAUSE_SECONDS: args.pause_seconds.to_string()}),
-    );
-    // It has to run where the claim is in use, also on a cordoned node.
-    spec.set(
-        ["template", "spec", "tolerations"],
-        json!([{"operator": "Exists", "effect": "NoSchedule"}]),
-    );
+    let location = &repository.location;
+    let mut spec = location.backup_job(&args.claim, &keep, args.pause_seconds);
+    set_variable(&mut spec, "READ_BACK", &args.read_back);
+
     json!({
-        "metadata": {"name": name, "annotations": {BACKUP_OF: args.claim}},
+        "metadata": {"name": schedule_name(&args.claim), "annotations": {BACKUP_OF: args.claim}},
         "spec": {"schedule": args.schedule, "concurrencyPolicy": "Forbid", "successfulJobsHistoryLimit": 1, "jobTemplate": {"spec": spec}},
     })
 }
 
 pub async fn list_backups(objects: Objects<'_>, source: &SourceArgs) -> Result<(), anyhow::Error> {
-    let (repository, name) = (
-        Repository::of(objects, source).await?,
-        object_name("list-backups", &source.claim),
-    );
-    // The claim takes the pod to the node that has the directory.
-    let claim = objects
-        .find(CLAIM, &source.claim)
-        .await?
-        .filter(|claim| repository.directory.is_some() && text(claim, "/status/phase") == "Bound");
-    let spec = repository.job_spec(
-        &name,
-        &[("list", LIST, &[])],
-        claim.map(|_| claim_volume("data", &source.claim, true)),
-    );
-    objects.delete(JOB, &name).await?;
-    let job = objects
-        .create(JOB, &json!({"metadata": {"name": name}, "spec": spec}))
-        .await?;
-    repository.store(objects, &job).await?;
-    let listed = objects.finish(&job).await;
-    objects.delete(JOB, &name).await?;
-    print!("{}", listed?);
+    let repository = Repository::of(objects, source).await?;
+    let claim = objects.find(CLAIM, &source.claim).await?;
+    let data = DataLocation::of(objects, &claim.unwrap_or_default()).await?;
+
+    let name = object_name("list-backups", &source.claim);
+    let spec = repository.location.list_job(&name);
+    let node = data.node_for(&repository);
+    print!("{}", repository.run(objects, &name, spec, node).await?);
     Ok(())
 }
 
@@ -385,13 +447,7 @@ pub async fn restore(objects: Objects<'_>, args: &RestoreArgs) -> Result<(), any
         "--snapshot must be an ID from `coracle volume backups`"
     );
     let repository = Repository::of(objects, &args.source).await?;
-    let job = |name: &str| {
-        repository.job_spec(
-            name,
-            &[("restore", RESTORE, std::slice::from_ref(&args.snapshot))],
-            Some(claim_volume("data", name, false)),
-        )
-    };
+    let job = |name: &str| repository.restore_job(name, &args.snapshot, name);
     let filling = Filling {
         job: &job,
         repository: Some(&repository),

@@ -3,6 +3,7 @@
 mod backup;
 mod job;
 mod replace;
+mod rest_server;
 
 use crate::Outcome;
 use crate::connect::{ClientArgs, Session};

@@ -111,6 +111,7 @@ impl Controller for ReplicatedVolumes {
                     .filter(|pod: &&PodView| {
                         pod.metadata.namespace.as_ref() == Some(&namespace)
                             && uses_claim(pod, &name)
+                            && !crate::backups::is_stranded(state, pod)
                     }),
             );
         }

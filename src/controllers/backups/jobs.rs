@@ -1,0 +1,222 @@
+//! The Jobs that run restic. Each claim has a repository of its own, so no backup waits for another one's lock.
+
+use coracle_object::backup::{
+    EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME, PAUSE_SECONDS, PAUSING_CONTAINER,
+    schedule_name,
+};
+use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
+use serde_json::{Value, json};
+
+const COMMON: &str = include_str!("scripts/common.sh");
+const REPOSITORY: &str = include_str!("scripts/repository.sh");
+const VOLUME: &str = include_str!("scripts/volume.sh");
+const DRAFT: [&str; 3] = [REPOSITORY, VOLUME, include_str!("scripts/draft.sh")];
+const SAVE: [&str; 2] = [VOLUME, include_str!("scripts/save.sh")];
+const PRUNE: [&str; 2] = [REPOSITORY, include_str!("scripts/prune.sh")];
+const RESTORE: [&str; 2] = [REPOSITORY, include_str!("scripts/restore.sh")];
+const CREATE: [&str; 2] = [REPOSITORY, "MAY_CREATE=yes\nopen_repository"];
+const LIST: [&str; 2] = [
+    REPOSITORY,
+    "open_repository\nrestic snapshots --compact --no-lock --tag consistent --tag empty",
+];
+/// A backup's containers: where each is in the Job's `spec`, and its script.
+const STEPS: [(&str, &[&str]); 3] = [
+    ("/template/spec/initContainers/0", &DRAFT),
+    ("/template/spec/initContainers/1", &SAVE),
+    ("/template/spec/containers/0", &PRUNE),
+];
+
+const FIRST_LINE: &str = "# Coracle keeps this script up to date. To edit it, remove this line.\n";
+/// The steps' scripts before they had that line.
+pub(super) const UNMARKED_SCRIPTS: [&str; 3] = [
+    r#"printf %s "$CERTIFICATES" > /cache/ca.pem
+[ -z "$MAY_CREATE" ] || timeout 120 restic init || true
+timeout 120 restic cat config > /dev/null
+restic unlock
+restic backup --host coracle --tag draft --no-scan /data || [ $? = 3 ]"#,
+    r#"printf %s "$CERTIFICATES" > /cache/ca.pem
+exec restic backup --host coracle --tag consistent --no-scan /data"#,
+    r#"printf %s "$CERTIFICATES" > /cache/ca.pem
+restic forget --quiet --retry-lock 10m --tag draft --unsafe-allow-remove-all
+restic forget --quiet --retry-lock 10m --tag consistent --prune "$@"
+restic snapshots --compact --latest 1"#,
+];
+
+/// A scheduled backup that hangs fails before the next day's.
+const DEADLINE_SECONDS: u32 = 23 * 3600;
+
+/// What a pod needs to open the repository of one claim, besides a Secret with restic's variables.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Repository {
+    pub image: String,
+    /// The node's directory, unless the repository is on a server.
+    pub directory: Option<String>,
+}
+
+impl Repository {
+    /// The repository that a backup's Job uses.
+    pub fn of_job(job_spec: &Value) -> Repository {
+        let pod = job_spec.field(["template", "spec"]);
+        let mut volumes = list(pod, "/volumes").iter();
+        let directory = volumes.find(|volume| text(volume, "/name") == "repository");
+
+        Repository {
+            image: text(pod, "/containers/0/image").to_owned(),
+            directory: directory.map(|volume| text(volume, "/hostPath/path").to_owned()),
+        }
+    }
+
+    /// The `spec` of a claim's scheduled Jobs. `keep`: restic's `--keep-*` options.
+    pub fn backup_job(&self, claim: &str, keep: &[String], pause_seconds: u64) -> Value {
+        let secret = schedule_name(claim);
+        let containers = vec![
+            self.container("draft", &DRAFT, &[], &secret),
+            self.container("save", &SAVE, &[], &secret),
+            self.container("prune", &PRUNE, keep, &secret),
+        ];
+
+        let mut spec = self.job(containers, Some(claim_volume("data", claim, true)));
+        spec.set("backoffLimit", 2);
+        spec.set("activeDeadlineSeconds", DEADLINE_SECONDS);
+        spec.set("podFailurePolicy", failure_policy());
+        spec.set(
+            ["template", "metadata", "annotations"],
+            json!({PAUSING_CONTAINER: "save", PAUSE_SECONDS: pause_seconds.to_string()}),
+        );
+        tolerate_cordon(spec)
+    }
+
+    /// The `spec` of a Job that fills a claim. `snapshot`: an ID, or `latest` for the newest good backup.
+    pub fn restore_job(&self, secret: &str, snapshot: &str, claim: &str) -> Value {
+        let container = self.container("restore", &RESTORE, &[snapshot.to_owned()], secret);
+        self.job(vec![container], Some(claim_volume("data", claim, false)))
+    }
+
+    /// The `spec` of a Job that opens the repository, and creates it if it is missing.
+    pub fn create_job(&self, secret: &str) -> Value {
+        tolerate_cordon(self.job(vec![self.container("open", &CREATE, &[], secret)], None))
+    }
+
+    /// The `spec` of a Job that prints the backups.
+    pub fn list_job(&self, secret: &str) -> Value {
+        tolerate_cordon(self.job(vec![self.container("list", &LIST, &[], secret)], None))
+    }
+
+    fn container(&self, name: &str, parts: &[&str], arguments: &[String], secret: &str) -> Value {
+        let mut container = container(name, &self.image, &script(parts), arguments);
+        container.set("envFrom", json!([{"secretRef": {"name": secret}}]));
+
+        // The last two save memory, for a little more time.
+        for (name, value) in [
+            ("RESTIC_CACHE_DIR", "/cache"),
+            ("TMPDIR", "/cache"),
+            ("GOGC", "20"),
+            ("GOMAXPROCS", "2"),
+        ] {
+            set_container_variable(&mut container, name, value);
+        }
+        container
+    }
+
+    fn job(&self, containers: Vec<Value>, claim: Option<Value>) -> Value {
+        let mut volumes = vec![json!({"name": "cache", "emptyDir": {}})];
+        // It must exist: otherwise a disk that is not mounted would fill the card.
+        volumes.extend(self.directory.iter().map(
+            |path| json!({"name": "repository", "hostPath": {"path": path, "type": "Directory"}}),
+        ));
+        volumes.extend(claim);
+        job_spec(containers, &volumes)
+    }
+}
+
+/// The pod has to run where the claim is in use, also on a cordoned node.
+fn tolerate_cordon(mut spec: Value) -> Value {
+    spec.set(
+        ["template", "spec", "tolerations"],
+        json!([{"operator": "Exists", "effect": "NoSchedule"}]),
+    );
+    spec
+}
+
+fn failure_policy() -> Value {
+    let codes = [EXIT_NEW_VOLUME, EXIT_EMPTY_VOLUME, EXIT_DAMAGED];
+    json!({"rules": [{"action": "FailJob", "onExitCodes": {"operator": "In", "values": codes}}]})
+}
+
+/// Comments are left out, because each Job and pod stores the text.
+fn script(parts: &[&str]) -> String {
+    let lines = [COMMON].iter().chain(parts).flat_map(|part| part.lines());
+    let code = lines.filter(|line| !line.is_empty() && !line.trim_start().starts_with('#'));
+    code.fold(FIRST_LINE.to_owned(), |script, line| script + line + "\n")
+}
+
+/// Gives the `spec` of a backup's Job this release's scripts, unless a person has edited one of them.
+pub(super) fn update_scripts(job_spec: &mut Value) {
+    let is_ours = STEPS.iter().all(|(step, _)| {
+        let script = text(job_spec, &format!("{step}/command/2"));
+        script.starts_with(FIRST_LINE) || UNMARKED_SCRIPTS.contains(&script)
+    });
+    if !is_ours {
+        return;
+    }
+
+    for (step, parts) in STEPS {
+        if let Some(stored) = job_spec.pointer_mut(&format!("{step}/command/2")) {
+            *stored = script(parts).into();
+        }
+    }
+    if !present(job_spec, "/podFailurePolicy") {
+        job_spec.set("podFailurePolicy", failure_policy());
+    }
+}
+
+/// Sets a variable in all containers of a backup's Job.
+pub fn set_variable(job_spec: &mut Value, name: &str, value: &str) {
+    for (step, _) in STEPS {
+        if let Some(container) = job_spec.pointer_mut(step) {
+            set_container_variable(container, name, value);
+        }
+    }
+}
+
+fn set_container_variable(container: &mut Value, name: &str, value: &str) {
+    let mut variables = list(container, "/env").to_vec();
+    let variable = json!({"name": name, "value": value});
+
+    match variables.iter_mut().find(|old| text(old, "/name") == name) {
+        Some(old) => *old = variable,
+        None => variables.push(variable),
+    }
+    container.set("env", variables);
+}
+
+/// The script gets the arguments as `$@`, so they stay text.
+pub fn container(name: &str, image: &str, script: &str, arguments: &[String]) -> Value {
+    let arguments: Vec<String> = arguments
+        .iter()
+        .map(|argument| argument.replace('$', "$$"))
+        .collect();
+    json!({"name": name, "image": image, "command": ["sh", "-ec", script, name], "args": arguments, "terminationMessagePolicy": "FallbackToLogsOnError"})
+}
+
+pub fn claim_volume(name: &str, claim: &str, is_read_only: bool) -> Value {
+    json!({"name": name, "persistentVolumeClaim": {"claimName": claim, "readOnly": is_read_only}})
+}
+
+/// The `spec` of a Job that runs the containers one after the other, once. Each has every volume at `/NAME`.
+pub fn job_spec(mut containers: Vec<Value>, volumes: &[Value]) -> Value {
+    let mounts: Vec<Value> = volumes
+        .iter()
+        .map(|volume| text(volume, "/name"))
+        .map(|name| json!({"name": name, "mountPath": format!("/{name}")}))
+        .collect();
+    for container in &mut containers {
+        container.set("volumeMounts", mounts.clone());
+    }
+
+    let last = containers.pop();
+    json!({"backoffLimit": 0, "template": {"spec": {
+        "restartPolicy": "Never", "automountServiceAccountToken": false, "enableServiceLinks": false, "terminationGracePeriodSeconds": 5,
+        "initContainers": containers, "containers": [last], "volumes": volumes,
+    }}})
+}

@@ -1,0 +1,203 @@
+//! Backups of claims: restic's Jobs, and a controller for the CronJobs that `coracle volume backup` makes.
+//!
+//! The controller keeps their templates up to date, notes why they wait, and ends backups that are in the way.
+//!
+//! Invariants: each backup is tagged with its volume, and a Job refuses a volume that does not continue the earlier backups. A snapshot
+//! gets the tag `consistent` only when it is complete and has files. A backup's pod never keeps a claim from moving or being deleted.
+
+mod jobs;
+mod schedule;
+#[cfg(test)]
+mod tests;
+
+pub use jobs::{Repository, claim_volume, container, job_spec, set_variable};
+pub use schedule::{current_job_spec, nodes_with_data};
+
+use crate::action::{Action, Plan, Target};
+use crate::cluster_state::{Change, ClusterState, Key, ObjectId, PodView, key};
+use crate::job::end_condition;
+use crate::node::readiness;
+use crate::runner::Controller;
+use crate::storage::uses_claim;
+use coracle_client::recorder::Kind;
+use coracle_object::backup::{
+    BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, EXIT_DAMAGED, PAUSING_CONTAINER, Wait, schedule_name,
+};
+use coracle_object::json_fields::FieldsMut;
+use coracle_object::replication::Record;
+use jiff::Timestamp;
+use k8s_openapi::Resource;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use schedule::{Schedule, annotation, exit_code};
+use serde_json::{Value, json};
+
+pub(crate) struct BackupSchedules;
+
+impl Controller for BackupSchedules {
+    fn name(&self) -> &'static str {
+        "cronjob-controller"
+    }
+
+    fn object(&self, state: &ClusterState, key: &Key) -> ObjectId {
+        state.cron_jobs.identify(key)
+    }
+
+    fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
+        let of_claim = |(namespace, claim): Key| (namespace, schedule_name(&claim));
+        let mut keys: Vec<Key> = match change {
+            Change::CronJob(diff) => diff.key().into_iter().collect(),
+            Change::Job(diff) => diff.controllers(CronJob::KIND),
+            Change::Claim(diff) => diff.key().map(of_claim).into_iter().collect(),
+            Change::Volume(diff) => {
+                let claim = diff.latest().and_then(|volume| {
+                    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+                    claim.namespace.clone().zip(claim.name.clone())
+                });
+                claim.map(of_claim).into_iter().collect()
+            }
+            Change::Pod(diff) => {
+                let claims = diff.latest().into_iter().flat_map(|pod| claims_of(pod));
+                claims.map(of_claim).collect()
+            }
+            Change::Node(diff)
+                if diff.old.as_deref().map(readiness) != diff.new.as_deref().map(readiness) =>
+            {
+                let all = state.cron_jobs.iter();
+                all.map(|cron_job| key(&cron_job.metadata)).collect()
+            }
+            _ => Vec::new(),
+        };
+
+        keys.retain(|key| {
+            let cron_job = state.cron_jobs.get(key);
+            cron_job.is_some_and(|cron_job| annotation(&cron_job.metadata, BACKUP_OF).is_some())
+        });
+        keys
+    }
+
+    fn reconcile(&self, state: &ClusterState, key: &Key, _: Timestamp) -> Plan {
+        let Some(cron_job) = state.cron_jobs.get(key) else {
+            return Plan::default();
+        };
+        let Some(schedule) = Schedule::of(state, cron_job) else {
+            return Plan::default();
+        };
+
+        let mut actions = end_pods(state, &key.0, &schedule);
+        actions.extend(delete_obsolete_jobs(&schedule));
+        actions.extend(update(cron_job, &schedule));
+        Plan::of(actions)
+    }
+}
+
+/// Whether a CronJob must not start a Job now. A run that is held starts as soon as it may.
+pub(crate) fn is_held(state: &ClusterState, cron_job: &CronJob) -> bool {
+    Schedule::of(state, cron_job).is_some_and(|schedule| {
+        !schedule.has_volume()
+            || schedule.newer_job_spec().is_some()
+            || schedule.jobs().any(|job| end_condition(job).is_none())
+    })
+}
+
+/// Whether the pod makes a backup on a node that no longer answers.
+pub(crate) fn is_stranded(state: &ClusterState, pod: &PodView) -> bool {
+    let name = pod.spec.node_name.clone().unwrap_or_default();
+    let node = state.nodes.get(&(String::new(), name));
+    is_backup(pod) && node.is_none_or(|node| readiness(node) == "Unknown")
+}
+
+fn is_backup(pod: &PodView) -> bool {
+    annotation(&pod.metadata, PAUSING_CONTAINER).is_some()
+}
+
+fn claims_of(pod: &PodView) -> impl Iterator<Item = Key> {
+    pod.spec.volumes.iter().filter_map(|volume| {
+        let claim = volume.persistent_volume_claim.as_ref()?;
+        Some((pod.metadata.namespace.clone()?, claim.claim_name.clone()))
+    })
+}
+
+/// Writes the template and the annotations, if they have changed.
+fn update(cron_job: &CronJob, schedule: &Schedule<'_>) -> Option<Action> {
+    let mut patch = Value::Null;
+    if let Some(spec) = schedule.newer_job_spec() {
+        patch.set(["spec", "jobTemplate", "spec"], spec);
+    }
+
+    let wait = schedule.wait().map(Wait::name);
+    if wait != annotation(&cron_job.metadata, BACKUP_WAITS) {
+        patch.set(["metadata", "annotations", BACKUP_WAITS], json!(wait));
+    }
+
+    // The annotation outlasts the Job: the next one reads another part, and may find nothing.
+    let mut jobs = schedule.jobs();
+    let finder = jobs.find(|job| exit_code(job) == Some(EXIT_DAMAGED));
+    if let Some(job) = finder.filter(|_| annotation(&cron_job.metadata, BACKUP_DAMAGED).is_none()) {
+        patch.set(
+            ["metadata", "annotations", BACKUP_DAMAGED],
+            json!(job.metadata.name),
+        );
+    }
+
+    (!patch.is_null()).then(|| Action::Patch {
+        target: Target::of::<CronJob>(&cron_job.metadata),
+        subresource: None,
+        resource_version: cron_job.metadata.resource_version.clone(),
+        patch,
+    })
+}
+
+/// A Job that was made for another volume would tag its backup wrongly, and its pod would keep the claim from being deleted.
+fn delete_obsolete_jobs(schedule: &Schedule<'_>) -> Vec<Action> {
+    let is_obsolete = |job: &&Job| {
+        end_condition(job).is_none()
+            && job.metadata.deletion_timestamp.is_none()
+            && !schedule.is_for_this_volume(job)
+    };
+    let obsolete = schedule.jobs().filter(is_obsolete);
+    obsolete
+        .map(|job| delete(Target::of::<Job>(&job.metadata)))
+        .collect()
+}
+
+/// Ends the pods that would keep the volume from moving or the claim from being deleted. Their Jobs try again.
+fn end_pods(state: &ClusterState, namespace: &str, schedule: &Schedule<'_>) -> Vec<Action> {
+    let pods = state.pods.in_namespace(namespace).map(AsRef::as_ref);
+    let (backups, mut users): (Vec<&PodView>, Vec<&PodView>) = pods
+        .filter(|pod: &&PodView| uses_claim(pod, schedule.claim_name))
+        .partition(|pod| is_backup(pod));
+    users.retain(|pod| !pod.is_terminating());
+
+    let is_replicated = schedule.volume.and_then(Record::of).is_some();
+    let modes = schedule
+        .claim
+        .and_then(|claim| claim.spec.as_ref()?.access_modes.as_deref());
+    let is_for_one_node = modes.is_some_and(|modes| modes == ["ReadWriteOnce"]);
+
+    let mut actions = Vec::new();
+    for pod in backups {
+        let is_elsewhere = |user: &&PodView| user.spec.node_name != pod.spec.node_name;
+        let is_needed_elsewhere =
+            is_for_one_node && !users.is_empty() && users.iter().all(is_elsewhere);
+
+        if is_stranded(state, pod) && (is_replicated || pod.is_terminating()) {
+            // It only reads the volume, so nothing is lost if it still runs.
+            actions.extend(crate::pod_garbage_collector::terminate(pod, None));
+        } else if is_needed_elsewhere && !pod.is_terminating() {
+            let target = Target::of::<PodView>(&pod.metadata);
+            let message = "The backup is ended, because a pod on another node needs the volume";
+            let event = Action::event(&target, Kind::Warning, "FailedBackup", message.to_owned());
+            actions.extend([event, delete(target)]);
+        }
+    }
+    actions
+}
+
+fn delete(target: Target) -> Action {
+    Action::Delete {
+        target,
+        resource_version: None,
+        grace_period_seconds: None,
+        propagation: Some("Background"),
+    }
+}

@@ -1,0 +1,232 @@
+//! Schedules of backups that wait, are overdue, or have found damage. Pure.
+
+use super::objects::{is_ignored, name_of};
+use super::{Problem, Severity};
+use crate::cause::Cause;
+use crate::pod_facts::condition;
+use coracle_object::backup::{
+    BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME,
+    Wait, final_exit_code,
+};
+use coracle_object::cron::{Cron, local_time_zone};
+use coracle_object::json_fields::{Fields, FieldsMut, boolean, text};
+use coracle_object::time::age;
+use serde_json::Value;
+
+/// How long after its time a backup may be missing: enough for a reboot or a failover.
+const LATE_SECONDS: i64 = 3600;
+/// The same while a Job runs. It is beyond the Job's deadline.
+const LATE_SECONDS_RUNNING: i64 = 24 * 3600;
+
+/// The CronJob without its large template, if it backs up a claim.
+pub fn schedule(cron_job: &Value) -> Option<Value> {
+    annotation(cron_job, BACKUP_OF)?;
+    let mut schedule = cron_job.clone();
+    schedule.set(["spec", "jobTemplate"], Value::Null);
+    Some(schedule)
+}
+
+/// Whether the Job has failed for a reason that its schedule shows, for as long as that lasts.
+pub fn is_explained_by_schedule(job: &Value, schedules: &[Value]) -> bool {
+    let code = final_exit_code(text(condition(job, "Failed"), "/message"));
+    matches!(
+        code,
+        Some(EXIT_NEW_VOLUME | EXIT_EMPTY_VOLUME | EXIT_DAMAGED)
+    ) && schedules.iter().any(|schedule| owns(schedule, job))
+}
+
+pub fn backup_problems(schedule: &Value, jobs: &[Value], now: i64) -> Vec<Problem> {
+    if is_ignored(schedule) {
+        return Vec::new();
+    }
+
+    let facts = Facts::of(schedule, jobs, now);
+    let wait = annotation(schedule, BACKUP_WAITS).and_then(Wait::parse);
+    let progress = match wait {
+        Some(wait) => Some(facts.waiting(wait)),
+        None => facts.is_overdue().then(|| facts.overdue()),
+    };
+    let damage = annotation(schedule, BACKUP_DAMAGED).map(|job| facts.damaged(job));
+    progress.into_iter().chain(damage).collect()
+}
+
+struct Facts<'a> {
+    schedule: &'a Value,
+    claim: &'a str,
+    name: &'a str,
+    is_running: bool,
+    is_suspended: bool,
+    now: i64,
+}
+
+impl<'a> Facts<'a> {
+    fn of(schedule: &'a Value, jobs: &[Value], now: i64) -> Facts<'a> {
+        let has_ended = |job: &Value| {
+            let ends = ["Complete", "Failed"].map(|end| text(condition(job, end), "/status"));
+            ends.contains(&"True")
+        };
+        Facts {
+            schedule,
+            claim: annotation(schedule, BACKUP_OF).unwrap_or_default(),
+            name: text(schedule, "/metadata/name"),
+            is_running: jobs
+                .iter()
+                .any(|job| owns(schedule, job) && !has_ended(job)),
+            is_suspended: boolean(schedule, "/spec/suspend"),
+            now,
+        }
+    }
+
+    fn last_success(&self) -> Option<&str> {
+        self.schedule
+            .field(["status", "lastSuccessfulTime"])
+            .as_str()
+    }
+
+    /// The first scheduled time after the last good backup.
+    fn due(&self) -> Option<i64> {
+        let created = text(self.schedule, "/metadata/creationTimestamp");
+        let since = self.last_success().unwrap_or(created).parse().ok()?;
+        let cron = Cron::parse_with_default_zone(
+            text(self.schedule, "/spec/schedule"),
+            self.schedule.field(["spec", "timeZone"]).as_str(),
+            &local_time_zone::host_time_zone(),
+        );
+        Some(cron.ok()?.next(since)?.as_second())
+    }
+
+    fn is_overdue(&self) -> bool {
+        let late = if self.is_running {
+            LATE_SECONDS_RUNNING
+        } else {
+            LATE_SECONDS
+        };
+        self.due()
+            .is_some_and(|due| self.now.saturating_sub(due) > late)
+    }
+
+    fn last_backup(&self) -> String {
+        match self.last_success() {
+            Some(time) => format!("The last good backup was made {} ago.", age(time, self.now)),
+            None => "This schedule has made no backup yet.".to_owned(),
+        }
+    }
+
+    fn command(&self, rest: &str) -> String {
+        match text(self.schedule, "/metadata/namespace") {
+            "default" => format!("coracle {rest}"),
+            namespace => format!("coracle {rest} -n {namespace}"),
+        }
+    }
+
+    fn problem(&self, code: &str, severity: Severity, cause: Cause) -> Problem {
+        Problem::new(code, severity, name_of("CronJob", self.schedule), cause)
+    }
+
+    fn waiting(&self, wait: Wait) -> Problem {
+        let claim = self.claim;
+        let why = match wait {
+            Wait::NoVolume => "the claim is gone, or no ready node has its data",
+            Wait::NewVolume => "its volume is not the one of the earlier backups",
+            Wait::EmptyVolume => "its volume has no files any more",
+        };
+        let cause = Cause::new(format!("the backups of claim {claim} wait: {why}"))
+            .said(&self.last_backup())
+            .mend("if the data is lost, restore it")
+            .command(self.command(&format!("volume restore {claim} --replace")));
+
+        let cause = match wait {
+            Wait::NoVolume => cause
+                .mend("if the claim is no longer needed, delete its schedule, and the repository's password with it")
+                .command(self.command(&format!("delete cronjob {}", self.name))),
+            Wait::NewVolume | Wait::EmptyVolume => cause
+                .mend("if the volume is right as it is, go on with it; the earlier backups are kept")
+                .command(self.command(&format!("volume backup {claim} --accept-volume"))),
+        };
+        // A volume is also away during a reboot or a restore.
+        let may_pass = wait == Wait::NoVolume && (self.is_suspended || !self.is_overdue());
+        let severity = if may_pass {
+            Severity::Watch
+        } else {
+            Severity::Act
+        };
+        self.problem("BackupWaits", severity, cause)
+    }
+
+    fn overdue(&self) -> Problem {
+        let (claim, name) = (self.claim, self.name);
+        let cause =
+            Cause::new(format!("the backup of claim {claim} is overdue")).said(&self.last_backup());
+
+        if self.is_suspended {
+            let resume = format!("patch cronjob {name} -p '{{\"spec\":{{\"suspend\":false}}}}'");
+            let cause = cause
+                .because("its schedule is suspended")
+                .mend("resume it")
+                .command(self.command(&resume));
+            return self.problem("BackupOverdue", Severity::Watch, cause);
+        }
+
+        let cause = cause
+            .mend("make one now, which shows what fails")
+            .command(self.command(&format!("volume backup {claim}")));
+        self.problem("BackupOverdue", Severity::Act, cause)
+    }
+
+    fn damaged(&self, job: &str) -> Problem {
+        let claim = self.claim;
+        let again = format!("volume backup {claim} --repository PLACE --password-file FILE");
+        let cause = Cause::new(format!("the backups of claim {claim} are damaged"))
+            .because(format!("job {job} has read them back and found errors"))
+            .mend("check the disk that has them, and set the schedule again with another place")
+            .command(self.command(&again));
+        self.problem("BackupDamaged", Severity::Act, cause)
+    }
+}
+
+fn annotation<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
+    object.field(["metadata", "annotations", name]).as_str()
+}
+
+fn owns(schedule: &Value, job: &Value) -> bool {
+    text(job, "/metadata/ownerReferences/0/uid") == text(schedule, "/metadata/uid")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_schedule_must_succeed_again_in_time() {
+        let running = [json!({"metadata": {"ownerReferences": [{"uid": "1"}]}})];
+        #[rustfmt::skip]
+        let table = [
+            // The hour of the second day is 24. A backup is due at 27.
+            (27, "", "", ""),
+            (29, "", "", "BackupOverdue Act"),
+            (29, "", "running", ""),
+            (52, "", "running", "BackupOverdue Act"),
+            (29, "", "suspended", "BackupOverdue Watch"),
+            (5, "no-volume", "", "BackupWaits Watch"),
+            (29, "no-volume", "", "BackupWaits Act"),
+            (5, "new-volume", "", "BackupWaits Act"),
+            (5, "empty-volume", "", "BackupWaits Act"),
+            (5, "", "damaged", "BackupDamaged Act"),
+        ];
+        for (hour, wait, state, expected) in table {
+            let damaged = (state == "damaged").then_some("job");
+            let schedule = json!({
+                "metadata": {"uid": "1", "annotations": {BACKUP_OF: "c", BACKUP_WAITS: wait, BACKUP_DAMAGED: damaged}},
+                "spec": {"schedule": "0 3 * * *", "timeZone": "UTC", "suspend": state == "suspended"},
+                "status": {"lastSuccessfulTime": "1970-01-01T03:05:00Z"},
+            });
+            let jobs: &[Value] = if state == "running" { &running } else { &[] };
+            let found: Vec<String> = backup_problems(&schedule, jobs, hour * 3600)
+                .iter()
+                .map(|problem| format!("{} {:?}", problem.code, problem.severity))
+                .collect();
+            assert_eq!(found.concat(), expected, "{hour} {wait} {state}");
+        }
+    }
+}
