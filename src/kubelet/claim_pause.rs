@@ -409,21 +409,19 @@ pub fn is_backup(pod: &Pod) -> bool {
     annotation(pod, PAUSING_CONTAINER).is_some()
 }
 
-/// Tells a backup's container that the directory of its claim is not the one that the volume began with.
-pub fn recreation_variable(
-    pod: &Pod,
-    places: &BTreeMap<String, VolumePath>,
-) -> io::Result<Option<String>> {
+/// Tells a backup's container the cluster time, and whether its claim's directory is not the one that the volume began with.
+pub fn variables(pod: &Pod, places: &BTreeMap<String, VolumePath>) -> io::Result<Vec<String>> {
     if !is_backup(pod) {
-        return Ok(None);
+        return Ok(Vec::new());
     }
 
+    let now = coracle_object::clock::now().strftime("%Y-%m-%d %H:%M:%S");
+    let mut variables = vec![format!("CLUSTER_TIME={now}")];
     for directory in crate::volumes::claim_paths(pod, places).values() {
-        if let Some(token) = crate::volumes::recreation::token(directory)? {
-            return Ok(Some(format!("VOLUME_RECREATED={token}")));
-        }
+        let token = crate::volumes::recreation::token(directory)?;
+        variables.extend(token.map(|token| format!("VOLUME_RECREATED={token}")));
     }
-    Ok(None)
+    Ok(variables)
 }
 
 fn uid(pod: &Pod) -> &str {

@@ -30,6 +30,10 @@ use k8s_openapi::Resource;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use schedule::{Schedule, annotation, exit_code};
 use serde_json::{Value, json};
+use std::time::Duration;
+
+/// A volume may return without any change of the CronJob or its Jobs.
+pub(crate) const HELD_RECHECK: Duration = Duration::from_mins(1);
 
 pub(crate) struct BackupSchedules;
 

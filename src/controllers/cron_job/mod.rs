@@ -74,7 +74,11 @@ impl Controller for CronJobs {
             return plan;
         }
         delete_old_jobs(cron_job, spec, &children, &mut plan);
-        if spec.suspend == Some(true) || crate::backups::is_held(state, cron_job) {
+        if spec.suspend == Some(true) {
+            return plan;
+        }
+        if crate::backups::is_held(state, cron_job) {
+            plan.requeue_in(crate::backups::HELD_RECHECK);
             return plan;
         }
         // Validation rejects invalid schedules and reports the reason.

@@ -238,10 +238,9 @@ impl Worker {
         devices
             .add_cdi(&claimed.iter().map(String::as_str).collect::<Vec<_>>())
             .map_err(config)?;
-        let recreated = crate::claim_pause::recreation_variable(&pod, &self.volume_updates.places);
-        let recreated =
-            recreated.map_err(|e| config(format!("cannot identify the claim's directory: {e}")))?;
-        devices.env.extend(recreated);
+        let for_backup = crate::claim_pause::variables(&pod, &self.volume_updates.places)
+            .map_err(|e| config(format!("cannot identify the claim's directory: {e}")))?;
+        devices.env.extend(for_backup);
         let services = ctx.services.variables(&pod, &allowance.inputs).await;
         let services = services.map_err(|e| config(e.0))?;
         let inputs = ContainerInputs {

@@ -1,12 +1,13 @@
 //! `coracle volume backup` and `backups`. The Jobs themselves are in `controllers/backups/`.
 
-use super::job::{CLAIM, CRON_JOB, IMAGE, JOB, Objects, SECRET, VOLUME, owned_by};
+use super::job::{CLAIM, CRON_JOB, IMAGE, JOB, Objects, POD, SECRET, VOLUME, owned_by};
 use super::replace::{Filling, NewClaim, replace};
 use super::rest_server;
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
-use coracle_client::ListParams;
+use coracle_client::{ClientError, ListParams};
 use coracle_controllers::backups::{self, current_job_spec, nodes_with_data, set_variable};
+use coracle_diagnosis::gather::events;
 use coracle_diagnosis::pod_facts::condition;
 use coracle_object::backup::{
     BACKUP_OF, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX, object_name, schedule_name,
@@ -15,6 +16,7 @@ use coracle_object::json_fields::{Fields, FieldsMut, text};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Passed on from the environment of the command.
 const CREDENTIALS: [&str; 5] = [
@@ -26,6 +28,7 @@ const CREDENTIALS: [&str; 5] = [
 ];
 /// How often a backup that a person waits for tries for half a minute to get another host's lock.
 const LOCK_TRIES: &str = "2";
+const MOUNT_POLL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub struct Place {
@@ -198,27 +201,47 @@ impl Repository {
         self.location.restore_job(secret, snapshot, claim)
     }
 
-    /// Runs a Job that needs no claim, with a Secret of its name, and returns its output.
+    /// Runs a Job that needs no claim on the first of the nodes that has the repository's directory, or without any on some node.
     async fn run(
         &self,
         objects: Objects<'_>,
         name: &str,
         mut spec: Value,
-        node: Option<String>,
+        nodes: &[String],
     ) -> Result<String, anyhow::Error> {
-        if let Some(node) = node {
-            let selector = json!({"kubernetes.io/hostname": node});
-            spec.set(["template", "spec", "nodeSelector"], selector);
-        }
         // In case this command is cut off.
         spec.set("ttlSecondsAfterFinished", 60);
+        let directory = self.location.directory.as_ref();
+        let Some(directory) = directory.filter(|_| !nodes.is_empty()) else {
+            let output = self.run_once(objects, name, &spec).await?;
+            return output.context("the pod's node does not have the repository's directory");
+        };
 
+        for node in nodes {
+            spec.set(["template", "spec", "nodeName"], node.as_str());
+            if let Some(output) = self.run_once(objects, name, &spec).await? {
+                return Ok(output);
+            }
+        }
+        bail!("there is no directory {directory} on {}", nodes.join(", "))
+    }
+
+    /// Returns the Job's output, or `None` if its pod cannot mount the directory. Its Secret has its name.
+    async fn run_once(
+        &self,
+        objects: Objects<'_>,
+        name: &str,
+        spec: &Value,
+    ) -> Result<Option<String>, anyhow::Error> {
         objects.delete(JOB, name).await?;
         let job = json!({"metadata": {"name": name}, "spec": spec});
         let job = objects.create(JOB, &job).await?;
         self.store(objects, &job).await?;
 
-        let output = objects.finish(&job).await;
+        let output = tokio::select! {
+            output = objects.finish(&job) => output.map(Some),
+            failed = await_failed_mount(objects, &job) => failed.map(|()| None),
+        };
         objects.delete(JOB, name).await?;
         output
     }
@@ -275,52 +298,64 @@ async fn schedule_of(objects: Objects<'_>, claim: &str) -> Result<Value, anyhow:
     })
 }
 
-/// Where a claim's data can be read.
-enum DataLocation {
-    Node(String),
-    /// No ready node has it.
-    Lost,
-    /// It is not tied to a node, or the user may not read volumes and nodes.
-    Unknown,
+async fn await_failed_mount(objects: Objects<'_>, job: &Value) -> Result<(), anyhow::Error> {
+    let uid = text(job, "/metadata/uid");
+    let labels = format!("batch.kubernetes.io/controller-uid={uid}");
+    loop {
+        tokio::time::sleep(MOUNT_POLL).await;
+        for pod in objects.list(POD, &labels).await? {
+            let uid = text(&pod, "/metadata/uid");
+            let selector = format!("involvedObject.uid={uid},reason=FailedMount");
+            let failures = events(&objects.0.client, &objects.0.namespace, &selector).await;
+            if !failures.is_empty() {
+                return Ok(());
+            }
+        }
+    }
 }
 
-impl DataLocation {
-    async fn of(objects: Objects<'_>, claim: &Value) -> Result<DataLocation, anyhow::Error> {
-        if text(claim, "/status/phase") != "Bound" {
-            return Ok(DataLocation::Lost);
-        }
+/// The ready nodes. Both lists are empty for a user who may not read nodes and volumes.
+#[derive(Default)]
+struct ReadyNodes {
+    with_data: Vec<String>,
+    others: Vec<String>,
+    /// The claim's data is tied to nodes, and none of them is ready.
+    is_data_away: bool,
+}
 
+impl ReadyNodes {
+    async fn of(objects: Objects<'_>, claim: &Value) -> Result<ReadyNodes, anyhow::Error> {
         let reading = async {
-            let volume = objects.get(VOLUME, text(claim, "/spec/volumeName")).await?;
             let everything = ListParams::default();
             let (nodes, _) = objects.0.client.list::<Node>(None, &everything).await?;
-            Ok::<_, coracle_client::ClientError>((volume, nodes))
+            let volume = match text(claim, "/spec/volumeName") {
+                "" => None,
+                name => objects.find(VOLUME, name).await?,
+            };
+            Ok::<_, ClientError>((nodes, volume))
         };
-        let (volume, nodes) = match reading.await {
-            Err(error) if error.is_not_found() => return Ok(DataLocation::Lost),
-            Err(error) if error.code() == Some(403) => return Ok(DataLocation::Unknown),
+        let (nodes, volume) = match reading.await {
+            Err(error) if error.code() == Some(403) => return Ok(ReadyNodes::default()),
             read => read?,
         };
-        let Some(holders) = nodes_with_data(&serde_json::from_value(volume)?) else {
-            return Ok(DataLocation::Unknown);
+
+        let is_ready = |node: &Node| text(condition(&json!(node), "Ready"), "/status") == "True";
+        let ready = nodes.into_iter().filter(is_ready);
+        let mut others: Vec<String> = ready.filter_map(|node| node.metadata.name).collect();
+        let holders = match volume {
+            Some(volume) => nodes_with_data(&serde_json::from_value(volume)?),
+            None => Some(Vec::new()),
         };
 
-        let is_ready = |name: &String| {
-            let node = nodes
-                .iter()
-                .find(|node| node.metadata.name.as_ref() == Some(name));
-            text(condition(&json!(node), "Ready"), "/status") == "True"
-        };
-        let node = holders.into_iter().find(is_ready);
-        Ok(node.map_or(DataLocation::Lost, DataLocation::Node))
-    }
-
-    /// The node that is sure to have the repository's directory. Mounting the claim would find it too, but hangs if that is lost.
-    fn node_for(self, repository: &Repository) -> Option<String> {
-        match self {
-            DataLocation::Node(name) if repository.location.directory.is_some() => Some(name),
-            _ => None,
-        }
+        let is_tied = holders.is_some();
+        let mut with_data = holders.unwrap_or_default();
+        with_data.retain(|node| others.contains(node));
+        others.retain(|node| !with_data.contains(node));
+        Ok(ReadyNodes {
+            is_data_away: is_tied && with_data.is_empty(),
+            with_data,
+            others,
+        })
     }
 }
 
@@ -336,14 +371,16 @@ pub async fn back_up(objects: Objects<'_>, args: &BackupArgs) -> Result<(), anyh
         text(&claim, "/spec/accessModes/0") != "ReadWriteOncePod",
         "claim {name} is ReadWriteOncePod, so a backup's pod cannot read it"
     );
-    let data = DataLocation::of(objects, &claim).await?;
-    if matches!(data, DataLocation::Lost) {
-        bail!("no ready node has the data of claim {name}; `coracle status` says why");
-    }
+    let nodes = ReadyNodes::of(objects, &claim).await?;
+    ensure!(
+        !nodes.is_data_away,
+        "no ready node has the data of claim {name}; `coracle status` says why"
+    );
 
     if let Some(repository) = Repository::at(&args.place, &objects.0.namespace, name)? {
-        let node = data.node_for(&repository);
-        set_schedule(objects, args, &repository, node).await?;
+        // The backup runs on the first node, so that one must have the directory.
+        let first = nodes.with_data.get(..1).unwrap_or(&nodes.others);
+        set_schedule(objects, args, &repository, first).await?;
     }
 
     let schedule = schedule_of(objects, name).await?;
@@ -370,7 +407,7 @@ async fn set_schedule(
     objects: Objects<'_>,
     args: &BackupArgs,
     repository: &Repository,
-    node: Option<String>,
+    nodes: &[String],
 ) -> Result<(), anyhow::Error> {
     let name = schedule_name(&args.claim);
     let old = objects.find(CRON_JOB, &name).await?;
@@ -386,7 +423,7 @@ async fn set_schedule(
 
     let trial = object_name("open-backups", &args.claim);
     let spec = repository.location.create_job(&trial);
-    let opened = repository.run(objects, &trial, spec, node).await;
+    let opened = repository.run(objects, &trial, spec, nodes).await;
     opened.context("the schedule was not changed")?;
 
     // Running Jobs would mix two repositories, and failed ones tell of the earlier settings.
@@ -430,12 +467,13 @@ fn cron_job(args: &BackupArgs, repository: &Repository) -> Value {
 pub async fn list_backups(objects: Objects<'_>, source: &SourceArgs) -> Result<(), anyhow::Error> {
     let repository = Repository::of(objects, source).await?;
     let claim = objects.find(CLAIM, &source.claim).await?;
-    let data = DataLocation::of(objects, &claim.unwrap_or_default()).await?;
+    // Mounting the claim would also find a node with the directory, but hangs if the volume is lost.
+    let nodes = ReadyNodes::of(objects, &claim.unwrap_or_default()).await?;
+    let nodes = [nodes.with_data, nodes.others].concat();
 
     let name = object_name("list-backups", &source.claim);
     let spec = repository.location.list_job(&name);
-    let node = data.node_for(&repository);
-    print!("{}", repository.run(objects, &name, spec, node).await?);
+    print!("{}", repository.run(objects, &name, spec, &nodes).await?);
     Ok(())
 }
 

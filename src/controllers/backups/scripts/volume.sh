@@ -14,10 +14,10 @@ refuse_empty_volume() {
   fail 21 "The claim has no files any more, so no backup was made. Restore it with \`coracle volume restore CLAIM --replace\`, or go on with \`coracle volume backup CLAIM --accept-volume\`."
 }
 
-# Sets `snapshot`, and returns restic's exit code.
+# Sets `snapshot`, and returns restic's exit code. The time decides which backup is the newest, and a board's own clock may be wrong.
 back_up() {
   code=0 snapshot=''
-  restic backup --host coracle --no-scan "$@" /data > /cache/output || code=$?
+  TZ=UTC restic backup --host coracle --no-scan ${CLUSTER_TIME:+--time "$CLUSTER_TIME"} "$@" /data > /cache/output || code=$?
   show /cache/output
   while read -r first second third; do
     [ "$first $third" != "snapshot saved" ] || snapshot=$second
