@@ -77,6 +77,10 @@ impl Controller for CronJobs {
         if spec.suspend == Some(true) {
             return plan;
         }
+        if crate::backups::is_held(state, cron_job) {
+            plan.requeue_in(crate::backups::HELD_RECHECK);
+            return plan;
+        }
         // Validation rejects invalid schedules and reports the reason.
         if let Ok(cron) = cron {
             let run = RunContext {

@@ -5,6 +5,7 @@ mod job;
 mod recovery;
 mod repairs;
 mod replace;
+mod rest_server;
 
 use crate::Outcome;
 use crate::connect::{ClientArgs, Session};
