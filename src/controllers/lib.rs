@@ -58,6 +58,7 @@ mod runner_tests;
 mod simulation;
 
 pub use pod_garbage_collector::{Capacity, CapacitySource};
+pub use storage::replacement;
 
 use coracle_client::Client;
 use queue_metrics::QueueMetrics;
@@ -139,6 +140,7 @@ pub fn all(settings: Settings) -> Vec<Box<dyn Controller>> {
         Box::new(storage::ReplicatedVolumes),
         Box::new(storage::UnusedClaims),
         Box::new(storage::Volumes),
+        Box::new(replacement::VolumeReplacements),
         Box::new(token_secret::TokenSecrets { certificate_pem }),
         Box::new(ttl_after_finished::TtlAfterFinished),
     ]

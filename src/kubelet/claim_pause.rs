@@ -411,7 +411,7 @@ pub fn is_backup(pod: &Pod) -> bool {
 
 /// Tells a backup's container the cluster time, and whether its claim's directory is not the one that the volume began with.
 pub fn variables(pod: &Pod, places: &BTreeMap<String, VolumePath>) -> io::Result<Vec<String>> {
-    if !is_backup(pod) {
+    if !is_backup(pod) && annotation(pod, coracle_object::storage::INSPECTS_VOLUME).is_none() {
         return Ok(Vec::new());
     }
 

@@ -25,6 +25,10 @@ pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 /// The controller set `claimRef` or `volumeName`, not a user.
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+/// On a claim that gets a new volume: the only Job whose pods the scheduler lets use it.
+pub const RESERVED_FOR_JOB: &str = "coracle.dev/reserved-for-job";
+/// On a pod that compares a claim with its backups. Like a backup's pod, it learns whether the claim's directory was made again.
+pub const INSPECTS_VOLUME: &str = "coracle.dev/inspects-volume";
 pub const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
 pub const VOLUME_FINALIZER: &str = "kubernetes.io/pv-protection";
 

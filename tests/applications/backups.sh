@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# SQLite on a local claim and PostgreSQL on a replicated one are backed up to SeaweedFS by S3 while they write. The cluster is
-# destroyed, and a new one gets them back; so does the real restic. As root; needs micromamba.
+# SQLite on a local claim and PostgreSQL on a replicated one are backed up to SeaweedFS by S3 while they write. All boards are
+# destroyed, the backup's hour passes, and the steps of docs/claim-restore.md bring both back. As root; needs micromamba.
 #
 #   backups.sh CORACLE
 set -euo pipefail
@@ -24,29 +24,46 @@ start_database sqlite coracle-local-path
 start_database postgres coracle-replicated
 declare -A before
 for kind in sqlite postgres; do
-  "$coracle" volume backup "data-$kind-0" "${place[@]}" --schedule '* * * * *' > /dev/null
   before[$kind]=$(rows "$kind")
-  count() { restic --no-cache --no-lock --repo "$repository/default/data-$kind-0" snapshots --tag consistent --json | grep -o '"short_id"' | wc -l; }
-  has_scheduled() { [ "$(count)" -ge 2 ]; }
-  eventually 180 has_scheduled
-  kubectl patch cronjob "backup-data-$kind-0" --patch '{"spec": {"suspend": true}}' > /dev/null
+  "$coracle" volume backup "data-$kind-0" "${place[@]}" > /dev/null
 done
-eventually 120 kubectl wait --for=condition=Complete jobs --all
 kubectl get events --field-selector reason=Paused --output custom-columns=POD:involvedObject.name,SAID:message
 "$coracle" volume ls
 
-for node in 1 2 3; do kill "${nodes[node]}"; wait "${nodes[node]}"; done
-for node in 1 2 3; do reset_node "$node"; done
-start_cluster
-"$coracle" volume restore data-sqlite-0 "${place[@]}" --size 300Mi --class coracle-replicated
-"$coracle" volume restore data-postgres-0 "${place[@]}" --size 300Mi
+# The next backup is due when the site is down.
+due=$((($(date +%s) + 30) / 60 * 60 + 60))
+for kind in sqlite postgres; do
+  kubectl patch cronjob "backup-data-$kind-0" > /dev/null \
+    --patch "{\"spec\": {\"schedule\": \"$(date -ud "@$due" '+%-M %-H') * * *\", \"timeZone\": \"UTC\"}}"
+done
+mkdir "$work/stick"
+"$coracle" snapshot save "$work/stick" --data-dir "$work/1/data" > /dev/null
 
+for node in 1 2 3; do kill "${nodes[node]}"; done
+for node in 1 2 3; do wait "${nodes[node]}" || true; reset_node "$node"; unset 'nodes[node]'; done
+# Only what was acknowledged before the backup has to be there.
+for kind in sqlite postgres; do sed -i "$((before[$kind] + 1)),\$d" "$notes/$kind"; done
+is_past_due() { [ "$(date +%s)" -gt "$due" ]; }
+eventually 100 is_past_due
+
+# "A whole site on new boards"
+export KUBECONFIG=$work/4/data/admin.kubeconfig
+"$coracle" snapshot restore "$work"/stick/* --data-dir "$work/4/data" > /dev/null
+start_node 4
+for node in 1 2 3; do "$coracle" node remove "node$node" --destroy-volumes --data-dir "$work/4/data"; done
+start_node 5 --join "$NET.4" --role agent --token "$(token agent)"
+for node in 4 5; do eventually 60 "$coracle" image import "$image/image.tar" --node "node$node"; done
+"$coracle" volume restore --all
+for kind in sqlite postgres; do await_rows "$kind"; done
+
+# The missed backups are made now, and a second command finds nothing to do.
+for kind in sqlite postgres; do eventually 300 kubectl wait --for=condition=Complete "job/backup-data-$kind-0-$((due / 60))"; done
+"$coracle" volume restore --all | grep -x '0 restored, 2 left as they are, 0 failed.'
+"$coracle" status || true
+
+# Without the schedule, as in a cluster that has no snapshot, and without Coracle.
+"$coracle" volume restore copy --of data-postgres-0 "${place[@]}" --size 300Mi
 digests() { (cd "$1" && find . -type f -exec sha256sum {} + | sort && find . -printf '%p %U %m\n' | sort) | sha256sum; }
 restic --no-cache --repo "$repository/default/data-postgres-0" restore latest --tag consistent --target "$work/restored" > /dev/null
-[ "$(digests "$work/restored/data")" = "$(digests "$(echo "$work"/*/data/storage/*)")" ] || fail "restic restores other files"
-for kind in sqlite postgres; do
-  # Only what was acknowledged before the backup has to be there.
-  sed -i "$((before[$kind] + 1)),\$d" "$notes/$kind"
-  start_database "$kind" coracle-replicated
-done
+[ "$(digests "$work/restored/data")" = "$(digests "$(echo "$work"/*/data/storage/*_next-volume-copy)")" ] || fail "restic restores other files"
 echo "ok: both databases pass their checks, and have the ${before[sqlite]} and ${before[postgres]} rows from before their last backups"

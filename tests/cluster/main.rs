@@ -13,6 +13,7 @@ mod backups;
 mod busybox;
 mod cards;
 mod certificates;
+mod claim_restores;
 mod clocks;
 mod cluster_upgrades;
 mod console;

@@ -5,6 +5,7 @@ use coracle_object::backup::{
     schedule_name,
 };
 use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
+use coracle_object::storage::INSPECTS_VOLUME;
 use serde_json::{Value, json};
 
 const COMMON: &str = include_str!("scripts/common.sh");
@@ -14,6 +15,7 @@ const DRAFT: [&str; 3] = [REPOSITORY, VOLUME, include_str!("scripts/draft.sh")];
 const SAVE: [&str; 2] = [VOLUME, include_str!("scripts/save.sh")];
 const PRUNE: [&str; 2] = [REPOSITORY, include_str!("scripts/prune.sh")];
 const RESTORE: [&str; 2] = [REPOSITORY, include_str!("scripts/restore.sh")];
+const INSPECT: [&str; 3] = [REPOSITORY, VOLUME, include_str!("scripts/inspect.sh")];
 const CREATE: [&str; 2] = [REPOSITORY, "MAY_CREATE=yes\nopen_repository"];
 const LIST: [&str; 2] = [
     REPOSITORY,
@@ -127,6 +129,21 @@ impl Repository {
         volumes.extend(claim);
         job_spec(containers, &volumes)
     }
+}
+
+/// From the `spec` of a claim's backup, that of a Job that compares the claim with its backups. It runs no hooks and pauses nothing.
+pub fn inspection_job(backup: &Value) -> Value {
+    let mut pod = backup.field(["template", "spec"]).clone();
+    let mut container = list(&pod, "/initContainers")
+        .first()
+        .cloned()
+        .unwrap_or_default();
+    container.set("name", "inspect");
+    container.set("command", json!(["sh", "-ec", script(&INSPECT), "inspect"]));
+    pod.set("initContainers", Value::Null);
+    pod.set("containers", json!([container]));
+
+    json!({"backoffLimit": 0, "template": {"metadata": {"annotations": {INSPECTS_VOLUME: ""}}, "spec": pod}})
 }
 
 /// The pod has to run where the claim is in use, also on a cordoned node.

@@ -10,7 +10,7 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 
-pub use jobs::{Repository, claim_volume, container, job_spec, set_variable};
+pub use jobs::{Repository, claim_volume, container, inspection_job, job_spec, set_variable};
 pub use schedule::{current_job_spec, nodes_with_data};
 
 use crate::action::{Action, Plan, Target};

@@ -27,6 +27,7 @@ pub use pod::{ContainerStatusView, ContainerView, PodView, TerminatedView};
 pub use table::{Diff, Key, ObjectId, Table, Watched, controller, key, labels};
 
 use coracle_client::informer::{Event, Scope};
+use coracle_object::json_fields::Fields;
 use coracle_object::selector::FieldSelector;
 use k8s_openapi::Resource;
 use k8s_openapi::api::apps::v1 as apps;
@@ -180,6 +181,7 @@ cluster_state! {
     service_accounts ServiceAccount core::ServiceAccount, Scope::default();
     authorities Authority core::ConfigMap, name_scope(super::root_ca::NAME);
     pools Pool core::ConfigMap, name_scope(super::load_balancer::POOL.1);
+    volume_replacements Replacement core::ConfigMap, replacement_scope();
     cluster_roles ClusterRole rbac::ClusterRole, Scope::default();
     volumes Volume core::PersistentVolume, Scope::default();
     claims Claim core::PersistentVolumeClaim, Scope::default();
@@ -215,8 +217,21 @@ pub fn service_selector(service: &core::Service) -> Option<&BTreeMap<String, Str
 /// remove them.
 fn is_watched(scope: &Scope, object: &Value) -> bool {
     let fields = scope.field_selector.as_deref().unwrap_or_default();
-    FieldSelector::parse(fields, &[("type", "/type", "")])
-        .is_ok_and(|selector| selector.matches_object(object))
+    // The only label selector is the name of one label.
+    let label = scope.label_selector.as_deref();
+    label.is_none_or(|label| object.field(["metadata", "labels", label]).is_string())
+        && FieldSelector::parse(fields, &[("type", "/type", "")])
+            .is_ok_and(|selector| selector.matches_object(object))
+}
+
+fn replacement_scope() -> Scope {
+    Scope {
+        label_selector: Some(super::replacement::LABEL.to_owned()),
+        ..field_scope(&format!(
+            "metadata.namespace={}",
+            super::replacement::NAMESPACE
+        ))
+    }
 }
 
 /// Only objects with this name.

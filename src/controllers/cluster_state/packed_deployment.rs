@@ -13,6 +13,8 @@ pub struct PackedDeployment {
     /// Only what a table needs: namespace, name, uid, versions and owners.
     pub identity: ObjectMeta,
     pub replicas: Option<i32>,
+    /// The claim for whose replacement it was scaled to zero.
+    pub stopped_for: Option<Box<str>>,
     selector: Box<str>,
     pods: Option<Box<str>>,
     /// The Deployment without its `PodSpec`.
@@ -28,7 +30,10 @@ fn text(value: &impl Serialize) -> Box<str> {
 impl From<Deployment> for PackedDeployment {
     fn from(mut deployment: Deployment) -> PackedDeployment {
         let pods = deployment.spec.template.spec.take();
+        let annotations = deployment.metadata.annotations.as_ref();
+        let stopped_for = annotations.and_then(|all| all.get(crate::replacement::STOPPED_FOR));
         PackedDeployment {
+            stopped_for: stopped_for.map(|claim| claim.as_str().into()),
             replicas: deployment.spec.replicas,
             selector: text(&deployment.spec.selector),
             pods: pods.as_ref().map(pack),

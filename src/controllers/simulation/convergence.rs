@@ -26,7 +26,7 @@ const TIME_STEP_MAX: Duration = Duration::from_mins(1);
 
 impl Simulation {
     /// Waits until the leader's cluster state matches the API server.
-    async fn catch_up(&mut self) {
+    pub async fn catch_up(&mut self) {
         let deadline = Instant::now() + WATCH_LAG_MAX;
         loop {
             self.apply_all_events().await;

@@ -15,6 +15,7 @@ mod convergence;
 mod manifests;
 mod metrics;
 mod plan_log;
+mod replacements;
 mod rules;
 mod scenarios;
 mod scheduler;

@@ -23,7 +23,7 @@ fn create(plural: &str, prefix: &str, name: usize) -> Step {
 }
 
 /// Runs the scenario, lets the cluster converge, and checks the rules.
-fn run_scenario(scenario: impl AsyncFnOnce(&mut Simulation)) {
+pub(super) fn run_scenario(scenario: impl AsyncFnOnce(&mut Simulation)) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -10,6 +10,7 @@
 
 mod ephemeral;
 mod plan;
+pub mod replacement;
 mod replicated;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ mod objects;
 mod problems;
 mod reader;
 mod remote_agents;
+mod replacements;
 mod routing;
 mod storage;
 mod unhealthy_pods;

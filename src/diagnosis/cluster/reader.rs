@@ -4,6 +4,7 @@ use super::backups::{backup_problems, is_explained_by_schedule};
 use super::objects::{
     claim_problem, helm_chart_problem, is_ignored, manifest_problem, workload_problem,
 };
+use super::replacements;
 use super::routing::Routing;
 use super::unhealthy_pods::{Unhealthy, failed_jobs, pod_problem};
 use super::volumes::VolumeStates;
@@ -194,10 +195,15 @@ impl<'a> Reader<'a> {
             .await
         {
             self.judge("/api/v1/persistentvolumeclaims", &mut |claim| {
-                Vec::from_iter(claim_problem(claim, &classes, now))
+                let abandoned = replacements::abandoned_problem(&claim);
+                Vec::from_iter(abandoned.or_else(|| claim_problem(claim, &classes, now)))
             })
             .await;
         }
+        self.judge(&replacements::collection(), &mut |operation| {
+            Vec::from_iter(replacements::operation_problem(&operation, now))
+        })
+        .await;
         let mut volumes = std::mem::take(&mut self.volumes);
         self.judge("/api/v1/persistentvolumes", &mut |volume| {
             volumes.add_volume(&volume, now);

@@ -15,7 +15,7 @@ use coracle_client::cache::ObjectCache;
 use coracle_client::informer::Event;
 use coracle_client::{Client, ClientError, PatchType};
 use coracle_object::node_selector;
-use coracle_object::storage::{BIND_COMPLETED, NO_PROVISIONER, SELECTED_NODE};
+use coracle_object::storage::{BIND_COMPLETED, NO_PROVISIONER, RESERVED_FOR_JOB, SELECTED_NODE};
 use coracle_object::unschedulable;
 use coracle_object::volume_matching::{mismatch, refers_to, selector_matches};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -23,6 +23,8 @@ use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
 use serde_json::json;
 use std::collections::HashSet;
 use std::sync::Arc;
+
+const JOB_NAME: &str = "batch.kubernetes.io/job-name";
 
 /// All claims, volumes and storage classes. Bounded by their number in the store.
 #[derive(Debug, Default)]
@@ -100,6 +102,12 @@ impl VolumeCache {
             let spec = claim.spec.clone().unwrap_or_default();
             let volume = spec.volume_name.filter(|v| !v.is_empty());
             let annotations = claim.metadata.annotations.as_ref();
+            let reserved = annotations.and_then(|all| all.get(RESERVED_FOR_JOB));
+            if reserved.is_some_and(|job| pod.labels.get(JOB_NAME) != Some(job)) {
+                return Err(format!(
+                    "persistentvolumeclaim {name:?} is getting a new volume"
+                ));
+            }
             let bound = annotations.is_some_and(|a| a.contains_key(BIND_COMPLETED));
             if let Some(volume) = volume.filter(|_| bound) {
                 match self.volumes.objects().get(&(String::new(), volume.clone())) {

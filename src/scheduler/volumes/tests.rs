@@ -129,6 +129,19 @@ fn the_first_consumer_selects_the_node() {
 }
 
 #[test]
+fn only_its_job_gets_a_reserved_claim() {
+    let reserved = json!({"metadata": {"annotations": {RESERVED_FOR_JOB: "copy"}}});
+    let cache = storage(&[], &[claim_of("late", &reserved)]);
+    let of_job = |name: &str| PodInfo {
+        labels: Arc::new([(JOB_NAME.to_owned(), name.to_owned())].into()),
+        ..pod()
+    };
+    assert!(cache.requirements(&of_job("copy")).is_ok());
+    assert!(cache.requirements(&of_job("other")).is_err());
+    assert!(cache.requirements(&pod()).is_err());
+}
+
+#[test]
 fn a_node_attaches_as_many_volumes_as_its_driver_can() {
     let volume = |name: &str| json!({"metadata": {"name": name}, "spec": {"csi": {"driver": "d", "volumeHandle": name}}});
     let bound =

@@ -1,7 +1,6 @@
 //! `coracle volume backup` and `backups`. The Jobs themselves are in `controllers/backups/`.
 
 use super::job::{CLAIM, CRON_JOB, IMAGE, JOB, Objects, POD, SECRET, VOLUME, owned_by};
-use super::replace::{Filling, NewClaim, replace};
 use super::rest_server;
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
@@ -30,7 +29,7 @@ const CREDENTIALS: [&str; 5] = [
 const LOCK_TRIES: &str = "2";
 const MOUNT_POLL: Duration = Duration::from_secs(1);
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub struct Place {
     /// Where the backups are: s3:https://HOST/BUCKET/FOLDER (with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the
     /// environment), rest:URL, or a directory of the node. Without it: where the claim's schedule puts them.
@@ -98,24 +97,10 @@ fn parse_read_back(amount: &str) -> Result<String, &'static str> {
 pub struct SourceArgs {
     pub(super) claim: String,
     #[command(flatten)]
-    place: Place,
+    pub(super) place: Place,
     /// The claim that was backed up, if it is another: NAME or NAMESPACE/NAME.
     #[arg(long, value_name = "CLAIM")]
-    of: Option<String>,
-}
-
-#[derive(Debug, clap::Args)]
-pub struct RestoreArgs {
-    #[command(flatten)]
-    source: SourceArgs,
-    /// An ID from `coracle volume backups`.
-    #[arg(long, default_value = "latest")]
-    snapshot: String,
-    /// Replace the claim if it exists. Its workloads are stopped for a moment, and its old volume is kept.
-    #[arg(long)]
-    replace: bool,
-    #[command(flatten)]
-    new: NewClaim,
+    pub(super) of: Option<String>,
 }
 
 /// What a pod needs to open the repository of one claim.
@@ -475,21 +460,4 @@ pub async fn list_backups(objects: Objects<'_>, source: &SourceArgs) -> Result<(
     let spec = repository.location.list_job(&name);
     print!("{}", repository.run(objects, &name, spec, &nodes).await?);
     Ok(())
-}
-
-pub async fn restore(objects: Objects<'_>, args: &RestoreArgs) -> Result<(), anyhow::Error> {
-    let is_id =
-        !args.snapshot.is_empty() && args.snapshot.bytes().all(|byte| byte.is_ascii_hexdigit());
-    ensure!(
-        is_id || args.snapshot == "latest",
-        "--snapshot must be an ID from `coracle volume backups`"
-    );
-    let repository = Repository::of(objects, &args.source).await?;
-    let job = |name: &str| repository.restore_job(name, &args.snapshot, name);
-    let filling = Filling {
-        job: &job,
-        repository: Some(&repository),
-        may_replace: args.replace,
-    };
-    replace(objects, &args.source.claim, &args.new, &filling).await
 }

@@ -5,12 +5,12 @@ use anyhow::bail;
 use coracle_client::{ClientError, PatchType, object_path};
 use coracle_diagnosis::gather::{events, fetch};
 use coracle_diagnosis::pod_facts::condition;
-use coracle_object::json_fields::{FieldsMut, list, text};
+use coracle_object::json_fields::{list, text};
 use http::Method;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// It has restic and a shell, for all architectures. The scripts need restic 0.17.
+/// It has restic and a shell, but not for riscv64. The scripts need restic 0.17.
 pub const IMAGE: &str = "restic/restic:0.18.1";
 pub const POLL: Duration = Duration::from_millis(300);
 /// Enough to pull the image over a poor link.
@@ -121,6 +121,14 @@ impl Objects<'_> {
         Ok(())
     }
 
+    /// Deletes without waiting: a pod on a node that is gone would never end.
+    pub async fn discard(self, kind: Kind, name: &str) -> Result<(), ClientError> {
+        let options = json!({"propagationPolicy": "Background"});
+        let path = self.path(kind, Some(name));
+        let deleted = self.send(Method::DELETE, &path, ("application/json", &options));
+        if_present(deleted.await).map(drop)
+    }
+
     /// Waits for a Job with one pod, and returns what its last container has printed.
     pub async fn finish(self, job: &Value) -> Result<String, anyhow::Error> {
         let (name, namespace) = (text(job, "/metadata/name"), &self.0.namespace);
@@ -171,7 +179,7 @@ impl Objects<'_> {
         }
     }
 
-    async fn log(self, pod: &Value, container: &str) -> Result<String, anyhow::Error> {
+    pub async fn log(self, pod: &Value, container: &str) -> Result<String, anyhow::Error> {
         let path = self.path(POD, Some(text(pod, "/metadata/name")))
             + "/log?tailLines=500&container="
             + container;
@@ -184,7 +192,7 @@ impl Objects<'_> {
     }
 }
 
-fn if_present(result: Result<Value, ClientError>) -> Result<Option<Value>, ClientError> {
+pub fn if_present(result: Result<Value, ClientError>) -> Result<Option<Value>, ClientError> {
     match result {
         Err(error) if error.is_not_found() => Ok(None),
         result => result.map(Some),
@@ -200,34 +208,4 @@ pub fn owned_by(owner: &Value) -> Value {
     let [api_version, kind, name, uid] =
         ["/apiVersion", "/kind", "/metadata/name", "/metadata/uid"].map(|at| text(owner, at));
     json!([{"apiVersion": api_version, "kind": kind, "name": name, "uid": uid, "controller": true}])
-}
-
-/// The script gets the arguments as `$@`, so they stay text.
-pub fn container(name: &str, image: &str, script: &str, arguments: &[String]) -> Value {
-    let arguments: Vec<String> = arguments
-        .iter()
-        .map(|argument| argument.replace('$', "$$"))
-        .collect();
-    json!({"name": name, "image": image, "command": ["sh", "-ec", script, name], "args": arguments, "terminationMessagePolicy": "FallbackToLogsOnError"})
-}
-
-pub fn claim_volume(name: &str, claim: &str, is_read_only: bool) -> Value {
-    json!({"name": name, "persistentVolumeClaim": {"claimName": claim, "readOnly": is_read_only}})
-}
-
-/// The `spec` of a Job that runs the containers one after the other, once. Each has every volume at `/NAME`.
-pub fn job_spec(mut containers: Vec<Value>, volumes: &[Value]) -> Value {
-    let mounts: Vec<Value> = volumes
-        .iter()
-        .map(|volume| text(volume, "/name"))
-        .map(|name| json!({"name": name, "mountPath": format!("/{name}")}))
-        .collect();
-    for container in &mut containers {
-        container.set("volumeMounts", mounts.clone());
-    }
-    let last = containers.pop();
-    json!({"backoffLimit": 0, "template": {"spec": {
-        "restartPolicy": "Never", "automountServiceAccountToken": false, "enableServiceLinks": false, "terminationGracePeriodSeconds": 5,
-        "initContainers": containers, "containers": [last], "volumes": volumes,
-    }}})
 }

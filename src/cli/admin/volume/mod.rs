@@ -2,8 +2,10 @@
 
 mod backup;
 mod job;
+mod progress;
 mod replace;
 mod rest_server;
+mod restore;
 
 use crate::Outcome;
 use crate::connect::{ClientArgs, Session};
@@ -36,8 +38,10 @@ enum VolumeVerb {
     Backup(backup::BackupArgs),
     /// List the backups of a claim.
     Backups(backup::SourceArgs),
-    /// Create a claim from a backup.
-    Restore(backup::RestoreArgs),
+    /// Create a claim from a backup. With --all, bring back all claims that have lost their data.
+    Restore(restore::RestoreArgs),
+    /// End a `replicate` or `restore`, or the report of one that has failed. The claim keeps its volume.
+    Cancel { claim: String },
     /// Make all copies verify their data now, and repair each other. `coracle status` shows what they find.
     Scrub(Named),
     /// Go on with one copy alone. Writes that only other copies have are lost.
@@ -72,7 +76,10 @@ pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
             Box::pin(backup::list_backups(Objects(&client.connect()?), &args)).await?;
         }
         VolumeVerb::Restore(args) => {
-            Box::pin(backup::restore(Objects(&client.connect()?), &args)).await?;
+            Box::pin(restore::restore(Objects(&client.connect()?), &args)).await?;
+        }
+        VolumeVerb::Cancel { claim } => {
+            Box::pin(replace::cancel(Objects(&client.connect()?), &claim)).await?;
         }
         VolumeVerb::Scrub(Named { name }) => {
             change(&client.connect()?, &name, |record| {

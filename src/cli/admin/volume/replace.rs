@@ -1,29 +1,25 @@
-//! Gives a claim a new volume: a Job fills a temporary claim, whose volume then gets the claim's name.
+//! Orders a new volume for a claim. The cluster does the work (`coracle_controllers::replacement`), and `progress` watches it.
 //!
-//! Invariants: no pod sees a volume that is half filled, and the old volume is kept. The deletion of the old claim is the point of
-//! no return. The objects record all progress, so the same command finishes what was interrupted.
+//! The operation is created first, so that the cluster cleans up after a command that is cut off at any point.
 
 use super::backup::Repository;
-use super::job::{
-    CLAIM, IMAGE, JOB, Kind, Objects, POD, POLL, VOLUME, claim_volume, container, is_terminating,
-    job_spec,
-};
+use super::job::{CLAIM, IMAGE, JOB, Kind, Objects, POLL, VOLUME, is_terminating};
+use super::progress::{Operations, Outcome, TOO_OLD, watch};
 use anyhow::{Context, bail, ensure};
-use coracle_object::backup::object_name;
-use coracle_object::json_fields::{Fields, FieldsMut, integer, list, map, text};
+use coracle_controllers::backups::{claim_volume, container, job_spec, nodes_with_data};
+use coracle_controllers::replacement::{
+    NEW_VOLUME_FOR, Phase, Request, Source, claims_of_pod, legacy, temporary_name,
+};
+use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
 use coracle_object::replication::{CLASS, DRIVER};
+use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// On the temporary claim: the claim that it is for, and, once it is filled, that claim's metadata.
-const FOR_CLAIM: &str = "coracle.dev/next-volume-of";
-const METADATA: &str = "coracle.dev/next-metadata";
-/// On a workload that was stopped: its claim and its replicas.
-const STOPPED_FOR: &str = "coracle.dev/stopped-for";
-const REPLICAS: &str = "coracle.dev/replicas-before";
 const WORKLOADS: [Kind; 2] = [Kind("apps", "deployments"), Kind("apps", "statefulsets")];
-const STOP_TIMEOUT: Duration = Duration::from_mins(10);
-const COPY: &str = "cp -a /old/. /data/\nsync -f /data";
+const COPY: &str = include_str!("copy.sh");
+/// For the cluster to complete the swap of an earlier release's command.
+const TAKE_OVER_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Default, clap::Args)]
 pub struct NewClaim {
@@ -45,338 +41,334 @@ pub struct ReplicateArgs {
     image: String,
 }
 
-pub struct Filling<'a> {
-    /// The `spec` of the Job. It, its Secret and the temporary claim have this name.
-    pub job: &'a dyn Fn(&str) -> Value,
+pub struct Order<'a> {
+    pub claim: &'a str,
+    pub new: &'a NewClaim,
+    /// The `spec` of the Job. It fills the claim [`temporary_name`], and its Secret has that name too.
+    pub job: Value,
     /// `None`: the Job reads the old volume.
     pub repository: Option<&'a Repository>,
+    /// What else decides the new volume's content.
+    pub content: String,
     pub may_replace: bool,
 }
 
-pub async fn replicate(objects: Objects<'_>, args: ReplicateArgs) -> Result<(), anyhow::Error> {
-    let (claim, class) = (&args.claim, args.new.class.as_deref().unwrap_or(CLASS));
-    let provisioner = objects
-        .0
-        .client
-        .get::<k8s_openapi::api::storage::v1::StorageClass>(None, class)
-        .await?
-        .provisioner;
-    ensure!(provisioner == DRIVER, "the class {class} is not replicated");
-    if objects.find(CLAIM, &temporary_name(claim)).await?.is_none() {
-        let old = objects.get(CLAIM, claim).await?;
-        ensure!(
-            text(&old, "/status/phase") == "Bound",
-            "claim {claim} has no volume"
-        );
-        ensure!(
-            text(&old, "/spec/storageClassName") != class,
-            "claim {claim} has the class {class} already"
-        );
+impl Order<'_> {
+    fn request(&self, namespace: &str) -> Request {
+        Request {
+            namespace: namespace.to_owned(),
+            claim: self.claim.to_owned(),
+            source: match self.repository {
+                Some(_) => Source::Backup,
+                None => Source::OldVolume,
+            },
+            may_replace: self.may_replace,
+            options: json!([self.new.size, self.new.class, self.content]).to_string(),
+            job_uid: None,
+        }
     }
-    let job = |name: &str| {
-        job_spec(
-            vec![container("copy", &args.image, COPY, &[])],
-            &[
-                claim_volume("old", claim, true),
-                claim_volume("data", name, false),
-            ],
-        )
-    };
-    let new = NewClaim {
-        class: Some(class.to_owned()),
-        size: args.new.size.clone(),
-    };
-    replace(
-        objects,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    Running,
+    /// An earlier command has ordered the same, and that is done.
+    Done,
+}
+
+pub async fn replicate(objects: Objects<'_>, args: ReplicateArgs) -> Result<(), anyhow::Error> {
+    let claim = &args.claim;
+    let class = args.new.class.as_deref().unwrap_or(CLASS);
+    let found: StorageClass = objects.0.client.get(None, class).await?;
+    ensure!(
+        found.provisioner == DRIVER,
+        "the class {class} is not replicated"
+    );
+
+    let volumes = [
+        claim_volume("old", claim, true),
+        claim_volume("data", &temporary_name(claim), false),
+    ];
+    let order = Order {
         claim,
-        &new,
-        &Filling {
-            job: &job,
-            repository: None,
-            may_replace: true,
+        new: &NewClaim {
+            class: Some(class.to_owned()),
+            size: args.new.size.clone(),
         },
-    )
-    .await
+        job: job_spec(vec![container("copy", &args.image, COPY, &[])], &volumes),
+        repository: None,
+        content: String::new(),
+        may_replace: true,
+    };
+    replace(objects, &order).await
 }
 
-fn temporary_name(claim: &str) -> String {
-    object_name("next-volume", claim)
+/// Starts the replacement or attaches to it, and waits for its end.
+pub async fn replace(objects: Objects<'_>, order: &Order<'_>) -> Result<(), anyhow::Error> {
+    if start(objects, order).await? == Start::Done {
+        println!("Claim {} has got its new volume already.", order.claim);
+        return Ok(());
+    }
+
+    let mut outcomes = watch(&[(objects, order.claim)], false).await;
+    outcomes.pop().map_or(Ok(()), Outcome::into_result)
 }
 
-pub async fn replace(
+pub async fn start(objects: Objects<'_>, order: &Order<'_>) -> Result<Start, anyhow::Error> {
+    let operations = Operations::of(objects, order.claim);
+    let request = order.request(&objects.0.namespace);
+
+    if let Some(known) = operations.find().await? {
+        let earlier = &known.operation;
+        let is_same =
+            earlier.request.source == request.source && earlier.request.options == request.options;
+        let is_failing = known.is_cancelled || earlier.progress.failure.is_some();
+        let has_ended = earlier.progress.phase == Phase::Ended;
+
+        if !is_failing && !has_ended && earlier.request.job_uid.is_some() {
+            ensure!(
+                is_same,
+                "`volume {}` with other options runs for claim {claim}; wait for it, or end it with `coracle volume cancel {claim}`",
+                earlier.request.source.verb(),
+                claim = order.claim
+            );
+            eprintln!("This was started before, and still runs.");
+            return Ok(Start::Running);
+        }
+
+        operations.remove().await?;
+        if is_same && has_ended && !is_failing {
+            return Ok(Start::Done);
+        }
+    }
+    if complete_legacy_swap(objects, order.claim).await? {
+        return Ok(Start::Done);
+    }
+
+    let old = objects.find(CLAIM, order.claim).await?;
+    let temporary = temporary_claim(order, old.as_ref())?;
+    let job = job(objects, order, old.as_ref()).await?;
+
+    operations.create(&request).await?;
+    let prepared = prepare(objects, order, &temporary, &job).await;
+    let job_uid = match prepared {
+        Ok(uid) => Some(uid),
+        Err(error) => {
+            operations.remove().await?;
+            return Err(error);
+        }
+    };
+    operations.update(&Request { job_uid, ..request }).await?;
+    Ok(Start::Running)
+}
+
+/// Creates what the Job needs, and returns its uid.
+async fn prepare(
     objects: Objects<'_>,
-    claim: &str,
-    new: &NewClaim,
-    filling: &Filling<'_>,
-) -> Result<(), anyhow::Error> {
-    let name = temporary_name(claim);
+    order: &Order<'_>,
+    temporary: &Value,
+    job: &Value,
+) -> Result<String, anyhow::Error> {
+    let name = temporary_name(order.claim);
     if let Some(known) = objects.find(CLAIM, &name).await? {
+        let annotations = known.field(["metadata", "annotations"]);
         ensure!(
-            known.field(["metadata", "annotations", FOR_CLAIM]) == claim,
+            [legacy::FOR_CLAIM, NEW_VOLUME_FOR]
+                .iter()
+                .any(|key| annotations.field(*key) == order.claim),
             "a claim named {name} serves something else"
         );
     }
-    let result = tokio::select! {
-        result = fill_and_swap(objects, claim, new, filling) => result,
-        _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
-    };
-    let tidying = async {
-        ensure!(
-            !is_half_swapped(objects, claim).await?,
-            "claim {claim} has no volume now"
-        );
-        objects.delete(JOB, &name).await?;
-        start_workloads(objects, claim).await?;
-        Ok(objects.delete(CLAIM, &name).await?)
-    };
-    match (
-        tidying
-            .await
-            .context("not finished; run the same command again"),
-        result,
-    ) {
-        (Err(error), Err(cause)) => Err(error.context(cause)),
-        (tidied, result) => result.and(tidied),
-    }
-}
-
-async fn is_half_swapped(objects: Objects<'_>, claim: &str) -> Result<bool, anyhow::Error> {
-    let temporary = objects
-        .find(CLAIM, &temporary_name(claim))
-        .await?
-        .unwrap_or_default();
-    Ok(temporary
-        .field(["metadata", "annotations", METADATA])
-        .is_string()
-        && objects
-            .find(CLAIM, claim)
-            .await?
-            .is_none_or(|old| is_terminating(&old)))
-}
-
-async fn fill_and_swap(
-    objects: Objects<'_>,
-    claim: &str,
-    new: &NewClaim,
-    filling: &Filling<'_>,
-) -> Result<(), anyhow::Error> {
-    let (name, old) = (temporary_name(claim), objects.find(CLAIM, claim).await?);
-    let known = objects.find(CLAIM, &name).await?;
-    if known.zip(old.as_ref()).is_some_and(|(known, old)| {
-        known.field(["spec", "volumeName"]).as_str() == Some(text(old, "/spec/volumeName"))
-    }) {
-        println!("Claim {claim} has got its new volume already.");
-        return Ok(());
-    }
-    if !is_half_swapped(objects, claim).await? {
-        ensure!(
-            old.is_none() || filling.may_replace,
-            "claim {claim} exists; name a new one, or use --replace"
-        );
-        fill(objects, claim, old.as_ref(), new, filling).await?;
-    }
-    if old.is_some() {
-        objects.delete(CLAIM, claim).await?;
-    }
-    let temporary = objects.get(CLAIM, &name).await?;
-    let volume = text(&temporary, "/spec/volumeName");
-    objects
-        .patch(
-            VOLUME,
-            volume,
-            &json!({"spec": {"claimRef": {"name": claim, "uid": null, "resourceVersion": null}}}),
-        )
-        .await?;
-    let metadata: Value = serde_json::from_str(text(
-        temporary.field(["metadata", "annotations", METADATA]),
-        "",
-    ))?;
-    objects
-        .create(
-            CLAIM,
-            &json!({"metadata": metadata, "spec": temporary.field("spec")}),
-        )
-        .await?;
-    println!(
-        "Claim {claim} has the new volume {volume}, of the class {}.",
-        text(&temporary, "/spec/storageClassName")
-    );
-    Ok(())
-}
-
-/// Ends with a filled temporary claim, and an old claim that can be deleted.
-async fn fill(
-    objects: Objects<'_>,
-    claim: &str,
-    old: Option<&Value>,
-    new: &NewClaim,
-    filling: &Filling<'_>,
-) -> Result<(), anyhow::Error> {
-    let (name, exists, old) = (
-        temporary_name(claim),
-        old.is_some(),
-        old.unwrap_or(&Value::Null),
-    );
-    let size = new
-        .size
-        .as_deref()
-        .or(old
-            .field(["spec", "resources", "requests", "storage"])
-            .as_str())
-        .context("a new claim needs --size")?;
-    let class = new
-        .class
-        .as_deref()
-        .or(old.field(["spec", "storageClassName"]).as_str());
-    let modes = old
-        .pointer("/spec/accessModes")
-        .cloned()
-        .unwrap_or(json!(["ReadWriteOnce"]));
     objects.delete(JOB, &name).await?;
     objects.delete(CLAIM, &name).await?;
-    let spec = json!({"accessModes": modes, "storageClassName": class, "resources": {"requests": {"storage": size}}});
-    objects
-        .create(
-            CLAIM,
-            &json!({"metadata": {"name": name, "annotations": {FOR_CLAIM: claim}}, "spec": spec}),
-        )
-        .await?;
-    if filling.repository.is_none() {
-        stop_workloads(objects, claim).await?;
-    }
-    let job = objects
-        .create(
-            JOB,
-            &json!({"metadata": {"name": name}, "spec": (filling.job)(&name)}),
-        )
-        .await?;
-    if let Some(repository) = filling.repository {
+
+    objects.create(CLAIM, temporary).await?;
+    let job = objects.create(JOB, job).await?;
+    if let Some(repository) = order.repository {
         repository.store(objects, &job).await?;
     }
-    print!("{}", objects.finish(&job).await?);
-    objects.delete(JOB, &name).await?;
-    if exists {
-        stop_workloads(objects, claim).await?;
-    }
-    let old_volume = text(old, "/spec/volumeName");
-    if !old_volume.is_empty() && objects.find(VOLUME, old_volume).await?.is_some() {
-        objects
-            .patch(
-                VOLUME,
-                old_volume,
-                &json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}}),
-            )
-            .await?;
-        let removal = json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}});
-        println!(
-            "The old volume is kept. To delete it: coracle patch pv {old_volume} -p '{removal}'"
+    Ok(text(&job, "/metadata/uid").to_owned())
+}
+
+fn metadata(claim: &str) -> Value {
+    json!({"name": temporary_name(claim), "annotations": {NEW_VOLUME_FOR: claim}})
+}
+
+/// Fails if the order does not suit the claim.
+fn temporary_claim(order: &Order<'_>, old: Option<&Value>) -> Result<Value, anyhow::Error> {
+    let claim = order.claim;
+    ensure!(
+        old.is_none() || order.may_replace,
+        "claim {claim} exists; name a new one, or use --replace"
+    );
+    if order.repository.is_none() {
+        let old = old.with_context(|| format!("persistentvolumeclaims \"{claim}\" not found"))?;
+        let class = text(old, "/spec/storageClassName");
+        ensure!(
+            text(old, "/status/phase") == "Bound",
+            "claim {claim} has no volume"
+        );
+        ensure!(
+            order.new.class.as_deref() != Some(class),
+            "claim {claim} has the class {class} already"
         );
     }
-    let mut annotations = map(old, "/metadata/annotations").clone();
-    annotations
-        .retain(|key, _| !key.starts_with("pv.kubernetes.io/") && !key.starts_with("volume."));
-    let mut metadata = json!({"name": claim, "annotations": annotations});
-    for field in ["labels", "ownerReferences"] {
-        metadata.set(field, old.field(["metadata", field]).clone());
-    }
-    objects
-        .patch(
-            CLAIM,
-            &name,
-            &json!({"metadata": {"annotations": {METADATA: metadata.to_string()}}}),
-        )
-        .await?;
-    Ok(())
+
+    let old = old.unwrap_or(&Value::Null).field("spec");
+    let old_size = old.field(["resources", "requests", "storage"]).as_str();
+    let size = order.new.size.as_deref().or(old_size);
+    let size = size.context("a new claim needs --size")?;
+    let class = order.new.class.as_deref();
+    let class = class.or(old.field("storageClassName").as_str());
+    let modes = old.get("accessModes").cloned();
+
+    Ok(json!({"metadata": metadata(claim), "spec": {
+        "accessModes": modes.unwrap_or(json!(["ReadWriteOnce"])),
+        "storageClassName": class,
+        "resources": {"requests": {"storage": size}},
+    }}))
 }
 
-fn names_claim(pod: &Value, claim: &str) -> bool {
-    list(pod, "/spec/volumes")
-        .iter()
-        .any(|volume| text(volume, "/persistentVolumeClaim/claimName") == claim)
-}
-
-fn has_claim(workload: &Value, claim: &str) -> bool {
-    let is_its_template = |template: &Value| {
-        let ordinal = claim.strip_prefix(&format!(
-            "{}-{}-",
-            text(template, "/metadata/name"),
-            text(workload, "/metadata/name")
-        ));
-        ordinal.is_some_and(|ordinal| ordinal.parse::<u32>().is_ok())
-    };
-    names_claim(workload.field(["spec", "template"]), claim)
-        || list(workload, "/spec/volumeClaimTemplates")
-            .iter()
-            .any(is_its_template)
-}
-
-/// Returns when no pod uses the claim.
-async fn stop_workloads(objects: Objects<'_>, claim: &str) -> Result<(), anyhow::Error> {
+/// The Job is suspended until the controller starts it.
+async fn job(
+    objects: Objects<'_>,
+    order: &Order<'_>,
+    old: Option<&Value>,
+) -> Result<Value, anyhow::Error> {
+    let mut workloads = Vec::new();
     for kind in WORKLOADS {
-        for workload in objects.list(kind, "").await? {
-            let (name, replicas) = (
-                text(&workload, "/metadata/name"),
-                integer(&workload, "/spec/replicas"),
-            );
-            if replicas == 0 || !has_claim(&workload, claim) {
-                continue;
-            }
-            let policy = text(
-                &workload,
-                "/spec/persistentVolumeClaimRetentionPolicy/whenScaled",
-            );
-            ensure!(
-                policy != "Delete",
-                "{name} has to stop, but then it would delete its claims; set its whenScaled to Retain"
-            );
-            println!("Stopping {}/{name}.", kind.1);
-            let annotations = json!({STOPPED_FOR: claim, REPLICAS: replicas.to_string()});
-            objects
-                .patch(
-                    kind,
-                    name,
-                    &json!({"metadata": {"annotations": annotations}, "spec": {"replicas": 0}}),
-                )
-                .await?;
-        }
+        workloads.extend(objects.list(kind, "").await?);
     }
+    let workload = workloads
+        .iter()
+        .find(|workload| claims_of_pod(workload, order.claim).is_some());
+
+    let mut old_nodes = Vec::new();
+    let name = old.map_or("", |old| text(old, "/spec/volumeName"));
+    if !name.is_empty()
+        && let Some(volume) = objects.find(VOLUME, name).await?
+    {
+        old_nodes.extend(nodes_with_data(&serde_json::from_value(volume)?).unwrap_or_default());
+    }
+
+    let mut spec = order.job.clone();
+    spec.set("suspend", true);
+    let users = workload.map_or(&Value::Null, |one| one.field(["spec", "template", "spec"]));
+    place(spec.field_mut(["template", "spec"]), users, &old_nodes);
+    Ok(json!({"metadata": metadata(order.claim), "spec": spec}))
+}
+
+/// The new volume begins on the node of the Job's pod, so that has to be one where the claim's users can run. The old volume's
+/// nodes come first: they have the repository, if it is a directory.
+fn place(pod: &mut Value, users: &Value, old_nodes: &[String]) {
+    const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+    let term = |name: &str| json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]});
+
+    for field in ["nodeSelector", "tolerations"] {
+        pod.set(field, users.field(field).clone());
+    }
+
+    let required = match users.field("nodeName").as_str() {
+        Some(name) => json!({"nodeSelectorTerms": [term(name)]}),
+        None => users.field(["affinity", "nodeAffinity", REQUIRED]).clone(),
+    };
+    if present(users, "/nodeName") {
+        // Such a pod passes the scheduler, and so its taints.
+        let mut tolerations = list(users, "/tolerations").to_vec();
+        tolerations.push(json!({"operator": "Exists", "effect": "NoSchedule"}));
+        pod.set("tolerations", tolerations);
+    }
+
+    let preferred: Vec<Value> = old_nodes
+        .iter()
+        .map(|name| json!({"weight": 50, "preference": term(name)}))
+        .collect();
+    pod.set(
+        ["affinity", "nodeAffinity"],
+        json!({REQUIRED: required, "preferredDuringSchedulingIgnoredDuringExecution": preferred}),
+    );
+}
+
+async fn legacy_claim(objects: Objects<'_>, claim: &str) -> Result<Option<Value>, anyhow::Error> {
+    let found = objects.find(CLAIM, &temporary_name(claim)).await?;
+    Ok(found.filter(|found| found.field(["metadata", "annotations", legacy::FOR_CLAIM]) == claim))
+}
+
+/// Whether the command of an earlier release had deleted the old claim. The cluster has then completed its work.
+async fn complete_legacy_swap(objects: Objects<'_>, claim: &str) -> Result<bool, anyhow::Error> {
+    let Some(temporary) = legacy_claim(objects, claim).await? else {
+        return Ok(false);
+    };
+    let is_filled = temporary
+        .field(["metadata", "annotations", legacy::METADATA])
+        .is_string();
+    let is_swapping = objects.find(CLAIM, claim).await?.is_none_or(|old| {
+        is_terminating(&old)
+            || text(&old, "/spec/volumeName") == text(&temporary, "/spec/volumeName")
+    });
+    if !is_filled || !is_swapping {
+        return Ok(false);
+    }
+
+    let patch = json!({"metadata": {"annotations": {legacy::LAST_STEP: legacy::ABANDONED}}});
+    objects.patch(CLAIM, &temporary_name(claim), &patch).await?;
     let began = Instant::now();
-    loop {
-        let mut pods = objects.list(POD, "").await?;
-        pods.retain(|pod| {
-            names_claim(pod, claim) && !matches!(text(pod, "/status/phase"), "Succeeded" | "Failed")
-        });
-        let Some(pod) = pods.first() else {
-            return Ok(());
-        };
-        let will_end = is_terminating(pod)
-            || matches!(
-                text(pod, "/metadata/ownerReferences/0/kind"),
-                "ReplicaSet" | "StatefulSet" | "Job"
-            );
-        if !will_end || began.elapsed() > STOP_TIMEOUT {
+    while legacy_claim(objects, claim).await?.is_some() {
+        if began.elapsed() > TAKE_OVER_TIMEOUT {
             bail!(
-                "pod {} still uses claim {claim}; stop it, and try again",
-                text(pod, "/metadata/name")
+                "claim {claim} has not got the volume that an earlier command has filled. Either a pod still uses the old claim, or {TOO_OLD}"
             );
         }
         tokio::time::sleep(POLL).await;
     }
+    Ok(true)
 }
 
-async fn start_workloads(objects: Objects<'_>, claim: &str) -> Result<(), anyhow::Error> {
-    for kind in WORKLOADS {
-        for workload in objects.list(kind, "").await? {
-            let (name, annotations) = (
-                text(&workload, "/metadata/name"),
-                workload.field(["metadata", "annotations"]),
-            );
-            if annotations.field(STOPPED_FOR) == claim {
-                let replicas: u32 = text(annotations.field(REPLICAS), "").parse()?;
-                println!("Starting {}/{name}.", kind.1);
-                objects.patch(kind, name, &json!({"metadata": {"annotations": {STOPPED_FOR: null, REPLICAS: null}}, "spec": {"replicas": replicas}})).await?;
-            }
+/// Ends a replacement, or the report of one that has failed.
+pub async fn cancel(objects: Objects<'_>, claim: &str) -> Result<(), anyhow::Error> {
+    let operations = Operations::of(objects, claim);
+    let volume_before = operations.volume_of_claim().await?;
+
+    if operations.exists().await? {
+        operations.remove().await?;
+    } else {
+        ensure!(
+            legacy_claim(objects, claim).await?.is_some(),
+            "claim {claim} is not being replicated or restored"
+        );
+        if !complete_legacy_swap(objects, claim).await? {
+            objects.delete(JOB, &temporary_name(claim)).await?;
+            objects.delete(CLAIM, &temporary_name(claim)).await?;
         }
     }
+
+    match operations.volume_of_claim().await? {
+        Some(volume) if Some(&volume) != volume_before.as_ref() => {
+            println!("It was too late to cancel: claim {claim} has the volume {volume}.");
+        }
+        _ => println!("Cancelled. Claim {claim} stays as it is."),
+    }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_job_runs_where_the_claims_users_can() {
+        const TERMS: &str = "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
+        let mut pod = Value::Null;
+        let users = json!({"nodeSelector": {"disk": "ssd"}, "tolerations": [{"key": "db"}]});
+        place(&mut pod, &users, &["old".to_owned()]);
+        assert_eq!(pod["nodeSelector"], users["nodeSelector"]);
+        assert_eq!(pod["tolerations"], users["tolerations"]);
+        assert!(!present(&pod, TERMS) && pod.to_string().contains(r#"["old"]"#));
+
+        place(&mut pod, &json!({"nodeName": "shed"}), &[]);
+        assert_eq!(
+            text(&pod, &format!("{TERMS}/0/matchFields/0/values/0")),
+            "shed"
+        );
+    }
 }

@@ -2,16 +2,6 @@
 # The first pass sends most of the data while the claim's pods run.
 # The controller sets VOLUME and VOLUME_ORIGIN, the kubelet VOLUME_RECREATED, and a person ACCEPT_VOLUME.
 
-continues_backups() {
-  [ "$last_volume" != "$volume" ] || return 0
-  [ -z "$VOLUME_RECREATED" ] || return 1
-  case $VOLUME_ORIGIN in
-    filled) [ "$own" = 0 ] ;;
-    backed-up) [ -z "$last_volume" ] ;;
-    *) return 1 ;;
-  esac
-}
-
 # A stale lock is one of a dead process on this host, or one older than 30 minutes. Its process ID may be that of
 # `restic unlock` itself, so one try is not enough. Returns 11 if a lock stays.
 clear_locks() {

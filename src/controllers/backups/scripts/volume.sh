@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2034
+# shellcheck shell=sh disable=SC2034,SC2154
 # Reads the volume.
 
 # Directories alone do not count: mkfs, subPath and applications make them in any new volume.
@@ -8,6 +8,16 @@ has_files() {
     if [ -f "$path" ] || { [ -d "$path" ] && has_files "$path"; }; then return 0; fi
   done
   return 1
+}
+
+continues_backups() {
+  [ "$last_volume" != "$volume" ] || return 0
+  [ -z "$VOLUME_RECREATED" ] || return 1
+  case $VOLUME_ORIGIN in
+    filled) [ "$own" = 0 ] ;;
+    backed-up) [ -z "$last_volume" ] ;;
+    *) return 1 ;;
+  esac
 }
 
 refuse_empty_volume() {

@@ -72,6 +72,11 @@ const RULES: &[(&[&str], &str, Rule)] = &[
         storage::bound,
     ),
     (
+        &["volume-replacement-controller"],
+        "no claim stays reserved, and no workload stopped",
+        storage::released,
+    ),
+    (
         &["ephemeral-volume-controller"],
         "pods have their ephemeral claims",
         storage::ephemeral,

@@ -2,8 +2,10 @@
 
 use super::{is_quota_exceeded, named};
 use crate::cluster_state::{ClusterState, controller, key};
-use coracle_object::storage::{PROVISIONED_BY, SELECTED_NODE};
+use crate::replacement::STOPPED_FOR;
+use coracle_object::storage::{PROVISIONED_BY, RESERVED_FOR_JOB, SELECTED_NODE};
 use coracle_object::volume_matching::{find_volume, refers_to};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::collections::BTreeSet;
 
 pub fn bound(state: &ClusterState) -> Vec<String> {
@@ -49,9 +51,7 @@ pub fn bound(state: &ClusterState) -> Vec<String> {
             Some("Available") => reference.is_none(),
             Some("Bound") => has_claim,
             Some("Released") => {
-                !has_claim
-                    && !is_provisioned
-                    && spec.persistent_volume_reclaim_policy.as_deref() != Some("Delete")
+                !has_claim && spec.persistent_volume_reclaim_policy.as_deref() != Some("Delete")
             }
             // Nothing in the simulation can delete the storage of a user's volume.
             Some("Failed") => !has_claim && !is_provisioned,
@@ -65,6 +65,23 @@ pub fn bound(state: &ClusterState) -> Vec<String> {
         }
     }
     violations
+}
+
+pub fn released(state: &ClusterState) -> Vec<String> {
+    let has = |meta: &ObjectMeta, name| meta.annotations.iter().any(|all| all.contains_key(name));
+    let claims = state.claims.iter().map(|claim| &claim.metadata);
+    let sets = state.stateful_sets.iter().map(|set| &set.metadata);
+    let deployments = state.deployments.iter();
+    claims
+        .chain(sets)
+        .filter(|meta| has(meta, RESERVED_FOR_JOB) || has(meta, STOPPED_FOR))
+        .chain(
+            deployments
+                .filter(|one| one.stopped_for.is_some())
+                .map(|one| &one.identity),
+        )
+        .map(named)
+        .collect()
 }
 
 pub fn ephemeral(state: &ClusterState) -> Vec<String> {

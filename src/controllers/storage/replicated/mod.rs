@@ -8,6 +8,7 @@ mod provisioning;
 #[cfg(test)]
 mod tests;
 
+pub use placement::is_open;
 pub use provisioning::ReplicatedClaims;
 
 use super::{claim_of, uses_claim};

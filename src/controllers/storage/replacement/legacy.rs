@@ -1,0 +1,157 @@
+//! Takes over what the command of an earlier release has left half done. It ran all steps itself, and its only record is the
+//! temporary claim.
+//!
+//! Whoever may create claims can write such a record, so nothing here stops a workload or deletes the old claim. A swap is
+//! completed if the old claim is deleted already. Otherwise the workloads are started on the old volume, and `coracle status`
+//! asks to repeat the command.
+
+use super::operation::{NAMESPACE, operation_name, temporary_name};
+use super::swap::create_claim;
+use super::workloads::Workload;
+use super::{annotation, delete, job_result, patch, volume_name, volume_named, volume_of};
+use crate::action::{Action, Plan, Target};
+use crate::clock;
+use crate::cluster_state::{ClusterState, Key};
+use crate::storage::{claim_of, uses_claim};
+use coracle_object::backup::FILLED_VOLUME;
+use coracle_object::json_fields::FieldsMut;
+use coracle_object::storage::RESERVED_FOR_JOB;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// On the temporary claim: the claim that it is for.
+pub const FOR_CLAIM: &str = "coracle.dev/next-volume-of";
+/// On the same claim, once it is filled: the metadata of the other one.
+pub const METADATA: &str = "coracle.dev/next-metadata";
+/// On the same claim: the step at which the command was last seen, and since when; or [`ABANDONED`].
+pub const LAST_STEP: &str = "coracle.dev/last-step";
+pub const ABANDONED: &str = "abandoned";
+
+/// The command takes its next step within a second.
+const STEP_SECONDS: i64 = 30;
+/// But it waits ten minutes for pods to end.
+const STOP_SECONDS: i64 = 660;
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// For a claim without an operation.
+pub(super) fn plan(state: &ClusterState, key: &Key, now: Timestamp) -> Plan {
+    let name = temporary_name(&key.1);
+    let temporary = state
+        .claims
+        .get(&(key.0.clone(), name.clone()))
+        .filter(|claim| annotation(&claim.metadata, FOR_CLAIM) == Some(&key.1));
+    let Some(temporary) = temporary else {
+        let mut actions = start_workloads(state, key);
+        let is_absent = state.claims.get(&(key.0.clone(), name.clone())).is_none();
+        if is_absent && !actions.is_empty() {
+            let claim = Target::named::<PersistentVolumeClaim>(&key.0, &name);
+            actions.insert(0, Action::ConfirmGone(claim));
+        }
+        return Plan::of(actions);
+    };
+
+    if annotation(&temporary.metadata, LAST_STEP) == Some(ABANDONED) {
+        return take_over(state, key, temporary);
+    }
+    let mut plan = Plan::of(Vec::from_iter(watch_command(state, key, temporary, now)));
+    plan.requeue_in(RECHECK_INTERVAL);
+    plan
+}
+
+/// The command may still run. It counts as gone when a step takes longer than it would wait.
+fn watch_command(
+    state: &ClusterState,
+    key: &Key,
+    temporary: &PersistentVolumeClaim,
+    now: Timestamp,
+) -> Option<Action> {
+    let job = state.jobs.get(&(key.0.clone(), temporary_name(&key.1)));
+    let mut pods = state.pods.in_namespace(&key.0);
+    let (step, seconds) = match job.map(|job| job_result(job)) {
+        Some(None) => ("filling", None),
+        Some(Some(_)) => ("filled", Some(STEP_SECONDS)),
+        None if pods.any(|pod| uses_claim(pod, &key.1)) => ("stopping", Some(STOP_SECONDS)),
+        None if annotation(&temporary.metadata, METADATA).is_some() => {
+            ("swapping", Some(STEP_SECONDS))
+        }
+        None => ("stopped", Some(STEP_SECONDS)),
+    };
+
+    let since = annotation(&temporary.metadata, LAST_STEP)
+        .and_then(|last| last.strip_prefix(step)?.trim().parse::<Timestamp>().ok());
+    let value = match since {
+        None => format!("{step} {}", clock::to_time(now).0),
+        Some(since) if now >= clock::after(since, seconds?) => ABANDONED.to_owned(),
+        Some(_) => return None,
+    };
+    Some(patch::<PersistentVolumeClaim>(
+        &temporary.metadata,
+        json!({"metadata": {"annotations": {LAST_STEP: value}}}),
+    ))
+}
+
+fn take_over(state: &ClusterState, key: &Key, temporary: &PersistentVolumeClaim) -> Plan {
+    // The volume must be the temporary claim's own, or be reserved for the claim already.
+    let volume = volume_of(state, temporary).or_else(|| {
+        let volume = volume_named(state, volume_name(temporary)?)?;
+        (claim_of(volume).as_ref() == Some(key)).then_some(volume)
+    });
+    let metadata = annotation(&temporary.metadata, METADATA)
+        .and_then(|text| serde_json::from_str::<Value>(text).ok());
+    let Some((volume, mut metadata)) = volume.zip(metadata) else {
+        return Plan::of(start_workloads(state, key));
+    };
+
+    let mut plan = Plan::default();
+    match state.claims.get(key) {
+        None => {
+            metadata.set(["annotations", FILLED_VOLUME], volume_name(temporary));
+            plan.actions = create_claim(key, &metadata, &json!(temporary.spec), volume);
+            plan.requeue_in(Duration::from_secs(1));
+        }
+        Some(claim) if claim.metadata.deletion_timestamp.is_some() => {
+            plan.requeue_in(RECHECK_INTERVAL);
+        }
+        Some(claim) => {
+            plan.actions = start_workloads(state, key);
+            if claim_of(volume).as_ref() == Some(key)
+                && volume_name(claim) == volume_name(temporary)
+            {
+                plan.actions
+                    .extend(delete::<PersistentVolumeClaim>(&temporary.metadata));
+            }
+        }
+    }
+    plan
+}
+
+/// Whoever has marked a workload as stopped could also scale it.
+fn start_workloads(state: &ClusterState, (namespace, claim): &Key) -> Vec<Action> {
+    let workloads = Workload::in_namespace(state, namespace);
+    let mut actions: Vec<Action> = workloads
+        .iter()
+        .filter(|workload| workload.stopped_for() == Some(claim))
+        .map(Workload::start)
+        .collect();
+
+    // The reservation of an operation whose finalizer was removed by hand would stay for ever.
+    let reserved = state
+        .claims
+        .get(&(namespace.clone(), claim.clone()))
+        .filter(|claim| annotation(&claim.metadata, RESERVED_FOR_JOB).is_some());
+    actions.extend(reserved.map(|claim| {
+        let annotations = json!({RESERVED_FOR_JOB: null});
+        patch::<PersistentVolumeClaim>(
+            &claim.metadata,
+            json!({"metadata": {"annotations": annotations}}),
+        )
+    }));
+
+    if !actions.is_empty() {
+        let operation = Target::named::<ConfigMap>(NAMESPACE, &operation_name(namespace, claim));
+        actions.insert(0, Action::ConfirmGone(operation));
+    }
+    actions
+}

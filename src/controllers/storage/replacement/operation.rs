@@ -1,0 +1,160 @@
+//! The object of a replacement: a ConfigMap that the command creates, the controller advances, and `status` reads.
+//!
+//! It is in `kube-system`, because the controller changes volumes and workloads for it. Who may only write objects of the
+//! claim's namespace cannot order that. The command creates the Job and the temporary claim with its user's own rights.
+
+use coracle_object::backup::object_name;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+pub const NAMESPACE: &str = "kube-system";
+/// The label of the ConfigMaps, and their finalizer.
+pub const LABEL: &str = "coracle.dev/volume-replacement";
+/// On the temporary claim: the claim that it is for.
+pub const NEW_VOLUME_FOR: &str = "coracle.dev/new-volume-for";
+
+/// The key of the [`Request`], which the command writes.
+pub const REQUEST: &str = "request";
+/// The key of the [`Progress`], which the controller writes.
+pub const PROGRESS: &str = "progress";
+/// The command sets this key and the controller removes it, which shows that the leader has this controller.
+pub const PROBE: &str = "probe";
+/// The key that says what the current phase waits for.
+pub const OBSTACLE: &str = "obstacle";
+
+/// The name of the ConfigMap. A namespace has no dot, so different claims get different names.
+pub fn operation_name(namespace: &str, claim: &str) -> String {
+    format!("{}.{namespace}", object_name("new-volume", claim))
+}
+
+/// The name of the temporary claim, of the Job that fills it, and of the Job's Secret.
+pub fn temporary_name(claim: &str) -> String {
+    object_name("next-volume", claim)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Source {
+    /// The claim's old volume, which nothing may write meanwhile.
+    OldVolume,
+    Backup,
+}
+
+impl Source {
+    /// The verb of `coracle volume`.
+    pub fn verb(self) -> &'static str {
+        match self {
+            Source::OldVolume => "replicate",
+            Source::Backup => "restore",
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Request {
+    pub namespace: String,
+    pub claim: String,
+    pub source: Source,
+    /// Whether the claim may have a volume already.
+    pub may_replace: bool,
+    /// The options that decide the result. A command with the same ones attaches to this operation.
+    pub options: String,
+    /// The uid of the suspended Job, once the command has created all that the Job needs.
+    pub job_uid: Option<String>,
+}
+
+impl Request {
+    /// The failure that the Job's log explains.
+    pub fn job_failure(&self) -> String {
+        format!("job {} has failed", temporary_name(&self.claim))
+    }
+}
+
+/// A copy stops the workloads before it fills the new volume, a restore afterwards.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// The command creates the Job.
+    #[default]
+    Preparing,
+    /// Other replacements come first.
+    Queued,
+    Stopping,
+    Filling,
+    /// The old claim is deleted, and created again with the new volume.
+    Swapping,
+    /// Workloads are started and the temporary claim is deleted, also after a failure.
+    Finishing,
+    Ended,
+}
+
+impl Phase {
+    /// Completes "The cluster is …".
+    pub fn activity(self) -> &'static str {
+        match self {
+            Phase::Preparing => "waiting for the command to create the Job",
+            Phase::Queued => "waiting for other claims to get their volumes",
+            Phase::Stopping => "stopping the claim's pods",
+            Phase::Filling => "filling the new volume",
+            Phase::Swapping => "giving the claim its new volume",
+            Phase::Finishing => "starting the workloads and cleaning up",
+            Phase::Ended => "done",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Progress {
+    pub phase: Phase,
+    /// When the phase began, in seconds since the epoch.
+    pub since: i64,
+    /// Why the claim does not get the new volume.
+    pub failure: Option<String>,
+    /// Workloads that were scaled to zero, such as `deployments/web`.
+    pub stopped: Vec<String>,
+    /// Volumes that have lost their claim, and are kept.
+    pub kept_volumes: Vec<String>,
+    pub swap: Option<Swap>,
+}
+
+impl Progress {
+    pub fn since(&self) -> Timestamp {
+        Timestamp::from_second(self.since).unwrap_or_default()
+    }
+}
+
+/// All that is needed to create the claim again, recorded before the old one is deleted.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Swap {
+    pub metadata: Value,
+    pub new_spec: Value,
+    /// The new volume is retained during the swap, and gets this policy back afterwards.
+    pub reclaim_policy: Option<String>,
+    /// Null if there was no claim.
+    pub old_spec: Value,
+    pub old_uid: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Operation {
+    pub request: Request,
+    pub progress: Progress,
+}
+
+impl Operation {
+    /// `data` returns the text of a key of the ConfigMap.
+    pub fn parse<'a>(
+        data: impl Fn(&str) -> Option<&'a str>,
+    ) -> Result<Operation, serde_json::Error> {
+        Ok(Operation {
+            request: serde_json::from_str(data(REQUEST).unwrap_or_default())?,
+            progress: serde_json::from_str(data(PROGRESS).unwrap_or("{}"))?,
+        })
+    }
+
+    pub fn of(config_map: &Value) -> Result<Operation, serde_json::Error> {
+        Operation::parse(|key| config_map.get("data")?.get(key)?.as_str())
+    }
+}

@@ -1,0 +1,151 @@
+//! Claims that are being replicated or restored, and those for which that has failed. Pure.
+
+use super::objects::name_of;
+use super::{ObjectName, Problem, Severity};
+use crate::cause::Cause;
+use coracle_controllers::replacement::{
+    LABEL, NAMESPACE, OBSTACLE, Operation, PROGRESS, Phase, Request, Source, legacy, temporary_name,
+};
+use coracle_object::clock::age_seconds;
+use coracle_object::json_fields::{Fields, text};
+use coracle_object::time::{human_duration, unix_seconds};
+use serde_json::Value;
+
+const FAILED: &str = "ClaimReplacementFailed";
+const STUCK: &str = "ClaimReplacementStuck";
+/// Pods usually get 30 seconds to stop, and the other steps are a few writes.
+const STEP_SECONDS: i64 = 120;
+/// A Job that does not start is reported sooner, by its pod.
+const FILL_SECONDS: i64 = 3600;
+
+pub fn collection() -> String {
+    let label = LABEL.replace('/', "%2F");
+    format!("/api/v1/namespaces/{NAMESPACE}/configmaps?labelSelector={label}")
+}
+
+pub fn operation_problem(config_map: &Value, now: i64) -> Option<Problem> {
+    let Operation { request, progress } = match Operation::of(config_map) {
+        Ok(operation) => operation,
+        Err(error) => {
+            let name = name_of("ConfigMap", config_map);
+            let cause = Cause::new(format!("the operation {} cannot be read", name.name))
+                .said(&error.to_string())
+                .mend("undo the change to this ConfigMap, or upgrade all servers");
+            return Some(Problem::new(STUCK, Severity::Act, name, cause));
+        }
+    };
+
+    let Request {
+        namespace, claim, ..
+    } = &request;
+    let object = ObjectName::new("PersistentVolumeClaim", namespace, claim);
+    let done = match request.source {
+        Source::OldVolume => "replicated",
+        Source::Backup => "restored",
+    };
+    let cancel = format!("coracle volume cancel -n {namespace} {claim}");
+
+    if progress.phase == Phase::Ended {
+        let failure = progress.failure?;
+        let mut cause = Cause::new(format!("claim {claim} was not {done}")).because(&failure);
+        if failure == request.job_failure() {
+            let job = temporary_name(claim);
+            cause = cause
+                .mend("read what the Job says")
+                .command(format!("coracle logs -n {namespace} job/{job}"));
+        }
+        let verb = request.source.verb();
+        let cause = cause
+            .mend(format!(
+                "run `coracle volume {verb}` again, or leave the claim as it is"
+            ))
+            .command(cancel);
+        return Some(Problem::new(FAILED, Severity::Act, object, cause));
+    }
+
+    let is_accepted = config_map.field(["data", PROGRESS]).is_string();
+    let created = unix_seconds(text(config_map, "/metadata/creationTimestamp"));
+    let since = created.filter(|_| !is_accepted).unwrap_or(progress.since);
+    let seconds = age_seconds(since, now);
+    let is_stuck = match progress.phase {
+        // The operations before it have their own limits.
+        Phase::Queued => seconds > 4 * FILL_SECONDS,
+        Phase::Filling => seconds > FILL_SECONDS,
+        _ => seconds > STEP_SECONDS,
+    };
+
+    let activity = progress.phase.activity();
+    let obstacle = text(config_map.field(["data", OBSTACLE]), "");
+    if !is_stuck {
+        let cause = Cause::new(format!("claim {claim} is being {done}"))
+            .because(format!("the cluster is {activity}"))
+            .said(obstacle)
+            .mend("wait");
+        return Some(Problem::new(
+            "ClaimReplacing",
+            Severity::Watch,
+            object,
+            cause,
+        ));
+    }
+
+    let reason = if is_accepted {
+        format!(
+            "the cluster has been {activity} for {}",
+            human_duration(seconds)
+        )
+    } else {
+        "the leader has not begun with it, and may need an upgrade".to_owned()
+    };
+    let cause = Cause::new(format!("claim {claim} is still not {done}"))
+        .because(reason)
+        .said(obstacle)
+        .mend("remove the obstacle and wait, or give up")
+        .command(cancel);
+    Some(Problem::new(STUCK, Severity::Act, object, cause))
+}
+
+/// For the temporary claim of an earlier release's command.
+pub fn abandoned_problem(temporary: &Value) -> Option<Problem> {
+    let annotations = temporary.field(["metadata", "annotations"]);
+    let claim = annotations.field(legacy::FOR_CLAIM).as_str()?;
+    if annotations.field(legacy::LAST_STEP) != legacy::ABANDONED {
+        return None;
+    }
+
+    let namespace = text(temporary, "/metadata/namespace");
+    let cause = Cause::new(format!("claim {claim} has not got its new volume"))
+        .because("`volume replicate` or `volume restore` of an earlier release was interrupted")
+        .mend("run that command again, or leave the claim as it is")
+        .command(format!("coracle volume cancel -n {namespace} {claim}"));
+    let object = ObjectName::new("PersistentVolumeClaim", namespace, claim);
+    Some(Problem::new(FAILED, Severity::Act, object, cause))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_a_replacement_that_has_succeeded_is_silent() {
+        let request = json!({"namespace": "n", "claim": "c", "source": "Backup", "mayReplace": true, "options": ""});
+        for (progress, now, code) in [
+            (json!({"phase": "Ended"}), 9999, None),
+            (json!({"phase": "Ended", "failure": "no"}), 0, Some(FAILED)),
+            (json!({"phase": "Filling"}), 600, Some("ClaimReplacing")),
+            (json!({"phase": "Filling"}), 4000, Some(STUCK)),
+            (json!({"phase": "Stopping"}), 600, Some(STUCK)),
+            (
+                json!({"phase": "Finishing", "failure": "no"}),
+                600,
+                Some(STUCK),
+            ),
+            (json!({"phase": "Flying"}), 0, Some(STUCK)),
+        ] {
+            let data = json!({"request": request.to_string(), "progress": progress.to_string()});
+            let problem = operation_problem(&json!({"data": data}), now);
+            assert_eq!(problem.as_ref().map(|one| &*one.code), code, "{progress}");
+        }
+    }
+}
