@@ -74,6 +74,9 @@ pub async fn run(ctx: Arc<Context>, root: PathBuf, stop: CancellationToken) {
             },
             Some(event) = volumes.next() => for volume in objects(event) {
                 let key = volume.metadata.name.clone().unwrap_or_default();
+                if let Some(directory) = unclaimed_directory(&volume) {
+                    crate::volumes::host_path::withdraw_loss(directory);
+                }
                 if is_released(&volume, &ctx.node_name) {
                     waiting.insert(key, Work::Delete(Box::new(volume)));
                 } else {
@@ -136,6 +139,12 @@ fn is_released(volume: &PersistentVolume, node_name: &str) -> bool {
     let spec = volume.spec.as_ref();
     let delete = spec.and_then(|s| s.persistent_volume_reclaim_policy.as_deref()) == Some("Delete");
     ours && delete && phase == Some("Released") && host_of(volume) == Some(node_name)
+}
+
+fn unclaimed_directory(volume: &PersistentVolume) -> Option<&Path> {
+    let phase = volume.status.as_ref()?.phase.as_deref()?;
+    let directory = &volume.spec.as_ref()?.host_path.as_ref()?.path;
+    (phase == "Released").then(|| Path::new(directory))
 }
 
 /// The node that holds one of our volumes.

@@ -74,6 +74,7 @@ fn a_lost_claim_is_restored_and_replicated_without_its_command() {
     node.coracle(&restore).must_say("1 restored");
     await_output(node, "cat /v/rows", "saved");
     node.coracle(&restore).must_say("its volume is intact");
+    assert!(!node.coracle(&["status"]).stdout.contains("is lost"));
 
     // The file is larger than the new volume. The command and the leader are killed, and the workload is scaled up.
     await_output(

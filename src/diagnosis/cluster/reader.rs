@@ -187,6 +187,7 @@ impl<'a> Reader<'a> {
             self.problems.extend(backup_problems(schedule, &jobs, now));
         }
         jobs.retain(|job| !is_explained_by_schedule(job, &self.schedules));
+        jobs.retain(|job| !replacements::is_reported_by_operation(job));
         self.problems.extend(failed_jobs(jobs, now));
         if self
             .read("/apis/storage.k8s.io/v1/storageclasses", |class| {

@@ -4,7 +4,8 @@ use super::objects::name_of;
 use super::{ObjectName, Problem, Severity};
 use crate::cause::Cause;
 use coracle_controllers::replacement::{
-    LABEL, NAMESPACE, OBSTACLE, Operation, PROGRESS, Phase, Request, Source, legacy, temporary_name,
+    LABEL, NAMESPACE, NEW_VOLUME_FOR, OBSTACLE, Operation, PROGRESS, Phase, Request, Source,
+    legacy, temporary_name,
 };
 use coracle_object::clock::age_seconds;
 use coracle_object::json_fields::{Fields, text};
@@ -21,6 +22,11 @@ const FILL_SECONDS: i64 = 3600;
 pub fn collection() -> String {
     let label = LABEL.replace('/', "%2F");
     format!("/api/v1/namespaces/{NAMESPACE}/configmaps?labelSelector={label}")
+}
+
+pub fn is_reported_by_operation(job: &Value) -> bool {
+    job.field(["metadata", "annotations", NEW_VOLUME_FOR])
+        .is_string()
 }
 
 pub fn operation_problem(config_map: &Value, now: i64) -> Option<Problem> {

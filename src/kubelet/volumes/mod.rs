@@ -14,7 +14,7 @@ mod claims;
 mod empty_dir;
 pub mod exclusive;
 mod helper;
-mod host_path;
+pub mod host_path;
 pub mod mount_points;
 mod mount_table;
 mod nfs;
