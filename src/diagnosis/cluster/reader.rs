@@ -189,6 +189,7 @@ impl<'a> Reader<'a> {
         jobs.retain(|job| !is_explained_by_schedule(job, &self.schedules));
         jobs.retain(|job| !replacements::is_reported_by_operation(job));
         self.problems.extend(failed_jobs(jobs, now));
+        let mut filled = replacements::FilledClaims::default();
         if self
             .read("/apis/storage.k8s.io/v1/storageclasses", |class| {
                 classes.push(class);
@@ -196,6 +197,7 @@ impl<'a> Reader<'a> {
             .await
         {
             self.judge("/api/v1/persistentvolumeclaims", &mut |claim| {
+                filled.add(&claim);
                 let abandoned = replacements::abandoned_problem(&claim);
                 Vec::from_iter(abandoned.or_else(|| claim_problem(claim, &classes, now)))
             })
@@ -208,6 +210,9 @@ impl<'a> Reader<'a> {
         let mut volumes = std::mem::take(&mut self.volumes);
         self.judge("/api/v1/persistentvolumes", &mut |volume| {
             volumes.add_volume(&volume, now);
+            if filled.has_replaced(&volume) {
+                return Vec::new();
+            }
             if replicated_volume::is_replicated(&volume) && !is_ignored(&volume) {
                 return replicated_volume::problems(&volume, nodes, now);
             }

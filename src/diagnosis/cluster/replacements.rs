@@ -7,10 +7,12 @@ use coracle_controllers::replacement::{
     LABEL, NAMESPACE, NEW_VOLUME_FOR, OBSTACLE, Operation, PROGRESS, Phase, Request, Source,
     legacy, temporary_name,
 };
+use coracle_object::backup::FILLED_VOLUME;
 use coracle_object::clock::age_seconds;
 use coracle_object::json_fields::{Fields, text};
 use coracle_object::time::{human_duration, unix_seconds};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 const FAILED: &str = "ClaimReplacementFailed";
 const STUCK: &str = "ClaimReplacementStuck";
@@ -22,6 +24,34 @@ const FILL_SECONDS: i64 = 3600;
 pub fn collection() -> String {
     let label = LABEL.replace('/', "%2F");
     format!("/api/v1/namespaces/{NAMESPACE}/configmaps?labelSelector={label}")
+}
+
+/// The claims that a restore or a copy has filled, by namespace and name.
+#[derive(Default)]
+pub struct FilledClaims(BTreeSet<(String, String)>);
+
+impl FilledClaims {
+    pub fn add(&mut self, claim: &Value) {
+        if claim
+            .field(["metadata", "annotations", FILLED_VOLUME])
+            .is_string()
+        {
+            self.0.insert(key(claim.field("metadata")));
+        }
+    }
+
+    /// Whether this is the old volume of such a claim. Its nodes may be gone, and nobody has to act for that.
+    pub fn has_replaced(&self, volume: &Value) -> bool {
+        text(volume, "/status/phase") == "Released"
+            && self.0.contains(&key(volume.field(["spec", "claimRef"])))
+    }
+}
+
+fn key(reference: &Value) -> (String, String) {
+    (
+        text(reference, "/namespace").to_owned(),
+        text(reference, "/name").to_owned(),
+    )
 }
 
 pub fn is_reported_by_operation(job: &Value) -> bool {

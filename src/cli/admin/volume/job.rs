@@ -24,6 +24,8 @@ pub const CLAIM: Kind = Kind("", "persistentvolumeclaims");
 pub const VOLUME: Kind = Kind("", "persistentvolumes");
 pub const POD: Kind = Kind("", "pods");
 pub const SECRET: Kind = Kind("", "secrets");
+pub const DEPLOYMENT: Kind = Kind("apps", "deployments");
+pub const STATEFUL_SET: Kind = Kind("apps", "statefulsets");
 pub const JOB: Kind = Kind("batch", "jobs");
 pub const CRON_JOB: Kind = Kind("batch", "cronjobs");
 

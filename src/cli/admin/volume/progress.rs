@@ -1,11 +1,13 @@
 //! Reads and writes the operations that give claims new volumes, and prints how they advance.
 
-use super::job::{CLAIM, JOB, Objects, POD, POLL, if_present, is_terminating};
+use super::job::{
+    CLAIM, DEPLOYMENT, JOB, Objects, POD, POLL, STATEFUL_SET, if_present, is_terminating,
+};
 use anyhow::{Context, anyhow, bail};
 use coracle_client::{ClientError, PatchType, object_path};
 use coracle_controllers::replacement::{
-    LABEL, NAMESPACE, OBSTACLE, Operation, PROBE, Phase, REQUEST, Request, operation_name,
-    temporary_name,
+    LABEL, NAMESPACE, OBSTACLE, Operation, PROBE, Phase, REQUEST, Request, STOPPED_FOR,
+    operation_name, temporary_name,
 };
 use coracle_object::json_fields::{Fields, text};
 use futures::future::join_all;
@@ -372,7 +374,7 @@ impl<'a> Watcher<'a> {
                 text(&swap.new_spec, "/storageClassName")
             ));
         }
-        self.print_started();
+        self.print_started().await;
 
         let Some(failure) = &progress.failure else {
             return self.operations.remove().await;
@@ -385,9 +387,23 @@ impl<'a> Watcher<'a> {
         bail!("{failure}")
     }
 
-    fn print_started(&self) {
+    async fn print_started(&self) {
         for name in &self.stopped {
-            self.print(&format!("Starting {name}."));
+            let found = match name.split_once('/') {
+                Some(("deployments", name)) => self.operations.objects.find(DEPLOYMENT, name).await,
+                Some((_, name)) => self.operations.objects.find(STATEFUL_SET, name).await,
+                None => Ok(None),
+            };
+            let workload = found.ok().flatten().unwrap_or_default();
+            match workload
+                .field(["metadata", "annotations", STOPPED_FOR])
+                .as_str()
+            {
+                Some(claim) => {
+                    self.print(&format!("{name} starts when claim {claim} is done too."))
+                }
+                None => self.print(&format!("Starting {name}.")),
+            }
         }
     }
 
@@ -398,7 +414,7 @@ impl<'a> Watcher<'a> {
             let claim = self.operations.claim;
             self.print(&format!("Claim {claim} has the new volume {volume}."));
         }
-        self.print_started();
+        self.print_started().await;
         new_volume.map(drop).context("interrupted")
     }
 }

@@ -3,7 +3,9 @@
 //! The operation is created first, so that the cluster cleans up after a command that is cut off at any point.
 
 use super::backup::Repository;
-use super::job::{CLAIM, IMAGE, JOB, Kind, Objects, POLL, VOLUME, is_terminating};
+use super::job::{
+    CLAIM, DEPLOYMENT, IMAGE, JOB, Objects, POLL, STATEFUL_SET, VOLUME, is_terminating,
+};
 use super::progress::{Operations, Outcome, TOO_OLD, watch};
 use anyhow::{Context, bail, ensure};
 use coracle_controllers::backups::{claim_volume, container, job_spec, nodes_with_data};
@@ -16,7 +18,6 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-const WORKLOADS: [Kind; 2] = [Kind("apps", "deployments"), Kind("apps", "statefulsets")];
 const COPY: &str = include_str!("copy.sh");
 /// For the cluster to complete the swap of an earlier release's command.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_mins(1);
@@ -236,7 +237,7 @@ async fn job(
     old: Option<&Value>,
 ) -> Result<Value, anyhow::Error> {
     let mut workloads = Vec::new();
-    for kind in WORKLOADS {
+    for kind in [DEPLOYMENT, STATEFUL_SET] {
         workloads.extend(objects.list(kind, "").await?);
     }
     let workload = workloads
