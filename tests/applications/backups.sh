@@ -19,7 +19,7 @@ mkdir "$work/s3"
 weed server -dir "$work/s3" -ip "$NET.254" -s3 -master.telemetry=false -master.volumeSizeLimitMB 64 -volume.max 100 > "$work/s3.txt" 2>&1 &
 
 eventually 120 curl --silent --noproxy '*' "http://$NET.254:8333/"
-start_cluster
+start_cluster 2
 start_database sqlite coracle-local-path
 start_database postgres coracle-replicated
 declare -A before
@@ -39,8 +39,8 @@ done
 mkdir "$work/stick"
 "$coracle" snapshot save "$work/stick" --data-dir "$work/1/data" > /dev/null
 
-for node in 1 2 3; do kill "${nodes[node]}"; done
-for node in 1 2 3; do wait "${nodes[node]}" || true; reset_node "$node"; unset 'nodes[node]'; done
+for node in 1 2; do kill "${nodes[node]}"; done
+for node in 1 2; do wait "${nodes[node]}" || true; reset_node "$node"; unset 'nodes[node]'; done
 # Only what was acknowledged before the backup has to be there.
 for kind in sqlite postgres; do sed -i "$((before[$kind] + 1)),\$d" "$notes/$kind"; done
 is_past_due() { [ "$(date +%s)" -gt "$due" ]; }
@@ -50,7 +50,7 @@ eventually 100 is_past_due
 export KUBECONFIG=$work/4/data/admin.kubeconfig
 "$coracle" snapshot restore "$work"/stick/* --data-dir "$work/4/data" > /dev/null
 start_node 4
-for node in 1 2 3; do "$coracle" node remove "node$node" --destroy-volumes --data-dir "$work/4/data"; done
+for node in 1 2; do "$coracle" node remove "node$node" --destroy-volumes --data-dir "$work/4/data"; done
 start_node 5 --join "$NET.4" --role agent --token "$(token agent)"
 for node in 4 5; do eventually 60 "$coracle" image import "$image/image.tar" --node "node$node"; done
 "$coracle" volume restore --all

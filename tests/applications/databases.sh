@@ -20,10 +20,12 @@ diagnose() {
   tail -n 15 "$work"/*.log
 }
 
+# start_cluster [NODES]
 start_cluster() {
+  local count=${1:-3}
   start_node 1 --fast-failover
-  for node in 2 3; do join_node "$node" server --fast-failover; done
-  for node in 1 2 3; do eventually 60 "$coracle" image import "$image/image.tar" --node "node$node"; done
+  for node in $(seq 2 "$count"); do join_node "$node" server --fast-failover; done
+  for node in $(seq "$count"); do eventually 60 "$coracle" image import "$image/image.tar" --node "node$node"; done
   mkdir -p "$notes"
   cp "$here/rows.py" "$notes"
   touch "$notes"/{sqlite,postgres,faults,checks}
