@@ -4,6 +4,7 @@ use super::backups::{backup_problems, is_explained_by_schedule};
 use super::objects::{
     claim_problem, helm_chart_problem, is_ignored, manifest_problem, workload_problem,
 };
+use super::replacements;
 use super::routing::Routing;
 use super::unhealthy_pods::{Unhealthy, failed_jobs, pod_problem};
 use super::volumes::VolumeStates;
@@ -187,7 +188,9 @@ impl<'a> Reader<'a> {
             self.problems.extend(backup_problems(schedule, &jobs, now));
         }
         jobs.retain(|job| !is_explained_by_schedule(job, &self.schedules));
+        jobs.retain(|job| !replacements::is_reported_by_operation(job));
         self.problems.extend(failed_jobs(jobs, now));
+        let mut filled = replacements::FilledClaims::default();
         if self
             .read("/apis/storage.k8s.io/v1/storageclasses", |class| {
                 classes.push(class);
@@ -195,16 +198,25 @@ impl<'a> Reader<'a> {
             .await
         {
             self.judge("/api/v1/persistentvolumeclaims", &mut |claim| {
+                filled.add(&claim);
                 let mut problems = claim_conditions::problems(&claim);
                 problems.retain(|_| !is_ignored(&claim));
-                problems.extend(claim_problem(claim, &classes, now));
+                let abandoned = replacements::abandoned_problem(&claim);
+                problems.extend(abandoned.or_else(|| claim_problem(claim, &classes, now)));
                 problems
             })
             .await;
         }
+        self.judge(&replacements::collection(), &mut |operation| {
+            Vec::from_iter(replacements::operation_problem(&operation, now))
+        })
+        .await;
         let mut volumes = std::mem::take(&mut self.volumes);
         self.judge("/api/v1/persistentvolumes", &mut |volume| {
             volumes.add_volume(&volume, now);
+            if filled.has_replaced(&volume) {
+                return Vec::new();
+            }
             if replicated_volume::is_replicated(&volume) && !is_ignored(&volume) {
                 return replicated_volume::problems(&volume, nodes, now);
             }

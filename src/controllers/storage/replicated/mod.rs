@@ -10,6 +10,7 @@ mod room;
 #[cfg(test)]
 mod tests;
 
+pub use placement::is_open;
 pub use provisioning::ReplicatedClaims;
 
 use super::{claim_of, uses_claim};
