@@ -82,7 +82,13 @@ fn not_resized(claim: &Value, reason: &str) -> Cause {
         "TooLarge" => cause
             .mend("take the request back")
             .command(request(claim, size)),
-        "OlderNode" => cause.mend("upgrade that node"),
+        "OlderNode" => {
+            let name = text(claim, "/metadata/name");
+            Cause::new(format!(
+                "claim {name} keeps the space of its earlier request"
+            ))
+            .mend("upgrade that node")
+        }
         "GrowthFailed" => cause.mend(
             "stop all pods that use it, and then start them again: it also grows before a mount",
         ),
@@ -100,8 +106,9 @@ fn request(claim: &Value, size: &str) -> String {
 
 /// Half as much again.
 fn larger_size(claim: &Value, needs_inodes: bool) -> String {
+    let bytes_at = |pointer| Quantity::parse(text(claim, pointer)).map_or(0, |size| size.value());
     let bytes =
-        Quantity::parse(text(claim, "/status/capacity/storage")).map_or(0, |size| size.value());
+        bytes_at("/status/capacity/storage").max(bytes_at("/spec/resources/requests/storage"));
     let mebibytes = (bytes >> 20).max(16) * 3 / 2;
     if needs_inodes {
         return format!("{}Mi", mebibytes.max(2 * GROUP_MEBIBYTES));

@@ -93,6 +93,12 @@ fn a_claim_stays_usable_on_a_small_disk() {
     let fill = "mkdir /v/kept; ! dd if=/dev/zero of=/v/large bs=1M";
     node.kubectl(&["exec", "app", "--", "sh", "-c", fill])
         .must();
+    node.wait_for(
+        "default",
+        "pvc/data",
+        "{.status.conditions[?(@.type=='FileSystemFull')].reason}",
+        "NoSpace",
+    );
     await_code(node, "ClaimFull", true);
 
     // The kernel treats this like an error that it has found.
@@ -115,7 +121,9 @@ fn a_claim_stays_usable_on_a_small_disk() {
     node.wait_for("default", "pvc/data", "{.status.capacity.storage}", "64Mi");
     await_code(node, "FileSystemRepaired", true);
     node.coracle(&["volume", "accept-damage", "data"]).must();
-    node.wait_for("default", "pvc/data", "{.status.conditions[*].type}", "");
+    for code in ["FileSystemRepaired", "FileSystemErrors", "ClaimFull"] {
+        await_code(node, code, false);
+    }
     let files = node.kubectl(&["exec", "app", "--", "ls", "/v"]).must();
     assert_eq!(files.stdout, "kept\nlarge\n");
 

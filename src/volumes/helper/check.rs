@@ -12,8 +12,8 @@ const CLEAN: i32 = 0;
 const REPAIRED_MAX: i32 = 3;
 /// Of the notes that wait for the cluster. The node logs them all, and the claim gets the first lines.
 const NOTES_CHARS_MAX: usize = 16 << 10;
-/// Parts of the lines that e2fsck also prints for an intact file system.
-const ROUTINE: [&str; 16] = [
+/// Parts of the lines that name no damage.
+const ROUTINE: [&str; 18] = [
     "e2fsck 1.",
     "Pass ",
     "recovering journal",
@@ -31,6 +31,8 @@ const ROUTINE: [&str; 16] = [
     "FILE SYSTEM WAS MODIFIED",
     "non-contiguous), ",
     ": clean, ",
+    "RUN fsck MANUALLY",
+    "without -a or -p options",
 ];
 
 /// What to do if a repair meets blocks that cannot be read. e2fsck would overwrite them, on all copies.
@@ -81,6 +83,9 @@ impl Checker<'_> {
                 Ok(())
             };
         }
+
+        // It has made the safe repairs up to the first other one.
+        self.note_repairs(&safe)?;
 
         let trial = self.e2fsck("-fn")?;
         let has_read_errors = has_read_errors(&safe.output) || has_read_errors(&trial.output);

@@ -118,6 +118,8 @@ fn repairs_are_noted() {
     let image = Image::new(16 * MIB);
     assert_eq!(image.prepare(16 * MIB), "");
 
+    // The first repair is a safe one, and the second is not.
+    image.debug("mkdir kept/inner");
     image.debug("clri kept");
     image.debug("ssv state 2");
     let notes = image.prepare(16 * MIB);
@@ -125,6 +127,7 @@ fn repairs_are_noted() {
         notes.contains("marked as damaged") && notes.contains("Entry 'kept'"),
         "{notes}"
     );
+    assert!(notes.contains("Connect to /lost+found"), "{notes}");
     assert_eq!(image.superblock().errors, 0);
 }
 

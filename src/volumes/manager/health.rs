@@ -27,6 +27,8 @@ const FULL_PERCENT: u64 = 2;
 const LOW_PERCENT: u64 = 10;
 /// A level ends when this much more is free, so that a file system at its edge does not keep rewriting the claim.
 const HYSTERESIS_PERCENT: u64 = 3;
+/// These free blocks (2 MiB) do not count: ext4 refuses a large write as a whole, so it leaves some.
+const SLACK_BLOCKS: u64 = 512;
 /// The percentages are of this many blocks (16 GiB) or inodes at most: a large volume with gigabytes left is not full.
 const COUNTED_MAX: u64 = 4 << 20;
 
@@ -69,10 +71,11 @@ impl Health {
         let usage = statvfs(point)?;
         let counters = Path::new("/sys/fs/ext4").join(device::name_at(point)?);
         let errors = std::fs::read_to_string(counters.join("errors_count"))?;
+        let blocks = u64::from(usage.blocks());
+        let usable =
+            u64::from(usage.blocks_available()).saturating_sub(SLACK_BLOCKS.min(blocks / 10));
         Ok(Health {
-            space: self
-                .space
-                .next(usage.blocks_available().into(), usage.blocks().into()),
+            space: self.space.next(usable, blocks),
             inodes: self
                 .inodes
                 .next(usage.files_free().into(), usage.files().into()),
