@@ -119,6 +119,8 @@ pub struct PodTemplateInfo {
     /// Number of containers, which limits the image score.
     pub containers: usize,
     pub tolerations: Vec<Toleration>,
+    /// Whether it backs up a claim.
+    pub is_backup: bool,
     pub priority: i32,
     /// Whether it may preempt pods of lower priority.
     pub may_preempt: bool,
@@ -201,6 +203,9 @@ impl PodInfo {
         let scored = pod_requests(&pod, RequestKind::ForScoring);
         let (claims, device_claims) = (claims(&pod), PodClaim::all_of(&pod));
         let rules = PodConstraints::read(&pod);
+        let annotations = pod.metadata.annotations.as_ref();
+        let is_backup = annotations
+            .is_some_and(|all| all.contains_key(coracle_object::backup::PAUSING_CONTAINER));
         let owners = pod.metadata.owner_references.into_iter().flatten();
         let owner = owners
             .into_iter()
@@ -243,6 +248,7 @@ impl PodInfo {
             may_preempt: spec.preemption_policy.as_deref() != Some("Never"),
             node_selector: spec.node_selector.unwrap_or_default(),
             tolerations: spec.tolerations.unwrap_or_default(),
+            is_backup,
         };
         PodInfo {
             shape: INTERNED_TEMPLATES.intern(shape),

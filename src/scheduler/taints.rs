@@ -6,6 +6,7 @@ use coracle_object::taint::is_tolerated;
 use k8s_openapi::api::core::v1::Taint;
 
 const CORDON: &str = "node.kubernetes.io/unschedulable";
+const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
 /// Whether the node is cordoned and the pod does not tolerate that.
 pub fn is_cordoned(pod: &PodInfo, node: &NodeInfo) -> bool {
@@ -22,8 +23,10 @@ pub fn is_cordoned(pod: &PodInfo, node: &NodeInfo) -> bool {
 /// The index of the first untolerated `NoSchedule` or `NoExecute` taint.
 pub fn untolerated(pod: &PodInfo, node: &NodeInfo) -> Option<usize> {
     node.taints.iter().position(|taint| {
+        // A backup tolerates every taint to follow its volume, and a toleration cannot leave one out.
+        let is_futile = pod.is_backup && taint.key == UNREACHABLE;
         matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute")
-            && !is_tolerated(taint, &pod.tolerations)
+            && (is_futile || !is_tolerated(taint, &pod.tolerations))
     })
 }
 

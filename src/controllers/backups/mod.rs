@@ -105,9 +105,13 @@ pub(crate) fn is_held(state: &ClusterState, cron_job: &CronJob) -> bool {
 
 /// Whether the pod makes a backup on a node that no longer answers.
 pub(crate) fn is_stranded(state: &ClusterState, pod: &PodView) -> bool {
+    is_backup(pod) && is_on_silent_node(state, pod)
+}
+
+fn is_on_silent_node(state: &ClusterState, pod: &PodView) -> bool {
     let name = pod.spec.node_name.clone().unwrap_or_default();
     let node = state.nodes.get(&(String::new(), name));
-    is_backup(pod) && node.is_none_or(|node| readiness(node) == "Unknown")
+    node.is_none_or(|node| readiness(node) == "Unknown")
 }
 
 fn is_backup(pod: &PodView) -> bool {
@@ -170,7 +174,7 @@ fn end_pods(state: &ClusterState, namespace: &str, schedule: &Schedule<'_>) -> V
     let (backups, mut users): (Vec<&PodView>, Vec<&PodView>) = pods
         .filter(|pod: &&PodView| uses_claim(pod, schedule.claim_name))
         .partition(|pod| is_backup(pod));
-    users.retain(|pod| !pod.is_terminating());
+    users.retain(|pod| !pod.is_terminating() && !is_on_silent_node(state, pod));
 
     let is_replicated = schedule.volume.and_then(Record::of).is_some();
     let modes = schedule
@@ -184,7 +188,10 @@ fn end_pods(state: &ClusterState, namespace: &str, schedule: &Schedule<'_>) -> V
         let is_needed_elsewhere =
             is_for_one_node && !users.is_empty() && users.iter().all(is_elsewhere);
 
-        if is_stranded(state, pod) && (is_replicated || pod.is_terminating()) {
+        // A pod that is deleted before its first container stays Pending, and its Job would wait for it.
+        let is_deleted = pod.metadata.deletion_grace_period_seconds == Some(0);
+
+        if is_deleted || is_stranded(state, pod) && (is_replicated || pod.is_terminating()) {
             // It only reads the volume, so nothing is lost if it still runs.
             actions.extend(crate::pod_garbage_collector::terminate(pod, None));
         } else if is_needed_elsewhere && !pod.is_terminating() {

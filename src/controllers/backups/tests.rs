@@ -222,6 +222,22 @@ fn a_backup_is_never_in_the_way() {
 }
 
 #[test]
+fn the_next_try_can_start() {
+    let mut site = Site::new();
+    site.nodes[0] = node("a", "Unknown");
+    site.others.extend([pod("app", "a"), pod("backup", "b")]);
+    assert_eq!(site.settle(), "");
+
+    site.others[1]["metadata"]["deletionTimestamp"] = json!(NOW);
+    site.others[1]["metadata"]["deletionGracePeriodSeconds"] = json!(0);
+    let plan = site.plan(&BackupSchedules, ("n", "backup-c"));
+    assert!(
+        matches!(plan.as_slice(), [Action::Patch { patch, .. }] if patch["status"]["phase"] == "Failed"),
+        "{plan:?}"
+    );
+}
+
+#[test]
 fn a_silent_primary_is_replaced_in_spite_of_a_backup() {
     let mut site = Site::new();
     site.nodes[0] = node("a", "Unknown");
