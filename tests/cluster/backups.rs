@@ -48,7 +48,10 @@ spec:
 
 /// Like a database, it initialises a volume that is empty.
 const NOTES: &str = r#"
-{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: notes}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}}
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: notes}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
