@@ -123,7 +123,7 @@ pub fn problems(volume: &Value, nodes: &[Value], now: i64) -> Vec<Problem> {
                     "VolumeDegraded",
                     Severity::Act,
                     cause.mend(
-                        "bring the node back, or add one with enough free space and no taint",
+                        "bring the node back or free space on it, or add one with enough free space and no taint",
                     ),
                 )
             },

@@ -29,7 +29,7 @@ pub enum GrowthError {
 }
 
 fn has_room(status: &Status) -> bool {
-    status.reserved_bytes >= status.record.bytes
+    status.reserved_bytes >= status.record.bytes && !status.awaits_copies
 }
 
 impl Volumes {
@@ -111,18 +111,18 @@ fn with_size(record: &Record, epoch: u64, bytes: u64) -> Option<Record> {
 /// Returns whether the copies have reserved the volume's size.
 pub(super) async fn await_room(copy: &LocalCopy) -> bool {
     copy.command(Command::Reserve).await;
-    let is_certain = |status: &Status| has_room(status) && !status.awaits_copies;
-    let _ = copy.await_status(RESERVE_TIMEOUT, is_certain).await;
-    // A copy that does not answer is about to be left behind, and finds out for itself.
-    copy.await_status(Duration::ZERO, has_room).await.is_ok()
+    copy.await_status(RESERVE_TIMEOUT, has_room).await.is_ok()
 }
 
 /// Makes a copy take its new space once its disk has room. Never returns.
 pub(super) async fn keep_reserving(copy: &LocalCopy) {
     let mut statuses = copy.status.subscribe();
     loop {
-        let lacks_room =
-            |status: &Option<Status>| status.as_ref().is_some_and(|status| !has_room(status));
+        let lacks_room = |status: &Option<Status>| {
+            status
+                .as_ref()
+                .is_some_and(|status| status.reserved_bytes < status.record.bytes)
+        };
         let _ = statuses.wait_for(lacks_room).await.map(drop);
         sleep(RESERVE_INTERVAL).await;
         copy.command(Command::Reserve).await;

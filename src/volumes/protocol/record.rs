@@ -120,6 +120,13 @@ impl<D: Disk> Replica<D> {
         if old.is_held_by(node) {
             state.listed_version = old.version;
         }
+        if let Some(history) = state
+            .history
+            .as_mut()
+            .filter(|own| own.covers(&record.history))
+        {
+            history.acknowledge(record.history.acknowledged);
+        }
         state.has_unreported_loss &= !record.has_lost_data;
         state.is_complete |=
             old.formatted_bytes == 0 && old.is_current(node) && record.epoch == old.epoch;
@@ -265,9 +272,6 @@ impl<D: Disk> Replica<D> {
         if self.reporting.is_enabled {
             next.reported_version = next.version;
             next.history = self.state.history.clone().unwrap_or_default();
-            if next.history.covers(&record.history) {
-                next.history.acknowledge(record.history.acknowledged);
-            }
         }
         Some(next)
     }

@@ -151,7 +151,8 @@ impl World<'_> {
             self.counts.flushes += 1;
             self.rounds += u64::from(flush.has_writes && flush.round == self.rounds);
             for (block, write) in flush.covered {
-                self.model.promise(block, write);
+                self.model
+                    .promise(block, write, mount.epoch < self.recovered_epoch);
                 Rc::make_mut(&mut mount.required)[block] = write;
             }
         }
@@ -212,7 +213,7 @@ impl World<'_> {
 
     /// `recover` is an explicit order to go on without the writes that its copy lacks.
     fn is_given_up(&self, promise: Promise) -> bool {
-        self.was_recovered && promise.is_abandoned
+        self.recovered_epoch > 0 && promise.is_abandoned
     }
 
     /// Every flushed write is on some card.

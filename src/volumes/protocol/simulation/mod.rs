@@ -6,6 +6,7 @@
 //! `VOLUME_SEEDS=10000` runs more seeds, and `VOLUME_SEED=7` prints what one of them does.
 
 mod application;
+mod convergence;
 mod disk;
 mod faults;
 mod model;

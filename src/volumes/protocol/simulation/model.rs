@@ -82,13 +82,13 @@ impl Model {
         self.last_writes[block]
     }
 
-    pub fn promise(&mut self, block: usize, write: u64) {
+    pub fn promise(&mut self, block: usize, write: u64, is_abandoned: bool) {
         let mut promises = std::mem::take(&mut self.promises[block]);
         if !promises.iter().any(|known| self.keeps(known.write, write)) {
             promises.retain(|known| !self.keeps(write, known.write));
             promises.push(Promise {
                 write,
-                is_abandoned: false,
+                is_abandoned,
             });
         }
         self.promises[block] = promises;

@@ -109,7 +109,8 @@ impl World<'_> {
             let is_allowed =
                 replica.is_some_and(|replica| replica.is_whole() && !replica.has_partner());
             if is_allowed && self.nodes[node].is_cut_off {
-                self.note_recovery(node);
+                let epoch = replica.unwrap().record().forced(NAMES[node]).epoch;
+                self.note_recovery(node, epoch);
                 self.with(node, |replica, network, now| replica.force(network, now));
             }
         } else if record.whole_stale_copies().contains(&NAMES[node]) {
@@ -117,17 +118,17 @@ impl World<'_> {
         }
     }
 
-    fn note_recovery(&mut self, node: usize) {
+    fn note_recovery(&mut self, node: usize, epoch: u64) {
         self.may_have_forked = true;
-        self.was_recovered = true;
+        self.recovered_epoch = self.recovered_epoch.max(epoch);
         self.model
             .abandon_all_but(&self.nodes[node].disk.0.borrow());
         self.counts.recoveries += 1;
     }
 
     pub fn force(&mut self, node: usize, takes_torn: bool) {
-        self.note_recovery(node);
         let mut record = self.record().forced(NAMES[node]);
+        self.note_recovery(node, record.epoch);
         record.has_lost_data |= takes_torn;
         self.push_record(record);
     }
@@ -138,6 +139,22 @@ impl World<'_> {
             return;
         };
         record.reported_version = 0;
+        let is_only_survivor = |node: &usize| {
+            !record.is_held_by(NAMES[*node])
+                && self.model.is_all_on(&self.nodes[*node].disk.0.borrow())
+        };
+        if let Some(survivor) = (0..3)
+            .find(is_only_survivor)
+            .filter(|_| self.random.random())
+        {
+            // The cards that the snapshot knows are gone, and failovers take its epoch past the survivor's.
+            for node in (0..3).filter(|node| *node != survivor) {
+                self.stop(node, true);
+                self.wipe(node);
+            }
+            record.epoch = record.epoch.max(self.record().epoch) + 1;
+        }
+
         self.records.clear();
         self.push_record(record);
         self.proposals.clear();

@@ -1,11 +1,11 @@
 //! The nodes, the network and raft of the simulation.
 
 use super::application::Mount;
-use super::disk::{BLOCK, Card, Slot};
-use super::model::{Model, ROT};
+use super::disk::{Card, Slot};
+use super::model::Model;
 use crate::protocol::safeguard::{REMOVED, Safeguard};
 use crate::protocol::secondary::Follower;
-use crate::protocol::{Disk, Disposition, Link, Links, Message, Outcome, Replica, State};
+use crate::protocol::{Disk, Disposition, Link, Links, Message, Replica, State};
 use coracle_object::replication::{CopyState, Record};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -110,9 +110,11 @@ pub struct World<'a> {
     pub gives_risky_orders: bool,
     /// The volume was recovered or restored, or was mounted on an older card.
     pub may_have_forked: bool,
-    pub was_recovered: bool,
+    /// The highest epoch that `recover` has begun, or 0.
+    pub recovered_epoch: u64,
     pub has_accepted_damage: bool,
     pub counts: &'a mut Counts,
+    pub delivered: u64,
     failure: Option<String>,
     is_traced: bool,
 }
@@ -153,9 +155,10 @@ impl World<'_> {
             rounds: 0,
             rotten_entries: BTreeSet::new(),
             may_have_forked: false,
-            was_recovered: false,
+            recovered_epoch: 0,
             has_accepted_damage: false,
             counts,
+            delivered: 0,
             failure: None,
             is_traced: std::env::var_os("VOLUME_SEED").is_some(),
         }
@@ -264,7 +267,7 @@ impl World<'_> {
     }
 
     /// Does what the node does with a copy that has no process.
-    fn start(&mut self, node: usize) {
+    pub fn start(&mut self, node: usize) {
         self.nodes[node].is_off = false;
         let mut disk = self.nodes[node].disk.clone();
         let own = disk.0.borrow().state.clone();
@@ -342,13 +345,13 @@ impl World<'_> {
         Ok(())
     }
 
-    fn tell(&mut self, node: usize, record: Record) {
+    pub fn tell(&mut self, node: usize, record: Record) {
         self.with(node, |replica, network, now| {
             replica.set_record(record, network, now)
         });
     }
 
-    fn propose(&mut self, node: usize) {
+    pub fn propose(&mut self, node: usize) {
         let Some(replica) = &self.nodes[node].replica else {
             return;
         };
@@ -375,7 +378,7 @@ impl World<'_> {
         }
     }
 
-    fn store(&mut self, proposal: Record) {
+    pub fn store(&mut self, proposal: Record) {
         if proposal.version == self.record().version + 1 && proposal.is_newer_than(self.record()) {
             self.push_record(proposal);
         }
@@ -384,7 +387,7 @@ impl World<'_> {
     }
 
     /// As the nodes do it: the primary opens a link when it has none.
-    fn connect(&mut self, from: usize, to: usize) {
+    pub fn connect(&mut self, from: usize, to: usize) {
         let is_up = |node: &Node| node.replica.is_some() && !node.is_cut_off;
         let sender = self.nodes[from].replica.as_ref();
         if from == to
@@ -411,7 +414,7 @@ impl World<'_> {
         }
     }
 
-    fn deliver(&mut self, from: usize, to: usize) {
+    pub fn deliver(&mut self, from: usize, to: usize) {
         if self.nodes[from].is_cut_off
             || self.nodes[to].is_cut_off
             || !self.queues.contains_key(&(to, from))
@@ -430,6 +433,7 @@ impl World<'_> {
             }
             Some(Some((Message::Hello { .. }, _))) if self.flaw == Some(Flaw::Fencing) => {}
             Some(Some((message, data))) => {
+                self.delivered += 1;
                 self.trace(|| format!("{} > {}: {message:?} {data:x?}", NAMES[from], NAMES[to]));
                 self.with(to, |replica, network, now| {
                     replica.receive(NAMES[from], (message, &data), network, now)
@@ -444,114 +448,5 @@ impl World<'_> {
                 });
             }
         }
-    }
-
-    /// Without faults, all copies become current and equal, and each block that one of them has intact can be read.
-    fn converge(&mut self) -> Result<(), String> {
-        self.trace(|| "no more faults".to_owned());
-        self.pod = None;
-        self.is_patient = true;
-        for round in 0..200 {
-            if round % 50 == 30 {
-                self.commit(|record| record.scrub_requests += 1);
-            }
-            if round % 20 == 19 && self.record().current().next().is_none() {
-                self.recover_best_copy()?;
-            }
-            self.settle();
-        }
-        let record = self.record().clone();
-        if record.current().count() < record.copies.len() {
-            return Err(format!("not all copies have become current: {record:?}"));
-        }
-
-        let primary = number_of(&record.primary);
-        if self.nodes[primary].mount.is_none() {
-            self.use_volume(primary)?;
-        }
-        (0..3).for_each(|_| self.settle());
-        if !self.is_mounted(primary) {
-            return Err("the volume cannot be mounted".to_owned());
-        }
-        for block in 0..record.formatted_bytes as usize / BLOCK {
-            self.check_converged(&record, block)?;
-        }
-        Ok(())
-    }
-
-    /// Only a card or the cluster that has gone back in time may need a person.
-    fn recover_best_copy(&mut self) -> Result<(), String> {
-        if !self.may_have_forked && !self.has_older_cards {
-            return Err(format!("no copy is current: {:?}", self.record()));
-        }
-        let rank = |node: &usize| {
-            let card = self.nodes[*node].disk.0.borrow();
-            let is_whole = card.state.as_ref().map(|state| state.is_complete);
-            (is_whole, self.model.is_all_on(&card))
-        };
-        let best = (0..3).max_by_key(rank).unwrap();
-        let is_torn = rank(&best).0 != Some(true);
-        // The check for torn copies is off with rot.
-        self.has_rot |= is_torn;
-        self.force(best, is_torn);
-        Ok(())
-    }
-
-    fn check_converged(&mut self, record: &Record, block: usize) -> Result<(), String> {
-        let primary = number_of(&record.primary);
-        let mut outcome = self.read(primary, block)?;
-        for _ in 0..20 {
-            if outcome == Some(Outcome::Busy) {
-                self.settle();
-                outcome = self.read(primary, block)?;
-            }
-        }
-
-        let content = |name: &str| self.nodes[number_of(name)].disk.0.borrow().block(block);
-        let own = content(&record.primary).unwrap();
-        let is_flushed = |write: u64| {
-            let mut promises = self.model.promises[block].iter();
-            promises.any(|promise| promise.write == write && !promise.is_abandoned)
-        };
-        match outcome {
-            Some(Outcome::Done) if record.current().all(|name| content(name) == Some(own)) => {
-                Ok(())
-            }
-            Some(Outcome::Done) => Err(format!("the copies differ in block {block}")),
-            Some(Outcome::Damaged)
-                if own & ROT != 0
-                    && is_flushed(own & !ROT)
-                    && !self.rotten_entries.contains(&block)
-                    && record
-                        .current()
-                        .any(|name| content(name) == Some(own & !ROT)) =>
-            {
-                Err(format!("block {block} stays damaged beside an intact one"))
-            }
-            Some(Outcome::Damaged) if self.has_rot => Ok(()),
-            _ => Err(format!("block {block} cannot be read")),
-        }
-    }
-
-    fn settle(&mut self) {
-        self.now += Duration::from_millis(200);
-        for node in 0..3 {
-            self.nodes[node].is_cut_off = false;
-            self.nodes[node].is_removed = false;
-            self.nodes[node].disk.0.borrow_mut().fails_after = None;
-            if self.nodes[node].replica.is_none() {
-                self.start(node);
-            }
-            self.tell(node, self.record().clone());
-            self.propose(node);
-            while let Some(proposal) = self.proposals.pop() {
-                self.store(proposal);
-            }
-            for other in 0..3 {
-                self.connect(node, other);
-                (0..12).for_each(|_| self.deliver(node, other));
-            }
-        }
-        self.reconcile();
     }
 }
