@@ -46,6 +46,7 @@ mod stranger;
 mod thin_links;
 mod tokens;
 mod upgrades;
+mod volume_recovery;
 mod volume_sizes;
 mod volumes;
 mod watching;
@@ -91,6 +92,7 @@ fn main() -> std::process::ExitCode {
         console,
         images,
         volumes,
+        volume_recovery,
         volume_sizes,
     ];
     // The tests mostly wait. Each has a network of its own, because their labs may have the same addresses.

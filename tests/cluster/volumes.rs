@@ -45,15 +45,15 @@ spec:
           done
 ";
 
-struct Site {
-    lab: Lab,
+pub struct Site {
+    pub lab: Lab,
     notes: tempfile::TempDir,
-    volume: String,
+    pub volume: String,
 }
 
 impl Site {
     /// The pod starts on node 1, and the second copy goes to node 2.
-    fn start(lab: Lab) -> Site {
+    pub fn start(lab: Lab) -> Site {
         import_busybox(&lab, &[0, 1, 2]);
         let notes = tempfile::tempdir().unwrap();
         std::fs::set_permissions(notes.path(), std::fs::Permissions::from_mode(0o777)).unwrap();
@@ -76,28 +76,28 @@ impl Site {
         site
     }
 
-    fn node(&self) -> &TestNode {
+    pub fn node(&self) -> &TestNode {
         &self.lab.nodes[0]
     }
 
-    fn name(&self, node: usize) -> &str {
+    pub fn name(&self, node: usize) -> &str {
         &self.lab.nodes[node].name
     }
 
-    fn kubectl(&self, line: &str) -> CommandResult {
+    pub fn kubectl(&self, line: &str) -> CommandResult {
         self.node()
             .kubectl(&line.split(' ').collect::<Vec<_>>())
             .must()
     }
 
-    fn directory(&self, node: usize) -> PathBuf {
+    pub fn directory(&self, node: usize) -> PathBuf {
         self.lab.nodes[node]
             .data_dir()
             .join("volumes")
             .join(&self.volume)
     }
 
-    fn synced(&self) -> Vec<(String, u64)> {
+    pub fn synced(&self) -> Vec<(String, u64)> {
         let text = std::fs::read_to_string(self.notes.path().join("synced")).unwrap_or_default();
         text.lines()
             .filter_map(|line| line.split_once(' '))
@@ -107,7 +107,7 @@ impl Site {
 
     /// Waits for new rows from this node, and checks that none was lost.
     #[track_caller]
-    fn await_rows_on(&self, node: usize) {
+    pub fn await_rows_on(&self, node: usize) {
         let before = self.synced().len();
         let goes_on = eventually(|| {
             self.synced()
@@ -135,7 +135,7 @@ impl Site {
         );
     }
 
-    fn record(&self) -> Option<Record> {
+    pub fn record(&self) -> Option<Record> {
         let volume = self
             .node()
             .kubectl(&["get", "pv", &self.volume, "-o=json"])
@@ -144,7 +144,7 @@ impl Site {
     }
 
     #[track_caller]
-    fn await_current(&self, nodes: &[usize]) {
+    pub fn await_current(&self, nodes: &[usize]) {
         let expected: BTreeSet<&str> = nodes.iter().map(|node| self.name(*node)).collect();
         assert!(eventually(|| seen(self.record()).is_some_and(
             |record| record.current().collect::<BTreeSet<_>>() == expected
@@ -152,7 +152,7 @@ impl Site {
     }
 
     #[track_caller]
-    fn await_status(&self, text: &str) {
+    pub fn await_status(&self, text: &str) {
         assert!(eventually(
             || seen(self.node().coracle(&["status"]).stdout).contains(text)
         ));
@@ -166,7 +166,7 @@ impl Site {
         )
     }
 
-    fn on_node(&self, node: usize, arguments: &[&str]) -> CommandResult {
+    pub fn on_node(&self, node: usize, arguments: &[&str]) -> CommandResult {
         run(self
             .lab
             .command_in(node, &crate::common::program().to_string_lossy())
@@ -176,7 +176,7 @@ impl Site {
     }
 
     /// Flips a bit in a node's copy.
-    fn rot(&self, node: usize, offset: usize) {
+    pub fn rot(&self, node: usize, offset: usize) {
         let path = self.directory(node).join("data");
         let byte = std::fs::read(&path).unwrap()[offset];
         let file = std::fs::File::options().write(true).open(path).unwrap();
@@ -229,7 +229,7 @@ fn a_volume_outlives_its_board_and_its_card() {
         "the old writer went on: {synced:?}"
     );
 
-    // Rot in either copy, in a region that this file has to itself: one that is being written has no checksum.
+    // Rot in either copy, in a region that this file has to itself.
     let sound = b"y\n".repeat(REGION_BYTES as usize / 2);
     let marked = "yes | head -c 4194304 > /v/file; echo the mark >> /v/file; yes | head -c 4194304 >> /v/file; dd if=/dev/null of=/v/file conv=notrunc,fsync";
     site.node()
