@@ -67,6 +67,7 @@ fn main() -> std::process::ExitCode {
         identities,
         hosts,
         certificates,
+        claim_restores,
         clocks,
         joining,
         failures,
