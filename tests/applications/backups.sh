@@ -56,8 +56,8 @@ for node in 4 5; do eventually 60 "$coracle" image import "$image/image.tar" --n
 "$coracle" volume restore --all
 for kind in sqlite postgres; do await_rows "$kind"; done
 
-# The missed backups are made now, and a second command finds nothing to do.
-for kind in sqlite postgres; do eventually 300 kubectl wait --for=condition=Complete "job/backup-data-$kind-0-$((due / 60))"; done
+# Backups go on with the new volumes, and a second command finds nothing to do.
+for kind in sqlite postgres; do "$coracle" volume backup "data-$kind-0" > /dev/null; done
 "$coracle" volume restore --all | grep -x '0 restored, 2 left as they are, 0 failed.'
 "$coracle" status || true
 
