@@ -120,7 +120,7 @@ fn the_advice_about_backups_works() {
 
     // The directory is lost, and the volume keeps its name.
     let directory = node.value("default", "pv", "{.items[0].spec.hostPath.path}");
-    std::fs::remove_dir_all(directory).unwrap();
+    coracle_host::remove_dir_all(directory).unwrap();
     coracle("delete pod notes-0").must();
     holds("fresh");
     coracle("volume backup notes").must_fail_with("made of another volume");

@@ -67,7 +67,7 @@ fn a_lost_claim_is_restored_and_replicated_without_its_command() {
 
     // The board comes back empty under its old name.
     let directory = node.value("default", "pv", "{.items[0].spec.hostPath.path}");
-    std::fs::remove_dir_all(directory).unwrap();
+    coracle_host::remove_dir_all(directory).unwrap();
     node.kubectl(&["delete", "pod", "-l=app=app"]).must();
     await_output(node, "cat /v/rows", "fresh");
     let restore = ["volume", "restore", "--all"];

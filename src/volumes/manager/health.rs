@@ -157,7 +157,7 @@ impl Volumes {
                 tracing::warn!(
                     volume = copy.name,
                     "the state of its file system is not reported yet: {error}"
-                )
+                );
             })
             .ok()?
     }

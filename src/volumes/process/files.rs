@@ -283,18 +283,18 @@ mod tests {
     use super::*;
     use coracle_object::replication::Record;
 
-    fn counted() -> Option<History> {
-        Some(History {
+    fn counted() -> History {
+        History {
             generations: vec![(7, 1, 5).into()],
             acknowledged: 5,
-        })
+        }
     }
 
     /// Opens the files with a state that claims everything. Returns what is left of that, and the regions' entries.
     fn reopen(path: &Path) -> (bool, Option<History>, Vec<u8>) {
         let mut state = State::new("a", Record::new("a", 16 << 20, 2));
         state.is_complete = true;
-        state.history = counted();
+        state.history = Some(counted());
         write_state(path, &state).unwrap();
         let state = Files::open(path).unwrap().1;
         let entries = fs::read(path.join("checksums")).unwrap();
@@ -315,11 +315,11 @@ mod tests {
         let empty = initial_entry().repeat(17);
         let nothing = Some(History::default());
         assert_eq!(reopen(&path), (false, nothing.clone(), empty.clone()));
-        assert_eq!(reopen(&path), (true, counted(), empty.clone()));
+        assert_eq!(reopen(&path), (true, Some(counted()), empty.clone()));
 
         fs::remove_file(path.join("checksums")).unwrap();
         let all_open = [&[0; 128], &empty[..8]].concat();
-        assert_eq!(reopen(&path), (true, counted(), all_open));
+        assert_eq!(reopen(&path), (true, Some(counted()), all_open));
 
         fs::write(path.join("checksums"), [7; 136]).unwrap();
         fs::write(path.join("data"), "cut off").unwrap();
@@ -339,6 +339,6 @@ mod tests {
             (is_complete, history, &entries[..128]),
             (true, None, &[9; 128][..])
         );
-        assert_eq!(fs::read(path.join("blocks")).unwrap(), [0; 16 * 4096]);
+        assert_eq!(fs::read(path.join("blocks")).unwrap(), vec![0; 16 * 4096]);
     }
 }

@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// A read of a damaged block waits until a copy has been away this long: after a power cut, boards start at different times.
-const READ_WAITS_FOR: Duration = Duration::from_secs(60);
+const READ_WAITS_FOR: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Purpose {

@@ -400,7 +400,7 @@ impl<'a> Watcher<'a> {
                 .as_str()
             {
                 Some(claim) => {
-                    self.print(&format!("{name} starts when claim {claim} is done too."))
+                    self.print(&format!("{name} starts when claim {claim} is done too."));
                 }
                 None => self.print(&format!("Starting {name}.")),
             }

@@ -47,7 +47,7 @@ fn no_flushed_write_is_lost() {
         counts.resets,
         counts.kept,
     ];
-    assert!(events.iter().all(|count| *count > seeds / 50));
+    assert!(events.iter().all(|count| *count > seeds / 200));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::disk::{BLOCK, Slot};
 use super::model::BLOCKS;
 use super::world::{Flaw, NAMES, World, number_of};
-use crate::protocol::Disk;
+use crate::protocol::{Disk, Disposition};
 use coracle_object::replication::NodeFacts;
 use rand::Rng;
 
@@ -86,6 +86,13 @@ impl World<'_> {
         {
             return;
         }
+
+        // The node reports the copy that it keeps.
+        let state = self.nodes[node].disk.0.borrow().state.clone();
+        let disposition = state.map(|state| state.disposition(self.record(), self.is_restored));
+        if matches!(disposition, Some(Disposition::Keep | Disposition::SetAside)) {
+            return;
+        }
         self.stop(node, true);
         self.nodes[node].is_removed = true;
     }
@@ -140,8 +147,11 @@ impl World<'_> {
         };
         record.reported_version = 0;
         let is_only_survivor = |node: &usize| {
+            let card = self.nodes[*node].disk.0.borrow();
             !record.is_held_by(NAMES[*node])
-                && self.model.is_all_on(&self.nodes[*node].disk.0.borrow())
+                && !self.nodes[*node].is_removed
+                && card.state.as_ref().is_some_and(|state| state.is_complete)
+                && self.model.is_all_on(&card)
         };
         if let Some(survivor) = (0..3)
             .find(is_only_survivor)

@@ -1,0 +1,71 @@
+//! Keeps the count of flushes on the card, without a write or a flush of its own.
+
+use super::Regions;
+use crate::protocol::disk::{Disk, File};
+use crate::protocol::entries::{self, RegionEntry, Stamp};
+use coracle_object::replication::History;
+use std::io;
+
+impl<D: Disk> Regions<D> {
+    /// Advances the history to the newest stamp of these regions.
+    pub(super) fn restore_position(&mut self, count: u64, history: &mut History) -> io::Result<()> {
+        let position = self.read_stamp(File::Position, 0)?;
+        entries::apply_stamp(history, position);
+        let mut has_advanced = false;
+        for region in 0..count {
+            if self.entry(region)? == RegionEntry::Open {
+                let stamp = self.read_stamp(File::Blocks, Self::stamp_offset(region))?;
+                has_advanced |= entries::apply_stamp(history, stamp);
+            }
+        }
+        if has_advanced {
+            self.save_position(entries::stamp(history))?;
+        }
+        Ok(())
+    }
+
+    fn stamp_offset(region: u64) -> u64 {
+        region * D::SLOT_BYTES + D::SLOT_BYTES / 2
+    }
+
+    fn read_stamp(&mut self, file: File, offset: u64) -> io::Result<Stamp> {
+        let mut stamp = Stamp::default();
+        self.disk.read(file, offset, stamp.as_flattened_mut())?;
+        Ok(stamp)
+    }
+
+    /// Syncs, and with that the history's position. The stamp goes into a slot that has to be written anyway.
+    pub fn sync_at(&mut self, history: &History) -> io::Result<()> {
+        let stamp = entries::stamp(history);
+        let last = self.recent.last().map(|(region, _)| *region);
+        match last {
+            Some(region) if self.entry(region)? == RegionEntry::Open => {
+                let offset = Self::stamp_offset(region);
+                self.disk
+                    .write(File::Blocks, offset, stamp.as_flattened())?;
+                self.stamped = Some((region, stamp));
+                self.is_dirty = true;
+                self.sync()
+            }
+            _ => {
+                self.sync()?;
+                self.stamped = None;
+                self.save_position(stamp)
+            }
+        }
+    }
+
+    /// Notes a later acknowledgement. The kernel writes it to the card in its own time.
+    pub fn note_position(&mut self, history: &History) -> io::Result<()> {
+        let stamp = entries::stamp(history);
+        if let Some((_, newest)) = &mut self.stamped {
+            *newest = stamp;
+        }
+        self.disk.write(File::Position, 0, stamp.as_flattened())
+    }
+
+    pub(super) fn save_position(&mut self, stamp: Stamp) -> io::Result<()> {
+        self.disk.write(File::Position, 0, stamp.as_flattened())?;
+        self.disk.sync(File::Position)
+    }
+}
