@@ -43,8 +43,10 @@ while time.time() < began + $seconds:
     count += 1
 print(count, time.time() - began)\""
 }
+# shellcheck disable=SC2028 # The backslashes are for sed.
 timed_dd() { echo "dd $1 bs=1M count=256 2>&1 | sed -n 's/.*copied, \([0-9.]*\) s.*/256 \1/p'"; }
 
+# shellcheck disable=SC2119 # It needs no options.
 start_cluster
 for class in coracle-local-path coracle-replicated; do
   kubectl apply --filename - > /dev/null <<< "---
@@ -56,8 +58,8 @@ for class in coracle-local-path coracle-replicated; do
  containers: [{name: main, image: 'test.local/programs:1', command: [sleep, infinity], volumeMounts: [{name: data, mountPath: /data}]}]}}"
   eventually 120 kubectl wait --for=condition=Ready "pod/$class"
 done
-is_whole() { "$coracle" volume ls | grep -q ' 2/2 '; }
-eventually 120 is_whole
+are_whole() { [ "$("$coracle" volume ls | grep -c ' 2/2 ')" = "$1" ]; }
+eventually 120 are_whole 1
 for class in coracle-local-path coracle-replicated; do
   measure "SQLite, rollback journal" commits "$(commits delete)"
   measure "SQLite, write-ahead log" commits "$(commits wal)"
@@ -74,8 +76,7 @@ for pid in $(pgrep -f "volume-copy $work"); do echo "process of a copy: $(grep -
 kubectl cordon node1 > /dev/null
 start_database sqlite coracle-replicated
 kubectl uncordon node1 > /dev/null
-is_whole() { [ "$("$coracle" volume ls | grep -c ' 2/2 ')" = 2 ]; }
-eventually 120 is_whole
+eventually 120 are_whole 2
 longest_gap() { tail -n "+$from" "$notes/sqlite" | awk 'NR > 1 && $3 - last > gap {gap = $3 - last} {last = $3} END {printf "%.1f s\n", gap}'; }
 writer=$(tail -n 1 "$notes/sqlite" | sed 's/node\([0-9]*\).*/\1/') from=$(rows sqlite)
 kill "${nodes[writer]}"
@@ -83,7 +84,7 @@ wait "${nodes[writer]}"
 start_node "$writer" --fast-failover
 await_rows sqlite
 echo "longest time without a commit when the node process restarts: $(longest_gap)"
-eventually 120 is_whole
+eventually 120 are_whole 2
 from=$(rows sqlite)
 ip link set "link$writer" down
 await_rows sqlite

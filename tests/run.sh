@@ -70,7 +70,8 @@ lint_scripts() {
   "$python" -m ruff format "${rules[@]}" --check "${sources[@]}" &&
     (cd tests/endurance && "../../$python" -m ruff check --no-cache --config ruff.toml . ../../benches/slow_flush.py) &&
     "$python" -m mypy --strict --cache-dir target/mypy "${sources[@]}" &&
-    shellcheck --external-sources dev tests/run.sh tests/endurance/*.sh benches/volumes.sh
+    shellcheck --external-sources dev tests/run.sh tests/endurance/*.sh benches/volumes.sh &&
+    shellcheck --shell sh src/cli/admin/volume/copy.sh src/controllers/backups/scripts/*.sh
 }
 
 # endurance SCENARIO OPTION…: runs it with the binary of the tests.

@@ -56,8 +56,14 @@ fn a_worse_copy_never_replaces_a_better_one() {
 
     // The other copy is there when the older card starts, so no row is lost.
     go_back_in_time(&mut site);
-    site.lab.nodes[2].up();
-    site.lab.nodes[1].up();
+    site.lab.nodes[2].up_unready();
+    let directory = site.directory(2);
+    assert!(eventually(|| run(Command::new("pgrep")
+        .arg("-f")
+        .arg(&directory))
+    .stdout
+    .contains('\n')));
+    site.lab.nodes[1].up_unready();
     site.await_rows_on(1);
     site.await_current(&[1, 2]);
 
@@ -75,9 +81,9 @@ fn a_worse_copy_never_replaces_a_better_one() {
     go_back_in_time(&mut site);
     let last_row = site.synced().last().unwrap().1;
     let before = site.synced().len();
-    site.lab.nodes[1].up();
+    site.lab.nodes[1].up_unready();
     assert!(eventually(|| site.synced().len() > before));
-    site.lab.nodes[2].up();
+    site.lab.nodes[2].up_unready();
     site.await_status("has acknowledged writes that the volume");
     site.await_current(&[1, 2]);
     let keeper = site.name(2);

@@ -1,6 +1,6 @@
 //! Keeps the process of a copy running, exchanges records with it, and removes a copy that is no longer wanted.
 
-use super::copy::{CommitError, LocalCopy, send};
+use super::copy::{CommitError, LocalCopy, Stored, send};
 use super::kept::Reason;
 use super::watchdog::STALLED;
 use super::{Volumes, remove_directory};
@@ -71,10 +71,15 @@ impl Volumes {
                 continue;
             };
             let (mut stored, node) = (copy.stored.subscribe(), &self.config.node);
+            // The pause ends early when the copy is dropped or its volume deleted.
+            let was_listed = stored
+                .borrow()
+                .as_ref()
+                .is_none_or(|stored| stored.record.is_held_by(node));
             let is_unwanted = stored.wait_for(|stored| {
-                stored
-                    .as_ref()
-                    .is_some_and(|stored| !stored.record.is_held_by(node))
+                stored.as_ref().is_some_and(|Stored { record, .. }| {
+                    record.is_deleted || was_listed && !record.is_held_by(node)
+                })
             });
             let waiting = async {
                 tokio::join!(

@@ -56,35 +56,34 @@ impl State {
             Disposition::SetAside
         } else if record.is_held_by(&self.node) {
             Disposition::Run
-        } else if record.is_deleted || self.is_superseded(record, is_restored) {
+        } else if record.is_deleted || self.has_nothing() {
+            Disposition::Remove
+        } else if self.record.is_held_by(&self.node) {
+            // Its last flushes are only in stamps. Its process adds them to this state when it gets the record.
+            Disposition::Run
+        } else if self.is_superseded(record, is_restored) {
             Disposition::Remove
         } else {
             Disposition::Keep
         }
     }
 
+    fn has_nothing(&self) -> bool {
+        let is_new = |history: &History| history.acknowledged == 0;
+        !self.is_complete && self.history.as_ref().is_some_and(is_new)
+    }
+
     fn is_superseded(&self, record: &Record, is_restored: bool) -> bool {
-        let has_nothing = |history: &History| !self.is_complete && history.acknowledged == 0;
-        if self.history.as_ref().is_some_and(has_nothing) || !Safeguard::ProvenSuccessor.is_on() {
+        if !Safeguard::ProvenSuccessor.is_on() {
             return true;
         }
-        if record.current().next().is_none() {
-            return false;
-        }
-
-        let listed_version = if self.record.is_held_by(&self.node) {
-            self.record.version
-        } else {
-            self.listed_version
-        };
-        match &self.history {
-            Some(history) => {
-                record.reported_version > listed_version && record.history.covers(history)
-            }
+        let is_reported = record.reported_version > self.listed_version;
+        let is_proven = match &self.history {
+            Some(history) => is_reported && record.history.covers(history),
             // Its primary may be of the same format, and then never reports.
-            None if !is_restored => record.version > listed_version,
-            None => record.reported_version > listed_version,
-        }
+            None => is_reported || !is_restored && record.version > self.listed_version,
+        };
+        is_proven && record.current().next().is_some()
     }
 
     /// Whether deleting it may lose data. `is_alone`: it has lately had no link to another current copy.

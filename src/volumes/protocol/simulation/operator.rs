@@ -90,7 +90,9 @@ impl World<'_> {
         // The node reports the copy that it keeps.
         let state = self.nodes[node].disk.0.borrow().state.clone();
         let disposition = state.map(|state| state.disposition(self.record(), self.is_restored));
-        if matches!(disposition, Some(Disposition::Keep | Disposition::SetAside)) {
+        if !self.record().is_held_by(NAMES[node])
+            && disposition.is_some_and(|disposition| disposition != Disposition::Remove)
+        {
             return;
         }
         self.stop(node, true);
