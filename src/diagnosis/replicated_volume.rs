@@ -97,7 +97,7 @@ pub fn problems(volume: &Value, nodes: &[Value], now: i64) -> Vec<Problem> {
                 whole.join(" and ")
             )),
             None => cause.mend(
-                "otherwise take a copy that a node keeps (VolumeOrphaned, VolumeDiverged), or restore a backup",
+                "no older copy is whole: take a kept copy of this volume if one is named here, or restore a backup, or delete the claim if its data is not needed",
             ),
         };
         problems.push(problem("VolumeUnavailable", Severity::Act, cause));

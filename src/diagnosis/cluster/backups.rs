@@ -50,6 +50,25 @@ pub fn backup_problems(schedule: &Value, jobs: &[Value], now: i64) -> Vec<Proble
     progress.into_iter().chain(damage).collect()
 }
 
+/// Gives the failed Job of a schedule the words and the remedy of a backup.
+pub fn explain_failed_job(problem: Problem, schedules: &[Value], now: i64) -> Problem {
+    let is_its = |schedule: &&Value| problem.object == Some(name_of("CronJob", schedule));
+    let Some(schedule) = schedules.iter().find(is_its) else {
+        return problem;
+    };
+
+    let facts = Facts::of(schedule, &[], now);
+    let cause = Cause::new(format!(
+        "the last backup of claim {} has failed",
+        facts.claim
+    ))
+    .said(&problem.title)
+    .said(&facts.last_backup())
+    .mend("make one now, which shows what fails")
+    .command(facts.command(&format!("volume backup {}", facts.claim)));
+    facts.problem(&problem.code, problem.severity, cause)
+}
+
 struct Facts<'a> {
     schedule: &'a Value,
     claim: &'a str,
@@ -196,6 +215,28 @@ fn owns(schedule: &Value, job: &Value) -> bool {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_failed_backup_names_its_claim_and_the_command() {
+        let schedule = json!({"metadata": {"name": "backup-c", "namespace": "n", "annotations": {BACKUP_OF: "c"}}});
+        let explained = |job: &Value| {
+            let object = name_of("CronJob", job);
+            let failed = Problem::new(
+                "JobFailed",
+                Severity::Act,
+                object,
+                Cause::new("it has failed"),
+            );
+            json!(explain_failed_job(
+                failed,
+                std::slice::from_ref(&schedule),
+                0
+            ))
+            .to_string()
+        };
+        assert!(explained(&schedule).contains("coracle volume backup c -n n"));
+        assert!(!explained(&json!({"metadata": {"name": "other"}})).contains("volume backup"));
+    }
 
     #[test]
     fn a_schedule_must_succeed_again_in_time() {

@@ -1,6 +1,6 @@
 //! Reads the cluster's objects page by page, and collects their problems. A kind that cannot be read is a problem too.
 
-use super::backups::{backup_problems, is_explained_by_schedule};
+use super::backups::{backup_problems, explain_failed_job, is_explained_by_schedule};
 use super::objects::{
     claim_problem, helm_chart_problem, is_ignored, manifest_problem, workload_problem,
 };
@@ -189,7 +189,10 @@ impl<'a> Reader<'a> {
         }
         jobs.retain(|job| !is_explained_by_schedule(job, &self.schedules));
         jobs.retain(|job| !replacements::is_reported_by_operation(job));
-        self.problems.extend(failed_jobs(jobs, now));
+        for problem in failed_jobs(jobs, now) {
+            self.problems
+                .push(explain_failed_job(problem, &self.schedules, now));
+        }
         let mut filled = replacements::FilledClaims::default();
         if self
             .read("/apis/storage.k8s.io/v1/storageclasses", |class| {
