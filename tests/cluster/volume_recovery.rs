@@ -92,7 +92,7 @@ fn a_worse_copy_never_replaces_a_better_one() {
 
     let status = site.node().coracle(&["status"]).stdout;
     let advice = status.split('`').find(|part| part.contains("volume adopt"));
-    let advice = advice.unwrap().replace("CLAIM", "saved");
+    let advice = advice.unwrap().replace("NAME", "saved");
     let command: Vec<&str> = advice.split_whitespace().skip(1).collect();
     site.node().coracle(&command).must();
     site.node().apply(&format!(

@@ -29,13 +29,18 @@ pub struct Stored {
     pub is_restored: bool,
     /// The kept copy that the volume is made of.
     pub adopts: Option<String>,
+    /// As `NAMESPACE/NAME`.
+    pub claim: Option<String>,
     resource_version: Option<String>,
 }
 
 impl Stored {
     pub fn of(volume: &PersistentVolume) -> Option<Stored> {
         let annotations = volume.metadata.annotations.as_ref()?;
+        let claim = volume.spec.as_ref()?.claim_ref.as_ref();
+        let claim = claim.and_then(|claim| claim.namespace.as_ref().zip(claim.name.as_ref()));
         Some(Stored {
+            claim: claim.map(|(namespace, name)| format!("{namespace}/{name}")),
             is_restored: annotations.contains_key(RESTORED_FOR),
             adopts: annotations.get(ADOPTS).cloned(),
             record: Record::of(volume)?.ok()?,
@@ -60,6 +65,7 @@ pub struct LocalCopy {
     pub has_answered: AtomicBool,
     /// What its directory says, if that is known.
     pub is_marked_alone: parking_lot::Mutex<Option<bool>>,
+    pub noted_claim: parking_lot::Mutex<Option<String>>,
     pub kept: parking_lot::Mutex<Option<Reason>>,
     /// Ends its task.
     pub stop: CancellationToken,
@@ -78,6 +84,7 @@ impl LocalCopy {
             operation_ended: Notify::new(),
             has_answered: AtomicBool::new(false),
             is_marked_alone: parking_lot::Mutex::default(),
+            noted_claim: parking_lot::Mutex::default(),
             kept: parking_lot::Mutex::default(),
             stop: config.stop.child_token(),
         }

@@ -10,11 +10,14 @@ use coracle_object::replication::{KeptCopy, Record};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 const ORPHANED: &str = "VolumeOrphaned";
 const DIVERGED: &str = "VolumeDiverged";
 /// Between the volume's name and a number, in the name of a copy that was set aside.
 const SET_ASIDE: &str = "-kept-";
+/// In a copy's directory: its claim, so that a person can tell kept copies apart.
+const CLAIM: &str = "claim";
 /// Leaves room for that ending in a file's name.
 const VOLUME_CHARS_MAX: usize = 230;
 
@@ -33,24 +36,31 @@ impl Volumes {
         *copy.kept.lock() = reason;
         let (name, node) = (&copy.name, &self.config.node);
         let choices = format!(
-            "`coracle volume adopt {name} --node {node} --as CLAIM` makes a new claim of it; `coracle volume discard {name} --node {node}` deletes it"
+            "`coracle volume adopt {name} --node {node} --claim NAME` makes a new claim of it; `coracle volume discard {name} --node {node}` deletes it"
         );
-        let problem = reason.map(|reason| match reason {
-            Reason::Unknown => HostProblem {
-                predicate: format!("has a copy of the volume {name}, which the cluster does not know"),
-                remedy: choices,
-                is_urgent: false,
-            },
-            Reason::Unlisted => HostProblem {
-                predicate: format!("keeps a copy of the volume {name} that the cluster does not list, and that may be the newest"),
-                remedy: format!("if the volume has no current copy, `coracle volume recover {name} --node {node}` goes on with this one; {choices}"),
-                is_urgent: false,
-            },
-            Reason::Diverged => HostProblem {
-                predicate: format!("keeps the copy {name}, which has acknowledged writes that the volume {} lacks", volume_of(name)),
-                remedy: choices,
-                is_urgent: true,
-            },
+        let problem = reason.map(|reason| {
+            let claim = std::fs::read_to_string(copy.directory.join(CLAIM));
+            let origin = claim.map_or(String::new(), |claim| format!(" (of claim {claim})"));
+            let (predicate, remedy) = match reason {
+                Reason::Unknown => (
+                    format!("has a copy of the volume {name}{origin}, which the cluster does not know; after a restored snapshot it may have the newest data"),
+                    choices,
+                ),
+                Reason::Unlisted => (
+                    format!("keeps a copy of the volume {name}{origin} that the cluster does not list, and that may be the newest"),
+                    format!("if the volume has no current copy, `coracle volume recover {name} --node {node}` goes on with this one; {choices}"),
+                ),
+                Reason::Diverged => (
+                    format!("keeps the copy {name}{origin}, which has acknowledged writes that the volume {} lacks", volume_of(name)),
+                    choices,
+                ),
+            };
+            HostProblem {
+                predicate,
+                remedy,
+                // An unlisted copy's volume raises the alarm itself if it needs the copy.
+                is_urgent: reason != Reason::Unlisted,
+            }
         });
 
         let is_diverged = reason == Some(Reason::Diverged);
@@ -84,6 +94,7 @@ impl Volumes {
         let (from, to) = (copy.directory.clone(), copy.directory.with_file_name(&name));
         coracle_containment::spawn_blocking(move || rename_durably(&from, &to)).await??;
         *copy.is_marked_alone.lock() = None;
+        *copy.noted_claim.lock() = None;
         self.add(&name, None);
         Ok(())
     }
@@ -130,6 +141,34 @@ impl Volumes {
         self.set_kept(&kept, None);
         self.copies.lock().remove(name);
         Ok(true)
+    }
+}
+
+/// Writes the name of the volume's claim into the copy's directory, if it has changed.
+pub(super) async fn note_claim(copy: &LocalCopy) {
+    let stored = copy
+        .stored
+        .borrow()
+        .as_ref()
+        .map(|stored| stored.claim.clone());
+    let Some(claim) = stored.flatten() else {
+        return;
+    };
+    if copy.noted_claim.lock().replace(claim.clone()).as_ref() == Some(&claim) {
+        return;
+    }
+
+    let path = copy.directory.join(CLAIM);
+    let writing = coracle_containment::spawn_blocking(move || {
+        if std::fs::read_to_string(&path).is_ok_and(|known| known == claim) {
+            return Ok(());
+        }
+        coracle_host::replace_durably(&path, claim.as_bytes())
+    });
+    // The watchdog calls this, and must not wait for a disk that has stalled.
+    let written = tokio::time::timeout(Duration::from_secs(1), writing).await;
+    if let Ok(Ok(Err(error))) = written {
+        tracing::warn!(volume = copy.name, "cannot note its claim: {error}");
     }
 }
 

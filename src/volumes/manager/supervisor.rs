@@ -2,7 +2,7 @@
 
 use super::copy::{CommitError, LocalCopy, Stored, send};
 use super::kept::Reason;
-use super::watchdog::STALLED;
+use super::watchdog::{STALLED, kill_process};
 use super::{Volumes, remove_directory};
 use crate::process::frames::{self, Command, Greeting, Status};
 use crate::process::{FAILURE, SOCKET, VERB, files};
@@ -286,6 +286,9 @@ impl Volumes {
             () = self.keep_links(copy) => None,
             fault = self.watch_process(copy) => Some(fault),
         };
+        if fault.is_some() {
+            kill_process(copy).await;
+        }
         for code in [REFUSED, STALLED] {
             host_problems::set_for(code, &copy.name, None);
         }

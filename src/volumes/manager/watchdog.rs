@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const MISSED_PINGS_MAX: u32 = 6;
 
 impl Volumes {
-    /// Returns why the copy has failed, after it has killed the process. It does that only if another copy can go on.
+    /// Returns why the process has to be killed, but only if another copy can go on.
     pub(super) async fn watch_process(&self, copy: &LocalCopy) -> String {
         let mut missed = 0;
         let mut rounds_alone = 0;
@@ -29,6 +29,7 @@ impl Volumes {
             // A stalled process lets its socket fill up.
             let _ = timeout(INTERVAL, copy.command(Command::Ping)).await;
             sleep(INTERVAL).await;
+            super::kept::note_claim(copy).await;
             let status = copy.status.borrow().clone();
             let has_answered = copy.has_answered.swap(false, Ordering::Relaxed);
             if status.as_ref().is_some_and(|status| !status.answers_pings) {
@@ -53,7 +54,6 @@ impl Volumes {
                 && has_partner
                 && status.as_ref().is_some_and(is_spare)
             {
-                kill_process(copy).await;
                 return fault.to_owned();
             }
             host_problems::set_for(STALLED, &copy.name, fault.map(|fault| stall(copy, fault)));

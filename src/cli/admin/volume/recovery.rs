@@ -49,7 +49,7 @@ pub struct AdoptArgs {
     #[command(flatten)]
     copy: KeptArgs,
     /// The name of the new claim.
-    #[arg(long = "as", value_name = "CLAIM")]
+    #[arg(long)]
     claim: String,
     /// Also if the copy is torn. The claim then counts as damaged.
     #[arg(long)]
