@@ -62,7 +62,7 @@ pub fn explain_failed_job(problem: Problem, schedules: &[Value], now: i64) -> Pr
         "the last backup of claim {} has failed",
         facts.claim
     ))
-    .said(&problem.title)
+    .because(problem.title.as_str())
     .said(&facts.last_backup())
     .mend("make one now, which shows what fails")
     .command(facts.command(&format!("volume backup {}", facts.claim)));
