@@ -96,7 +96,7 @@ fn a_worse_copy_never_replaces_a_better_one() {
     let command: Vec<&str> = advice.split_whitespace().skip(1).collect();
     site.node().coracle(&command).must();
     site.node().apply(&format!(
-        "{{apiVersion: v1, kind: Pod, metadata: {{name: saved}}, spec: {{nodeName: {keeper}, restartPolicy: Never,
+        "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: saved}}, spec: {{nodeName: {keeper}, restartPolicy: Never,
           volumes: [{{name: v, persistentVolumeClaim: {{claimName: saved}}}}],
           containers: [{{name: main, image: 'test.local/busybox:1', volumeMounts: [{{name: v, mountPath: /v}}],
             command: [grep, -x, '{last_row}', /v/db/rows]}}]}}}}"
