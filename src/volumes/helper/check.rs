@@ -13,7 +13,7 @@ const REPAIRED_MAX: i32 = 3;
 /// Of the notes that wait for the cluster. The node logs them all, and the claim gets the first lines.
 const NOTES_CHARS_MAX: usize = 16 << 10;
 /// Parts of the lines that name no damage.
-const ROUTINE: [&str; 18] = [
+const ROUTINE: [&str; 21] = [
     "e2fsck 1.",
     "Pass ",
     "recovering journal",
@@ -33,6 +33,10 @@ const ROUTINE: [&str; 18] = [
     ": clean, ",
     "RUN fsck MANUALLY",
     "without -a or -p options",
+    // A check that has failed has repaired nothing by that.
+    "unable to set superblock flags",
+    "Filesystem still has errors",
+    "Error reading block",
 ];
 
 /// What to do if a repair meets blocks that cannot be read. e2fsck would overwrite them, on all copies.
@@ -82,6 +86,11 @@ impl Checker<'_> {
             } else {
                 Ok(())
             };
+        }
+
+        // A failover or a power cut may have taken the device away. That is no damage.
+        if safe.code().is_none() || self.device.sync_all().is_err() {
+            return Err(safe.into_error());
         }
 
         // It has made the safe repairs up to the first other one.
@@ -148,4 +157,18 @@ fn repairs<'a>(output: &'a str, device: &str) -> Vec<&'a str> {
         .map(|line| line.trim_start_matches(':').trim())
         .filter(|line| !line.is_empty() && !is_answer(line) && *line != "FIXED.")
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_that_loses_its_device_has_repaired_nothing() {
+        let output = "/dev/loop1: recovering journal
+e2fsck: unable to set superblock flags on /dev/loop1
+
+/dev/loop1: ********** WARNING: Filesystem still has errors **********";
+        assert_eq!(repairs(output, "/dev/loop1"), [""; 0]);
+    }
 }
