@@ -9,7 +9,6 @@ use super::status::ApiResult;
 use super::{Api, decode_stored, metadata};
 use crate::encoding::encode;
 use coracle_object::json_fields::{FieldsMut, map, text};
-use coracle_object::replication;
 use coracle_object::storage::{
     DEFAULT_CLASS, LOCAL_PATH_ALIAS, LOCAL_PATH_CLASS, LOCAL_PATH_PROVISIONER,
 };
@@ -38,9 +37,9 @@ impl Api {
         }
         if !classes
             .iter()
-            .any(|class| text(class, "/metadata/name") == replication::CLASS)
+            .any(|class| text(class, "/metadata/name") == coracle_replication::CLASS)
         {
-            let ops = vec![put_class(replication::CLASS, false)?];
+            let ops = vec![put_class(coracle_replication::CLASS, false)?];
             self.inner.writer.commit(Txn { ops }).await?;
         }
         Ok(())
@@ -85,8 +84,8 @@ fn put_class(name: &str, is_default: bool) -> ApiResult<Op> {
         "provisioner": LOCAL_PATH_PROVISIONER,
         "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
     });
-    if name == replication::CLASS {
-        class.set("provisioner", replication::DRIVER);
+    if name == coracle_replication::CLASS {
+        class.set("provisioner", coracle_replication::DRIVER);
         class.set("allowVolumeExpansion", true);
     }
     if is_default {

@@ -171,7 +171,7 @@ fn wanted<'a>(state: &'a ClusterState, node: &str) -> BTreeMap<String, Wanted<'a
 
 /// True unless the driver's CSIDriver says otherwise.
 fn needs_attachment(state: &ClusterState, driver: &str) -> bool {
-    if driver == coracle_object::replication::DRIVER {
+    if driver == coracle_replication::DRIVER {
         return false;
     }
     let driver = state.drivers.get(&(String::new(), driver.to_owned()));

@@ -4,7 +4,7 @@ use crate::cause::Cause;
 use crate::cluster::{ObjectName, Problem, Severity};
 use coracle_object::json_fields::{list, text};
 use coracle_object::quantity::Quantity;
-use coracle_object::replication::Record;
+use coracle_replication::Record;
 use serde_json::Value;
 
 /// The condition with the repairs of e2fsck. It stays until a person removes it.
@@ -145,7 +145,7 @@ pub fn make_room(cause: Cause) -> Cause {
 mod tests {
     use super::*;
     use crate::cause::Fix;
-    use coracle_object::replication::CopyState;
+    use coracle_replication::CopyState;
     use serde_json::json;
 
     #[test]

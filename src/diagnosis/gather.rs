@@ -105,8 +105,8 @@ pub async fn replicated_volume(
     let provisioner = claim
         .pointer("/metadata/annotations")
         .and_then(|all| all.get(coracle_object::storage::STORAGE_PROVISIONER));
-    let is_replicated = provisioner.is_some_and(|name| name == coracle_object::replication::DRIVER)
-        || text(claim, "/spec/storageClassName") == coracle_object::replication::CLASS;
+    let is_replicated = provisioner.is_some_and(|name| name == coracle_replication::DRIVER)
+        || text(claim, "/spec/storageClassName") == coracle_replication::CLASS;
     if !is_replicated || text(claim, "/status/phase") != "Bound" {
         return Ok(None);
     }

@@ -154,8 +154,7 @@ pub fn claim(case: &ObjectFacts) -> Vec<Cause> {
 /// Whether the claim is for several nodes, and its class for one.
 pub(crate) fn cannot_be_shared(claim: &Value, class: &Value) -> bool {
     let mut modes = list(claim, "/spec/accessModes").iter();
-    [LOCAL_PATH_PROVISIONER, coracle_object::replication::DRIVER]
-        .contains(&text(class, "/provisioner"))
+    [LOCAL_PATH_PROVISIONER, coracle_replication::DRIVER].contains(&text(class, "/provisioner"))
         && modes.any(|mode| mode == "ReadWriteMany" || mode == "ReadOnlyMany")
 }
 
@@ -203,7 +202,7 @@ fn unbound(case: &ObjectFacts) -> Cause {
                 .because(format!("storage class {class:?} waits for the first pod that uses it (WaitForFirstConsumer), and there is none yet"))
                 .mend("this is normal: start a pod that uses it")
         }
-        Some(object) if text(object, "/provisioner") == coracle_object::replication::DRIVER => {
+        Some(object) if text(object, "/provisioner") == coracle_replication::DRIVER => {
             let cause = cause.because("a replicated claim needs a ready node without a taint that has room for it");
             crate::claim_conditions::make_room(cause).command(case.command(&format!("describe pvc {}", case.name())))
         }

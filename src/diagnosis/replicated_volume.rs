@@ -4,7 +4,7 @@ use crate::cause::Cause;
 use crate::cluster::{ObjectName, Problem, Severity};
 use crate::pod_facts::condition;
 use coracle_object::json_fields::{Fields, text};
-use coracle_object::replication::{ANNOTATION, CopyState, DRIVER, Record};
+use coracle_replication::{ANNOTATION, CopyState, DRIVER, Record};
 use serde_json::Value;
 
 /// Time for a copy to catch up before somebody should look: about 30 GiB between SD cards.

@@ -26,7 +26,6 @@ pub mod node_selector;
 pub mod pod;
 pub mod quantity;
 pub mod quota;
-pub mod replication;
 pub mod selector;
 pub mod storage;
 pub mod storage_version;

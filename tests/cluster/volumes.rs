@@ -3,7 +3,7 @@
 use crate::common::{CommandResult, TestNode, eventually, run, seen};
 use crate::lab::Lab;
 use crate::services::clients::import_busybox;
-use coracle_object::replication::{REGION_BYTES, Record};
+use coracle_replication::{REGION_BYTES, Record};
 use std::collections::BTreeSet;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::PathBuf;

@@ -43,7 +43,7 @@ pub(super) fn volume_attributes(store: &Store, claim: &Value) -> AdmissionResult
             text(claim, "/spec/storageClassName")
         ),
     )?;
-    let has_driver = ![LOCAL_PATH_PROVISIONER, coracle_object::replication::DRIVER]
+    let has_driver = ![LOCAL_PATH_PROVISIONER, coracle_replication::DRIVER]
         .contains(&text(&class, "/provisioner"));
     Ok(has_driver.then_some(()).ok_or_else(|| {
         "a VolumeAttributesClass for a local volume is not supported by this version of Coracle"

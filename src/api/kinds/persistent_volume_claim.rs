@@ -113,7 +113,7 @@ fn check_new_size(old: &Value, object: &Value, errors: &mut Vec<FieldError>) {
     // Upstream refuses the old size itself too. With ours, applying the old manifest takes a request back.
     let provisioner =
         map(old, "/metadata/annotations").get(coracle_object::storage::STORAGE_PROVISIONER);
-    let is_replicated = provisioner.is_some_and(|name| name == coracle_object::replication::DRIVER);
+    let is_replicated = provisioner.is_some_and(|name| name == coracle_replication::DRIVER);
     let capacity = size(old, "/status/capacity/storage");
     if now < capacity || now == capacity && !is_replicated {
         let detail = "field can not be less than status.capacity";

@@ -6,8 +6,8 @@ use super::persistent_volume::UNSUPPORTED;
 use super::{FieldError, Strategy, deprecated_labels, metadata};
 use coracle_object::json_fields::{list, map, text};
 use coracle_object::names;
-use coracle_object::replication::{COPIES_PARAMETER, DRIVER};
 use coracle_object::storage::LOCAL_PATH_PROVISIONER;
+use coracle_replication::{COPIES_PARAMETER, DRIVER};
 use serde_json::Value;
 
 const PARAMETERS_MAX: usize = 512;

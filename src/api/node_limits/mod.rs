@@ -16,7 +16,7 @@ use super::User;
 use super::rbac::rules::{Attributes, Resource};
 use super::status::ApiResult;
 use coracle_object::json_fields::{Fields, list, text};
-use coracle_object::{join_token, json_text, replication};
+use coracle_object::{join_token, json_text};
 use coracle_store::{Key, Store};
 use references::{Reference, is_referenced, uses_claim};
 use serde_json::{Value, json};
@@ -248,10 +248,10 @@ fn is_own_pod(store: &Store, node: &str, resource: &Resource) -> ApiResult<bool>
 /// Whether the node has a copy of a replicated volume. It then changes the volume's record, through the status.
 fn has_copy(volume: &Value, node: &str) -> bool {
     let record = volume
-        .field(["metadata", "annotations", replication::ANNOTATION])
+        .field(["metadata", "annotations", coracle_replication::ANNOTATION])
         .as_str();
     record
-        .and_then(|text| replication::Record::parse(text).ok())
+        .and_then(|text| coracle_replication::Record::parse(text).ok())
         .is_some_and(|record| record.copies.contains_key(node))
 }
 

@@ -3,7 +3,7 @@
 use super::{PODS, Server, agent, pod, server};
 use crate::AuthenticationConfig;
 use crate::authn::authenticate::ClientCertificate;
-use coracle_object::replication::{DRIVER, Record};
+use coracle_replication::{DRIVER, Record};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, decode_stored};
 use coracle_object::json_fields::{Fields, list, present, text};
-use coracle_object::replication::{ANNOTATION, Record};
+use coracle_replication::{ANNOTATION, Record};
 use coracle_store::Key;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -84,7 +84,7 @@ fn awaited_copy<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coracle_object::replication::CopyState::{Current, Failed, Stale};
+    use coracle_replication::CopyState::{Current, Failed, Stale};
 
     #[test]
     fn an_eviction_waits_only_where_that_helps() {

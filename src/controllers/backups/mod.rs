@@ -24,7 +24,7 @@ use coracle_object::backup::{
     BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, EXIT_DAMAGED, PAUSING_CONTAINER, Wait, schedule_name,
 };
 use coracle_object::json_fields::FieldsMut;
-use coracle_object::replication::Record;
+use coracle_replication::Record;
 use jiff::Timestamp;
 use k8s_openapi::Resource;
 use k8s_openapi::api::batch::v1::{CronJob, Job};

@@ -8,7 +8,7 @@ use coracle_object::backup::{
     BACKUP_OF, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME, FILLED_VOLUME, PAUSING_CONTAINER,
     Wait, final_exit_code,
 };
-use coracle_object::replication::Record;
+use coracle_replication::Record;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};

@@ -6,7 +6,7 @@ use crate::cron_job::CronJobs;
 use crate::storage::ReplicatedVolumes;
 use coracle_object::backup::FILLED_VOLUME;
 use coracle_object::json_fields::{list, text};
-use coracle_object::replication::{ANNOTATION, CopyState, DRIVER};
+use coracle_replication::{ANNOTATION, CopyState, DRIVER};
 
 const EARLY: &str = "2030-01-01T00:00:00Z";
 const BACKED_UP: &str = "2030-01-01T03:05:00Z";

@@ -15,7 +15,7 @@ impl Csi {
     pub(super) fn built_in(&self, driver: &str) -> Option<&Arc<Volumes>> {
         self.replicated
             .as_ref()
-            .filter(|_| driver == coracle_object::replication::DRIVER)
+            .filter(|_| driver == coracle_replication::DRIVER)
     }
 
     pub(super) async fn mount_replicated(

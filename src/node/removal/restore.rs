@@ -14,7 +14,6 @@ use coracle_mesh::token_keys::TokenKeys;
 use coracle_mesh::{PeerId, TimeFloor};
 use coracle_object::join_token::{self, JoinToken};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
-use coracle_object::replication;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,17 +66,17 @@ impl SnapshotAccess {
             }
         } else if key.starts_with("persistentvolumes/") {
             let mut volume = object()?;
-            let record = volume.field(["metadata", "annotations", replication::ANNOTATION]);
-            if let Ok(mut record) = replication::Record::parse(text(record, "")) {
+            let record = volume.field(["metadata", "annotations", coracle_replication::ANNOTATION]);
+            if let Ok(mut record) = coracle_replication::Record::parse(text(record, "")) {
                 // The copies of that report may be gone, so no node may delete its own because of it.
                 record.reported_version = 0;
                 volume.set(
-                    ["metadata", "annotations", replication::ANNOTATION],
+                    ["metadata", "annotations", coracle_replication::ANNOTATION],
                     serde_json::to_string(&record)?,
                 );
                 let nodes = record.copies.into_keys().collect::<Vec<_>>().join(",");
                 volume.set(
-                    ["metadata", "annotations", replication::RESTORED_FOR],
+                    ["metadata", "annotations", coracle_replication::RESTORED_FOR],
                     nodes,
                 );
                 self.volumes

@@ -2,8 +2,8 @@
 
 use super::{ClaimRequirement, VolumeCache};
 use crate::pod_and_node_info::NodeInfo;
-use coracle_object::replication::{self, Record};
 use coracle_object::storage::requested_bytes;
+use coracle_replication::Record;
 
 impl VolumeCache {
     /// Whether the node has, or could get, a copy of each replicated volume of a pod.
@@ -16,10 +16,10 @@ impl VolumeCache {
         for need in needs {
             let bytes = match need {
                 ClaimRequirement::Late(claim, class)
-                    if class.provisioner == replication::DRIVER =>
+                    if class.provisioner == coracle_replication::DRIVER =>
                 {
                     // The provisioner explains a size that it refuses.
-                    replication::volume_bytes(requested_bytes(claim)).unwrap_or(0)
+                    coracle_replication::volume_bytes(requested_bytes(claim)).unwrap_or(0)
                 }
                 _ => match record_of(need) {
                     Some(record) if record.failure(&node.name).is_some() => {
@@ -31,7 +31,8 @@ impl VolumeCache {
             };
             new_bytes = new_bytes.saturating_add(bytes);
         }
-        let placed = || replication::placed_bytes(self.volumes.objects().values(), &node.name);
+        let placed =
+            || coracle_replication::placed_bytes(self.volumes.objects().values(), &node.name);
         if new_bytes > 0
             && i128::from(new_bytes.saturating_add(placed()))
                 > node.allocatable.get("ephemeral-storage")

@@ -6,7 +6,7 @@ use crate::process::SOCKET;
 use crate::process::frames::{self, Command, Greeting, Status};
 use coracle_client::{ClientError, PatchType};
 use coracle_object::json_fields::FieldsMut;
-use coracle_object::replication::{ADOPTS, RESTORED_FOR, Record};
+use coracle_replication::{ADOPTS, RESTORED_FOR, Record};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use std::io;
 use std::path::PathBuf;

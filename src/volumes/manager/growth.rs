@@ -8,7 +8,7 @@ use super::copy::{CommitError, LocalCopy};
 use super::mounting::{PATIENCE, PROCESS_TIMEOUT};
 use crate::helper::GROW;
 use crate::process::frames::{Command, Status};
-use coracle_object::replication::Record;
+use coracle_replication::Record;
 use futures::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;

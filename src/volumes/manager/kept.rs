@@ -6,7 +6,7 @@ use super::watchdog::kill_process;
 use crate::process::files;
 use crate::protocol::State;
 use coracle_containment::host_problems::{self, HostProblem};
-use coracle_object::replication::{KeptCopy, Record};
+use coracle_replication::{KeptCopy, Record};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

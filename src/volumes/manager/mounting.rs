@@ -8,7 +8,7 @@ use crate::helper::{self, FORMAT, MOUNT, SALVAGE, UNMOUNT};
 use crate::process::DEVICE;
 use crate::process::frames::{Command, Status};
 use coracle_client::{DeleteParams, ListParams};
-use coracle_object::replication::{REGION_BYTES, Record};
+use coracle_replication::{REGION_BYTES, Record};
 use futures::future::{BoxFuture, FutureExt};
 use k8s_openapi::api::core::v1::Pod;
 use std::ffi::OsStr;

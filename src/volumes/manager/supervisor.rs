@@ -10,7 +10,7 @@ use crate::protocol::{Disposition, State};
 use coracle_containment::host_problems::{self, HostProblem};
 use coracle_containment::storage::report_repair;
 use coracle_host::back_off::exponential;
-use coracle_object::replication::{CopyState, RESTORED_FOR, Record};
+use coracle_replication::{CopyState, RESTORED_FOR, Record};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;

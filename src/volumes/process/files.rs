@@ -6,7 +6,7 @@
 
 use super::holes::HoleFiller;
 use crate::protocol::{Disk, File, State, initial_entry};
-use coracle_object::replication::{History, REGION_BYTES};
+use coracle_replication::{History, REGION_BYTES};
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl};
 use nix::sys::statfs::{EXT4_SUPER_MAGIC, fstatfs};
@@ -281,7 +281,7 @@ impl Disk for Files {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coracle_object::replication::Record;
+    use coracle_replication::Record;
 
     fn counted() -> History {
         History {

@@ -2,7 +2,7 @@
 //!
 //! Links have postcard headers. The node process uses JSON, because after an upgrade it talks to older processes.
 
-use coracle_object::replication::Record;
+use coracle_replication::Record;
 use serde::{Deserialize, Serialize};
 use std::io::{self, IoSlice, Read, Write};
 

@@ -3,7 +3,7 @@
 //! The first write to allocated but unwritten space changes the file's extents, so its sync also commits the journal of
 //! the card's file system: two flushes in place of one. Bulk writes and single writes gain nothing, and get no zeros.
 
-use coracle_object::replication::REGION_BYTES;
+use coracle_replication::REGION_BYTES;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek64};
 use std::fs::File;

@@ -6,7 +6,7 @@ use super::entries::UNKNOWN;
 use super::message::{self, CHECKSUMS_MAX, Message};
 use super::safeguard::Safeguard;
 use super::{Links, Peer, Replica};
-use coracle_object::replication::History;
+use coracle_replication::History;
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;

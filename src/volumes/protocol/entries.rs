@@ -1,6 +1,6 @@
 //! The formats of checksums on the card: of regions, of blocks, and the stamps that count flushes.
 
-use coracle_object::replication::History;
+use coracle_replication::History;
 use ring::digest::{Context, SHA256};
 use twox_hash::XxHash64;
 

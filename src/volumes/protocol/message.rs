@@ -2,7 +2,7 @@
 //!
 //! A copy with data format 3 knows those up to `Damaged`, and ignores the data of `Hello` and `Flush`.
 
-use coracle_object::replication::History;
+use coracle_replication::History;
 use serde::{Deserialize, Serialize};
 
 /// The checksums in one message: those of 128 MiB.

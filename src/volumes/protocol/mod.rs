@@ -27,7 +27,7 @@ pub use message::{Message, fuzz_messages};
 pub use state::{Disposition, State};
 
 use catch_up::Session;
-use coracle_object::replication::Record;
+use coracle_replication::Record;
 use damage::{Damage, Repair};
 use message::Introduction;
 use record::Reporting;

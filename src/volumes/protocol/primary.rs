@@ -6,7 +6,7 @@ use super::disk::Disk;
 use super::message::{self, Message};
 use super::regions::length_in_region;
 use super::{GRACE, Links, Outcome, Peer, Replica};
-use coracle_object::replication::{Generation, History};
+use coracle_replication::{Generation, History};
 use std::io;
 use std::time::Duration;
 use twox_hash::XxHash64;

@@ -3,7 +3,7 @@
 use super::disk::Disk;
 use super::safeguard::Safeguard;
 use super::{GRACE, Links, Peer, Replica, State};
-use coracle_object::replication::{CopyState, History, Record};
+use coracle_replication::{CopyState, History, Record};
 use std::io;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use super::message::{CHECKSUMS_MAX, Introduction, Message};
 use super::regions::Regions;
 use super::safeguard::Safeguard;
 use super::{Link, Links, Replica};
-use coracle_object::replication::History;
+use coracle_replication::History;
 use std::io;
 use std::time::Duration;
 

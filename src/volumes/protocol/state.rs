@@ -1,7 +1,7 @@
 //! What a copy keeps beside its data, and the decisions about a copy that does not run.
 
 use super::safeguard::Safeguard;
-use coracle_object::replication::{History, Record};
+use coracle_replication::{History, Record};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

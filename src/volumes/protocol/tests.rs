@@ -3,7 +3,7 @@
 use super::message::{self, Introduction};
 use super::simulation::Slot;
 use super::{Disk, Links, Message, Outcome, Replica, State};
-use coracle_object::replication::{CopyState, History, Record};
+use coracle_replication::{CopyState, History, Record};
 use proptest::prelude::*;
 use std::time::Duration;
 

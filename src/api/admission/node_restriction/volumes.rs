@@ -2,8 +2,8 @@
 
 use crate::node_limits::{is_to_be_removed, volume_is_on};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
-use coracle_object::replication::{ANNOTATION, RESTORED_FOR, Record, TransitionError};
 use coracle_object::storage::{LOCAL_PATH_PROVISIONER, SELECTED_NODE, STORAGE_PROVISIONER};
+use coracle_replication::{ANNOTATION, RESTORED_FOR, Record, TransitionError};
 use serde_json::Value;
 
 fn annotation<'a>(object: &'a Value, name: &str) -> &'a str {

@@ -3,8 +3,8 @@
 
 use super::super::{PODS, Server, pod};
 use super::{Value, agent, json, server};
-use coracle_object::replication::{RESTORED_FOR, Record};
 use coracle_object::storage::{LOCAL_PATH_PROVISIONER, SELECTED_NODE, STORAGE_PROVISIONER};
+use coracle_replication::{RESTORED_FOR, Record};
 
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";

@@ -17,7 +17,7 @@ use clap::Subcommand;
 use coracle_client::{Client, ListParams, PatchType};
 use coracle_diagnosis::cluster::volume_states;
 use coracle_object::json_fields::FieldsMut;
-use coracle_object::replication::Record;
+use coracle_replication::Record;
 use job::Objects;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use std::process::ExitCode;

@@ -7,10 +7,8 @@ use coracle_client::{Client, ListParams};
 use coracle_diagnosis::gather::fetch;
 use coracle_node::host_record::HostRecord;
 use coracle_object::json_fields::{Fields, FieldsMut};
-use coracle_object::replication::{
-    ADOPTS, CLASS, COPIES_DEFAULT, DRIVER, KeptCopy, Record, volume_bytes,
-};
 use coracle_object::storage::PROVISIONED_BY;
+use coracle_replication::{ADOPTS, CLASS, COPIES_DEFAULT, DRIVER, KeptCopy, Record, volume_bytes};
 use http::Method;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
 use serde::Deserialize;
@@ -275,7 +273,7 @@ pub async fn discard(session: &Session, args: KeptArgs) -> Result<(), anyhow::Er
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coracle_object::replication::CopyState;
+    use coracle_replication::CopyState;
 
     #[test]
     fn recover_takes_only_a_whole_copy_on_a_ready_node_and_only_in_need() {

@@ -13,7 +13,7 @@ use coracle_controllers::replacement::{
     NEW_VOLUME_FOR, Phase, Request, Source, claims_of_pod, legacy, temporary_name,
 };
 use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
-use coracle_object::replication::{CLASS, DRIVER};
+use coracle_replication::{CLASS, DRIVER};
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};

@@ -9,8 +9,8 @@ use crate::clock;
 use crate::cluster_state::ClusterState;
 use coracle_client::recorder::Kind;
 use coracle_object::json_fields::FieldsMut;
-use coracle_object::replication::{DRIVER, Record, volume_bytes};
 use coracle_object::storage::{STORAGE_PROVISIONER, bytes_of};
+use coracle_replication::{DRIVER, Record, volume_bytes};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimCondition,
@@ -237,7 +237,7 @@ mod tests {
     use super::*;
     use crate::runner::Controller;
     use coracle_object::json_fields::{list, text};
-    use coracle_object::replication::ANNOTATION;
+    use coracle_replication::ANNOTATION;
 
     /// Sizes in MiB: requested, of the volume, formatted, and in the claim's status. The node has 1000 MiB.
     fn outcome(

@@ -18,7 +18,7 @@ use crate::action::{Action, Plan, Target};
 use crate::cluster_state::{Change, ClusterState, Key, ObjectId, PodView, controller, key};
 use crate::node::readiness;
 use crate::runner::Controller;
-use coracle_object::replication::Record;
+use coracle_replication::Record;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use crate::action::Plan;
 use crate::clock;
 use crate::cluster_state::{ClusterState, PodView};
 use crate::node::{condition, readiness};
-use coracle_object::replication::{NodeFacts, Record};
+use coracle_replication::{NodeFacts, Record};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 

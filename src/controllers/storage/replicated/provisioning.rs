@@ -8,10 +8,10 @@ use crate::cluster_state::{Change, ClusterState, Key, ObjectId};
 use crate::runner::Controller;
 use coracle_client::recorder::Kind;
 use coracle_object::json_fields::FieldsMut;
-use coracle_object::replication::{self, COPIES_DEFAULT, COPIES_PARAMETER, DRIVER, Record};
 use coracle_object::storage::{
     PROVISIONED_BY, SELECTED_NODE, STORAGE_PROVISIONER, check_supported, requested_bytes,
 };
+use coracle_replication::{COPIES_DEFAULT, COPIES_PARAMETER, DRIVER, Record};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::json;
@@ -78,7 +78,7 @@ fn size_and_node<'a>(
     claim: &'a PersistentVolumeClaim,
 ) -> Result<(u64, &'a str), String> {
     check_supported(claim)?;
-    let bytes = replication::volume_bytes(requested_bytes(claim)).ok_or_else(too_large)?;
+    let bytes = coracle_replication::volume_bytes(requested_bytes(claim)).ok_or_else(too_large)?;
     if let Some(node) = annotation(claim, SELECTED_NODE) {
         return Ok((bytes, node));
     }
@@ -94,7 +94,7 @@ fn size_and_node<'a>(
 pub fn too_large() -> String {
     format!(
         "a replicated volume has at most {} TiB",
-        replication::BYTES_MAX >> 40
+        coracle_replication::BYTES_MAX >> 40
     )
 }
 
@@ -157,7 +157,7 @@ fn provision(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coracle_object::replication::ANNOTATION;
+    use coracle_replication::ANNOTATION;
 
     /// The node of the first copy, or whether the claim is tried again.
     fn outcome(mode: &str, size: &str) -> Result<String, bool> {

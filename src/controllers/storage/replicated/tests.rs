@@ -1,7 +1,7 @@
 //! A table of what the controller does with a volume.
 
 use super::*;
-use coracle_object::replication::{ANNOTATION, CopyState, DRIVER};
+use coracle_replication::{ANNOTATION, CopyState, DRIVER};
 use serde_json::{Value, json};
 
 /// Copies: the first is the primary; capitals are current, and `!` follows a failed one. Nodes: capitals are ready, `?`

@@ -11,7 +11,7 @@ use super::disk::{Disk, File};
 use super::entries::{
     BlockEntry, EMPTY, ENTRY_BYTES, RegionEntry, Stamp, UNKNOWN, Verdict, block_sum,
 };
-use coracle_object::replication::History;
+use coracle_replication::History;
 use std::io;
 use std::ops::Range;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::Regions;
 use crate::protocol::disk::{Disk, File};
 use crate::protocol::entries::{self, RegionEntry, Stamp};
-use coracle_object::replication::History;
+use coracle_replication::History;
 use std::io;
 
 impl<D: Disk> Regions<D> {

@@ -4,7 +4,7 @@ use super::disk::BLOCK;
 use super::model::ROT;
 use super::world::{World, number_of};
 use crate::protocol::Outcome;
-use coracle_object::replication::Record;
+use coracle_replication::Record;
 use std::time::Duration;
 
 impl World<'_> {

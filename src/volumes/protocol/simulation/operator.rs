@@ -4,7 +4,7 @@ use super::disk::{BLOCK, Slot};
 use super::model::BLOCKS;
 use super::world::{Flaw, NAMES, World, number_of};
 use crate::protocol::{Disk, Disposition};
-use coracle_object::replication::NodeFacts;
+use coracle_replication::NodeFacts;
 use rand::Rng;
 
 impl World<'_> {

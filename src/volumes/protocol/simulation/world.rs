@@ -6,7 +6,7 @@ use super::model::Model;
 use crate::protocol::safeguard::{REMOVED, Safeguard};
 use crate::protocol::secondary::Follower;
 use crate::protocol::{Disk, Disposition, Link, Links, Message, Replica, State};
-use coracle_object::replication::{CopyState, Record};
+use coracle_replication::{CopyState, Record};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
