@@ -5,7 +5,6 @@
 
 pub mod address_pool;
 pub mod annotations;
-pub mod backup;
 pub mod clock;
 pub mod cron;
 pub mod decode;

@@ -1,6 +1,6 @@
 //! The Jobs that run restic. Each claim has a repository of its own, so no backup waits for another one's lock.
 
-use coracle_object::backup::{
+use coracle_claim_backup::{
     EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME, PAUSE_SECONDS, PAUSING_CONTAINER,
     schedule_name,
 };

@@ -4,7 +4,7 @@ use super::jobs::UNMARKED_SCRIPTS;
 use super::*;
 use crate::cron_job::CronJobs;
 use crate::storage::ReplicatedVolumes;
-use coracle_object::backup::FILLED_VOLUME;
+use coracle_claim_backup::FILLED_VOLUME;
 use coracle_object::json_fields::{list, text};
 use coracle_replication::{ANNOTATION, CopyState, DRIVER};
 

@@ -10,7 +10,7 @@ use crate::replacement::{
     temporary_name,
 };
 use crate::runner::NextPlan;
-use coracle_object::backup::FILLED_VOLUME;
+use coracle_claim_backup::FILLED_VOLUME;
 use coracle_object::json_fields::{present, text};
 use coracle_object::storage::{LOCAL_PATH_CLASS, RESERVED_FOR_JOB};
 use http::Method;

@@ -4,7 +4,7 @@ use super::objects::{is_ignored, name_of};
 use super::{Problem, Severity};
 use crate::cause::Cause;
 use crate::pod_facts::condition;
-use coracle_object::backup::{
+use coracle_claim_backup::{
     BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME,
     Wait, final_exit_code,
 };

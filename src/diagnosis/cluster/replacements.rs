@@ -3,11 +3,11 @@
 use super::objects::name_of;
 use super::{ObjectName, Problem, Severity};
 use crate::cause::Cause;
+use coracle_claim_backup::FILLED_VOLUME;
 use coracle_controllers::replacement::{
     LABEL, NAMESPACE, NEW_VOLUME_FOR, OBSTACLE, Operation, PROGRESS, Phase, Request, Source,
     legacy, temporary_name,
 };
-use coracle_object::backup::FILLED_VOLUME;
 use coracle_object::clock::age_seconds;
 use coracle_object::json_fields::{Fields, text};
 use coracle_object::time::{human_duration, unix_seconds};

@@ -4,13 +4,13 @@ use super::job::{CLAIM, CRON_JOB, IMAGE, JOB, Objects, POD, SECRET, VOLUME, owne
 use super::rest_server;
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
+use coracle_claim_backup::{
+    BACKUP_OF, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX, object_name, schedule_name,
+};
 use coracle_client::{ClientError, ListParams};
 use coracle_controllers::backups::{self, current_job_spec, nodes_with_data, set_variable};
 use coracle_diagnosis::gather::events;
 use coracle_diagnosis::pod_facts::condition;
-use coracle_object::backup::{
-    BACKUP_OF, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX, object_name, schedule_name,
-};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};

@@ -13,7 +13,7 @@ use crate::action::{Action, Plan, Target};
 use crate::clock;
 use crate::cluster_state::{ClusterState, Key};
 use crate::storage::{claim_of, uses_claim};
-use coracle_object::backup::FILLED_VOLUME;
+use coracle_claim_backup::FILLED_VOLUME;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::storage::RESERVED_FOR_JOB;
 use jiff::Timestamp;

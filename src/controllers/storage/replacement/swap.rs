@@ -9,7 +9,7 @@ use super::{OBSTACLE, Replacement, annotation, patch, volume_name, volume_named,
 use crate::action::{Action, Plan, Target};
 use crate::cluster_state::{Key, key};
 use crate::storage::is_bound;
-use coracle_object::backup::{BACKUP_WAITS, FILLED_VOLUME, Wait, schedule_name};
+use coracle_claim_backup::{BACKUP_WAITS, FILLED_VOLUME, Wait, schedule_name};
 use coracle_object::json_fields::{FieldsMut, text};
 use coracle_object::storage::RESERVED_FOR_JOB;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};

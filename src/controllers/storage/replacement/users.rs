@@ -7,7 +7,7 @@ use crate::action::{Action, Target};
 use crate::cluster_state::{PodView, controller, key};
 use crate::node::readiness;
 use crate::storage::{needed_claims, uses_claim};
-use coracle_object::backup::schedule_name;
+use coracle_claim_backup::schedule_name;
 use coracle_object::storage::RESERVED_FOR_JOB;
 use coracle_replication::Record;
 use jiff::Timestamp;
