@@ -16,7 +16,6 @@ pub mod formatted_quantity;
 pub mod host_port;
 pub mod interner;
 pub mod ip_family;
-pub mod join_token;
 pub mod json_fields;
 pub mod json_path;
 pub mod json_text;

@@ -16,7 +16,7 @@ use super::User;
 use super::rbac::rules::{Attributes, Resource};
 use super::status::ApiResult;
 use coracle_object::json_fields::{Fields, list, text};
-use coracle_object::{join_token, json_text};
+use coracle_object::json_text;
 use coracle_store::{Key, Store};
 use references::{Reference, is_referenced, uses_claim};
 use serde_json::{Value, json};
@@ -189,7 +189,8 @@ fn is_cluster_secret(store: &Store, secret: &Resource) -> ApiResult<bool> {
         return Ok(true);
     }
     let stored = store.get(&Key(format!("secrets/kube-system/{}", secret.name)))?;
-    Ok(stored.is_some_and(|stored| json_text::text(&stored.json, "/type") == join_token::TYPE))
+    Ok(stored
+        .is_some_and(|stored| json_text::text(&stored.json, "/type") == coracle_join_token::TYPE))
 }
 
 /// The key of the claim that a PersistentVolume refers to.

@@ -8,11 +8,11 @@ use crate::certificates::{AUTHORITY, TOKEN_KEYS};
 use crate::{ClusterConfig, KEY_ANNOTATION, private_file};
 use anyhow::Context;
 use coracle_backup::Amendments;
+use coracle_join_token::JoinToken;
 use coracle_mesh::identity::{Authority, NodeIdentity, NodeSubject};
 use coracle_mesh::join::Role;
 use coracle_mesh::token_keys::TokenKeys;
 use coracle_mesh::{PeerId, TimeFloor};
-use coracle_object::join_token::{self, JoinToken};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::Value;
@@ -94,7 +94,8 @@ impl SnapshotAccess {
         } else if let Some(name) = key.strip_prefix("secrets/kube-system/") {
             if [AUTHORITY.name, TOKEN_KEYS.name].contains(&name) {
                 self.key_secrets.push(key.to_owned());
-            } else if name == secret::NAME || text(&object()?, "/type") == join_token::TYPE {
+            } else if name == secret::NAME || text(&object()?, "/type") == coracle_join_token::TYPE
+            {
                 let found: Secret = serde_json::from_slice(json).with_context(unreadable)?;
                 if name == secret::NAME {
                     self.removed = secret::read(&found);

@@ -5,11 +5,11 @@ use crate::Outcome;
 use crate::connect::ClientArgs;
 use anyhow::Context;
 use coracle_client::{Client, DeleteParams};
+use coracle_join_token::{JoinToken, NAMESPACE};
 use coracle_mesh::identity::{certificates, fingerprint};
 use coracle_mesh::join::Token;
 use coracle_node::cluster_seed::ClusterSeed;
 use coracle_object::duration::parse_non_negative_ms;
-use coracle_object::join_token::{JoinToken, NAMESPACE};
 use coracle_object::json_fields::integer;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
@@ -38,7 +38,7 @@ pub struct CreateArgs {
 }
 
 /// The cluster remembers at most this many nodes per token.
-const USES_MAX: i64 = coracle_object::join_token::ADMITTED_MAX as i64;
+const USES_MAX: i64 = coracle_join_token::ADMITTED_MAX as i64;
 /// Ten years.
 const TTL_MAX: SignedDuration = SignedDuration::from_hours(24 * 3660);
 

@@ -4,7 +4,7 @@ use super::tokens;
 use crate::Outcome;
 use crate::connect::ClientArgs;
 use crate::print::table::render;
-use coracle_object::join_token::JoinToken;
+use coracle_join_token::JoinToken;
 use coracle_object::time::human_duration;
 use jiff::Timestamp;
 use std::process::ExitCode;

@@ -7,7 +7,7 @@ mod revoke;
 use crate::Outcome;
 use crate::connect::ClientArgs;
 use coracle_client::{Client, ClientError, ListParams};
-use coracle_object::join_token::{JoinToken, NAMESPACE, TYPE};
+use coracle_join_token::{JoinToken, NAMESPACE, TYPE};
 use k8s_openapi::api::core::v1::Secret;
 
 #[derive(Debug, clap::Args)]

@@ -3,7 +3,7 @@
 use crate::connect::ClientArgs;
 use crate::{Outcome, error};
 use coracle_client::DeleteParams;
-use coracle_object::join_token::{JoinToken, NAMESPACE};
+use coracle_join_token::{JoinToken, NAMESPACE};
 use k8s_openapi::api::core::v1::Secret;
 
 #[derive(Debug, clap::Args)]
