@@ -30,7 +30,7 @@ mod sync;
 #[cfg(test)]
 mod tests;
 
-pub use coracle_object::annotations::RUNS_INGRESS as ANNOTATION;
+pub use coracle_annotations::RUNS_INGRESS as ANNOTATION;
 
 use coracle_client::Client;
 use coracle_network::catalog::Catalog;

@@ -1,7 +1,7 @@
 //! Writes the addresses of all nodes that run an ingress into the Ingresses' status.
 
+use coracle_annotations::RUNS_INGRESS;
 use coracle_client::{Client, PatchType};
-use coracle_object::annotations::RUNS_INGRESS;
 use coracle_object::json_fields::text;
 use k8s_openapi::api::networking::v1::Ingress;
 use serde::Deserialize;

@@ -205,7 +205,7 @@ impl Node {
         let annotations = BTreeMap::from([
             (coracle_ingress::ANNOTATION.to_owned(), takes_ingress),
             (
-                coracle_object::annotations::API_ADDRESS.to_owned(),
+                coracle_annotations::API_ADDRESS.to_owned(),
                 api_address.unwrap_or_default(),
             ),
         ]);

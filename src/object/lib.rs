@@ -4,7 +4,6 @@
 //! only saves memory. The exception is `clock`, which holds the time for timestamps.
 
 pub mod address_pool;
-pub mod annotations;
 pub mod clock;
 pub mod cron;
 pub mod decode;

@@ -32,7 +32,7 @@ use super::kinds::{Kind, Subresource, fields, pod_is_mirror};
 use super::status::{ApiError, ApiResult, qualified};
 use super::{Api, Call, flow_control};
 use crate::authn::certificate_requests;
-use coracle_object::annotations::API_ADDRESS_CLASS;
+use coracle_annotations::API_ADDRESS_CLASS;
 use coracle_object::footprint::Footprint;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_object::{json_text, topology};

@@ -111,7 +111,7 @@ impl Service {
 /// JSON form. Invalid fields are ignored, so that one bad object does not hide the others.
 mod raw {
     use super::{AFFINITY_DEFAULT_S, Kind, OTHER_PROXY, Port, Protocol};
-    use coracle_object::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS};
+    use coracle_annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS};
     use serde::Deserialize;
     use std::collections::BTreeMap;
     use std::net::IpAddr;
