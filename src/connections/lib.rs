@@ -9,6 +9,7 @@ pub mod body;
 pub mod http;
 mod limit;
 mod listen;
+pub mod private_socket;
 mod socket;
 mod unread_body;
 

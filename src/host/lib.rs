@@ -1,6 +1,7 @@
 //! Utilities for the host: files, mounts and memory, and the delays between attempts to use them.
 
 pub mod back_off;
+mod directory_lock;
 mod directory_watch;
 mod io_priority;
 mod memory;
@@ -11,6 +12,7 @@ mod page_cache;
 mod remove;
 mod replace;
 
+pub use directory_lock::{DirectoryLock, LockError, lock_directory};
 pub use directory_watch::{DirectoryWatch, WatchState};
 pub use io_priority::UrgentIo;
 pub use memory::{mapped_file_bytes, memory_available, memory_limit};

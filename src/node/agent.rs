@@ -6,8 +6,6 @@ use super::kubeconfig::API_NAME;
 use super::kubelet_proxy::{KubeletHandler, LocalKubelet};
 use super::pod_networks::{PodNetworks, check_agent_network};
 use super::pods::{KubeletOptions, PodRuntime};
-use super::replica::transport::ReplicaTransport;
-use super::replica::{self, Replica};
 use super::storage_health::ObjectStore;
 use super::{ClusterRanges, Node, NodeConfig, bind, certificates, removal, server_discovery};
 use anyhow::Context;
@@ -19,6 +17,8 @@ use coracle_mesh::identity::NodeIdentity;
 use coracle_mesh::rpc::Router;
 use coracle_mesh::{MeshIdentity, Service};
 use coracle_network::CLUSTER_CIDR;
+use coracle_replica::Replica;
+use coracle_replica::transport::ReplicaTransport;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -158,7 +158,7 @@ impl Node {
         servers: HttpsTransport,
         mesh: coracle_mesh::Mesh,
     ) -> Result<Client, anyhow::Error> {
-        let directory = replica::directory(&config.data_dir);
+        let directory = coracle_replica::directory(&config.data_dir);
         let of = directory.clone();
         let replica = tokio::task::spawn_blocking(move || Replica::open(&of)).await?;
         let replica =
@@ -168,10 +168,10 @@ impl Node {
             replica.clone().run_flusher(self.stop.child_token()),
         );
         self.watch_storage(config, ObjectStore::Replica(replica.clone()))?;
-        let listener = replica::local::listen(&directory)
+        let listener = coracle_replica::local::listen(&directory)
             .with_context(|| format!("{}: its socket", directory.display()))?;
-        let view = replica::local::view(replica.clone(), &config.data_dir);
-        let reading = replica::local::serve(listener, view, self.stop.child_token());
+        let view = coracle_replica::local::view(replica.clone(), &config.data_dir);
+        let reading = coracle_replica::local::serve(listener, view, self.stop.child_token());
         self.run("replica socket", reading);
         let count_connected = move || super::api_gateway::servers(&mesh).count();
         let client = Client::new(ReplicaTransport::new(servers, count_connected, replica).await);

@@ -9,6 +9,7 @@ use super::server_name::{self, ServerName};
 use super::{certificates, cluster_seed, data_dir, host_record, lost_identity, time_reset};
 use anyhow::Context;
 use coracle_api::bootstrap::SERVICE_NETWORK;
+use coracle_host::{DirectoryLock, lock_directory};
 use coracle_mesh::identity::{
     Authority, NodeIdentity, NodeSubject, certificates, fingerprint, install_keys, write_private,
 };
@@ -18,10 +19,7 @@ use coracle_mesh::{BookEntry, Config, Limits, Mesh, MeshIdentity, PeerId, Servic
 use coracle_network::PodCidr;
 use coracle_network::host_network::HostNetwork;
 use coracle_network::overlay::Mode;
-use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -87,9 +85,6 @@ pub struct ClusterMembership {
     pub lock: Arc<DirectoryLock>,
 }
 
-/// The lock on the data directory.
-pub type DirectoryLock = Flock<File>;
-
 /// The directory of the cluster's authority and keys.
 pub fn pki_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("pki")
@@ -101,7 +96,7 @@ impl ClusterMembership {
         config: &MembershipConfig,
     ) -> Result<ClusterMembership, anyhow::Error> {
         let data_dir = &config.data_dir;
-        let lock = lock(data_dir)?;
+        let lock = lock_directory(data_dir)?;
         data_dir::write_format(data_dir)?;
         let has_token = config
             .join
@@ -416,22 +411,4 @@ pub async fn persist_mesh_state(mesh: Mesh, data_dir: PathBuf, stop: Cancellatio
             tracing::warn!("cannot save the mesh's address book and time: {error}");
         }
     }
-}
-
-/// Locks the data directory for this process. The lock ends with the process in any case.
-pub fn lock(data_dir: &Path) -> Result<DirectoryLock, anyhow::Error> {
-    let path = data_dir.join("lock");
-    let file = File::options()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .open(&path)
-        .with_context(|| path.display().to_string())?;
-    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| match errno {
-        Errno::EWOULDBLOCK => anyhow::anyhow!(
-            "{}: another process uses this directory; stop it or choose another data directory",
-            data_dir.display()
-        ),
-        errno => anyhow::anyhow!("{}: {errno}", path.display()),
-    })
 }

@@ -1,7 +1,6 @@
 //! Forwards requests of this server's API to the nodes' kubelets: directly to its own, over the mesh to the others.
 
 use super::overlay::place;
-use super::tunnel;
 use axum::body::Body;
 use coracle_api::NodeTransport;
 use coracle_api::status::ApiError;
@@ -9,6 +8,7 @@ use coracle_client::{Client, object_path};
 use coracle_kubelet::Kubelet;
 use coracle_mesh::{Duplex, Handler, Mesh, Peer, PeerId, Purpose, Reason, Refusal, Service};
 use coracle_object::json_fields::list;
+use coracle_streaming::http_tunnel;
 use futures::future::{BoxFuture, FutureExt};
 use http::{Method, Request, Response, Uri};
 use std::sync::{Arc, OnceLock};
@@ -86,7 +86,7 @@ impl NodeTransport for KubeletProxy {
                 Ok(stream) => stream,
                 Err(error) => return unavailable(&format!("node {node}: {error}")),
             };
-            match tunnel::send_request(stream, request).await {
+            match http_tunnel::send_request(stream, request).await {
                 Ok(response) => response,
                 Err(error) => unavailable(&format!("node {node}: {error}")),
             }
@@ -137,7 +137,7 @@ impl Handler for KubeletHandler {
                     let kubelet = kubelet.clone();
                     async move { kubelet.handle(request).await }
                 };
-                tunnel::serve_requests(stream, handle).await;
+                http_tunnel::serve_requests(stream, handle).await;
             }
         }
         .boxed()

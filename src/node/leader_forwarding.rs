@@ -4,7 +4,6 @@
 //! impersonate anyone.
 
 use super::http_message::{HttpRequest, HttpResponse};
-use super::tunnel;
 use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,6 +15,7 @@ use coracle_mesh::{
     CallError, Duplex, Handler, Mesh, Peer, PeerId, Purpose, Reason, Refusal, Service,
 };
 use coracle_raft::MembershipControl;
+use coracle_streaming::http_tunnel;
 use futures::future::{BoxFuture, FutureExt};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use std::time::Duration;
@@ -93,7 +93,7 @@ async fn send_on_stream(
         ConnectionUse::Requests => Purpose::Request,
     };
     let stream = mesh.open(leader, Service::Leases, purpose).await?;
-    Ok(tunnel::send_request(stream, request).await?)
+    Ok(http_tunnel::send_request(stream, request).await?)
 }
 
 fn unavailable(error: &dyn std::fmt::Display) -> Response<Body> {
@@ -140,7 +140,7 @@ impl Handler for LeaderHandler {
 
     fn stream(&self, _: Peer, stream: Duplex) -> BoxFuture<'_, ()> {
         let handle = |request| answer(&self.api, &self.control, request);
-        tunnel::serve_requests(stream, handle).boxed()
+        http_tunnel::serve_requests(stream, handle).boxed()
     }
 }
 

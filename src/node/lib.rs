@@ -41,14 +41,12 @@ mod pods;
 mod policies;
 pub mod private_directory;
 pub mod private_file;
-mod private_socket;
 pub mod process;
 mod raft_member;
 mod raft_transport;
 mod ranges;
 mod ready;
 mod removal;
-pub mod replica;
 mod run_dir_health;
 pub mod scrub;
 mod server;
@@ -57,7 +55,6 @@ mod server_name;
 mod services;
 mod storage_health;
 mod time_reset;
-mod tunnel;
 mod witness;
 mod zone;
 
@@ -252,7 +249,7 @@ pub struct Node {
     clock: std::sync::Arc<clock::ClockSync>,
     /// The start in steady time.
     started_ms: i64,
-    _lock: std::sync::Arc<cluster_membership::DirectoryLock>,
+    _lock: std::sync::Arc<coracle_host::DirectoryLock>,
 }
 
 /// How long a task may take to stop before it is abandoned.

@@ -2,8 +2,9 @@
 
 use super::host_record::HostRecord;
 use super::storage_health::ObjectStore;
-use super::{ClusterConfig, data_dir, private_socket, replica};
+use super::{ClusterConfig, data_dir};
 use anyhow::Context;
+use coracle_connections::private_socket;
 use coracle_containment::storage::report_problem;
 use coracle_image::LayerScrub;
 use coracle_mesh::identity::{Authority, NodeIdentity};
@@ -224,7 +225,7 @@ pub fn verify(
         "{} is not a node's data directory; set it with --data-dir",
         data_dir.display()
     );
-    match super::cluster_membership::lock(data_dir) {
+    match coracle_host::lock_directory(data_dir) {
         Ok(lock) => {
             data_dir::check_and_migrate(data_dir)?;
             verify_stopped(data_dir, profile, emit).map(|()| drop(lock))
@@ -259,7 +260,11 @@ fn verify_stopped(
     let store = data_dir.join("store");
     let of_store = |disk: Arc<dyn Disk>| coracle_raft::verify_stopped(disk, &store, profile);
     let damage = match config.role {
-        Role::Agent => Vec::from_iter(replica::verify_stopped(data_dir).err().map(|error| error.0)),
+        Role::Agent => Vec::from_iter(
+            coracle_replica::verify_stopped(data_dir)
+                .err()
+                .map(|error| error.0),
+        ),
         _ if !store.exists() => vec!["it is missing".to_owned()],
         Role::Server => of_store(Arc::new(StdDisk))?,
         Role::Witness => of_store(Arc::new(SmallDisk::new(StdDisk)))?,

@@ -5,11 +5,12 @@
 //! (`raft::membership`); it serves no requests meanwhile.
 
 use super::cluster_membership::{
-    ClusterMembership, DirectoryLock, JoinPlan, MembershipConfig, persist_mesh_state,
+    ClusterMembership, JoinPlan, MembershipConfig, persist_mesh_state,
 };
 use super::raft_member::{await_rejoin, follow_members};
 use super::raft_transport::{MeshRaftTransport, RaftHandler};
 use super::{STOP_TIMEOUT, addresses, certificates, private_directory, removal, server_discovery};
+use coracle_host::DirectoryLock;
 use coracle_mesh::join::Role;
 use coracle_mesh::rpc::Router;
 use coracle_mesh::{Limits, Mesh, Service};

@@ -9,6 +9,7 @@
 
 pub mod channel;
 pub mod forward;
+pub mod http_tunnel;
 pub mod session;
 pub mod spdy;
 pub mod stream;

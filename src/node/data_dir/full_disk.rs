@@ -1,9 +1,9 @@
 //! Lets a node start on a full disk. Only a running node evicts pods and removes images, and opening its store needs space.
 
 use super::reserve;
-use crate::cluster_membership::lock;
 use crate::host_record::HostRecord;
 use coracle_containment::storage::report_repair;
+use coracle_host::lock_directory;
 use coracle_raft::FREE_BYTES_MIN;
 use coracle_runtime::cgroups::{layout, limits::Limiter};
 use coracle_store::StdDisk;
@@ -30,7 +30,7 @@ impl FullDiskStart {
     pub fn begin(data_dir: &Path) -> Option<FullDiskStart> {
         // A node that has never started has neither a reserve nor pods.
         let record = HostRecord::read(data_dir).transpose()?.ok();
-        let _lock = lock(data_dir).ok()?;
+        let _lock = lock_directory(data_dir).ok()?;
         if let Some(record) = record
             .as_ref()
             .filter(|record| record.run_dir.join(FROZEN_MARK).exists())

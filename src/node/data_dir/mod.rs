@@ -12,7 +12,7 @@ pub use full_disk::FullDiskStart;
 pub use presence::remove_mark;
 pub(crate) use presence::{check_never_used, leave_mark};
 
-use super::cluster_membership::lock;
+use coracle_host::lock_directory;
 use std::path::Path;
 
 /// Makes the directory fit to be read: refuses a newer format, migrates an older one, and repairs small files.
@@ -21,7 +21,7 @@ pub fn prepare(data_dir: &Path) -> Result<(), anyhow::Error> {
     if !data_dir.is_dir() {
         return Ok(());
     }
-    let _lock = lock(data_dir)?;
+    let _lock = lock_directory(data_dir)?;
     check_and_migrate(data_dir)?;
     small_files::repair(data_dir);
     Ok(())

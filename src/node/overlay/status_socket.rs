@@ -2,8 +2,8 @@
 //!
 //! Each connection gets one report; nothing is read from it, so the server never waits for a client.
 
-use crate::private_socket;
 use anyhow::Context;
+use coracle_connections::private_socket;
 use coracle_network::overlay::{Overlay, Report};
 use std::io;
 use std::path::Path;

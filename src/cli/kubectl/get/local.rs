@@ -4,7 +4,6 @@ use crate::connect::{ClientArgs, Session};
 use coracle_client::Client;
 use coracle_client::https::HttpsTransport;
 use coracle_client::kubeconfig::{self, Sources};
-use coracle_node::replica;
 
 /// Connects to an agent's replica, or to a server's own store, which may be behind the leader's.
 pub fn session(args: &ClientArgs) -> Result<Session, anyhow::Error> {
@@ -12,7 +11,7 @@ pub fn session(args: &ClientArgs) -> Result<Session, anyhow::Error> {
         args.kubeconfig.is_none() && args.context.is_none(),
         "--local reads from the node on this host (--data-dir) and cannot be combined with --kubeconfig or --context"
     );
-    let (client, certificate_authority) = match replica::local::connect(&args.data_dir)? {
+    let (client, certificate_authority) = match coracle_replica::local::connect(&args.data_dir)? {
         Some(client) => (client, None),
         None => own_store(args)?,
     };

@@ -3,14 +3,14 @@
 
 use super::view::ReplicaView;
 use super::{Replica, directory};
-use crate::private_socket;
-use crate::{cluster_membership, tunnel};
 use anyhow::Context;
 use axum::body::Body;
 use coracle_client::https::{ConnectionUse, Dial, HttpsTransport, Stream};
 use coracle_client::kubeconfig::Endpoint;
 use coracle_client::{Client, ClientError, Transport};
+use coracle_connections::private_socket;
 use coracle_kubelet::unreported;
+use coracle_streaming::http_tunnel;
 use futures::future::{BoxFuture, FutureExt};
 use http::{Request, Response};
 use std::io;
@@ -51,7 +51,7 @@ pub async fn serve(listener: UnixListener, view: ReplicaView, stop: Cancellation
         };
         let (view, stop) = (view.clone(), stop.clone());
         connections.spawn(async move {
-            let answering = tunnel::serve_requests(stream, |request| {
+            let answering = http_tunnel::serve_requests(stream, |request| {
                 let view = view.clone();
                 async move { view.answer(request).await }
             });
@@ -96,7 +96,7 @@ pub fn connect(data_dir: &Path) -> Result<Option<Client>, anyhow::Error> {
         }
         // Nothing listens on the socket: the node is not running.
         Err(_) => {
-            let lock = cluster_membership::lock(data_dir)
+            let lock = coracle_host::lock_directory(data_dir)
                 .context("the node is starting or stopping; try again in a moment")?;
             let replica = Replica::open(&directory)?;
             let view = view(replica, data_dir);
@@ -116,7 +116,7 @@ impl Dial for Socket {
 /// A view of a replica that is locked against the node's start.
 struct LockedView {
     view: ReplicaView,
-    _lock: cluster_membership::DirectoryLock,
+    _lock: coracle_host::DirectoryLock,
 }
 
 impl Transport for LockedView {

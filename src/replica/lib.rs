@@ -19,7 +19,7 @@
 mod buffered_engine;
 mod events;
 pub mod local;
-pub(super) mod references;
+pub mod references;
 mod request;
 mod responses;
 mod rows;
@@ -54,7 +54,7 @@ pub fn directory(data_dir: &Path) -> PathBuf {
 }
 
 /// Makes the next start trust the replica as it is, if there is one.
-pub(crate) fn mark_for_migration(data_dir: &Path) -> std::io::Result<()> {
+pub fn mark_for_migration(data_dir: &Path) -> std::io::Result<()> {
     let directory = directory(data_dir);
     if !directory.try_exists()? {
         return Ok(());
@@ -62,7 +62,7 @@ pub(crate) fn mark_for_migration(data_dir: &Path) -> std::io::Result<()> {
     coracle_host::replace_durably(&directory.join(rows::MIGRATE), &[])
 }
 
-pub(crate) fn verify_stopped(data_dir: &Path) -> Result<(), EngineError> {
+pub fn verify_stopped(data_dir: &Path) -> Result<(), EngineError> {
     Rows::open(&directory(data_dir)).map(drop)
 }
 
@@ -113,12 +113,12 @@ impl Replica {
     }
 
     /// Why it works again only after a restart.
-    pub(crate) fn failure(&self) -> Option<String> {
+    pub fn failure(&self) -> Option<String> {
         self.inner.rows.failure().map(|error| error.0)
     }
 
     /// Reads all rows. Blocks.
-    pub(crate) fn verify(&self, reloads: bool, progress: &dyn Fn(u64)) -> Result<(), EngineError> {
+    pub fn verify(&self, reloads: bool, progress: &dyn Fn(u64)) -> Result<(), EngineError> {
         self.inner.rows.verify(reloads, progress)
     }
 

@@ -3,8 +3,8 @@
 //! The mesh already authenticates and encrypts the stream. For upgraded connections (exec, attach, port-forward),
 //! [`forward`] connects the client's connection with the stream.
 
+use crate::forward::forward;
 use axum::body::Body;
-use coracle_streaming::forward::forward;
 use http::{HeaderValue, Request, Response, header};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
