@@ -15,6 +15,7 @@ mod container_exit;
 mod containers;
 mod deletion;
 pub mod gather;
+pub mod health;
 mod images;
 pub mod jobs;
 pub mod namespace_and_claim;

@@ -1,9 +1,7 @@
 //! A server's admin API below `/coracle/`: status, snapshots, encryption keys of Secrets, members and
 //! certificates.
 
-use super::alerts;
 use super::certificates::CertificatesApi;
-use super::health::{Health, PROBING};
 use super::members::Members;
 use super::removal::{AnnouncementStatus, NodeRemover};
 use axum::body::Body;
@@ -12,6 +10,7 @@ use coracle_api::AdminApi;
 use coracle_api::status::{ApiError, json_response};
 use coracle_backup::Source;
 use coracle_diagnosis::cluster::Checks;
+use coracle_diagnosis::health::{Health, PROBING};
 use coracle_exposition::TextEncoder;
 use coracle_mesh::PeerId;
 use coracle_raft::{EncryptionAtRest, MembershipControl};
@@ -130,7 +129,7 @@ impl AdminApi for ServerAdminApi {
                     })
                     .await)),
                 "/coracle/alerts/test" if method == Method::POST => {
-                    match alerts::send_test(&report.client).await {
+                    match coracle_alerts::send_test(&report.client).await {
                         Ok(()) => json_response(200, json!({"status": "Success"}).to_string()),
                         Err(why) => ApiError::bad_request(why).into_response(),
                     }

@@ -2,13 +2,11 @@
 //! leader.
 
 use super::absent_nodes::dial_absent_nodes;
-use super::alerts::Alerts;
 use super::api_gateway::{self, ServerDialer};
 use super::certificates::{self, ApiCertificate, CertificatesApi};
 use super::cluster_config::ClusterConfig;
 use super::cluster_membership::{ClusterMembership, pki_dir};
 use super::cluster_upgrade::{FolderSettings, follow_folders};
-use super::health::Health;
 use super::join_policy::JoinPolicy;
 use super::kubelet_proxy::{KubeletHandler, KubeletProxy, LocalKubelet};
 use super::leader_forwarding::{LeaderClient, LeaderHandler};
@@ -23,10 +21,13 @@ use super::{
     server_discovery,
 };
 use anyhow::Context;
+use coracle_alerts::Alerts;
 use coracle_api::bootstrap::stored_service_network;
 use coracle_api::server::Interface;
 use coracle_api::{Api, User};
 use coracle_client::Client;
+use coracle_diagnosis::cluster::RemoteAgents;
+use coracle_diagnosis::health::Health;
 use coracle_mesh::identity::{Authority, NodeSubject, ServerNames};
 use coracle_mesh::join::MemberAddresses;
 use coracle_mesh::rpc::Router;
@@ -143,7 +144,8 @@ impl Node {
             token_keys: token_keys.clone(),
         };
         let announcements = self.start_removal(removal.clone(), &membership.mesh);
-        let health = Health::new(masters.clone());
+        let remote_agents = RemoteAgents::new(coracle_network::reachability::is_on_lan);
+        let health = Health::new(masters.clone(), remote_agents);
         self.start_maintenance(
             &config,
             &raft,

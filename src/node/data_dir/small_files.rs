@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const FILES: [&str; 11] = [
-    crate::alerts::FILE,
+    coracle_alerts::FILE,
     super::format::FILE,
     crate::cluster_config::FILE,
     crate::cluster_membership::ADDRESS_BOOK_FILE,

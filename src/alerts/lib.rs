@@ -12,13 +12,13 @@ mod webhook;
 
 pub use settings::{Format, NAMESPACE, SECRET, Settings, host_of};
 
-use super::health::{Health, PROBING};
 use alarm::{Alarm, Ledger, Notification, State};
 use coracle_client::Client;
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_containment::host_problems::{self, HostProblem};
 use coracle_containment::storage;
 use coracle_diagnosis::cluster::Checks;
+use coracle_diagnosis::health::{Health, PROBING};
 use coracle_mesh::Mesh;
 use coracle_mesh::rpc::Router;
 use coracle_raft::{MembershipControl, Raft, Writer};
@@ -34,7 +34,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) const FILE: &str = "alerts.json";
+pub const FILE: &str = "alerts.json";
 
 const INVALID: &str = "AlertsMisconfigured";
 const UNDELIVERED: &str = "AlertUndelivered";
@@ -50,7 +50,7 @@ const RETRY_MAX: Duration = Duration::from_mins(1);
 /// Alertmanager forgets its alerts when it restarts.
 const ALERTMANAGER_REPEAT: Duration = Duration::from_mins(15);
 
-pub(crate) struct Alerts {
+pub struct Alerts {
     store: Store,
     writer: Writer,
     control: MembershipControl,
@@ -321,7 +321,7 @@ fn report(code: &'static str, what: &str, error: Option<&String>, is_urgent: boo
 }
 
 /// Sends a test message and a heartbeat from this server.
-pub(crate) async fn send_test(client: &Client) -> Result<(), String> {
+pub async fn send_test(client: &Client) -> Result<(), String> {
     let secret = client.get::<Secret>(Some(NAMESPACE), SECRET).await;
     let secret = secret.map_err(|error| {
         if error.is_not_found() {

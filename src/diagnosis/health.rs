@@ -1,11 +1,9 @@
 //! The cluster's status on a server: for `/coracle/status`, `/readyz/cluster`, `/metrics` and alerts. It is only collected when
 //! one of them asks.
 
+use crate::cluster::{Checks, ClusterStatus, RemoteAgents, Severity, VolumeState, collect};
 use coracle_client::{Client, ClientError};
 use coracle_containment::Work;
-use coracle_diagnosis::cluster::{
-    Checks, ClusterStatus, RemoteAgents, Severity, VolumeState, collect,
-};
 use coracle_exposition::MetricType::Gauge;
 use coracle_exposition::TextEncoder;
 use parking_lot::Mutex;
@@ -48,12 +46,12 @@ struct Summary {
 }
 
 impl Health {
-    pub fn new(client: Client) -> Arc<Health> {
+    pub fn new(client: Client, remote: RemoteAgents) -> Arc<Health> {
         Arc::new(Health {
             client,
             permits: Semaphore::new(COLLECTIONS_MAX),
             newest: Mutex::default(),
-            remote: RemoteAgents::new(coracle_network::reachability::is_on_lan),
+            remote,
         })
     }
 
