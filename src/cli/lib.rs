@@ -40,7 +40,7 @@ use admin::{
     upgrade, volume, why, witness,
 };
 use clap::{Parser, Subcommand};
-use coracle_node::cluster_upgrade::STEP_VERB;
+use coracle_upgrade::cluster::STEP_VERB;
 use kubectl::{
     annotate, api_resources, api_versions, apply, attach, auth, autoscale, certificate,
     cluster_info, cordon, cp, create, debug, delete, describe_verb, diff, drain, edit, events,

@@ -2,7 +2,7 @@
 
 use super::Outcome;
 use super::connect::ClientArgs;
-use coracle_node::cluster_upgrade::Version;
+use coracle_upgrade::cluster::Version;
 use http::Method;
 use serde_json::Value;
 use std::process::ExitCode;

@@ -11,7 +11,8 @@ use anyhow::Context;
 use coracle_api::bootstrap::SERVICE_NETWORK;
 use coracle_host::{DirectoryLock, lock_directory};
 use coracle_mesh::identity::{
-    Authority, NodeIdentity, NodeSubject, certificates, fingerprint, install_keys, write_private,
+    Authority, NodeIdentity, NodeSubject, certificates, fingerprint, install_keys, pki_dir,
+    write_private,
 };
 use coracle_mesh::join::{JoinConfig, JoinRequest, Role, Token, join};
 use coracle_mesh::rpc::Router;
@@ -83,11 +84,6 @@ pub struct ClusterMembership {
     pub members: Option<MemberRecord>,
     /// Keep it while the node runs: commands tell by it whether they may touch the files.
     pub lock: Arc<DirectoryLock>,
-}
-
-/// The directory of the cluster's authority and keys.
-pub fn pki_dir(data_dir: &Path) -> PathBuf {
-    data_dir.join("pki")
 }
 
 impl ClusterMembership {

@@ -13,7 +13,6 @@ mod clock;
 mod cluster_config;
 mod cluster_membership;
 pub mod cluster_seed;
-pub mod cluster_upgrade;
 pub mod data_dir;
 mod dns;
 mod failover;

@@ -1,11 +1,11 @@
 //! What a member does whose key, certificate or settings are lost in both copies. It never starts anew by itself.
 
 use super::cluster_config::{self, ClusterConfig};
-use super::cluster_membership::pki_dir;
 use super::{data_dir, member_record};
 use anyhow::Context;
 use coracle_host::mirror;
 use coracle_mesh::identity::NodeIdentity;
+use coracle_mesh::identity::pki_dir;
 use std::path::Path;
 
 const IDENTITY: &str = "identity";

@@ -85,7 +85,7 @@ fn verify_files<'a>(
     for found in data_dir::small_files::repair(data_dir) {
         emit(found.map_or_else(Event::Damaged, Event::Repaired));
     }
-    let pki = super::cluster_membership::pki_dir(data_dir);
+    let pki = coracle_mesh::identity::pki_dir(data_dir);
     let authority = pki
         .exists()
         .then(|| Authority::open_existing(&pki).err())

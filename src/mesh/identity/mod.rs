@@ -28,7 +28,7 @@ pub use signed_message::is_signed_message;
 
 use std::io;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
@@ -47,4 +47,9 @@ pub enum IdentityError {
 pub struct ServerNames {
     pub dns: Vec<String>,
     pub addresses: Vec<IpAddr>,
+}
+
+/// The directory of the cluster's authority and keys.
+pub fn pki_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join("pki")
 }

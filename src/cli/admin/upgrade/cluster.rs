@@ -7,7 +7,7 @@ use crate::print::table::render;
 use anyhow::Context;
 use coracle_mesh::join::Role;
 use coracle_node::ClusterConfig;
-use coracle_node::cluster_upgrade::{
+use coracle_upgrade::cluster::{
     Binary, ClusterUpgrade, NodeState, Progress, State, Version, current_holder,
 };
 use std::collections::BTreeSet;

@@ -7,7 +7,7 @@ use crate::admin::reset::processes;
 use crate::admin::up::log_to_stderr;
 use anyhow::Context;
 use coracle_host::mounts::{self, Mount};
-use coracle_node::cluster_upgrade::{StepOutcome, StepReport, StepRequest, digest};
+use coracle_upgrade::cluster::{StepOutcome, StepReport, StepRequest, digest};
 use nix::sched::{CloneFlags, setns};
 use std::ffi::OsString;
 use std::fs::File;

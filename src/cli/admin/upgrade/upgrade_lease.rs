@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const NAMESPACE: &str = "kube-system";
-const NAME: &str = coracle_node::cluster_upgrade::SERVER_LEASE;
+const NAME: &str = coracle_upgrade::cluster::SERVER_LEASE;
 /// Time to delete the Lease: the API of a node that has just become Ready may need a moment.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(500);

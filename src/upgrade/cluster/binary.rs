@@ -1,10 +1,10 @@
 //! A binary to upgrade nodes to, and the proof that a server of this cluster chose it.
 
 use super::version::Version;
-use crate::cluster_membership::pki_dir;
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use coracle_mesh::identity::pki_dir;
 use coracle_mesh::identity::{Authority, NodeIdentity, is_signed_message};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};

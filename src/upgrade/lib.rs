@@ -1,0 +1,3 @@
+//! Replaces the binaries of nodes while their containers keep running.
+
+pub mod cluster;
