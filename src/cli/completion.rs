@@ -1,8 +1,8 @@
 //! `coracle completion`: prints a completion script for a shell.
 
 use super::Cli;
-use super::print::output;
 use clap::{CommandFactory, ValueEnum};
+use coracle_kubectl::print::output;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]

@@ -3,31 +3,14 @@
 //! API verbs work with any Kubernetes server; their output and errors have kubectl's format.
 //! The shim is dispatched before anything else is set up: it must stay single-threaded and small.
 
-// Must come first: the modules below use its macros.
+// Its `print!` and `println!` replace those of the standard library, which panic if the output fails.
 #[macro_use]
-mod print;
+extern crate coracle_kubectl;
 
 mod admin;
 mod completion;
-mod connect;
-pub mod discovery;
-mod error;
-#[cfg(test)]
-mod fake_server;
-mod impersonation;
-mod kubectl;
-
-mod manifest;
-mod manifest_objects;
-mod object_ref;
-mod object_watch;
-mod remote;
-mod resource_args;
-mod select;
-mod server_time;
+mod get_local;
 mod switches;
-mod temp_dir;
-mod terminal;
 mod version;
 
 pub use admin::witness_program::main as witness_main;
@@ -40,24 +23,19 @@ use admin::{
     upgrade, volume, why, witness,
 };
 use clap::{Parser, Subcommand};
-use coracle_upgrade::cluster::STEP_VERB;
-use kubectl::{
+use coracle_kubectl::print::object_format::FormatError;
+use coracle_kubectl::print::output;
+use coracle_kubectl::verbs::{
     annotate, api_resources, api_versions, apply, attach, auth, autoscale, certificate,
     cluster_info, cordon, cp, create, debug, delete, describe_verb, diff, drain, edit, events,
     exec, explain, expose, get, kustomize, label, logs, patch, port_forward, replace, rollout, run,
     scale, set, taint, top, wait,
 };
-use print::object_format::FormatError;
-use print::output;
+use coracle_kubectl::{Outcome, connect, error, terminal};
+use coracle_upgrade::cluster::STEP_VERB;
 use std::error::Error;
 use std::ffi::OsString;
 use std::process::ExitCode;
-
-/// The result of a verb: its exit code, or an error to print.
-type Outcome = Result<ExitCode, anyhow::Error>;
-
-/// Default data directory of a node.
-const DATA_DIR: &str = "/var/lib/coracle";
 
 /// A Kubernetes-compatible cluster for small boards.
 #[derive(Debug, Parser)]
@@ -319,7 +297,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
         Verb::Join(args) => up::run_join(*args, client.data_dir),
         Verb::Witness(args) => witness::run(args, client.data_dir),
         Verb::Demo(args) => demo::run(&args),
-        Verb::Get(args) => client_verb(get::run(args, client)),
+        Verb::Get(args) => client_verb(get::run(args, client, get_local::session)),
         Verb::Describe(args) => client_verb(describe_verb::run(args, client)),
         Verb::Apply(args) => client_verb(apply::run(args, client)),
         Verb::Create(args) => client_verb(create::run(*args, client)),

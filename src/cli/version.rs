@@ -1,7 +1,7 @@
 //! `coracle version`: prints the version of this program and of the server.
 
-use super::Outcome;
-use super::connect::ClientArgs;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
 use coracle_upgrade::cluster::Version;
 use http::Method;
 use serde_json::Value;

@@ -1,10 +1,10 @@
 //! Reads values of objects on one connection. Polling with kubectl would keep a processor busy.
 
 use super::{TestNode, WAIT_TIMEOUT};
-use coracle_cli::discovery::Discovery;
 use coracle_client::https::HttpsTransport;
 use coracle_client::kubeconfig::{self, Sources};
 use coracle_client::{Client, ClientError};
+use coracle_kubectl::discovery::Discovery;
 use coracle_object::json_path::Template;
 use http::Method;
 use serde_json::Value;

@@ -1,11 +1,11 @@
 //! `coracle alerts`: sets, shows and tries the webhook and the heartbeat.
 
-use crate::Outcome;
-use crate::connect::ClientArgs;
 use anyhow::Context;
 use clap::Subcommand;
 use coracle_alerts::{Format, NAMESPACE, SECRET, Settings, host_of};
 use coracle_client::{Client, ListParams, object_path};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
 use coracle_object::duration::parse_non_negative_ms;
 use http::Method;
 use k8s_openapi::api::core::v1::{Node, Secret};

@@ -1,10 +1,10 @@
 //! `coracle audit`: lists requests that the server denied, and changes to access rights.
 
-use crate::Outcome;
-use crate::connect::ClientArgs;
-use crate::print::document;
-use crate::print::table::render;
-use crate::print::table_args::TableArgs;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::print::document;
+use coracle_kubectl::print::table::render;
+use coracle_kubectl::print::table_args::TableArgs;
 use coracle_object::json_fields::{integer, list, text};
 use coracle_object::time;
 use http::Method;

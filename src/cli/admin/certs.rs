@@ -1,9 +1,9 @@
 //! `coracle certs`: shows the cluster's certificates and rotates its certificate authority (CA).
 
-use crate::Outcome;
-use crate::connect::ClientArgs;
-use crate::print::table;
 use clap::Subcommand;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::print::table;
 use http::Method;
 use serde_json::Value;
 use std::process::ExitCode;

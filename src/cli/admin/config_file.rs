@@ -8,9 +8,9 @@
 //! node-label = ["room=kitchen"]
 //! ```
 
-use crate::manifest::read_file;
 use anyhow::Context;
 use clap::{Arg, ArgAction, Command};
+use coracle_kubectl::manifest::read_file;
 use coracle_object::decode;
 use std::ffi::OsString;
 use std::path::Path;

@@ -1,13 +1,13 @@
 //! `coracle console`: prints a link, also as a QR code, that signs a browser in to the console for a short time.
 
-use crate::Outcome;
-use crate::connect::{ClientArgs, send};
-use crate::print::output;
-use crate::terminal;
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use coracle_client::{Client, encode_segment, verified_tls};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::{ClientArgs, send};
+use coracle_kubectl::print::output;
+use coracle_kubectl::terminal;
 use coracle_object::json_fields::{list, text};
 use data_encoding::HEXLOWER;
 use http::{Method, Uri};

@@ -2,8 +2,8 @@
 //!
 //! Uses only the standard library and a few small threads; every wait has a limit.
 
-use crate::Outcome;
 use anyhow::Context;
+use coracle_kubectl::Outcome;
 use nix::sys::signal::{SigSet, Signal};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

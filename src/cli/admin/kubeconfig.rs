@@ -1,8 +1,8 @@
 //! `coracle kubeconfig`: prints the administrator's kubeconfig of the node on this host.
 
-use crate::Outcome;
-use crate::print::output;
 use anyhow::Context;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::print::output;
 use coracle_mesh::join::Role;
 use coracle_node::ClusterConfig;
 use std::path::Path;

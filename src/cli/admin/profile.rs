@@ -1,8 +1,8 @@
 //! `coracle profile`: resource limits for each kind of board.
 
-use crate::Outcome;
-use crate::print::table;
 use clap::Subcommand;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::print::table;
 use coracle_profile::Profile;
 use std::path::Path;
 use std::process::ExitCode;

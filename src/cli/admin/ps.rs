@@ -2,11 +2,11 @@
 //! node is stopped.
 
 use super::host;
-use crate::Outcome;
-use crate::print::document;
-use crate::print::escape::one_line;
-use crate::print::table::render;
-use crate::print::table_args::TableArgs;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::print::document;
+use coracle_kubectl::print::escape::one_line;
+use coracle_kubectl::print::table::render;
+use coracle_kubectl::print::table_args::TableArgs;
 use coracle_node::host_record::HostRecord;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::time::human_duration;

@@ -1,9 +1,9 @@
 //! `coracle recover`: makes this node the only voter after the majority of the voters is lost for good.
 
 use super::{host, node_args};
-use crate::Outcome;
 use anyhow::Context;
 use coracle_backup::REVISION_BUMP;
+use coracle_kubectl::Outcome;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;

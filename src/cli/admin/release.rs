@@ -1,7 +1,7 @@
 //! `coracle release`: builds signed releases for sites; and the options with which a server follows them.
 
-use crate::Outcome;
 use clap::{Subcommand, value_parser};
+use coracle_kubectl::Outcome;
 use coracle_releases::{Contents, PublicKey, Settings, SigningKey, Source, Window};
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -55,7 +55,7 @@ pub struct SignInArgs {
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     /// Enough for a bundle of all public authorities.
     const BYTES_MAX: u64 = 4 << 20;
-    crate::manifest::read_file(path, BYTES_MAX)
+    coracle_kubectl::manifest::read_file(path, BYTES_MAX)
         .with_context(|| format!("cannot read {}", path.display()))
 }
 

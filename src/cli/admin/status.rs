@@ -1,13 +1,13 @@
 //! `coracle status`: whether the cluster is well, and what needs somebody, on one screen and in plain words.
 
 use super::snapshot::format_size;
-use crate::Outcome;
-use crate::connect::ClientArgs;
-use crate::print::table::render;
-use crate::print::table_args::TableArgs;
-use crate::print::{document, output};
 use coracle_diagnosis::cause::Fix;
 use coracle_diagnosis::cluster::{ClusterStatus, NodeState, Problem, Severity, UNKNOWN, ask};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::print::table::render;
+use coracle_kubectl::print::table_args::TableArgs;
+use coracle_kubectl::print::{document, output};
 use coracle_object::time;
 use std::fmt::Write;
 use std::io::IsTerminal;

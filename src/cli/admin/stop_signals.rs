@@ -1,7 +1,7 @@
 //! The signals that stop a node, and what its process does then.
 
 use super::upgrade;
-use crate::Outcome;
+use coracle_kubectl::Outcome;
 use std::path::Path;
 use std::process::ExitCode;
 use tokio::signal::unix::{Signal, SignalKind, signal};

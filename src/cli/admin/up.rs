@@ -10,7 +10,7 @@ use super::power_hold::PowerHold;
 use super::pressure_args::PressureArgs;
 use super::stop_signals::{StopReason, StopSignals};
 use super::{config_file, host, upgrade};
-use crate::Outcome;
+use coracle_kubectl::Outcome;
 use coracle_kubelet::DeviceFlag;
 use coracle_mesh::join::Role;
 use coracle_network::overlay::Mode;

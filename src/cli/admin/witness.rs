@@ -4,7 +4,7 @@ use super::member_args::{JoinFlags, MemberFlags};
 use super::stop_signals::{StopReason, StopSignals};
 use super::up::log_to_stderr;
 use super::upgrade;
-use crate::Outcome;
+use coracle_kubectl::Outcome;
 use coracle_mesh::join::Role;
 use coracle_node::process::{heap, memory_trim, watchdog};
 use coracle_node::{ClusterConfig, Witness, WitnessConfig};

@@ -5,9 +5,10 @@
 
 use super::secrets_key::SecretsKeyArgs;
 use super::{upgrade, witness};
-use crate::print::output;
-use crate::{DATA_DIR, Outcome, parse};
+use crate::parse;
 use clap::{Parser, Subcommand};
+use coracle_kubectl::print::output;
+use coracle_kubectl::{DATA_DIR, Outcome};
 use std::path::PathBuf;
 use std::process::ExitCode;
 

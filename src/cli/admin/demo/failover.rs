@@ -3,8 +3,8 @@
 //! The demo's process moves into a new network namespace, which is the LAN. So the host's network stays as it is.
 
 use super::{StopSignals, http, print_line, runtime};
-use crate::Outcome;
 use anyhow::Context;
+use coracle_kubectl::Outcome;
 use coracle_profile::Profile;
 use nix::sched::{CloneFlags, unshare};
 use std::fs::File;

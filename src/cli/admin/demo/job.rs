@@ -2,12 +2,12 @@
 
 use super::objects::{CRON_JOB, JOB, NAMESPACE};
 use super::{Server, print_line};
-use crate::connect::request;
-use crate::kubectl::create::from_cron_job;
 use anyhow::Context;
 use axum::body::Body;
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_client::{ListParams, read_body};
+use coracle_kubectl::connect::request;
+use coracle_kubectl::verbs::create::from_cron_job;
 use futures::StreamExt;
 use http::Method;
 use k8s_openapi::api::batch::v1::{CronJob, Job};

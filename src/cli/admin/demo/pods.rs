@@ -2,11 +2,11 @@
 
 use super::objects::{LABEL, NAMESPACE, SERVERS};
 use super::progress::ProgressLines;
-use crate::print::table::render;
 use anyhow::Context;
 use coracle_client::Client;
 use coracle_client::cache::ObjectCache;
 use coracle_client::informer::{Scope, informer};
+use coracle_kubectl::print::table::render;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use std::collections::BTreeMap;

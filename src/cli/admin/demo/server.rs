@@ -2,15 +2,15 @@
 
 use super::objects::NAMESPACE;
 use super::print_line;
-use crate::connect::Session;
-use crate::discovery::{Discovery, Resource};
-use crate::kubectl::apply::Target;
-use crate::kubectl::write_args::{Validate, WriteArgs};
-use crate::object_ref::ObjectRef;
 use anyhow::Context;
 use coracle_client::Client;
 use coracle_client::https::HttpsTransport;
 use coracle_client::kubeconfig::{self, Sources};
+use coracle_kubectl::connect::Session;
+use coracle_kubectl::discovery::{Discovery, Resource};
+use coracle_kubectl::object_ref::ObjectRef;
+use coracle_kubectl::verbs::apply::Target;
+use coracle_kubectl::verbs::write_args::{Validate, WriteArgs};
 use coracle_object::json_fields;
 use serde_json::Value;
 use std::path::Path;

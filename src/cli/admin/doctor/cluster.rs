@@ -2,10 +2,10 @@
 
 use super::{Check, Level, propagation};
 use crate::admin::node::{accepting_removed_nodes, members};
-use crate::connect::ClientArgs;
-use crate::impersonation::ImpersonationArgs;
 use coracle_client::{Client, ListParams};
 use coracle_diagnosis::cluster::Problem;
+use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::impersonation::ImpersonationArgs;
 use k8s_openapi::api::core::v1::Pod;
 use std::path::Path;
 use std::time::Duration;

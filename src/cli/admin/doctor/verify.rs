@@ -1,8 +1,8 @@
 //! `coracle doctor --verify`: reads all of the node's data now.
 
 use super::{Check, Level};
-use crate::Outcome;
 use crate::admin::node_args;
+use coracle_kubectl::Outcome;
 use coracle_node::scrub::{self, Event};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::cell::Cell;

@@ -2,14 +2,14 @@
 
 mod progress;
 
-use crate::Outcome;
-use crate::connect::{ClientArgs, Session, get, request};
-use crate::print::table;
 use anyhow::Context;
 use axum::body::Body;
 use clap::Subcommand;
 use coracle_client::{Client, ClientError, Lines, encode_segment, read_value};
 use coracle_image::Image;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::{ClientArgs, Session, get, request};
+use coracle_kubectl::print::table;
 use coracle_object::json_fields::at;
 use http::{Method, header};
 use serde_json::{Value, json};

@@ -1,8 +1,8 @@
 //! Sends echo requests from pods and nodes, through the API.
 
-use crate::connect::{Session, get};
 use anyhow::Context;
 use coracle_client::{encode_segment, read_value};
+use coracle_kubectl::connect::{Session, get};
 use coracle_network::PodCidr;
 use coracle_network::ping::Echo;
 use coracle_object::vni;

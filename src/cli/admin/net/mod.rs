@@ -6,8 +6,8 @@ mod ping;
 mod state;
 mod trace;
 
-use crate::Outcome;
-use crate::connect::ClientArgs;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
 
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]

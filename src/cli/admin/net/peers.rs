@@ -1,10 +1,10 @@
 //! `coracle net`: the paths to the other nodes' pods.
 
-use crate::Outcome;
-use crate::print::document;
-use crate::print::table::render;
-use crate::print::table_args::TableArgs;
 use anyhow::Context;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::print::document;
+use coracle_kubectl::print::table::render;
+use coracle_kubectl::print::table_args::TableArgs;
 use coracle_network::overlay::{PathReport, PeerReport, Report};
 use coracle_node::host_record::HostRecord;
 use coracle_node::overlay;

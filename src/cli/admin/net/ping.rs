@@ -1,8 +1,8 @@
 //! `coracle net ping`: echo requests from one pod to another.
 
 use super::endpoint::{Endpoint, Sender, echo};
-use crate::Outcome;
-use crate::connect::ClientArgs;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
 use coracle_network::ping::Echo;
 use std::process::ExitCode;
 use std::time::Duration;

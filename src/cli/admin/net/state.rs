@@ -1,11 +1,11 @@
 //! `coracle net state`: links, addresses, routes, sysctls and firewall rules that the node created on this host.
 
-use crate::Outcome;
 use crate::admin::host;
-use crate::print::document;
-use crate::print::table::render;
-use crate::print::table_args::TableArgs;
 use anyhow::Context;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::print::document;
+use coracle_kubectl::print::table::render;
+use coracle_kubectl::print::table_args::TableArgs;
 use coracle_network::host_state::{self, Condition, ResourceStatus};
 use coracle_node::host_record::HostRecord;
 use serde_json::json;

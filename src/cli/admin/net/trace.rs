@@ -2,8 +2,8 @@
 
 use super::endpoint::{Endpoint, Sender, echo};
 use super::ping::describe_echo;
-use crate::Outcome;
-use crate::connect::ClientArgs;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
 use coracle_network::ping::Echo;
 use coracle_object::vni;
 use std::net::IpAddr;

@@ -1,11 +1,11 @@
 //! `coracle node ls`.
 
 use super::members;
-use crate::Outcome;
-use crate::connect::Session;
-use crate::print::document;
-use crate::print::table::render;
-use crate::print::table_args::TableArgs;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::Session;
+use coracle_kubectl::print::document;
+use coracle_kubectl::print::table::render;
+use coracle_kubectl::print::table_args::TableArgs;
 use coracle_object::time::human_duration;
 use serde_json::Value;
 use std::process::ExitCode;

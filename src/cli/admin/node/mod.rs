@@ -6,9 +6,9 @@ mod replace_authority;
 
 pub(crate) use list::accepting_removed_nodes;
 
-use crate::Outcome;
-use crate::connect::{ClientArgs, Session};
 use anyhow::Context;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::{ClientArgs, Session};
 use http::Method;
 use serde_json::Value;
 use std::process::ExitCode;

@@ -1,10 +1,10 @@
 //! `coracle node remove`.
 
 use super::{MEMBERS_PATH, find, replace_authority, text};
-use crate::Outcome;
-use crate::connect::Session;
 use anyhow::Context;
 use coracle_client::DeleteParams;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::Session;
 use coracle_node::KEY_ANNOTATION;
 use coracle_object::json_fields::boolean;
 use http::Method;

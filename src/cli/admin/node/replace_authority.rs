@@ -1,8 +1,8 @@
 //! `coracle node remove --stolen`: replaces the cluster's certificate authority after a server was stolen, because its
 //! key is on the stolen disk.
 
-use crate::connect::Session;
 use coracle_client::ClientError;
+use coracle_kubectl::connect::Session;
 use http::Method;
 use serde_json::Value;
 use std::time::{Duration, Instant};

@@ -10,8 +10,8 @@ pub(crate) mod processes;
 mod report;
 
 use super::host;
-use crate::{DATA_DIR, Outcome};
 use anyhow::Context;
+use coracle_kubectl::{DATA_DIR, Outcome};
 use coracle_kubelet::collected_logs::{self, CollectedLogs};
 use coracle_network::Network;
 use coracle_node::host_record::HostRecord;

@@ -1,6 +1,6 @@
 //! Reports what was removed and what could not be removed.
 
-use crate::Outcome;
+use coracle_kubectl::Outcome;
 use std::process::ExitCode;
 
 /// Prints each step and counts failures.

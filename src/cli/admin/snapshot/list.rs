@@ -1,7 +1,7 @@
 //! `coracle snapshot list`: lists snapshot files from their headers. Needs no running node and no passphrase.
 
-use crate::Outcome;
-use crate::print::table;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::print::table;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 

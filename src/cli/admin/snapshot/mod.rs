@@ -5,10 +5,10 @@ mod restore;
 mod save;
 mod schedule;
 
-use crate::Outcome;
-use crate::connect::ClientArgs;
 use clap::Subcommand;
 use coracle_backup::{Passphrase, SnapshotKey};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Args)]

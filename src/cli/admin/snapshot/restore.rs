@@ -1,7 +1,7 @@
 //! `coracle snapshot restore`.
 
 use super::super::node_args;
-use crate::Outcome;
+use coracle_kubectl::Outcome;
 use coracle_node::{Revocations, SnapshotAccess};
 use jiff::Timestamp;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,10 @@
 //! `coracle snapshot save`.
 
 use super::super::node_args::parse_file_name;
-use crate::Outcome;
-use crate::connect::{ClientArgs, get};
 use coracle_backup::{BackupError, SnapshotHeader, SnapshotKey};
 use coracle_client::Client;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::{ClientArgs, get};
 use futures::TryStreamExt;
 use std::io;
 use std::os::unix::fs::MetadataExt;

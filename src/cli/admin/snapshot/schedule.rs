@@ -1,11 +1,11 @@
 //! `coracle snapshot schedule`: edits the Secret with the schedule that all servers follow.
 
-use crate::Outcome;
-use crate::connect::ClientArgs;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coracle_backup::{RETENTION, SCHEDULE, SECRET_NAME, SECRET_NAMESPACE, SECRET_TYPE, Schedule};
 use coracle_client::Client;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
 use coracle_object::json_fields::{FieldsMut, text};
 use http::Method;
 use jiff::Timestamp;

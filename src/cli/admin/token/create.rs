@@ -1,11 +1,11 @@
 //! `coracle token create`.
 
 use super::tokens;
-use crate::Outcome;
-use crate::connect::ClientArgs;
 use anyhow::Context;
 use coracle_client::{Client, DeleteParams};
 use coracle_join_token::{JoinToken, NAMESPACE};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
 use coracle_mesh::identity::{certificates, fingerprint};
 use coracle_mesh::join::Token;
 use coracle_node::cluster_seed::ClusterSeed;

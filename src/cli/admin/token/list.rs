@@ -1,10 +1,10 @@
 //! `coracle token list`.
 
 use super::tokens;
-use crate::Outcome;
-use crate::connect::ClientArgs;
-use crate::print::table::render;
 use coracle_join_token::JoinToken;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::print::table::render;
 use coracle_object::time::human_duration;
 use jiff::Timestamp;
 use std::process::ExitCode;

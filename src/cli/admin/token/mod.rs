@@ -4,10 +4,10 @@ mod create;
 mod list;
 mod revoke;
 
-use crate::Outcome;
-use crate::connect::ClientArgs;
 use coracle_client::{Client, ClientError, ListParams};
 use coracle_join_token::{JoinToken, NAMESPACE, TYPE};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
 use k8s_openapi::api::core::v1::Secret;
 
 #[derive(Debug, clap::Args)]

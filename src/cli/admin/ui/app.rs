@@ -295,7 +295,7 @@ impl App {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::print::table::{Row, Table};
+    use coracle_kubectl::print::table::{Row, Table};
     use serde_json::json;
 
     fn app(kind: &str) -> App {

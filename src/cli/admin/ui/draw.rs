@@ -157,7 +157,7 @@ fn colour(cell: &str) -> Style {
 mod tests {
     use super::*;
     use crate::admin::ui::app::Request;
-    use crate::print::table::{Column, Row as Object, Table as Answer};
+    use coracle_kubectl::print::table::{Column, Row as Object, Table as Answer};
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
     use serde_json::json;

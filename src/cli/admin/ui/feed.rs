@@ -1,11 +1,11 @@
 //! Keeps a list current: sends the server's Table, and then each change.
 
 use super::app::Request;
-use crate::connect::{Session, get};
-use crate::discovery::Resource;
-use crate::kubectl::get::{TABLE, WatchEvent, append, event_version, to_table};
-use crate::print::table::Table;
 use coracle_client::{ClientError, Lines, read_value};
+use coracle_kubectl::connect::{Session, get};
+use coracle_kubectl::discovery::Resource;
+use coracle_kubectl::print::table::Table;
+use coracle_kubectl::verbs::get::{TABLE, WatchEvent, append, event_version, to_table};
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;

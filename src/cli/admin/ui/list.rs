@@ -1,7 +1,7 @@
 //! A list of objects as the server's Table shows them, with a selection and a filter. Pure.
 
-use crate::print::escape::one_line;
-use crate::print::table::{Column, Row, Table, cell};
+use coracle_kubectl::print::escape::one_line;
+use coracle_kubectl::print::table::{Column, Row, Table, cell};
 use coracle_object::json_fields;
 use coracle_object::time;
 use ratatui::crossterm::event::KeyCode;

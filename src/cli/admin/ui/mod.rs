@@ -11,11 +11,11 @@ mod list;
 mod program;
 mod text_view;
 
-use crate::Outcome;
-use crate::connect::{ClientArgs, Session};
-use crate::discovery::Discovery;
-use crate::remote::pod_selector;
 use app::{App, Command, Mode, Request};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::{ClientArgs, Session};
+use coracle_kubectl::discovery::Discovery;
+use coracle_kubectl::remote::pod_selector;
 use feed::Event;
 use program::{Programs, Running};
 use ratatui::DefaultTerminal;

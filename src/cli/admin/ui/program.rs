@@ -1,6 +1,6 @@
 //! Runs verbs of this program, so that the screen does whatever the command line can do.
 
-use crate::connect::ClientArgs;
+use coracle_kubectl::connect::ClientArgs;
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, ExitStatus, Stdio};

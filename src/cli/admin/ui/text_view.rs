@@ -1,6 +1,6 @@
 //! Text that a verb prints, with scrolling. Pure.
 
-use crate::print::escape::escape;
+use coracle_kubectl::print::escape::escape;
 use ratatui::crossterm::event::KeyCode;
 use std::collections::VecDeque;
 

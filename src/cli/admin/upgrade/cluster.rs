@@ -1,10 +1,10 @@
 //! `coracle upgrade --cluster`: upgrades all nodes in turns, or shows how far that got.
 
 use super::{node_process, upgrade_lease};
-use crate::Outcome;
 use crate::admin::host;
-use crate::print::table::render;
 use anyhow::Context;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::print::table::render;
 use coracle_mesh::join::Role;
 use coracle_node::ClusterConfig;
 use coracle_upgrade::cluster::{
@@ -66,7 +66,7 @@ pub async fn run(binaries: Vec<PathBuf>, timeout: Duration, data_dir: PathBuf) -
         && all
             .into_iter()
             .all(|node| node.state == NodeState::Upgraded);
-    Ok(crate::error::exit_code(!all))
+    Ok(coracle_kubectl::error::exit_code(!all))
 }
 
 /// The last line of the output.

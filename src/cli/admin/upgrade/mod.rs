@@ -19,8 +19,8 @@ pub use step::run as run_step;
 
 use super::host;
 use super::reset::processes;
-use crate::Outcome;
 use anyhow::Context;
+use coracle_kubectl::Outcome;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -3,9 +3,9 @@
 //! The server that is being upgraded holds a Lease, which expires if it is never released. Agents and witnesses need
 //! none: they have no permission to write it, and agents do not vote.
 
-use crate::connect::{ClientArgs, get};
-use crate::impersonation::ImpersonationArgs;
 use coracle_client::{Client, DeleteParams, object_path, read_value};
+use coracle_kubectl::connect::{ClientArgs, get};
+use coracle_kubectl::impersonation::ImpersonationArgs;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
@@ -37,7 +37,7 @@ pub async fn acquire(
         return Ok(None);
     };
     // The Lease has the cluster time. A server that does not answer is reported by the next step.
-    let _ = crate::server_time::ask(&client).await;
+    let _ = coracle_kubectl::server_time::ask(&client).await;
     acquire_with(&client, node, longest, QUORUM_TIMEOUT).await?;
     Ok(Some(UpgradeLease(client)))
 }

@@ -9,13 +9,13 @@ mod replace;
 mod rest_server;
 mod restore;
 
-use crate::Outcome;
-use crate::connect::{ClientArgs, Session};
-use crate::print::table::render;
 use anyhow::Context;
 use clap::Subcommand;
 use coracle_client::{Client, ListParams, PatchType};
 use coracle_diagnosis::cluster::volume_states;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::{ClientArgs, Session};
+use coracle_kubectl::print::table::render;
 use coracle_object::json_fields::FieldsMut;
 use coracle_replication::Record;
 use job::Objects;
@@ -158,7 +158,7 @@ async fn replicated(
 }
 
 async fn list(client: &Client) -> Result<(), anyhow::Error> {
-    let now = crate::server_time::ask(client).await?.as_second();
+    let now = coracle_kubectl::server_time::ask(client).await?.as_second();
     let mut lines = vec![
         [
             "CLAIM",

@@ -1,10 +1,10 @@
 //! `coracle volume recover`, `adopt` and `discard`: a person decides between copies.
 
 use super::change;
-use crate::connect::{ClientArgs, Session};
 use anyhow::{Context, bail, ensure};
 use coracle_client::{Client, ListParams};
 use coracle_diagnosis::gather::fetch;
+use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_node::host_record::HostRecord;
 use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_object::storage::PROVISIONED_BY;

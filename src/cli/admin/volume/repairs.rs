@@ -1,8 +1,8 @@
 //! Ends the warning about the repairs of e2fsck.
 
-use crate::connect::Session;
 use coracle_client::ClientError;
 use coracle_diagnosis::claim_conditions::REPAIRED;
+use coracle_kubectl::connect::Session;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
 /// `name`: a claim, or its PersistentVolume.

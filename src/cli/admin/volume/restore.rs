@@ -4,7 +4,6 @@ use super::backup::{Place, Repository, SourceArgs};
 use super::job::{CLAIM, JOB, Objects, VOLUME};
 use super::progress::{Operations, Outcome, watch};
 use super::replace::{NewClaim, Order, Start, replace, start};
-use crate::connect::Session;
 use anyhow::{Context, bail, ensure};
 use coracle_claim_backup::{BACKUP_OF, object_name};
 use coracle_client::object_path;
@@ -12,6 +11,7 @@ use coracle_controllers::backups::{current_job_spec, inspection_job, nodes_with_
 use coracle_controllers::replacement::{Phase, temporary_name};
 use coracle_diagnosis::gather::fetch;
 use coracle_diagnosis::pod_facts::condition;
+use coracle_kubectl::connect::Session;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use futures::StreamExt;
 use serde_json::{Value, json};

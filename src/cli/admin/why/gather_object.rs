@@ -1,14 +1,14 @@
 //! Reads the facts about an object other than a pod from the API.
 
-use crate::connect::{Session, items};
-use crate::discovery::{Discovery, Resource};
-use crate::object_ref::ObjectRef;
 use coracle_client::{ClientError, object_path};
 use coracle_diagnosis::cause::Cause;
 use coracle_diagnosis::gather::{events, fetch, gather, replicated_volume, volume_nodes};
 use coracle_diagnosis::jobs::newest_job;
 use coracle_diagnosis::object_facts::ObjectFacts;
 use coracle_diagnosis::pod::diagnose;
+use coracle_kubectl::connect::{Session, items};
+use coracle_kubectl::discovery::{Discovery, Resource};
+use coracle_kubectl::object_ref::ObjectRef;
 use coracle_object::json_fields::{at, boolean, list as list_at, text};
 use coracle_object::selector::LabelSelector;
 use serde_json::Value;

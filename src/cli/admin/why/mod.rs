@@ -4,10 +4,6 @@
 
 mod gather_object;
 
-use crate::Outcome;
-use crate::connect::{ClientArgs, Session};
-use crate::discovery::Discovery;
-use crate::resource_args;
 use anyhow::Context;
 use coracle_client::ClientError;
 use coracle_diagnosis::cause::{Cause, pod_report, report};
@@ -17,6 +13,10 @@ use coracle_diagnosis::pod::diagnose;
 use coracle_diagnosis::{
     applied_manifest, conditions, gather, jobs, namespace_and_claim, workloads,
 };
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::{ClientArgs, Session};
+use coracle_kubectl::discovery::Discovery;
+use coracle_kubectl::resource_args;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]

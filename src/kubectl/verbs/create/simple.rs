@@ -1,7 +1,7 @@
 //! `create namespace` and `create serviceaccount`.
 
 use super::{CommonArgs, ObjectGenerator, ServerData};
-use crate::kubectl::new_object::new_object;
+use crate::verbs::new_object::new_object;
 use coracle_object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 

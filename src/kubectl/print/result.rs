@@ -3,7 +3,7 @@
 use super::document;
 use super::object_format::ObjectFormat;
 use crate::discovery::Resource;
-use crate::kubectl::write_args::WriteArgs;
+use crate::verbs::write_args::WriteArgs;
 use coracle_object::json_fields;
 use serde_json::{Value, json};
 use std::cell::Cell;
@@ -75,8 +75,8 @@ impl<'a> ResultPrinter<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kubectl::new_object::{new_object, resource_of};
-    use crate::kubectl::write_args::DryRun;
+    use crate::verbs::new_object::{new_object, resource_of};
+    use crate::verbs::write_args::DryRun;
 
     #[test]
     fn output_matches_kubectl() {

@@ -3,9 +3,9 @@
 use super::CommonArgs;
 use crate::connect::ClientArgs;
 use crate::discovery::Discovery;
-use crate::kubectl::apply;
 use crate::manifest::FileArgs;
 use crate::print::result::ResultPrinter;
+use crate::verbs::apply;
 use crate::{Outcome, manifest_objects};
 use anyhow::Context;
 

@@ -3,8 +3,8 @@
 
 use crate::connect::{Session, get, items};
 use crate::discovery::Discovery;
-use crate::kubectl::logs::pod_name;
 use crate::select::{SelectArgs, references};
+use crate::verbs::logs::pod_name;
 use anyhow::Context;
 use coracle_client::{Client, object_path, read_value};
 use coracle_object::json_fields::{at, integer, list, map, text};

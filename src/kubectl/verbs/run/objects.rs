@@ -1,6 +1,6 @@
 //! Builds the Pod and the Service for `run`.
 
-use crate::kubectl::new_object::new_object;
+use crate::verbs::new_object::new_object;
 use anyhow::Context;
 use coracle_object::json_fields::FieldsMut;
 use serde_json::{Map, Value, json};

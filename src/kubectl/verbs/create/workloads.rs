@@ -1,7 +1,7 @@
 //! `create deployment`, `create job` and `create cronjob`.
 
 use super::{CommonArgs, ObjectGenerator, ServerData, ServerQuery};
-use crate::kubectl::new_object::new_object;
+use crate::verbs::new_object::new_object;
 use anyhow::Context;
 use coracle_object::json_fields::{FieldsMut, at};
 use rand::seq::IndexedRandom;

@@ -3,9 +3,9 @@
 use super::DrainArgs;
 use crate::connect::{Session, send};
 use crate::error;
-use crate::kubectl::write_args::DryRun;
 use crate::object_ref::ObjectRef;
 use crate::object_watch::wait_until_deleted;
+use crate::verbs::write_args::DryRun;
 use coracle_client::ClientError;
 use coracle_object::json_fields::FieldsMut;
 use http::Method;

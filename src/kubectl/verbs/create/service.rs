@@ -1,7 +1,7 @@
 //! `create service clusterip|nodeport|loadbalancer|externalname`.
 
 use super::{CommonArgs, ObjectGenerator, ServerData};
-use crate::kubectl::new_object::new_object;
+use crate::verbs::new_object::new_object;
 use anyhow::Context;
 use clap::Subcommand;
 use coracle_object::json_fields::FieldsMut;

@@ -4,7 +4,6 @@ mod columns;
 mod documents;
 mod fetch;
 mod format;
-mod local;
 mod sort;
 mod watch;
 
@@ -125,7 +124,12 @@ impl GetArgs {
     }
 }
 
-pub async fn run(args: GetArgs, client: ClientArgs) -> Outcome {
+/// `connect_local` opens the session for `--local`.
+pub async fn run(
+    args: GetArgs,
+    client: ClientArgs,
+    connect_local: fn(&ClientArgs) -> Result<Session, anyhow::Error>,
+) -> Outcome {
     if args.show_labels
         && let Some(output) = args.output.as_ref().filter(|output| !output.is_wide())
     {
@@ -135,7 +139,7 @@ pub async fn run(args: GetArgs, client: ClientArgs) -> Outcome {
         );
     }
     let session = if args.local {
-        local::session(&client)?
+        connect_local(&client)?
     } else {
         client.connect()?
     };

@@ -1,7 +1,7 @@
 //! `create poddisruptionbudget`, `priorityclass` and `quota`.
 
 use super::{CommonArgs, ObjectGenerator, ServerData};
-use crate::kubectl::new_object::{int_or_string, new_object};
+use crate::verbs::new_object::{int_or_string, new_object};
 use anyhow::Context;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::quantity::Quantity;

@@ -1,7 +1,7 @@
 //! `create ingress`: one rule per flag.
 
 use super::{CommonArgs, ObjectGenerator, ServerData};
-use crate::kubectl::new_object::new_object;
+use crate::verbs::new_object::new_object;
 use anyhow::Context;
 use coracle_object::json_fields::FieldsMut;
 use serde_json::{Map, Value, json};

@@ -1,9 +1,9 @@
 //! `get --local`: reads from the node on this host only.
 
-use crate::connect::{ClientArgs, Session};
 use coracle_client::Client;
 use coracle_client::https::HttpsTransport;
 use coracle_client::kubeconfig::{self, Sources};
+use coracle_kubectl::connect::{ClientArgs, Session};
 
 /// Connects to an agent's replica, or to a server's own store, which may be behind the leader's.
 pub fn session(args: &ClientArgs) -> Result<Session, anyhow::Error> {

@@ -2,7 +2,7 @@
 
 use super::connect::{Session, get, items};
 use super::object_ref::ObjectRef;
-use crate::kubectl::get::WatchEvent;
+use crate::verbs::get::WatchEvent;
 use coracle_client::{Lines, read_value};
 use coracle_object::json_fields::at;
 use serde_json::Value;

@@ -1,8 +1,8 @@
 //! The changes that `set` makes to an object.
 
-use crate::kubectl::apply::three_way;
-use crate::kubectl::create::quantities;
-use crate::kubectl::new_object::parse_labels;
+use crate::verbs::apply::three_way;
+use crate::verbs::create::quantities;
+use crate::verbs::new_object::parse_labels;
 use anyhow::Context;
 use coracle_object::json_fields::{FieldsMut, list, text};
 use serde_json::{Map, Value, json};

@@ -2,7 +2,7 @@
 
 use super::{CommonArgs, ObjectGenerator, ServerData, ServerQuery};
 use crate::discovery::Discovery;
-use crate::kubectl::new_object::new_object;
+use crate::verbs::new_object::new_object;
 use anyhow::Context;
 use coracle_object::json_fields::FieldsMut;
 use serde_json::{Map, Value, json};

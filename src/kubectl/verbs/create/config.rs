@@ -2,7 +2,7 @@
 
 use super::sources::{Entries, SourceArgs, read};
 use super::{CommonArgs, ObjectGenerator, ServerData};
-use crate::kubectl::new_object::new_object;
+use crate::verbs::new_object::new_object;
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -2,7 +2,7 @@
 
 use super::workload::{Purpose, find_pod};
 use crate::connect::Session;
-use crate::kubectl::logs::{default_container, fetch_pod};
+use crate::verbs::logs::{default_container, fetch_pod};
 use anyhow::Context;
 use coracle_client::object_path;
 use coracle_object::json_fields::at;
