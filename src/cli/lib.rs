@@ -17,10 +17,11 @@ pub use admin::witness_program::main as witness_main;
 pub use coracle_api::Source;
 pub use coracle_node::process::allocator::CachingAllocator;
 
+use admin::up::{self, config_file};
 use admin::{
-    alerts, audit, certs, config_file, console, demo, doctor, encryption, hello, image, kubeconfig,
-    net, node, profile, ps, recover, release, reset, secrets_key, snapshot, status, token, ui, up,
-    upgrade, volume, why, witness,
+    alerts, audit, certs, console, demo, doctor, encryption, hello, image, kubeconfig, net, node,
+    profile, ps, recover, release, reset, secrets_key, snapshot, status, token, ui, upgrade,
+    volume, why, witness,
 };
 use clap::{Parser, Subcommand};
 use coracle_kubectl::print::object_format::FormatError;

@@ -132,7 +132,7 @@ async fn set(client: &Client, args: SetArgs) -> Result<(), anyhow::Error> {
         authority: args
             .ca_file
             .as_deref()
-            .map(super::sign_in_args::read)
+            .map(super::up::sign_in_args::read)
             .transpose()?,
     };
     settings.check().map_err(anyhow::Error::msg)?;

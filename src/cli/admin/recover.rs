@@ -1,6 +1,7 @@
 //! `coracle recover`: makes this node the only voter after the majority of the voters is lost for good.
 
-use super::{host, node_args};
+use super::host;
+use super::up::node_args;
 use anyhow::Context;
 use coracle_backup::REVISION_BUMP;
 use coracle_kubectl::Outcome;

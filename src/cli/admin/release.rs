@@ -146,7 +146,7 @@ impl FollowArgs {
         let authority = self
             .release_ca_file
             .as_deref()
-            .map(super::sign_in_args::read);
+            .map(super::up::sign_in_args::read);
         let trust = coracle_client::outside::Trust::adding(authority.transpose()?.as_deref())
             .map_err(|why| anyhow::anyhow!("--release-ca-file: {why}"))?;
 

@@ -1,8 +1,8 @@
 //! `coracle witness`: runs a third voter for a cluster of two servers, in the foreground.
 
-use super::member_args::{JoinFlags, MemberFlags};
-use super::stop_signals::{StopReason, StopSignals};
 use super::up::log_to_stderr;
+use super::up::member_args::{JoinFlags, MemberFlags};
+use super::up::stop_signals::{StopReason, StopSignals};
 use super::upgrade;
 use coracle_kubectl::Outcome;
 use coracle_mesh::join::Role;

@@ -17,9 +17,10 @@ mod tour;
 mod traffic;
 mod update;
 
-use super::stop_signals::StopSignals;
+use super::up::stop_signals::StopSignals;
 use super::up::{log_to_stderr, runtime};
-use super::{host, node_args, pressure_args, reset};
+use super::up::{node_args, pressure_args};
+use super::{host, reset};
 use anyhow::Context;
 use coracle_kubectl::Outcome;
 use coracle_kubelet::Devices;

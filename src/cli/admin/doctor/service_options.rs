@@ -1,8 +1,8 @@
 //! The options with which the service starts this host's node, from `/etc/coracle/options` and the config file that it
 //! may name.
 
-use crate::admin::config_file;
 use crate::admin::service_file::{FILE, OPTIONS, variable};
+use crate::admin::up::config_file;
 use crate::{Cli, Verb};
 use clap::{CommandFactory, Parser};
 use coracle_network::ClusterCidr;

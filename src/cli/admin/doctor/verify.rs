@@ -1,7 +1,7 @@
 //! `coracle doctor --verify`: reads all of the node's data now.
 
 use super::{Check, Level};
-use crate::admin::node_args;
+use crate::admin::up::node_args;
 use coracle_kubectl::Outcome;
 use coracle_node::scrub::{self, Event};
 use indicatif::{ProgressBar, ProgressStyle};

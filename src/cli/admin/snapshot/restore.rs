@@ -1,6 +1,6 @@
 //! `coracle snapshot restore`.
 
-use super::super::node_args;
+use crate::admin::up::node_args;
 use coracle_kubectl::Outcome;
 use coracle_node::{Revocations, SnapshotAccess};
 use jiff::Timestamp;

@@ -1,6 +1,6 @@
 //! `coracle snapshot save`.
 
-use super::super::node_args::parse_file_name;
+use crate::admin::up::node_args::parse_file_name;
 use coracle_backup::{BackupError, SnapshotHeader, SnapshotKey};
 use coracle_client::Client;
 use coracle_kubectl::Outcome;

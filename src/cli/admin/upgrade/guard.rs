@@ -4,10 +4,10 @@
 //! single process. The new binary replaces the installed file only after the new node was Ready. If it crashes, hangs
 //! or cannot be executed, or if power is cut, the old binary is still in place.
 
-use super::super::stop_signals::StopSignals;
 use super::super::up::log_to_stderr;
 use super::ready::{READY, socket};
 use super::record::{Record, State, with_suffix};
+use crate::admin::up::stop_signals::StopSignals;
 use anyhow::Context;
 use coracle_node::process::{notify, watchdog};
 use nix::sys::prctl::set_pdeathsig;

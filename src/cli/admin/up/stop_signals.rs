@@ -1,6 +1,6 @@
 //! The signals that stop a node, and what its process does then.
 
-use super::upgrade;
+use crate::admin::upgrade;
 use coracle_kubectl::Outcome;
 use std::path::Path;
 use std::process::ExitCode;

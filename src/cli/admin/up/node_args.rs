@@ -1,6 +1,6 @@
 //! Parses and checks the command line's values for a node.
 
-use super::host;
+use crate::admin::host;
 use coracle_network::{ClusterCidr, ClusterCidrError, PodCidr};
 use coracle_object::names;
 use coracle_profile::Profile;

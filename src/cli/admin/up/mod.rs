@@ -1,15 +1,17 @@
 //! `coracle up` and `coracle join`: run this node in the foreground.
 
-use super::ingress_args::IngressArgs;
-use super::member_args::{JoinFlags, MemberFlags, TokenFlag};
-use super::node_args::{
-    self, OptionalAddress, parse_bridge, parse_cluster_cidr, parse_file_name, parse_label,
-    parse_pod_cidr, parse_sysctl,
-};
-use super::power_hold::PowerHold;
-use super::pressure_args::PressureArgs;
-use super::stop_signals::{StopReason, StopSignals};
-use super::{config_file, host, upgrade};
+pub mod config_file;
+pub(crate) mod failover_args;
+pub mod ingress_args;
+pub(crate) mod log_limit;
+pub mod member_args;
+pub mod node_args;
+pub(crate) mod power_hold;
+pub mod pressure_args;
+pub(crate) mod sign_in_args;
+pub(crate) mod stop_signals;
+
+use super::{host, upgrade};
 use coracle_kubectl::Outcome;
 use coracle_kubelet::DeviceFlag;
 use coracle_mesh::join::Role;
@@ -21,10 +23,19 @@ use coracle_node::process::{allocator, heap, memory_trim, notify, watchdog};
 use coracle_node::{ClusterConfig, IngressListeners, JoinPlan, Node, NodeConfig, cluster_seed};
 use coracle_object::address_pool::AddressPool;
 use coracle_profile::Profile;
+use ingress_args::IngressArgs;
+use member_args::{JoinFlags, MemberFlags, TokenFlag};
+use node_args::{
+    OptionalAddress, parse_bridge, parse_cluster_cidr, parse_file_name, parse_label,
+    parse_pod_cidr, parse_sysctl,
+};
+use power_hold::PowerHold;
+use pressure_args::PressureArgs;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use stop_signals::{StopReason, StopSignals};
 
 #[derive(Debug, clap::Args)]
 pub struct UpArgs {
@@ -173,9 +184,9 @@ pub struct NodeFlags {
     #[arg(long, value_name = "FILE")]
     audit_log: Option<PathBuf>,
     #[command(flatten)]
-    failover: super::failover_args::FailoverArgs,
+    failover: failover_args::FailoverArgs,
     #[command(flatten)]
-    sign_in: super::sign_in_args::SignInArgs,
+    sign_in: sign_in_args::SignInArgs,
     #[command(flatten)]
     releases: super::release::FollowArgs,
 }
@@ -543,7 +554,7 @@ pub fn log_to_stderr(level: &str) {
         .with_ansi(std::io::stderr().is_terminal())
         // These errors would go to the same output, through a macro that panics if it fails.
         .log_internal_errors(false)
-        .event_format(super::log_limit::LimitedFormat::default())
+        .event_format(log_limit::LimitedFormat::default())
         .try_init();
 }
 

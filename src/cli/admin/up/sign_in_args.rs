@@ -52,7 +52,7 @@ pub struct SignInArgs {
 }
 
 /// Reads a configuration or a bundle of certificates.
-pub(super) fn read(path: &Path) -> anyhow::Result<String> {
+pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
     /// Enough for a bundle of all public authorities.
     const BYTES_MAX: u64 = 4 << 20;
     coracle_kubectl::manifest::read_file(path, BYTES_MAX)
