@@ -1,9 +1,9 @@
 //! A server's admin API below `/coracle/`: status, snapshots, encryption keys of Secrets, members and
 //! certificates.
 
-use super::certificates::CertificatesApi;
-use super::members::Members;
-use super::removal::{AnnouncementStatus, NodeRemover};
+use super::membership::members::Members;
+use super::membership::removal::{AnnouncementStatus, NodeRemover};
+use super::pki::CertificatesApi;
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_api::AdminApi;
@@ -115,7 +115,7 @@ impl AdminApi for ServerAdminApi {
                     serde_json::json!({"latest": report.mesh.time().for_signing()}),
                 )),
                 "/coracle/time" if method == Method::POST => {
-                    super::time_reset::answer(&report.mesh, request.uri()).await
+                    super::pki::time_reset::answer(&report.mesh, request.uri()).await
                 }
                 "/coracle/members" if method == Method::GET => members.list(flag("probe")).await,
                 "/coracle/snapshots" if method == Method::GET => snapshots(&directory),

@@ -1,13 +1,14 @@
 //! Starts an agent: it runs pods and forwards API requests to a server.
 
-use super::api_gateway::{ServerDialer, forward_connections};
-use super::cluster_membership::ClusterMembership;
-use super::kubeconfig::API_NAME;
-use super::kubelet_proxy::{KubeletHandler, LocalKubelet};
-use super::pod_networks::{PodNetworks, check_agent_network};
+use super::data_dir::storage_health::ObjectStore;
+use super::membership::ClusterMembership;
+use super::membership::{removal, server_discovery};
+use super::network::pod_networks::{PodNetworks, check_agent_network};
+use super::pki::kubeconfig::API_NAME;
 use super::pods::{KubeletOptions, PodRuntime};
-use super::storage_health::ObjectStore;
-use super::{ClusterRanges, Node, NodeConfig, bind, certificates, removal, server_discovery};
+use super::transport::api_gateway::{ServerDialer, forward_connections};
+use super::transport::kubelet_proxy::{KubeletHandler, LocalKubelet};
+use super::{ClusterRanges, Node, NodeConfig, bind, pki};
 use anyhow::Context;
 use coracle_api::bootstrap::SERVICE_NETWORK;
 use coracle_client::Client;
@@ -112,15 +113,15 @@ impl Node {
         );
         let notify = Arc::new(Notify::new());
         let own_certificate =
-            certificates::serve_own_certificate(Router::new(), membership.identity.clone());
-        let router = certificates::on_authority_change(own_certificate, notify.clone());
+            pki::serve_own_certificate(Router::new(), membership.identity.clone());
+        let router = pki::on_authority_change(own_certificate, notify.clone());
         let router = removal::accept_list(router, membership.removals.clone());
-        let router = super::time_reset::accept(router, membership.mesh.clone());
+        let router = super::pki::time_reset::accept(router, membership.mesh.clone());
         membership.mesh.serve(
             Service::Identity,
             Arc::new(server_discovery::RouterHandler(router)),
         );
-        let renewing = certificates::renew_in_time(
+        let renewing = pki::renew_in_time(
             membership.mesh.clone(),
             config.metered.is_some(),
             membership.identity.clone(),
@@ -143,7 +144,10 @@ impl Node {
         let role = KubeletOptions {
             client,
             is_server: false,
-            heartbeat: super::heartbeat::of_agent(membership.mesh.clone(), config.metered),
+            heartbeat: super::transport::heartbeat::of_agent(
+                membership.mesh.clone(),
+                config.metered,
+            ),
             annotations: BTreeMap::new(),
             local_kubelet: own,
             ingress: None,
@@ -173,7 +177,7 @@ impl Node {
         let view = coracle_replica::local::view(replica.clone(), &config.data_dir);
         let reading = coracle_replica::local::serve(listener, view, self.stop.child_token());
         self.run("replica socket", reading);
-        let count_connected = move || super::api_gateway::servers(&mesh).count();
+        let count_connected = move || super::transport::api_gateway::servers(&mesh).count();
         let client = Client::new(ReplicaTransport::new(servers, count_connected, replica).await);
         Ok(client.with_agent("kubelet"))
     }

@@ -3,60 +3,23 @@
 //! Parts start in the order of their dependencies and stop in reverse. Containers are not parts: they belong to their
 //! shims and keep running when the node stops.
 
-mod absent_nodes;
-mod addresses;
 mod admin_api;
 mod agent;
-mod api_gateway;
-mod certificates;
 mod clock;
-mod cluster_config;
-mod cluster_membership;
-pub mod cluster_seed;
 pub mod data_dir;
-mod dns;
 mod failover;
-mod heartbeat;
-pub mod host_record;
-mod http_message;
 mod image_archives;
-mod ingress;
-mod join_policy;
-mod kubeconfig;
-mod kubelet_port;
-mod kubelet_proxy;
-mod leader_forwarding;
-mod leader_tasks;
 mod leadership;
-mod lost_identity;
-mod member_record;
-mod members;
-mod neighbours;
-pub mod overlay;
-mod pod_networks;
+pub mod membership;
+pub mod network;
+mod pki;
 mod pods;
-mod policies;
-pub mod private_directory;
-pub mod private_file;
 pub mod process;
-mod raft_member;
-mod raft_transport;
-mod ranges;
 mod ready;
-mod removal;
-mod run_dir_health;
-pub mod scrub;
 mod server;
-mod server_discovery;
-mod server_name;
-mod services;
-mod storage_health;
-mod time_reset;
+mod transport;
 mod witness;
-mod zone;
 
-use addresses::Addresses;
-use cluster_membership::{ClusterMembership, MembershipConfig};
 use coracle_client::Client;
 use coracle_containment::Work;
 use coracle_kubelet::{Devices, Kubelet, Settings};
@@ -68,9 +31,11 @@ use coracle_network::{ClusterCidr, Network, NetworkConfig, PodCidr};
 use coracle_object::address_pool::AddressPool;
 use coracle_profile::Profile;
 use coracle_raft::Raft;
+use data_dir::host_record::HostRecord;
 use futures::future::BoxFuture;
-use host_record::HostRecord;
-use pod_networks::PodNetworks;
+use membership::{ClusterMembership, MembershipConfig};
+use network::addresses::Addresses;
+use network::pod_networks::PodNetworks;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -79,26 +44,26 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-pub use cluster_config::ClusterConfig;
-pub use cluster_membership::JoinPlan;
 pub use failover::FailoverSettings;
-pub use ingress::IngressListeners;
-pub use join_policy::KEY_ANNOTATION;
-pub use kubeconfig::portable as portable_kubeconfig;
-pub use lost_identity::replace_if_lost as replace_lost_identity;
-pub use ranges::{ClusterRanges, RequestedRanges};
-pub use removal::{Revocations, SnapshotAccess};
-pub use server_name::ServerName;
+pub use membership::JoinPlan;
+pub use membership::cluster_config::ClusterConfig;
+pub use membership::join_policy::KEY_ANNOTATION;
+pub use membership::lost_identity::replace_if_lost as replace_lost_identity;
+pub use membership::removal::{Revocations, SnapshotAccess};
+pub use membership::server_name::ServerName;
+pub use network::ingress::IngressListeners;
+pub use network::ranges::{ClusterRanges, RequestedRanges};
+pub use pki::kubeconfig::portable as portable_kubeconfig;
 pub use witness::{Witness, WitnessConfig};
 
 /// Whether `data_dir` belongs to a witness.
 pub fn is_witness(data_dir: &Path) -> bool {
-    matches!(cluster_config::ClusterConfig::read(data_dir), Ok(Some(config)) if config.role == Role::Witness)
+    matches!(membership::cluster_config::ClusterConfig::read(data_dir), Ok(Some(config)) if config.role == Role::Witness)
 }
 
 /// The node name stored in `data_dir`, if there is one.
 pub fn name_of(data_dir: &Path) -> Option<String> {
-    let config = cluster_config::ClusterConfig::read(data_dir).ok()??;
+    let config = membership::cluster_config::ClusterConfig::read(data_dir).ok()??;
     Some(config.node_name)
 }
 
@@ -280,8 +245,8 @@ impl Node {
         if !ClusterConfig::exists(&config.data_dir) {
             check_first_start(&config, &mut addresses).await?;
         }
-        private_directory::make_private(&config.data_dir)?;
-        private_directory::make_private(&config.run_dir)?;
+        data_dir::private_directory::make_private(&config.data_dir)?;
+        data_dir::private_directory::make_private(&config.run_dir)?;
         if let Err(error) = coracle_containment::open(&config.run_dir) {
             tracing::warn!(%error, "cannot record this node's work, so a crash loop cannot break itself");
         }
@@ -320,13 +285,13 @@ impl Node {
     ) -> Result<(), anyhow::Error> {
         self.run(
             "saving mesh state",
-            cluster_membership::persist_mesh_state(
+            membership::persist_mesh_state(
                 membership.mesh.clone(),
                 config.data_dir.clone(),
                 self.stop.child_token(),
             ),
         );
-        let following = addresses::update_mesh(
+        let following = network::addresses::update_mesh(
             self.addresses.clone(),
             self.mesh.clone(),
             config.mesh_listen,
@@ -360,22 +325,22 @@ impl Node {
     fn watch_storage(
         &mut self,
         config: &NodeConfig,
-        store: storage_health::ObjectStore,
+        store: data_dir::storage_health::ObjectStore,
     ) -> Result<(), anyhow::Error> {
         let data_dir = config.data_dir.clone();
         self.run_until_stop(
             "disk check",
-            storage_health::watch(data_dir.clone(), store.clone()),
+            data_dir::storage_health::watch(data_dir.clone(), store.clone()),
         );
         self.run_until_stop(
             "disk reserve",
-            storage_health::fill_reserve(data_dir.clone()),
+            data_dir::storage_health::fill_reserve(data_dir.clone()),
         );
         self.run_until_stop(
             "run directory check",
-            run_dir_health::watch(config.run_dir.clone()),
+            data_dir::run_dir_health::watch(config.run_dir.clone()),
         );
-        let scrub = scrub::Scrub { data_dir, store };
+        let scrub = data_dir::scrub::Scrub { data_dir, store };
         self.run_until_stop("scrub", scrub.clone().run_daily());
         self.run_until_stop("scrub on request", scrub.serve(&config.run_dir)?);
         Ok(())
@@ -384,7 +349,7 @@ impl Node {
     /// Resolves when this process cannot go on. `Ok`: a new one repairs the store.
     pub async fn failed(&self) -> Result<(), anyhow::Error> {
         tokio::select! {
-            () = storage_health::restart_is_due() => Ok(()),
+            () = data_dir::storage_health::restart_is_due() => Ok(()),
             words = self.mesh.refused_as_clone() => Err(anyhow::Error::msg(clone_refusal(&words))),
         }
     }
@@ -454,7 +419,7 @@ impl Node {
         if let Some(raft) = self.raft {
             // A failed store may never finish a flush. Its log has all acknowledged writes.
             let has_failed = async {
-                storage_health::restart_is_due().await;
+                data_dir::storage_health::restart_is_due().await;
                 tracing::warn!("the failed store did not close in time; abandoning it");
             };
             tokio::select! {
@@ -496,7 +461,7 @@ async fn check_first_start(
         return Ok(());
     }
     if process::notify::is_requested() && config.advertise.is_none() {
-        addresses::await_first(addresses, FIRST_ADDRESS_TIMEOUT).await;
+        network::addresses::await_first(addresses, FIRST_ADDRESS_TIMEOUT).await;
     }
     let host = &addresses.borrow().host;
     ClusterRanges::choose(config.requested_ranges(), host).check_new(host)

@@ -1,10 +1,12 @@
 //! Starts the pod runtime, on servers and agents.
 
-use super::addresses::Addresses;
 use super::image_archives::ImageArchives;
-use super::kubelet_proxy::LocalKubelet;
-use super::pod_networks::PodNetworks;
-use super::{ClusterRanges, Node, NodeConfig, bind, neighbours, overlay};
+use super::network::addresses::Addresses;
+use super::network::overlay;
+use super::network::pod_networks::PodNetworks;
+use super::transport::kubelet_proxy::LocalKubelet;
+use super::transport::neighbours;
+use super::{ClusterRanges, Node, NodeConfig, bind};
 use anyhow::Context;
 use coracle_api::bootstrap::{API_PORT, api_address, dns_address};
 use coracle_client::Client;

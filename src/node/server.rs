@@ -1,24 +1,24 @@
 //! Starts a server: it stores the cluster's state, serves the API, and runs scheduler and controllers while it is the
 //! leader.
 
-use super::absent_nodes::dial_absent_nodes;
-use super::api_gateway::{self, ServerDialer};
-use super::certificates::{self, ApiCertificate, CertificatesApi};
-use super::cluster_config::ClusterConfig;
-use super::cluster_membership::ClusterMembership;
-use super::join_policy::JoinPolicy;
-use super::kubelet_proxy::{KubeletHandler, KubeletProxy, LocalKubelet};
-use super::leader_forwarding::{LeaderClient, LeaderHandler};
-use super::leader_tasks::create_default_objects;
-use super::pod_networks::PodNetworks;
+use super::data_dir::storage_health::{ObjectStore, report_through};
+use super::leadership::tasks::create_default_objects;
+use super::membership::ClusterMembership;
+use super::membership::absent_nodes::dial_absent_nodes;
+use super::membership::cluster_config::ClusterConfig;
+use super::membership::join_policy::JoinPolicy;
+use super::membership::raft_member::{follow_members, member_addresses};
+use super::membership::removal::{self, AnnouncementStatus, NodeRemover};
+use super::membership::server_discovery;
+use super::network::pod_networks;
+use super::network::pod_networks::PodNetworks;
+use super::pki::kubeconfig;
+use super::pki::{self, ApiCertificate, CertificatesApi};
 use super::pods::{KubeletOptions, PodRuntime};
-use super::raft_member::{follow_members, member_addresses};
-use super::removal::{self, AnnouncementStatus, NodeRemover};
-use super::storage_health::{ObjectStore, report_through};
-use super::{
-    ClusterRanges, Node, NodeConfig, RequestedRanges, admin_api, bind, kubeconfig, pod_networks,
-    server_discovery,
-};
+use super::transport::api_gateway::{self, ServerDialer};
+use super::transport::kubelet_proxy::{KubeletHandler, KubeletProxy, LocalKubelet};
+use super::transport::leader_forwarding::{LeaderClient, LeaderHandler};
+use super::{ClusterRanges, Node, NodeConfig, RequestedRanges, admin_api, bind};
 use anyhow::Context;
 use coracle_alerts::Alerts;
 use coracle_api::bootstrap::stored_service_network;
@@ -131,7 +131,7 @@ impl Node {
         };
         let masters = client("system:coracle", &["system:masters"]);
         let _ = reader.set(masters.clone());
-        super::cluster_seed::store_tokens(&config.data_dir, &masters).await?;
+        super::membership::cluster_seed::store_tokens(&config.data_dir, &masters).await?;
         let report = CertificatesApi {
             mesh: membership.mesh.clone(),
             authority: authority.clone(),
@@ -156,7 +156,7 @@ impl Node {
         let stop = self.stop.child_token();
         self.run(
             "token signing keys",
-            certificates::follow_token_keys(masters.clone(), token_keys.clone(), stop),
+            pki::follow_token_keys(masters.clone(), token_keys.clone(), stop),
         );
         self.start_certificates(&config, &membership, &authority, serving, &masters, port);
         serve_identity(&config, &membership, &authority, renewal);
@@ -234,7 +234,7 @@ impl Node {
         let alerts = Alerts::open(&raft, mesh.clone(), health, &config.data_dir);
         server_discovery::serve(
             mesh,
-            super::heartbeat::serve(
+            super::transport::heartbeat::serve(
                 alerts.serve(Router::new()),
                 masters.clone(),
                 control.clone(),
@@ -307,7 +307,7 @@ impl Node {
         self.run_leading("token key rotation", &leads, move |term| {
             let (keys, removal, told) =
                 (token_keys.clone(), removal.clone(), announcements.clone());
-            certificates::rotate_compromised_keys(keys, removal, told, term)
+            pki::rotate_compromised_keys(keys, removal, told, term)
         });
         self.watch_storage(&config, ObjectStore::Raft(raft.scrub()))?;
         let (dialer, identity) = (ServerDialer::new(mesh.clone()), membership.identity.clone());
@@ -480,7 +480,7 @@ impl Node {
             "API certificate",
             serving.keep_current(client.clone(), rewrite, stop.clone()),
         );
-        let following = certificates::follow(client.clone(), authority.clone(), stop);
+        let following = pki::follow(client.clone(), authority.clone(), stop);
         self.run("certificate authority", following);
     }
 
@@ -495,7 +495,7 @@ impl Node {
             server: true,
         };
         let notify = Arc::new(Notify::new());
-        let renewing = certificates::renew_in_time(
+        let renewing = pki::renew_in_time(
             membership.mesh.clone(),
             false,
             membership.identity.clone(),
@@ -517,12 +517,12 @@ fn serve_identity(
     renewal: Arc<Notify>,
 ) {
     let mesh = &membership.mesh;
-    let router = certificates::serve(Router::new(), mesh, authority.clone());
-    let router = certificates::serve_own_certificate(router, membership.identity.clone());
-    let router = certificates::on_authority_change(router, renewal);
+    let router = pki::serve(Router::new(), mesh, authority.clone());
+    let router = pki::serve_own_certificate(router, membership.identity.clone());
+    let router = pki::on_authority_change(router, renewal);
     let router = removal::accept_list(router, membership.removals.clone());
-    let router = super::time_reset::accept(router, mesh.clone());
-    let router = certificates::serve_keys(router, pki_dir(&config.data_dir));
+    let router = super::pki::time_reset::accept(router, mesh.clone());
+    let router = pki::serve_keys(router, pki_dir(&config.data_dir));
     mesh.serve(
         Service::Identity,
         Arc::new(server_discovery::RouterHandler(router)),

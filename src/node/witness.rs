@@ -4,12 +4,13 @@
 //! it has entries that the only remaining server lacks, it becomes the leader until it has transferred them
 //! (`raft::membership`); it serves no requests meanwhile.
 
-use super::cluster_membership::{
-    ClusterMembership, JoinPlan, MembershipConfig, persist_mesh_state,
-};
-use super::raft_member::{await_rejoin, follow_members};
-use super::raft_transport::{MeshRaftTransport, RaftHandler};
-use super::{STOP_TIMEOUT, addresses, certificates, private_directory, removal, server_discovery};
+use super::data_dir::private_directory;
+use super::membership::raft_member::{await_rejoin, follow_members};
+use super::membership::{ClusterMembership, JoinPlan, MembershipConfig, persist_mesh_state};
+use super::membership::{removal, server_discovery};
+use super::network::addresses;
+use super::transport::raft::{MeshRaftTransport, RaftHandler};
+use super::{STOP_TIMEOUT, pki};
 use coracle_host::DirectoryLock;
 use coracle_mesh::join::Role;
 use coracle_mesh::rpc::Router;
@@ -92,7 +93,7 @@ impl Witness {
     /// It is not a member and has no valid token, its directory belongs to another node, or no server answers.
     pub async fn start(config: WitnessConfig) -> Result<Witness, anyhow::Error> {
         private_directory::make_private(&config.data_dir)?;
-        let stored = super::cluster_config::ClusterConfig::read(&config.data_dir)?;
+        let stored = super::membership::cluster_config::ClusterConfig::read(&config.data_dir)?;
         let is_witness = |role| role == Role::Witness;
         if stored.as_ref().is_some_and(|known| !is_witness(known.role)) {
             anyhow::bail!(
@@ -165,16 +166,16 @@ impl Witness {
             persist_mesh_state(mesh.clone(), data_dir.to_owned(), stop.child_token()),
         );
         let notify = Arc::new(Notify::new());
-        let own = certificates::serve_own_certificate(Router::new(), membership.identity.clone());
-        let own = certificates::on_authority_change(own, notify.clone());
+        let own = pki::serve_own_certificate(Router::new(), membership.identity.clone());
+        let own = pki::on_authority_change(own, notify.clone());
         let own = removal::accept_list(own, membership.removals.clone());
-        let own = super::time_reset::accept(own, mesh.clone());
+        let own = super::pki::time_reset::accept(own, mesh.clone());
         mesh.serve(
             Service::Identity,
             Arc::new(server_discovery::RouterHandler(own)),
         );
         let (identity, on) = (membership.identity.clone(), mesh.clone());
-        let renewing = certificates::renew_in_time(
+        let renewing = pki::renew_in_time(
             on,
             false,
             identity,

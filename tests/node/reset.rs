@@ -161,7 +161,7 @@ fn reset_through_links_keeps_mounted_files() {
         create(point);
         mount(&["--bind", &at("nas").to_string_lossy()], &at(point));
     };
-    let mut record = coracle_node::host_record::HostRecord::with_defaults(None);
+    let mut record = coracle_node::data_dir::host_record::HostRecord::with_defaults(None);
     record.cgroup_root = format!("coracle-links-{}", std::process::id());
     let reset = |data_dir: &str| {
         let arguments = ["reset", "--yes", "--data-dir", data_dir];

@@ -7,7 +7,7 @@ use coracle_kubectl::print::document;
 use coracle_kubectl::print::escape::one_line;
 use coracle_kubectl::print::table::render;
 use coracle_kubectl::print::table_args::TableArgs;
-use coracle_node::host_record::HostRecord;
+use coracle_node::data_dir::host_record::HostRecord;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::time::human_duration;
 use coracle_runtime::{ContainerState, ContainerStatus, PodInspection, inspect_pods};

@@ -6,7 +6,7 @@
 mod decide;
 mod system;
 
-use super::server_discovery::servers;
+use super::membership::server_discovery::servers;
 use coracle_containment::storage::report_problem;
 use coracle_host::back_off::exponential;
 use coracle_mesh::rpc::{self, Message, Router};

@@ -4,8 +4,8 @@
 //! keeps no checksums up to date, but it rewrites `host.json` without its field `format` at every start. That tells this
 //! version to take them again.
 
+use super::host_record::HostRecord;
 use super::small_files;
-use crate::host_record::HostRecord;
 use anyhow::Context;
 use coracle_host::mirror;
 use std::io::ErrorKind;
@@ -61,7 +61,7 @@ pub(super) fn migrate(data_dir: &Path) -> Result<(), anyhow::Error> {
             mirror::forget_copy(&path)?;
         }
         // The older version has not followed changes of the members.
-        mirror::remove(&data_dir.join(crate::member_record::FILE))
+        mirror::remove(&data_dir.join(crate::membership::member_record::FILE))
     };
     migrating().with_context(|| format!("{}: cannot migrate the data", data_dir.display()))?;
     record.write(data_dir)

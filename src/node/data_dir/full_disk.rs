@@ -1,7 +1,7 @@
 //! Lets a node start on a full disk. Only a running node evicts pods and removes images, and opening its store needs space.
 
+use super::host_record::HostRecord;
 use super::reserve;
-use crate::host_record::HostRecord;
 use coracle_containment::storage::report_repair;
 use coracle_host::lock_directory;
 use coracle_raft::FREE_BYTES_MIN;

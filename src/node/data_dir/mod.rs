@@ -2,9 +2,15 @@
 
 mod format;
 mod full_disk;
+pub mod host_record;
 mod presence;
+pub mod private_directory;
+pub mod private_file;
 pub(crate) mod reserve;
+pub(crate) mod run_dir_health;
+pub mod scrub;
 pub(crate) mod small_files;
+pub(crate) mod storage_health;
 
 pub use format::check as check_format;
 pub(crate) use format::{FORMAT, write as write_format};

@@ -4,7 +4,7 @@
 mod candidates;
 
 use super::Node;
-use super::overlay::place;
+use super::network::overlay::place;
 use candidates::Candidates;
 use coracle_annotations::{API_ADDRESS_CLASS, FAILED_REASON, FAILOVER};
 use coracle_client::informer::{Event, Scope, informer};

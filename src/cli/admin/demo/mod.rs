@@ -25,7 +25,7 @@ use anyhow::Context;
 use coracle_kubectl::Outcome;
 use coracle_kubelet::Devices;
 use coracle_network::{NetworkConfig, PodCidr};
-use coracle_node::host_record::{self, HostRecord};
+use coracle_node::data_dir::host_record::{self, HostRecord};
 use coracle_node::{Node, NodeConfig};
 use server::Server;
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ use coracle_network::firewall::trial::{self, Way};
 use coracle_network::host_network::HostNetwork;
 use coracle_network::overlay::{self, Mode};
 use coracle_network::{NetworkConfig, NetworkError, PodCidr, nft, nft_support};
-use coracle_node::host_record::HostRecord;
+use coracle_node::data_dir::host_record::HostRecord;
 use coracle_node::{ClusterConfig, ClusterRanges, RequestedRanges};
 use std::path::Path;
 use std::process::Command;

@@ -3,7 +3,7 @@
 use super::{Check, Level};
 use crate::admin::up::node_args;
 use coracle_kubectl::Outcome;
-use coracle_node::scrub::{self, Event};
+use coracle_node::data_dir::scrub::{self, Event};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::cell::Cell;
 use std::path::Path;

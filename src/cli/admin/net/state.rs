@@ -7,7 +7,7 @@ use coracle_kubectl::print::document;
 use coracle_kubectl::print::table::render;
 use coracle_kubectl::print::table_args::TableArgs;
 use coracle_network::host_state::{self, Condition, ResourceStatus};
-use coracle_node::host_record::HostRecord;
+use coracle_node::data_dir::host_record::HostRecord;
 use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -14,7 +14,7 @@ use anyhow::Context;
 use coracle_kubectl::{DATA_DIR, Outcome};
 use coracle_kubelet::collected_logs::{self, CollectedLogs};
 use coracle_network::Network;
-use coracle_node::host_record::HostRecord;
+use coracle_node::data_dir::host_record::HostRecord;
 use coracle_runtime::Runtime;
 use report::Report;
 use std::io::{BufRead, IsTerminal, Write};

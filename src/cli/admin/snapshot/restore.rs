@@ -71,7 +71,7 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
     };
     coracle_node::data_dir::check_format(data_dir)?;
     let amendments = access.revoke(&revocations, data_dir)?;
-    coracle_node::private_directory::make_private(data_dir)?;
+    coracle_node::data_dir::private_directory::make_private(data_dir)?;
     let restored = coracle_backup::restore(
         &args.path,
         passphrase.as_ref(),

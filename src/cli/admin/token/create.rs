@@ -8,7 +8,7 @@ use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_mesh::identity::{certificates, fingerprint};
 use coracle_mesh::join::Token;
-use coracle_node::cluster_seed::ClusterSeed;
+use coracle_node::membership::cluster_seed::ClusterSeed;
 use coracle_object::duration::parse_non_negative_ms;
 use coracle_object::json_fields::integer;
 use jiff::{SignedDuration, Timestamp};

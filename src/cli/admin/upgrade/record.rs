@@ -1,7 +1,7 @@
 //! `<data_dir>/upgrade.json`: the state of an upgrade. It is synced to disk before each step, so that the next process
 //! (the guard, the new binary, or a node after a power cut) knows what was going on.
 
-use coracle_node::private_file;
+use coracle_node::data_dir::private_file;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 

@@ -5,7 +5,7 @@ use anyhow::{Context, bail, ensure};
 use coracle_client::{Client, ListParams};
 use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::connect::{ClientArgs, Session};
-use coracle_node::host_record::HostRecord;
+use coracle_node::data_dir::host_record::HostRecord;
 use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_object::storage::PROVISIONED_BY;
 use coracle_replication::{ADOPTS, CLASS, COPIES_DEFAULT, DRIVER, KeptCopy, Record, volume_bytes};

@@ -1,0 +1,263 @@
+//! A server's decision on join requests: checks the token and the node's name.
+
+use super::removal::RemovedNodesList;
+use super::{CLUSTER_CIDR, OVERLAY, POD_CIDR, SERVICE_CIDR};
+use crate::network::pod_networks;
+use crate::network::ranges::ClusterRanges;
+use crate::pki::kubeconfig::API_NAMES;
+use coracle_client::{Client, ClientError};
+use coracle_join_token::{JoinToken, NAMESPACE};
+use coracle_mesh::identity::{AUTHORITY_FILES, Authority, NodeSubject, collect_keys};
+use coracle_mesh::join::{JoinAuthority, JoinClaim, JoinResponse, MemberAddresses, Role};
+use coracle_mesh::{Mesh, PeerId, Reason, Refusal};
+use coracle_network::overlay::Mode;
+use coracle_object::names::check_subdomain;
+use futures::future::{BoxFuture, FutureExt};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, Secret};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Files in the authority's directory that all servers share.
+pub const SHARED_KEYS: [&str; 5] = [
+    AUTHORITY_FILES[0],
+    AUTHORITY_FILES[1],
+    AUTHORITY_FILES[2],
+    AUTHORITY_FILES[3],
+    "service-accounts.key",
+];
+/// Annotation of a Node object with the node's ID.
+pub const KEY_ANNOTATION: &str = "coracle.dev/key";
+/// Attempts to record a token's use despite concurrent joins.
+const ATTEMPTS_MAX: usize = 8;
+
+/// Decides who may join.
+pub struct JoinPolicy {
+    /// Reads tokens and nodes, and records tokens' uses.
+    pub client: Client,
+    pub authority: Arc<Authority>,
+    pub pki: PathBuf,
+    pub mesh: Mesh,
+    pub removals: RemovedNodesList,
+    /// The servers to tell the new node about, including this one.
+    pub servers: Arc<dyn Fn() -> Vec<MemberAddresses> + Send + Sync>,
+    pub ranges: ClusterRanges,
+    pub overlay: Mode,
+}
+
+impl JoinAuthority for JoinPolicy {
+    fn admit(&self, claim: JoinClaim) -> BoxFuture<'_, Result<JoinResponse, Refusal>> {
+        self.decide(claim).boxed()
+    }
+}
+
+impl JoinPolicy {
+    /// The token's use is recorded last, so that a node rejected for its name can try again with the same token.
+    async fn decide(&self, claim: JoinClaim) -> Result<JoinResponse, Refusal> {
+        let role = claim.ask.role;
+        self.check_token(&claim).await?;
+        if self.removals.nodes().contains(claim.id) {
+            let message = "this node was removed from the cluster; run `coracle reset` on it, then join with a new token";
+            return Err(Refusal::new(Reason::Forbidden, message));
+        }
+        self.check_name(&claim.ask.name, claim.id, role).await?;
+        let failed =
+            |error: &dyn std::fmt::Display| Refusal::new(Reason::Failed, error.to_string());
+        let subject = NodeSubject {
+            name: claim.ask.name.clone(),
+            server: role == Role::Server,
+        };
+        let now = self.mesh.time().for_signing();
+        let (authority, request) = (&self.authority, &claim.ask.request);
+        let signed = if role == Role::Witness {
+            authority.sign_witness(request, &subject.name, now)
+        } else {
+            authority.sign_request(request, &subject, now)
+        };
+        let certificate_pem =
+            signed.map_err(|error| Refusal::new(Reason::Malformed, error.to_string()))?;
+        let mut settings = BTreeMap::new();
+        if role != Role::Witness {
+            let name = &claim.ask.name;
+            let ranges = pod_networks::assign(&self.client, self.ranges.pods, name, None).await;
+            let ranges = ranges.map_err(|error| failed(&error))?;
+            settings.insert(POD_CIDR.to_owned(), ranges.node.to_string());
+            settings.insert(CLUSTER_CIDR.to_owned(), ranges.cluster.to_string());
+            settings.insert(SERVICE_CIDR.to_owned(), self.ranges.services.to_string());
+            settings.insert(OVERLAY.to_owned(), self.overlay.to_string());
+        }
+        let keys = match role {
+            Role::Server => {
+                collect_keys(&self.pki, &SHARED_KEYS).map_err(|error| failed(&error))?
+            }
+            Role::Agent | Role::Witness => BTreeMap::new(),
+        };
+        self.use_token(&claim).await?;
+        tracing::info!(node = claim.ask.name, %role, source = %claim.source, "a node joins");
+        Ok(JoinResponse {
+            certificate_pem,
+            trusted_pem: self.authority.trusted_pem(),
+            members: (self.servers)(),
+            keys,
+            time: self.mesh.time().best_known(),
+            settings,
+        })
+    }
+
+    /// Checks the token. Returns the Secret to store with this use recorded, or `None` if this node has already used
+    /// the token.
+    async fn check_token(&self, claim: &JoinClaim) -> Result<Option<Secret>, Refusal> {
+        let name = JoinToken::secret_name(&claim.ask.token_id);
+        let role = claim.ask.role.to_string();
+        // Without a valid proof, do not reveal whether the token exists.
+        let unknown = || {
+            let message = "the token is invalid: revoked, expired or incomplete; create a new one with `coracle token create`";
+            Refusal::new(Reason::Forbidden, message)
+        };
+        let secret: Secret = match self.client.get(Some(NAMESPACE), &name).await {
+            Ok(secret) => secret,
+            Err(error) if error.is_not_found() => return Err(unknown()),
+            Err(error) => return Err(busy(&error)),
+        };
+        let mut token = JoinToken::read(&secret).ok_or_else(unknown)?;
+        let stored = coracle_mesh::join::StoredSecret(token.verifier);
+        if !claim.proves(&stored) {
+            return Err(unknown());
+        }
+        match token.admit(claim.id.0, &role, self.now()) {
+            Ok(true) => Ok(Some(token.write(secret.metadata.resource_version))),
+            Ok(false) => Ok(None),
+            Err(refusal) => Err(Refusal::new(Reason::Forbidden, refusal.to_string())),
+        }
+    }
+
+    /// Records the token's use.
+    async fn use_token(&self, claim: &JoinClaim) -> Result<(), Refusal> {
+        let name = JoinToken::secret_name(&claim.ask.token_id);
+        for _ in 0..ATTEMPTS_MAX {
+            let Some(used) = self.check_token(claim).await? else {
+                return Ok(());
+            };
+            match self.client.replace(Some(NAMESPACE), &name, &used).await {
+                Ok(_) => return Ok(()),
+                Err(error) if error.is_conflict() || error.is_not_found() => {}
+                Err(error) => return Err(busy(&error)),
+            }
+        }
+        Err(Refusal::new(
+            Reason::Busy,
+            "other nodes are joining with the same token; try again",
+        ))
+    }
+
+    /// The latest time that any server knows, so that all judge a token alike. New tokens count from it too.
+    fn now(&self) -> Timestamp {
+        Timestamp::from_second(self.mesh.time().for_signing() as i64).unwrap_or(Timestamp::MAX)
+    }
+
+    /// Checks that the name is free. A name belongs to the first key that used it until its Node object is deleted.
+    async fn check_name(&self, name: &str, newcomer: PeerId, role: Role) -> Result<(), Refusal> {
+        if let Err(why) = check_subdomain(name) {
+            let message =
+                format!("{name:?} is not a valid node name ({why}); choose one with --node-name");
+            return Err(Refusal::new(Reason::Malformed, message));
+        }
+        if let Some(words) = taken_by_api(name) {
+            return Err(Refusal::new(Reason::Forbidden, words));
+        }
+        if let Some(words) = taken_by_member(name, newcomer, role, &(self.servers)()) {
+            return Err(Refusal::new(Reason::Forbidden, words));
+        }
+        let node: Node = match self.client.get(None, name).await {
+            Ok(node) => node,
+            Err(error) if error.is_not_found() => return Ok(()),
+            Err(error) => return Err(busy(&error)),
+        };
+        let key = node
+            .metadata
+            .annotations
+            .as_ref()
+            .and_then(|all| all.get(KEY_ANNOTATION));
+        if key.is_some_and(|key| *key == format!("{:016x}", newcomer.0)) {
+            return Ok(());
+        }
+        let words = format!(
+            "node {name} already exists; choose another name with --node-name, or, if that node is gone for good or was reset, first run `coracle node remove {name}` on a server"
+        );
+        Err(Refusal::new(Reason::Forbidden, words))
+    }
+}
+
+/// Refuses names of the API server: its addresses and DNS names.
+fn taken_by_api(name: &str) -> Option<String> {
+    let is_reserved = name.parse::<IpAddr>().is_ok() || API_NAMES.contains(&name);
+    is_reserved.then(|| {
+        format!("{name} is a name of the cluster's API server; choose another one with --node-name")
+    })
+}
+
+/// A witness has no Node object to reserve its name, so check the members too.
+fn taken_by_member(
+    name: &str,
+    newcomer: PeerId,
+    role: Role,
+    members: &[MemberAddresses],
+) -> Option<String> {
+    let is_taken = members.iter().any(|member| {
+        member.name == name && member.id != newcomer && (role == Role::Witness || !member.server)
+    });
+    is_taken.then(|| {
+        format!(
+            "member {name} already exists; choose another name with --node-name, or, if that member is gone for good or was reset, first run `coracle node remove {name}` on a server"
+        )
+    })
+}
+
+fn busy(error: &ClientError) -> Refusal {
+    Refusal::new(
+        Reason::Busy,
+        format!("cannot read the cluster's state ({error}); try again"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_node_is_called_as_the_api_is() {
+        for name in ["localhost", "kubernetes.default.svc", "192.0.2.1"] {
+            assert!(taken_by_api(name).is_some(), "{name}");
+        }
+        for name in ["board", "kubernetes-1", "192.0.2.1.example", "local"] {
+            assert_eq!(taken_by_api(name), None);
+        }
+    }
+
+    #[test]
+    fn a_witness_keeps_its_name_and_takes_nobodys() {
+        let member = |id, name: &str, server| MemberAddresses {
+            id: PeerId(id),
+            name: name.to_owned(),
+            server,
+            addresses: Vec::new(),
+        };
+        let members = [member(1, "boat", true), member(9, "router", false)];
+        for (name, newcomer, role, expected) in [
+            ("router", 5, Role::Witness, true),
+            ("router", 5, Role::Server, true),
+            ("router", 5, Role::Agent, true),
+            // The first answer was lost, so it asks again.
+            ("router", 9, Role::Witness, false),
+            ("boat", 5, Role::Witness, true),
+            // A server's name is reserved by its Node object.
+            ("boat", 5, Role::Server, false),
+            ("barn", 5, Role::Witness, false),
+        ] {
+            let message = taken_by_member(name, PeerId(newcomer), role, &members);
+            assert_eq!(message.is_some(), expected, "{name} {newcomer} {role}");
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! Chooses the node's addresses and networks, and starts the parts that serve them.
+
+pub(crate) mod addresses;
+pub(crate) mod dns;
+pub(crate) mod ingress;
+pub mod overlay;
+pub(crate) mod pod_networks;
+pub(crate) mod policies;
+pub(crate) mod ranges;
+pub(crate) mod services;
+pub(crate) mod zone;
