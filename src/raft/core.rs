@@ -1,14 +1,14 @@
 //! State shared by the parts of a member: openraft's handle, the client for other members, and queries on both.
 
-use super::disk_space::DiskSpace;
-use super::leader_lease::LeaderLease;
+use super::election::leader_lease::LeaderLease;
+use super::election::pre_vote::is_quorum;
 use super::log::abstention;
-use super::log_view::LogView;
-use super::peer_client::PeerClient;
-use super::pre_vote::is_quorum;
-use super::snapshot_stream::SnapshotStream;
-use super::standing::Standing;
-use super::wire::Position;
+use super::log::disk_space::DiskSpace;
+use super::log::view::LogView;
+use super::repair::standing::Standing;
+use super::snapshot::stream::SnapshotStream;
+use super::transport::peer_client::PeerClient;
+use super::transport::wire::Position;
 use super::{NodeId, Types};
 use coracle_store::Store;
 use openraft::{LogId, ServerState, Snapshot, SnapshotMeta, Vote};
@@ -154,7 +154,8 @@ impl Core {
         match self.leader() {
             Some(leader)
                 if leader != self.number()
-                    && self.peers.activity.leader_silence() < super::pre_vote::SILENCE_MIN =>
+                    && self.peers.activity.leader_silence()
+                        < super::election::pre_vote::SILENCE_MIN =>
             {
                 Route::Remote(leader)
             }

@@ -1,11 +1,12 @@
 //! Encryption of a running member's Secrets: reports the keys in use and rotates them without interruption.
 
-use super::compaction;
-use super::local_snapshot::LocalSnapshot;
+use super::Types;
+use super::log::compaction;
 use super::log::purged_index;
+use super::log::segments::Segments;
 use super::open::Raft;
-use super::segments::Segments;
-use super::{Types, snapshot_stream};
+use super::snapshot::local::LocalSnapshot;
+use super::snapshot::stream;
 use coracle_store::Applier;
 use coracle_store::disk::{Disk, blocking};
 use coracle_store::encrypted_engine::EncryptedEngine;
@@ -168,7 +169,7 @@ impl EncryptionAtRest {
                 }
             }
             this.count_records(&mut usage)?;
-            for key in snapshot_stream::keys_in_use(&*this.disk, &this.dir)? {
+            for key in stream::keys_in_use(&*this.disk, &this.dir)? {
                 usage.keys.entry(key).or_default();
             }
             Ok(usage)

@@ -33,83 +33,47 @@
 //!
 //! This module knows nothing of HTTP, object kinds (except where Secrets are), or the meaning of transactions.
 
-mod append;
-mod compaction;
 mod core;
-mod disk_space;
-mod disk_stall;
-mod elections;
-mod encrypted_file;
+mod election;
 mod encryption_at_rest;
-mod heartbeats;
-mod leader_lease;
-mod leadership_transfer;
-mod leadership_watch;
-mod local_snapshot;
 mod log;
-mod log_salvage;
-mod log_view;
-mod member;
-mod member_activity;
 mod membership;
-mod membership_control;
-mod message_handler;
-mod network;
 mod offline;
 mod open;
-mod peer_client;
-mod peer_transport;
-mod pre_vote;
-mod proposer;
-mod read_index;
-mod records;
-mod rejoin;
 mod repair;
-mod replication_progress;
-mod scrub;
-mod segments;
-mod set_aside;
-mod slow_leader;
-mod snapshot_frames;
-mod snapshot_receiver;
-mod snapshot_sender;
-mod snapshot_stream;
-mod standing;
-mod start_check;
+mod replication;
+mod snapshot;
 mod state_machine;
 mod status;
-mod takeover;
 #[cfg(test)]
 mod tests;
-mod voter_selection;
-mod watermark;
-mod wire;
+mod transport;
 
 use coracle_store::{Txn, TxnOutcome};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub use disk_space::FREE_BYTES_MIN;
-pub use disk_stall::FLUSH_TIME_MAX;
+pub use election::leadership_watch::LeadershipWatch;
 pub use encryption_at_rest::{EncryptionAtRest, EncryptionStatus, KeyUsage};
-pub use leadership_watch::LeadershipWatch;
-pub use member::{LocalMember, Member};
-pub use membership_control::MembershipControl;
-pub use message_handler::MessageHandler;
+pub use log::disk_space::FREE_BYTES_MIN;
+pub use log::disk_stall::FLUSH_TIME_MAX;
+pub use membership::control::MembershipControl;
+pub use membership::member::{LocalMember, Member};
+pub use membership::voter_selection::REPLACE_AFTER;
 pub use offline::build;
 pub use offline::export_state;
 pub use offline::{RecoveryResult, lock_store, recover};
 pub use open::Raft;
-pub use peer_transport::{MESSAGE_BYTES_MAX, PeerError, PeerTransport, SingleNode};
-pub use proposer::{TXN_BYTES_MAX, Writer};
-pub use read_index::ReadError;
+pub use repair::scrub::StoreScrub;
 pub use repair::{mark_for_migration, verify_stopped};
-pub use scrub::StoreScrub;
-pub use snapshot_frames::SnapshotReader;
+pub use replication::proposer::{TXN_BYTES_MAX, Writer};
+pub use replication::read_index::ReadError;
+pub use snapshot::frames::SnapshotReader;
 pub use status::{MemberStatus, Status};
-pub use voter_selection::REPLACE_AFTER;
-pub use wire::{acknowledgement, is_valid};
+pub use transport::message_handler::MessageHandler;
+pub use transport::wire::{acknowledgement, is_valid};
+pub use transport::{MESSAGE_BYTES_MAX, PeerError, PeerTransport, SingleNode};
 
 /// Several ordered transactions in one log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,7 +118,7 @@ openraft::declare_raft_types!(
         D = Proposal,
         R = Outcomes,
         Node = Member,
-        SnapshotData = snapshot_stream::SnapshotStream,
+        SnapshotData = snapshot::stream::SnapshotStream,
 );
 
 /// A member's ID: the hash of its public key.

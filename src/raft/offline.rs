@@ -1,16 +1,16 @@
 //! Works on the store of a stopped node: creates one from a snapshot, and turns the last of several voters into a
 //! cluster of its own.
 
-use super::disk_stall::DiskStall;
+use super::log::disk_stall::DiskStall;
+use super::log::segments::Segments;
+use super::log::watermark::Watermark;
 use super::log::{Log, encode};
+use super::membership::takeover::LEGACY_MEMBER;
 use super::open::lock;
+use super::repair::set_aside::{LOG, REJOIN};
 use super::repair::{Outcome, Parts, Repair};
-use super::segments::Segments;
-use super::set_aside::{LOG, REJOIN};
-use super::snapshot_stream::OutgoingSnapshot;
+use super::snapshot::stream::OutgoingSnapshot;
 use super::state_machine::{InterruptedSnapshot, Progress, StateMachine};
-use super::takeover::LEGACY_MEMBER;
-use super::watermark::Watermark;
 use super::{Member, NodeId, OpenError, Types};
 use coracle_profile::StoreProfile;
 use coracle_store::digest_engine::Trust;
@@ -141,7 +141,7 @@ pub struct RecoveryResult {
 }
 
 /// Turns the store in `dir` into a single-node cluster with everything this member has: the next node to open it is the
-/// only voter ([`super::takeover`]). `bump` is added to the revision, because revisions that others acknowledged
+/// only voter ([`super::membership::takeover`]). `bump` is added to the revision, because revisions that others acknowledged
 /// without this member must not be reused.
 ///
 /// Safe against crashes: the new membership, the new state and the end of the old log become durable in this order, and

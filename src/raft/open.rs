@@ -1,25 +1,27 @@
 //! Opens and closes this node's raft member.
 
-use super::compaction::Bounds;
 use super::core::Core;
-use super::disk_space::DiskSpace;
-use super::disk_stall::DiskStall;
-use super::local_snapshot::LocalSnapshot;
+use super::election::{self, leadership_transfer};
 use super::log::Log;
+use super::log::compaction;
+use super::log::compaction::Bounds;
+use super::log::disk_space::DiskSpace;
+use super::log::disk_stall::DiskStall;
+use super::log::segments::Segments;
 use super::membership::MembershipManager;
-use super::message_handler::MessageHandler;
-use super::network::Network;
-use super::peer_client::PeerClient;
-use super::proposer::{Proposer, Writer};
-use super::read_index::ReadError;
+use super::membership::takeover;
+use super::repair::rejoin;
+use super::repair::standing::{Limits, Standing};
 use super::repair::{Outcome, Parts, Repair, State};
-use super::segments::Segments;
-use super::standing::{Limits, Standing};
+use super::replication::proposer::{Proposer, Writer};
+use super::replication::read_index::ReadError;
+use super::replication::{heartbeats, read_index};
+use super::snapshot::local::LocalSnapshot;
 use super::state_machine::StateMachine;
-use super::{
-    LocalMember, Member, NodeId, OpenError, PeerTransport, SingleNode, Types, compaction,
-    elections, heartbeats, leadership_transfer, read_index, rejoin, takeover,
-};
+use super::transport::message_handler::MessageHandler;
+use super::transport::network::Network;
+use super::transport::peer_client::PeerClient;
+use super::{LocalMember, Member, NodeId, OpenError, PeerTransport, SingleNode, Types};
 use bytes::Bytes;
 use coracle_profile::StoreProfile;
 use coracle_store::digest_engine::DigestEngine;
@@ -241,7 +243,7 @@ impl Raft {
                 Duration::from_millis(profile.flush_ms),
                 stop.clone(),
             )),
-            tokio::spawn(elections::run(Arc::clone(&core), stop.clone())),
+            tokio::spawn(election::run(Arc::clone(&core), stop.clone())),
             tokio::spawn(heartbeats::run(Arc::clone(&core), stop.clone())),
             tokio::spawn(rejoin::run(
                 Arc::clone(&core),

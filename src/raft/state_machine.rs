@@ -2,7 +2,7 @@
 
 use super::log::encode;
 use super::repair::State;
-use super::snapshot_stream::{self, SnapshotStream};
+use super::snapshot::stream::{self, SnapshotStream};
 use super::{Member, NodeId, Outcomes, Proposal, Types};
 use coracle_store::Applier;
 use coracle_store::disk::{Disk, DiskPool, blocking};
@@ -219,7 +219,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let (applier, dir) = (Arc::clone(&self.applier), self.dir.clone());
         let disk = Arc::clone(&self.disk);
         let installed = blocking(&*self.disk, move || {
-            snapshot_stream::install(&disk, &applier, &dir, &file)
+            stream::install(&disk, &applier, &dir, &file)
         })
         .await;
         let installed = installed.map_err(error)?;

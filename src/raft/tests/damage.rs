@@ -2,7 +2,8 @@
 
 use super::net::{Cluster, create, eventually, has};
 use super::{store_profile, write_of};
-use crate::{Raft, local_snapshot};
+use crate::Raft;
+use crate::snapshot::local;
 use coracle_store::engine::{Batch, Engine};
 use coracle_store::{Revision, object_key};
 use std::fs;
@@ -32,7 +33,7 @@ async fn the_only_voter_takes_snapshots_and_rebuilds_from_them() {
         })
         .await;
         raft.close().await;
-        assert!(dir.path().join(local_snapshot::FILE).exists());
+        assert!(dir.path().join(local::FILE).exists());
         damage(&dir.path().join("db"));
     }
     let raft = Raft::open_single_node(dir.path(), &profile).await.unwrap();

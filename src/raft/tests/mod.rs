@@ -6,8 +6,8 @@ mod purge;
 mod slow_disks;
 
 use super::log::encode;
-use super::segments::Segments;
-use super::snapshot_stream::{self, SnapshotStream};
+use super::log::segments::Segments;
+use super::snapshot::stream::{self, SnapshotStream};
 use super::state_machine::Progress;
 use bytes::Bytes;
 use coracle_store::disk::Disk;
@@ -145,7 +145,7 @@ async fn a_snapshot_carries_one_revision() {
         let mut incoming = SnapshotStream::incoming(&disk, to.path()).await.unwrap();
         incoming.write_all(&bytes).await.unwrap();
         incoming.finish(&disk, to.path()).await.unwrap_err();
-        let pending = snapshot_stream::pending_install(&StdDisk, to.path());
+        let pending = stream::pending_install(&StdDisk, to.path());
         assert_eq!(pending.unwrap(), None);
     }
 
@@ -154,10 +154,10 @@ async fn a_snapshot_carries_one_revision() {
     incoming.shutdown().await.unwrap();
     let path = incoming.finish(&disk, to.path()).await.unwrap();
     assert_eq!(
-        snapshot_stream::pending_install(&StdDisk, to.path()).unwrap(),
+        stream::pending_install(&StdDisk, to.path()).unwrap(),
         Some(path.clone())
     );
-    let progress = snapshot_stream::install(&disk, &target, to.path(), &path).unwrap();
+    let progress = stream::install(&disk, &target, to.path(), &path).unwrap();
     assert_eq!(progress, Progress::default());
     assert_eq!(target.store().revision(), revision);
     assert_eq!(

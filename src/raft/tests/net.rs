@@ -1,6 +1,6 @@
 //! Members in one process, with a network whose links can be cut in each direction.
 
-use crate::wire::{self, Request};
+use crate::transport::wire::{self, Request};
 use crate::{
     LocalMember, Member, MessageHandler, NodeId, PeerError, PeerTransport, Raft, WriteError,
 };

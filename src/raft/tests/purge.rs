@@ -2,10 +2,10 @@
 //! that are still in a file.
 
 use super::{copy_tree, store_profile, write_of};
-use crate::disk_stall::DiskStall;
+use crate::log::disk_stall::DiskStall;
+use crate::log::watermark::Watermark;
 use crate::log::{Log, encode};
 use crate::repair::State;
-use crate::watermark::Watermark;
 use crate::{OpenError, Raft, recover};
 use coracle_store::engine::{Batch, Engine};
 use coracle_store::{OWNER, Revision, SledEngine, StdDisk};

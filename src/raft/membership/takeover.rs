@@ -1,0 +1,70 @@
+//! Replaces the only voter of a store with this member's ID.
+//!
+//! Stores of old single-node versions have one voter with the ID 1. Stores to be recovered, whose other members are
+//! lost for good, have several. Whoever has exclusive access to the directory may set the only voter; the change is
+//! written as a log entry, as the only voter would have done.
+
+use crate::log::Log;
+use crate::state_machine::StateMachine;
+use crate::{LocalMember, NodeId};
+use coracle_store::engine::EngineError;
+use openraft::storage::{RaftLogStorage, StorageHelper};
+use openraft::{CommittedLeaderId, Entry, EntryPayload, LogId, Membership, Vote};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+/// The ID of the only voter in stores of old versions.
+pub const LEGACY_MEMBER: NodeId = 1;
+
+fn failed(cause: &dyn Display) -> EngineError {
+    EngineError(format!(
+        "cannot make this member the store's only voter: {cause}"
+    ))
+}
+
+/// All members in the store, voters and learners.
+pub async fn members(
+    log: &mut Log,
+    machine: &mut StateMachine,
+) -> Result<BTreeSet<NodeId>, EngineError> {
+    let mut helper = StorageHelper::new(log, machine);
+    let membership = helper.get_membership().await.map_err(|e| failed(&e))?;
+    Ok(membership.effective().nodes().map(|(id, _)| *id).collect())
+}
+
+/// Makes `me` the only voter if the only member is [`LEGACY_MEMBER`].
+pub async fn adopt(
+    log: &mut Log,
+    machine: &mut StateMachine,
+    me: &LocalMember,
+) -> Result<(), EngineError> {
+    let members = members(log, machine).await?;
+    if me.number == LEGACY_MEMBER || members != BTreeSet::from([LEGACY_MEMBER]) {
+        return Ok(());
+    }
+    tracing::info!("the store's only voter is now {:016x}", me.number);
+    make_only_voter(log, me).await
+}
+
+/// Makes `me` the only voter. Only for a store whose other voters are lost for good.
+pub async fn make_only_voter(log: &mut Log, me: &LocalMember) -> Result<(), EngineError> {
+    let vote = log.read_vote().await.map_err(|e| failed(&e))?;
+    let state = log.get_log_state().await.map_err(|e| failed(&e))?;
+    let last_term = state.last_log_id.map_or(0, |id| id.leader_id.term);
+    let term = last_term.max(vote.map_or(0, |vote| vote.leader_id.term)) + 1;
+    log.save_vote(&Vote::new(term, me.number))
+        .await
+        .map_err(|e| failed(&e))?;
+    let nodes = BTreeMap::from([(me.number, me.member.clone())]);
+    let entry = Entry {
+        log_id: LogId::new(
+            CommittedLeaderId::new(term, me.number),
+            state.last_log_id.map_or(0, |id| id.index + 1),
+        ),
+        payload: EntryPayload::Membership(Membership::new(
+            vec![BTreeSet::from([me.number])],
+            nodes,
+        )),
+    };
+    log.append_flushed(vec![entry]).await
+}

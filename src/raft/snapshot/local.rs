@@ -1,0 +1,207 @@
+//! The only voter's second copy of its state: a snapshot, and the log since. The log is purged only up to the snapshot.
+//!
+//! A new snapshot is taken when the log is due for a purge and has cost the disk more than the snapshot will, so an idle
+//! server takes none. Among other voters there is no snapshot: they are the second copy.
+
+use super::frames;
+use super::stream::{self, SnapshotStream};
+use crate::log::compaction::LogExtent;
+use crate::repair::set_aside::remove_if_present;
+use crate::state_machine::Progress;
+use crate::{FREE_BYTES_MIN, Types};
+use coracle_store::disk::{Disk, blocking};
+use coracle_store::engine::EngineError;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncSeekExt, AsyncWriteExt, BufReader};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+pub const FILE: &str = "snapshot.local";
+const UNFINISHED: &str = "snapshot.local.part";
+const BUFFER_BYTES: usize = 64 * 1024;
+/// What a log entry costs the disk besides its bytes: each sync writes a page.
+const ENTRY_COST_BYTES: u64 = 4096;
+/// The log costs this many times what snapshots do, at least.
+const LOG_COST_FACTOR: u64 = 2;
+/// Delay after a failure. Mostly writes were so many that the history no longer reached the snapshot's revision.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub struct LocalSnapshot {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    /// Locked while a snapshot is taken.
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The first entry that it lacks; 0 without a snapshot.
+    end: u64,
+    bytes: u64,
+    failed: Option<Instant>,
+}
+
+/// The last entry in the snapshot, by its header.
+fn read_index(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<u64>, EngineError> {
+    if !disk.exists(&dir.join(FILE))? {
+        return Ok(None);
+    }
+    let (head, _) = stream::open(disk, dir, &dir.join(FILE))?;
+    let progress: Progress = frames::progress(&head)?;
+    Ok(progress.applied.map(|applied| applied.index))
+}
+
+/// Reads the whole snapshot, and returns its last entry; `None`: there is none.
+pub fn verify(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<u64>, EngineError> {
+    let index = read_index(disk, dir)?;
+    if index.is_some() {
+        disk.open(&dir.join(FILE))?.drop_cached_pages();
+        stream::verify(disk, dir, &dir.join(FILE))?;
+    }
+    Ok(index)
+}
+
+fn is_only_voter(raft: &openraft::Raft<Types>) -> bool {
+    let metrics = raft.server_metrics().borrow().clone();
+    metrics.membership_config.voter_ids().eq([metrics.id])
+}
+
+impl LocalSnapshot {
+    /// A snapshot that cannot be read counts as none, and is soon replaced.
+    pub fn open(disk: Arc<dyn Disk>, dir: PathBuf) -> LocalSnapshot {
+        let state = State {
+            end: read_index(&disk, &dir)
+                .ok()
+                .flatten()
+                .map_or(0, |index| index + 1),
+            bytes: disk
+                .open(&dir.join(FILE))
+                .and_then(|file| file.len())
+                .unwrap_or(0),
+            failed: None,
+        };
+        LocalSnapshot {
+            disk,
+            dir,
+            state: Mutex::new(state),
+        }
+    }
+
+    /// Returns how far the log may be purged, at most `wanted`. Takes a snapshot if that is worth it, or if the log no
+    /// longer reaches the last one.
+    pub async fn limit_purge(
+        &self,
+        raft: &openraft::Raft<Types>,
+        log: LogExtent,
+        wanted: Option<u64>,
+    ) -> Option<u64> {
+        let mut state = self.state.lock().await;
+        if !is_only_voter(raft) {
+            if wanted.is_some() && state.bytes > 0 {
+                self.remove(&mut state).await;
+            }
+            return wanted;
+        }
+        let cost = log.bytes + log.entries() * ENTRY_COST_BYTES;
+        let is_due =
+            wanted.is_some_and(|last| last >= state.end) && cost >= state.bytes * LOG_COST_FACTOR;
+        if is_due || state.end < log.first {
+            // On a full disk a short log matters more.
+            if !self.has_space(&state) {
+                return wanted;
+            }
+            if state.failed.is_none_or(|at| at.elapsed() > RETRY_DELAY) {
+                self.take(raft, &mut state).await;
+            }
+        }
+        wanted
+            .min(state.end.checked_sub(1))
+            .filter(|last| *last >= log.first)
+    }
+
+    /// Replaces the snapshot, because its key or its file must go.
+    pub async fn renew(&self, raft: &openraft::Raft<Types>) {
+        let mut state = self.state.lock().await;
+        if !(is_only_voter(raft) && self.has_space(&state) && self.take(raft, &mut state).await) {
+            self.remove(&mut state).await;
+        }
+    }
+
+    /// Reads the whole snapshot; an error if it is damaged or gone.
+    pub async fn verify(&self) -> Result<(), EngineError> {
+        let state = self.state.lock().await;
+        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        let index = blocking(&*self.disk, move || verify(&disk, &dir)).await?;
+        if index.is_none() && state.end > 0 {
+            return Err(EngineError(format!(
+                "{} is missing",
+                self.dir.join(FILE).display()
+            )));
+        }
+        Ok(())
+    }
+
+    /// The state may have doubled since the last snapshot.
+    fn has_space(&self, state: &State) -> bool {
+        let free = self.disk.free_bytes(&self.dir);
+        free.is_ok_and(|free| free >= 2 * (FREE_BYTES_MIN + state.bytes))
+    }
+
+    async fn remove(&self, state: &mut State) {
+        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        match blocking(&*self.disk, move || {
+            Ok(remove_if_present(&*disk, &dir, FILE)?)
+        })
+        .await
+        {
+            Ok(()) => *state = State::default(),
+            Err(error) => tracing::warn!("cannot remove the store's old snapshot: {error}"),
+        }
+    }
+
+    /// Returns whether it has succeeded.
+    async fn take(&self, raft: &openraft::Raft<Types>, state: &mut State) -> bool {
+        match self.write(raft).await {
+            Ok(taken) => *state = taken,
+            Err(error) => {
+                tracing::warn!(
+                    "cannot take a snapshot of the store, keeping the log instead: {error}"
+                );
+                let _ = self.disk.remove(&self.dir.join(UNFINISHED));
+                state.failed = Some(Instant::now());
+            }
+        }
+        state.failed.is_none()
+    }
+
+    async fn write(&self, raft: &openraft::Raft<Types>) -> Result<State, EngineError> {
+        let snapshot = raft
+            .get_snapshot()
+            .await
+            .map_err(|e| EngineError(e.to_string()))?;
+        let Some(mut snapshot) = snapshot else {
+            return Ok(State::default());
+        };
+        // It may be one whose transfer was interrupted.
+        snapshot.snapshot.rewind().await?;
+        let mut file = SnapshotStream::to_file(&self.disk, &self.dir, UNFINISHED).await?;
+        let mut rows = BufReader::with_capacity(BUFFER_BYTES, snapshot.snapshot);
+        let bytes = tokio::io::copy_buf(&mut rows, &mut file).await?;
+        file.flush().await?;
+        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        let committing = blocking(&*self.disk, move || {
+            disk.open(&dir.join(UNFINISHED))?.sync_all()?;
+            disk.rename(&dir.join(UNFINISHED), &dir.join(FILE))?;
+            Ok(disk.sync_dir(&dir)?)
+        });
+        committing.await?;
+        Ok(State {
+            end: crate::log::next_index(snapshot.meta.last_log_id),
+            bytes,
+            failed: None,
+        })
+    }
+}

@@ -1,0 +1,98 @@
+//! Receives a snapshot. The received part is kept until another snapshot starts, so that an interrupted transfer can
+//! continue.
+
+use crate::transport::wire::{Answer, Refusal};
+use crate::{Member, NodeId, Types};
+use bytes::Bytes;
+use openraft::{Snapshot, SnapshotMeta, Vote};
+use tokio::io::AsyncWriteExt;
+use tokio::sync::Mutex;
+
+type Meta = SnapshotMeta<NodeId, Member>;
+
+/// The snapshot being received; there is only one at a time.
+#[derive(Debug, Default)]
+pub struct SnapshotReceiver {
+    part: Mutex<Option<PartialSnapshot>>,
+}
+
+#[derive(Debug)]
+struct PartialSnapshot {
+    meta: Meta,
+    /// Received bytes.
+    bytes: u64,
+    data: Box<super::stream::SnapshotStream>,
+}
+
+fn unknown(cause: &dyn std::fmt::Display) -> Answer {
+    Answer::Refused(Refusal::Unknown(cause.to_string()))
+}
+
+impl SnapshotReceiver {
+    /// Starts or continues a transfer; answers with the offset to send from.
+    pub async fn begin(&self, raft: &openraft::Raft<Types>, meta: Meta) -> Answer {
+        let mut part = self.part.lock().await;
+        if let Some(part) = &*part
+            && part.meta == meta
+        {
+            return Answer::SnapshotFrom { offset: part.bytes };
+        }
+        *part = None;
+        match raft.begin_receiving_snapshot().await {
+            Ok(data) => {
+                *part = Some(PartialSnapshot {
+                    meta,
+                    bytes: 0,
+                    data,
+                });
+                Answer::SnapshotFrom { offset: 0 }
+            }
+            Err(e) => unknown(&e),
+        }
+    }
+
+    pub async fn chunk(
+        &self,
+        raft: &openraft::Raft<Types>,
+        vote: Vote<NodeId>,
+        meta: Meta,
+        offset: u64,
+        data: Bytes,
+        done: bool,
+    ) -> Answer {
+        let mut slot = self.part.lock().await;
+        let Some(part) = slot.as_mut().filter(|part| part.meta == meta) else {
+            return Answer::Refused(Refusal::Unfit(
+                "no transfer of this snapshot was started".to_owned(),
+            ));
+        };
+        if part.bytes != offset {
+            return Answer::Refused(Refusal::Unfit("chunks are out of order".to_owned()));
+        }
+        let written = async {
+            part.data.write_all(&data).await?;
+            part.data.flush().await
+        };
+        if let Err(e) = written.await {
+            *slot = None;
+            return unknown(&e);
+        }
+        part.bytes += data.len() as u64;
+        if !done {
+            return Answer::SnapshotKept { vote };
+        }
+        let Some(part) = slot.take() else {
+            return Answer::Refused(Refusal::Busy);
+        };
+        let snapshot = Snapshot {
+            meta: part.meta,
+            snapshot: part.data,
+        };
+        match raft.install_full_snapshot(vote, snapshot).await {
+            Ok(response) => Answer::SnapshotKept {
+                vote: response.vote,
+            },
+            Err(e) => unknown(&e),
+        }
+    }
+}
