@@ -13,52 +13,30 @@ pub mod aggregation;
 mod allocation;
 pub mod audit;
 mod authn;
-mod authorize;
-pub mod body;
+pub mod authz;
 pub mod bootstrap;
 mod budgets;
-mod call;
-mod contained;
 pub mod custom_kinds;
 mod discovery;
-mod dispatch;
 mod encoding;
-mod escalation_check;
-pub mod expiry;
 mod flow_control;
-mod freshness;
-mod health;
 mod identity;
 pub mod kinds;
-mod kubelet_port;
-mod leader;
-mod lease_cache;
-mod local_storage_class;
-mod managed_fields;
-mod metadata;
-mod namespace_locks;
-mod node_limits;
-mod object_versions;
+mod monitoring;
+pub mod objects;
 pub mod openapi;
-mod options;
 pub mod outbound;
 mod proxy;
-mod query;
-pub mod rbac;
 pub mod request;
-mod request_metrics;
-mod resource_metrics;
-mod route;
+mod routing;
 pub mod server;
 mod settings;
 pub mod status;
 pub mod table;
 pub mod tokens;
 mod transport;
-mod validation;
 mod verbs;
 mod warnings;
-mod zpages;
 
 #[cfg(test)]
 mod standalone_server;
@@ -66,17 +44,17 @@ mod standalone_server;
 mod tests;
 
 pub use authn::oidc::AuthenticationConfig;
+pub use authz::node_limits::writes as node_writes;
 pub use budgets::share_with_servers;
 pub use discovery::{GIT_VERSION, SOURCE, Source, architecture};
 pub use identity::{Identity, SignCertificate, has_signed};
-pub use node_limits::writes as node_writes;
 pub use settings::Settings;
 pub use transport::{AdminApi, LeaderRoute, LeaderTransport, NodeTransport};
 
 use allocation::ip_families::ServiceNetworks;
 use allocation::pod_cidrs;
+use authz::rbac::PolicyCache;
 use axum::body::Body;
-use call::Call;
 use coracle_client::{ClientError, Transport};
 use coracle_exposition::TextEncoder;
 use coracle_mesh::PeerId;
@@ -86,8 +64,8 @@ use coracle_store::{Key, Revision, Store};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response};
 use kinds::Kind;
-use rbac::PolicyCache;
 use request::ResourcePath;
+use request::call::Call;
 use serde_json::{Value, json};
 use status::{ApiError, ApiResult, qualified};
 use std::borrow::Cow;
@@ -133,7 +111,7 @@ struct Inner {
     custom_kinds: custom_kinds::CustomKinds,
     aggregated_apis: aggregation::AggregatedApis,
     aggregated_documents: aggregation::Documents,
-    request_metrics: request_metrics::RequestMetrics,
+    request_metrics: monitoring::request_metrics::RequestMetrics,
     audit: audit::Audit,
     outbound: outbound::Outbound,
     webhooks: admission::Webhooks,
@@ -143,14 +121,14 @@ struct Inner {
     tokens: Verifier,
     settings: Settings,
     policy: PolicyCache,
-    pod_index: node_limits::PodIndex,
+    pod_index: authz::node_limits::PodIndex,
     flow_control: flow_control::FlowControl,
     budgets: budgets::MemoryBudgets,
     /// Renewals of Leases that are not in the store.
-    lease_cache: lease_cache::LeaseCache,
+    lease_cache: objects::lease_cache::LeaseCache,
     watch_events: watch_events::EventCache,
     /// Serializes changes to the quotas and disruption budgets of a namespace.
-    namespace_locks: namespace_locks::NamespaceLocks,
+    namespace_locks: objects::namespace_locks::NamespaceLocks,
     /// Whether the cluster has a ResourceQuota, until the watch sees a change.
     any_quota: parking_lot::Mutex<Option<(bool, coracle_store::Watch)>>,
     /// Services may have IPv4 and IPv6 addresses.
@@ -212,7 +190,7 @@ impl Api {
             inner: Arc::new(Inner {
                 tokens: Verifier::new(store.clone(), identity.token_keys.clone()),
                 policy: PolicyCache::new(store.clone()),
-                pod_index: node_limits::PodIndex::new(store.clone()),
+                pod_index: authz::node_limits::PodIndex::new(store.clone()),
                 flow_control: flow_control::FlowControl::new(store.clone()),
                 budgets: budgets::MemoryBudgets::default(),
                 custom_kinds: custom_kinds::CustomKinds::new(store.clone()),
@@ -225,14 +203,14 @@ impl Api {
                 writer,
                 nodes,
                 kinds: kinds::all(),
-                request_metrics: request_metrics::RequestMetrics::default(),
+                request_metrics: monitoring::request_metrics::RequestMetrics::default(),
                 audit: audit::Audit::default(),
                 address: parking_lot::Mutex::new(identity.address),
                 identity,
                 started: std::time::Instant::now(),
-                lease_cache: lease_cache::LeaseCache::default(),
+                lease_cache: objects::lease_cache::LeaseCache::default(),
                 watch_events: watch_events::EventCache::default(),
-                namespace_locks: namespace_locks::NamespaceLocks::default(),
+                namespace_locks: objects::namespace_locks::NamespaceLocks::default(),
                 any_quota: None.into(),
                 is_dual_stack: AtomicBool::new(false),
                 admin_api: OnceLock::new(),
@@ -302,8 +280,8 @@ impl Api {
     /// A transport for components of this process, acting as `user`. A node in this process is a server, so it gets the
     /// servers' group, as from a server's certificate.
     pub fn in_process_transport(&self, mut user: User) -> impl Transport + use<> {
-        if node_limits::node_of(&user).is_some() {
-            user.groups.push(node_limits::SERVERS.to_owned());
+        if authz::node_limits::node_of(&user).is_some() {
+            user.groups.push(authz::node_limits::SERVERS.to_owned());
         }
         InProcessTransport {
             api: self.clone(),

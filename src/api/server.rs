@@ -1,7 +1,7 @@
 //! Serves the API on a socket: authenticates each connection and request, and limits both.
 
 use super::audit::Source;
-use super::node_limits::node_of;
+use super::authz::node_limits::node_of;
 use super::status::{ApiError, ApiResult};
 use super::{Api, User};
 use crate::authn::authenticate::{BearerToken, ClientCertificate};

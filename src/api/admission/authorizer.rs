@@ -2,7 +2,7 @@
 
 use super::AdmissionRequest;
 use crate::authn::impersonate;
-use crate::rbac::rules::{Attributes, Resource};
+use crate::authz::rbac::rules::{Attributes, Resource};
 use crate::tokens::claims::user_name;
 use crate::{Api, User};
 use coracle_cel::{AccessRequest, AccessTarget, Authorizer, Decision};

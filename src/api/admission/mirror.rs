@@ -4,8 +4,8 @@
 //! A node may create mirror pods only, and only for itself. They may not reference API objects; otherwise a node could
 //! read any Secret by creating a pod that mentions it (upstream's NodeRestriction and ServiceAccount admission).
 
+use crate::authz::node_limits::first_reference;
 use crate::kinds::pod_is_mirror;
-use crate::node_limits::first_reference;
 use coracle_object::json_fields::{boolean, list, text};
 use serde_json::Value;
 

@@ -2,10 +2,11 @@
 //! with the CA certificate. So they exist when the next object of a manifest needs them; controllers recreate them if
 //! they are deleted.
 
+use crate::Api;
 use crate::encoding::encode::encode;
 use crate::kinds::Kind;
+use crate::objects::metadata;
 use crate::status::ApiResult;
-use crate::{Api, metadata};
 use coracle_store::{Expect, Key, Op};
 use serde_json::{Value, json};
 

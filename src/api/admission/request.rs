@@ -1,8 +1,8 @@
 //! A request as webhooks and policies see it.
 
 use crate::kinds::{Kind, Subresource, set_default};
-use crate::managed_fields;
-use crate::query::Query;
+use crate::objects::managed_fields;
+use crate::request::query::Query;
 use crate::warnings::Warnings;
 use crate::{Api, Call, User, discovery};
 use coracle_admission::{

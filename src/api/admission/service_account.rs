@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#serviceaccount-admission-controller>
 
 use crate::authn::token_request::POD_TOKEN_SECONDS;
-use crate::metadata::random_suffix;
+use crate::objects::metadata::random_suffix;
 use crate::status::ApiResult;
 use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
 use coracle_store::{Key, Store};

@@ -43,7 +43,7 @@ pub fn complete(present: &Value, desired: &Value) -> Option<Value> {
 
 /// The role with which an extension server reads the ConfigMap, and its collection's path.
 pub fn reader_role() -> (String, Value) {
-    let group = crate::rbac::GROUP;
+    let group = crate::authz::rbac::GROUP;
     let object = json!({
         "apiVersion": format!("{group}/v1"), "kind": "Role",
         "metadata": {

@@ -9,7 +9,7 @@ use super::local;
 use crate::bootstrap::send;
 use crate::custom_kinds;
 use crate::kinds::api_service::LOCAL;
-use crate::metadata::timestamp;
+use crate::objects::metadata::timestamp;
 use crate::{Api, decode_stored};
 use axum::body::Body;
 use coracle_object::json_fields::{FieldsMut, at, list, text};

@@ -2,7 +2,7 @@
 //! upgraded.
 
 use super::{AggregatedApi, identity_headers};
-use crate::authorize::anonymous;
+use crate::authz::authorize::anonymous;
 use crate::outbound::{Endpoint, Location, OutboundError};
 use crate::proxy::{drop_backend_headers, prepare_request, unavailable, upgrade};
 use crate::request::Target;

@@ -7,7 +7,7 @@ use super::ip_families::{
 use super::service_cidrs;
 use crate::encoding::encode::encode;
 use crate::kinds::{FieldError, Kind};
-use crate::metadata::timestamp;
+use crate::objects::metadata::timestamp;
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, decode_stored};
 use coracle_object::json_fields::{Fields, FieldsMut, list, map, text};

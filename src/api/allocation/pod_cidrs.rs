@@ -5,8 +5,8 @@
 //! succeeds.
 
 use crate::authn::authenticate::NODE_KEY;
+use crate::authz::node_limits::{SERVERS, node_of};
 use crate::kinds::{FieldError, Kind};
-use crate::node_limits::{SERVERS, node_of};
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, User, decode_stored, prefix};
 use coracle_object::json_fields::{list, text};

@@ -5,7 +5,7 @@ use super::cluster_ip;
 use crate::encoding::encode::encode;
 use crate::kinds::Kind;
 use crate::kinds::service_cidr::{DEFAULT_NAME, FINALIZER, networks, ready_condition};
-use crate::metadata::timestamp;
+use crate::objects::metadata::timestamp;
 use crate::status::ApiResult;
 use crate::verbs::update::is_removable;
 use crate::{Api, decode_stored};

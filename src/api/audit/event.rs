@@ -3,7 +3,7 @@
 
 use super::{RequestInfo, Violation};
 use crate::User;
-use crate::rbac::Attributes;
+use crate::authz::rbac::Attributes;
 use crate::status::ApiError;
 use coracle_object::json_fields::FieldsMut;
 use jiff::Timestamp;

@@ -11,10 +11,10 @@ pub mod file;
 mod ring;
 
 use super::User;
-use super::authorize::attributes;
+use super::authz::authorize::attributes;
+use super::authz::node_limits::node_of;
+use super::authz::rbac::{Attributes, GROUP};
 use super::kinds::Kind;
-use super::node_limits::node_of;
-use super::rbac::{Attributes, GROUP};
 use super::request::Target;
 use super::status::{ApiError, json_response};
 use crate::authn::impersonate;

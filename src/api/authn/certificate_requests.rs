@@ -3,12 +3,12 @@
 //! CertificateSigning and CertificateSubjectRestriction, and of
 //! <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>.
 
+use crate::authz::node_limits::{GROUP as NODES, PREFIX as NODE_PREFIX, SERVERS};
+use crate::authz::rbac::ADMINISTRATORS;
+use crate::authz::rbac::rules::{Attributes, Resource};
 use crate::kinds::certificate_signing_request::{self as requests, APPROVED, FAILED};
 use crate::kinds::{Kind, Subresource};
-use crate::metadata::timestamp;
-use crate::node_limits::{GROUP as NODES, PREFIX as NODE_PREFIX, SERVERS};
-use crate::rbac::ADMINISTRATORS;
-use crate::rbac::rules::{Attributes, Resource};
+use crate::objects::metadata::timestamp;
 use crate::status::{ApiError, ApiResult, qualified};
 use crate::{Api, Call, User};
 use base64::Engine;

@@ -1,7 +1,7 @@
 //! User impersonation (`kubectl --as`), for users with the permission.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/user-impersonation/>
 
-use crate::rbac::rules::{Attributes, Resource};
+use crate::authz::rbac::rules::{Attributes, Resource};
 use crate::status::{ApiError, ApiResult};
 use crate::{AUTHENTICATED, Api, User};
 use http::HeaderMap;

@@ -1,12 +1,13 @@
 //! Answers reviews: authenticates tokens and checks permissions. Reviews are not stored.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#checking-api-access>
 
-use crate::authorize::extra_of;
+use crate::authz::authorize::extra_of;
+use crate::authz::rbac::Rule;
+use crate::authz::rbac::rules::{Attributes, Resource};
 use crate::kinds::{FieldError, Kind};
-use crate::rbac::Rule;
-use crate::rbac::rules::{Attributes, Resource};
+use crate::objects::metadata;
 use crate::status::{ApiError, ApiResult, json_response};
-use crate::{Api, Call, User, api_audiences, metadata};
+use crate::{Api, Call, User, api_audiences};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};

@@ -2,11 +2,14 @@
 //! <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-request-v1/>
 
 use crate::admission::AdmissionRequest;
+use crate::authz::node_limits;
 use crate::kinds::{FieldError, Kind, Subresource, token_request_kind};
+use crate::objects::metadata;
+use crate::request::body;
 use crate::status::{ApiError, ApiResult, json_response};
 use crate::tokens::claims::Object;
 use crate::tokens::{Claims, jwt};
-use crate::{Api, Call, api_audiences, body, decode_stored, discovery, key, metadata, node_limits};
+use crate::{Api, Call, api_audiences, decode_stored, discovery, key};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;

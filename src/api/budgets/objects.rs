@@ -3,8 +3,9 @@
 
 use super::request::Copies;
 use super::{AGE_MAX, LARGE_AGE_MAX, stored};
+use crate::objects::lease_cache;
 use crate::status::{ApiError, ApiResult, json_response, qualified};
-use crate::{Api, Call, lease_cache};
+use crate::{Api, Call};
 use axum::body::Body;
 use coracle_exposition::MetricType::Gauge;
 use coracle_exposition::TextEncoder;

@@ -5,8 +5,8 @@
 
 use super::pool::{Claim, Class};
 use super::{LARGE_AGE_MAX, stored};
-use crate::body::{self, BODY_BYTES_MAX};
 use crate::kinds::Kind;
+use crate::request::body::{self, BODY_BYTES_MAX};
 use crate::status::{ApiError, ApiResult};
 use crate::verbs::apply;
 use crate::{Api, Call, custom_kinds};

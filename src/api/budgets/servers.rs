@@ -3,8 +3,9 @@
 
 use super::{AGE_MAX, Limits};
 use crate::encoding::encode;
+use crate::objects::metadata;
 use crate::status::ApiResult;
-use crate::{Api, decode_stored, metadata};
+use crate::{Api, decode_stored};
 use coracle_object::json_fields::{FieldsMut, map};
 use coracle_store::{Expect, Key, Op, Txn};
 use serde_json::{Value, json};

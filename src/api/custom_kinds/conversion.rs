@@ -1,7 +1,7 @@
 //! Objects of custom kinds in another version, as far as that takes no webhook: all versions have the same fields.
 
 use super::CustomVersion;
-use crate::managed_fields;
+use crate::objects::managed_fields;
 use coracle_custom_resources::Definition;
 use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_store::Revision;

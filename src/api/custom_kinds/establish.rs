@@ -171,7 +171,7 @@ impl Definitions {
         let others = others
             .filter(|(other, known)| **other != name && *known.field(["spec", "group"]) == *group);
         let others: Vec<&Value> = others.map(|(_, known)| known).collect();
-        let now = crate::metadata::timestamp(coracle_object::clock::now());
+        let now = crate::objects::metadata::timestamp(coracle_object::clock::now());
         let Some(status) = coracle_custom_resources::next_status(&definition, &others, &now) else {
             return Ok(true);
         };

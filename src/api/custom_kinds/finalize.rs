@@ -1,9 +1,10 @@
 //! Deletes the objects of a deleted definition before it goes itself.
 
 use crate::kinds::Kind;
+use crate::objects::metadata;
 use crate::request::ResourcePath;
 use crate::status::ApiError;
-use crate::{Api, Call, discovery, metadata, prefix};
+use crate::{Api, Call, discovery, prefix};
 use coracle_custom_resources::deletion_status;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_store::Revision;

@@ -7,7 +7,7 @@ use super::CustomVersion;
 use super::conversion::{header, normalize_stored};
 use crate::encoding::encode::{self, encode};
 use crate::kinds::Kind;
-use crate::managed_fields;
+use crate::objects::managed_fields;
 use crate::outbound::{Endpoint, JsonClient, Outbound, OutboundError};
 use crate::status::{ApiError, ApiResult, qualified};
 use crate::{Api, decode_stored};

@@ -1,6 +1,6 @@
 //! Encodes objects for the store: JSON with a gap for the resourceVersion, which is known only after the commit.
 
-use crate::managed_fields;
+use crate::objects::managed_fields;
 use crate::status::{ApiError, ApiResult};
 use bytes::{BufMut, Bytes, BytesMut};
 use coracle_object::json_fields::{DEPTH_MAX, Fields, exceeds_depth};

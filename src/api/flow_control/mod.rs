@@ -8,8 +8,8 @@ pub mod defaults;
 mod schemas;
 mod seats;
 
-use super::metadata::timestamp;
-use super::rbac::Attributes;
+use super::authz::rbac::Attributes;
+use super::objects::metadata::timestamp;
 use super::status::{ApiError, ApiResult};
 use super::{Api, User, decode_stored};
 use crate::encoding::encode::encode;

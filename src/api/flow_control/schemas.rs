@@ -1,7 +1,7 @@
 //! FlowSchemas, compiled for fast matching. The rules are those of upstream's `pkg/util/flowcontrol/rule.go`.
 
 use crate::User;
-use crate::rbac::Attributes;
+use crate::authz::rbac::Attributes;
 use coracle_object::json_fields::{boolean, integer, list, text};
 use http::HeaderValue;
 use serde_json::Value;

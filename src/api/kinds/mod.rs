@@ -70,8 +70,9 @@ pub use review::token_request as token_request_kind;
 pub use scale::{KIND as SCALE, from_workload as scale_of, missing_replicas, set_replicas};
 
 use super::custom_kinds::CustomVersion;
+use super::decode_stored;
+use super::objects::managed_fields;
 use super::status::ApiResult;
-use super::{decode_stored, managed_fields};
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::selector::SelectableField;
 pub use coracle_schema::FieldError;

@@ -3,7 +3,7 @@
 use super::errors::Errors;
 use super::fields::set_or_remove;
 use super::{FieldError, Strategy, metadata};
-use crate::rbac::GROUP;
+use crate::authz::rbac::GROUP;
 use coracle_object::json_fields::{list, present, text};
 use coracle_object::names;
 use coracle_object::selector::LabelSelector;

@@ -14,8 +14,8 @@ mod tests;
 
 use crate::discovery::GIT_VERSION;
 use crate::kinds::{self, Kind};
-use crate::query::Query;
 use crate::request::Target;
+use crate::request::query::Query;
 use crate::status::{ApiError, ApiResult};
 use axum::body::Body;
 use coracle_schema::openapi::{Definitions, Version, protobuf};

@@ -210,7 +210,9 @@ async fn old_requests_are_deleted() {
     let now = jiff::Timestamp::now();
     for (hours, left) in [(0, 2), (2, 1), (25, 0)] {
         let later = now + jiff::SignedDuration::from_hours(hours);
-        crate::expiry::expire_all(&server.api, later).await.unwrap();
+        crate::objects::expiry::expire_all(&server.api, later)
+            .await
+            .unwrap();
         let (_, list) = server.get(REQUESTS).await;
         assert_eq!(list["items"].as_array().unwrap().len(), left, "{hours} h");
     }

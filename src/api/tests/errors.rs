@@ -118,7 +118,7 @@ async fn unacceptable_formats_write_nothing() {
     }
     let huge = Request::post(MAPS)
         .body(Body::from(
-            " ".repeat(super::super::body::BODY_BYTES_MAX + 1),
+            " ".repeat(crate::request::body::BODY_BYTES_MAX + 1),
         ))
         .unwrap();
     assert_eq!(server.send(huge).await.0, 413);

@@ -1,9 +1,11 @@
 //! Server-side apply: a PATCH with the media type `application/apply-patch+yaml`.
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
 
+use crate::Call;
 use crate::kinds::{FieldError, SCALE, Subresource};
+use crate::objects::metadata;
+use crate::request::body;
 use crate::status::{ApiError, ApiResult};
-use crate::{Call, body, metadata};
 use coracle_object::json_fields::{FieldsMut, text};
 use coracle_schema::ownership::Managers;
 use serde_json::{Value, json};

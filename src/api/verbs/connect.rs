@@ -1,10 +1,10 @@
 //! Forwards `pods/log`, `pods/exec`, `pods/attach` and `pods/portforward` to the node's kubelet. The whole request is
 //! forwarded, because its body may be a stream and its connection may be upgraded.
 
-use crate::freshness::Freshness;
 use crate::kinds::{Kind, Subresource};
-use crate::query::Query;
 use crate::request::ResourcePath;
+use crate::request::query::Query;
+use crate::routing::freshness::Freshness;
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, decode_stored, key};
 use axum::body::Body;

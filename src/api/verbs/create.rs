@@ -3,14 +3,15 @@
 use crate::admission::{AdmissionRequest, ForbiddenChanges};
 use crate::allocation::{cluster_ip, node_port, pod_cidrs};
 use crate::audit::{self, CreatedName};
+use crate::authz::rbac::rules::{Attributes, Resource};
 use crate::budgets::request::charge_object;
 use crate::custom_kinds::CustomVersion;
 use crate::encoding::encode::with_revision;
 use crate::kinds::Kind;
-use crate::lease_cache::client_revision;
-use crate::rbac::rules::{Attributes, Resource};
+use crate::objects::lease_cache::client_revision;
+use crate::objects::{managed_fields, metadata};
 use crate::status::{ApiError, ApiResult};
-use crate::{Api, Call, discovery, key, managed_fields, metadata};
+use crate::{Api, Call, discovery, key};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
@@ -129,7 +130,7 @@ impl Api {
         kind.strategy.prepare_create(&mut object);
         forbidden.check(call, &Value::Null, &object)?;
         let name = text(&object, "/metadata/name").to_owned();
-        let errors = crate::validation::of_create(call, &object);
+        let errors = crate::objects::validation::of_create(call, &object);
         if !errors.is_empty() {
             return Err(ApiError::invalid(kind, &name, &errors).after_webhooks(&changed_by));
         }

@@ -1,11 +1,13 @@
 //! The body of a PATCH: its media type, and the object that results from it.
 
 use super::apply;
+use crate::Call;
 use crate::budgets::request::charge_object;
 use crate::kinds::{FieldError, Subresource};
-use crate::query::FieldValidation;
+use crate::objects::managed_fields;
+use crate::request::body;
+use crate::request::query::FieldValidation;
 use crate::status::{ApiError, ApiResult};
-use crate::{Call, body, managed_fields};
 use coracle_object::json_fields::FieldsMut;
 use coracle_schema::ownership::Managers;
 use coracle_schema::{OBJECT_BYTES_MAX, patch};

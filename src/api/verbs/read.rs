@@ -1,11 +1,11 @@
 //! Handles GET and LIST.
 
+use crate::authz::node_limits::{NODE_NAME, PODS};
 use crate::budgets::ListCharge;
 use crate::custom_kinds::Converter;
 use crate::encoding::form;
 use crate::encoding::negotiate::Form;
-use crate::freshness::Freshness;
-use crate::node_limits::{NODE_NAME, PODS};
+use crate::routing::freshness::Freshness;
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, Call, list_metadata, prefix};
 use axum::body::Body;

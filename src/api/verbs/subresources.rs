@@ -3,11 +3,13 @@
 use super::update::check_revision;
 use crate::admission::AdmissionRequest;
 use crate::encoding::form;
-use crate::freshness::Freshness;
 use crate::kinds::Subresource;
+use crate::objects::metadata;
 use crate::request::ResourcePath;
+use crate::request::body;
+use crate::routing::freshness::Freshness;
 use crate::status::{ApiError, ApiResult, json_response};
-use crate::{Api, Call, body, decode_stored, discovery, metadata};
+use crate::{Api, Call, decode_stored, discovery};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;

@@ -10,11 +10,12 @@ use crate::admission::{AdmissionRequest, ForbiddenChanges};
 use crate::allocation::{cluster_ip, node_port, pod_cidrs};
 use crate::budgets::request::charge_object;
 use crate::encoding::encode::with_revision;
-use crate::freshness::Freshness;
 use crate::kinds::{self, FieldError, Kind, Subresource};
-use crate::lease_cache::{self, LeaseWrite, client_revision};
+use crate::objects::lease_cache::{self, LeaseWrite, client_revision};
+use crate::objects::{managed_fields, metadata};
+use crate::routing::freshness::Freshness;
 use crate::status::{ApiError, ApiResult};
-use crate::{Api, Call, decode_stored, managed_fields, metadata};
+use crate::{Api, Call, decode_stored};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
@@ -418,7 +419,7 @@ fn prepared(
     if counted > object.field(["metadata", "generation"]).as_i64() {
         metadata::metadata_mut(&mut object).insert("generation".into(), counted.into());
     }
-    let errors = crate::validation::of_update(call, part, before, &object);
+    let errors = crate::objects::validation::of_update(call, part, before, &object);
     if errors.is_empty() {
         Ok(object)
     } else {

@@ -80,7 +80,7 @@ impl Node {
         self.run_leading(
             "expiry of events and certificate requests",
             &leads,
-            move |term| coracle_api::expiry::run(api.clone(), term),
+            move |term| coracle_api::objects::expiry::run(api.clone(), term),
         );
         let api = definitions;
         self.run_leading("custom resource definitions", &leads, move |term| {

@@ -1,6 +1,6 @@
 //! The kubelet's port, where monitoring tools expect the metrics of every node.
 //!
-//! A server answers its own port, and those of agents, which forward the connections unread: see `api/kubelet_port.rs`.
+//! A server answers its own port, and those of agents, which forward the connections unread: see `api/monitoring/kubelet_port.rs`.
 
 use super::api_gateway::{ServerDialer, forward_connections};
 use crate::Node;

@@ -5,11 +5,12 @@ mod labels;
 mod volumes;
 
 use super::{AdmissionResult, forbidden, mirror, references};
+use crate::authz::node_limits::writes::{AllowedFields, Verb};
+use crate::authz::node_limits::{SERVERS, claim_key, node_of};
 use crate::kinds::Subresource;
-use crate::node_limits::writes::{AllowedFields, Verb};
-use crate::node_limits::{SERVERS, claim_key, node_of};
+use crate::objects::metadata;
 use crate::status::ApiResult;
-use crate::{Api, Call, decode_stored, metadata};
+use crate::{Api, Call, decode_stored};
 use coracle_object::json_fields::{boolean, list, text};
 use serde_json::Value;
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! The PersistentVolumes that a node creates, and its changes of their status.
 
-use crate::node_limits::{is_to_be_removed, volume_is_on};
+use crate::authz::node_limits::{is_to_be_removed, volume_is_on};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_object::storage::{LOCAL_PATH_PROVISIONER, SELECTED_NODE, STORAGE_PROVISIONER};
 use coracle_replication::{ANNOTATION, RESTORED_FOR, Record, TransitionError};

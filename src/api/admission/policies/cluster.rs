@@ -3,7 +3,8 @@
 use crate::admission::authorizer::RequestAuthorizer;
 use crate::admission::request::AdmissionRequest;
 use crate::kinds::Kind;
-use crate::{Api, discovery, key, managed_fields, prefix};
+use crate::objects::managed_fields;
+use crate::{Api, discovery, key, prefix};
 use coracle_admission::policy::{Cluster, ParamKind, Request, merge_apply_configuration};
 use coracle_admission::{Attributes, ResourceVersion};
 use coracle_object::selector::LabelSelector;

@@ -1,9 +1,9 @@
 //! The writer of a policy or binding with parameters must be allowed to read them, because expressions can show what they
 //! hold.
 
+use crate::authz::rbac::ADMINISTRATORS;
+use crate::authz::rbac::rules::{Attributes, Resource};
 use crate::kinds::{FieldError, Kind};
-use crate::rbac::ADMINISTRATORS;
-use crate::rbac::rules::{Attributes, Resource};
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, User, discovery, key};
 use coracle_admission::policy::ParamKind;

@@ -14,7 +14,7 @@ use super::request::{AdmissionRequest, resource_version};
 use crate::Api;
 use crate::budgets::request::{charge_more, charge_object};
 use crate::kinds::Kind;
-use crate::managed_fields;
+use crate::objects::managed_fields;
 use crate::outbound::Outbound;
 use crate::status::{ApiError, ApiResult};
 use configurations::{Configurations, MUTATING, VALIDATING};

@@ -398,7 +398,9 @@ async fn agents_speak_only_for_themselves() {
     ask_all(&server, table).await;
 
     let mut kubelet = agent("n");
-    kubelet.groups.push(crate::node_limits::SERVERS.to_owned());
+    kubelet
+        .groups
+        .push(crate::authz::node_limits::SERVERS.to_owned());
     let (_, node) = server
         .as_user(Some(kubelet), &format!("POST {NODES}"), as_server.clone())
         .await;

@@ -1,0 +1,9 @@
+//! What the server does for stored objects besides the verbs: metadata, ownership of fields, validation and expiry.
+
+pub mod expiry;
+pub(crate) mod lease_cache;
+pub(crate) mod managed_fields;
+pub(crate) mod metadata;
+pub(crate) mod namespace_locks;
+pub(crate) mod validation;
+pub(crate) mod versions;

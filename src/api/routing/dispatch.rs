@@ -1,0 +1,312 @@
+//! The way of a request: forwarding to the leader, impersonation, flow control and authorization, and then its path's handler.
+
+use super::leader::{accepts_any_revision, without_body};
+use crate::aggregation::AggregatedApi;
+use crate::authz::{authorize, rbac};
+use crate::encoding::{gzip, negotiate, yaml};
+use crate::monitoring::request_metrics;
+use crate::request::Target;
+use crate::request::query::Query;
+use crate::request::{body, options};
+use crate::status::{ApiError, ApiResult, json_response};
+use crate::verbs::apply;
+use crate::{
+    Api, LeaderRoute, User, accept, audit, discovery, flow_control, is_pod_connection, openapi,
+    tokens,
+};
+use axum::body::Body;
+use coracle_exposition::TextEncoder;
+use http::{Method, Request, Response, StatusCode};
+use serde_json::Value;
+
+/// Whether the client decides how long the request lasts.
+fn is_long_lived(target: &Target, attributes: &rbac::Attributes) -> bool {
+    attributes.verb == "watch" || *target == Target::ObjectVersions || is_forwarded(target)
+}
+
+/// Whether a kubelet, a pod or the admin API answers the request.
+fn is_forwarded(target: &Target) -> bool {
+    match target {
+        Target::Resource(path) => is_pod_connection(path),
+        Target::Admin => true,
+        _ => false,
+    }
+}
+
+impl Api {
+    /// Handles a request of an authenticated user (`None`: anonymous).
+    pub async fn handle(&self, user: Option<User>, request: Request<Body>) -> Response<Body> {
+        if coracle_console::serves(request.uri().path()) {
+            return coracle_console::respond(&request);
+        }
+        let info = audit::RequestInfo::of(&request);
+        let wants_gzip = gzip::is_wanted(&request);
+        let response = self
+            .respond_contained(user.as_ref(), request, Some(info))
+            .await;
+        if wants_gzip {
+            gzip::compress_if_large(response)
+        } else {
+            response
+        }
+    }
+
+    /// `info`: the request's details for the audit log, `None` for requests that are not audited.
+    pub(crate) async fn respond(
+        &self,
+        user: Option<&User>,
+        request: Request<Body>,
+        info: Option<audit::RequestInfo>,
+    ) -> Response<Body> {
+        let began = std::time::Instant::now();
+        let target = Target::parse(request.uri().path());
+        let watches = Query::parse(request.uri().query()).is_ok_and(|query| query.flag("watch"));
+        let label = request_metrics::RequestLabels::of(
+            self.inner.kinds,
+            request.method(),
+            &target,
+            watches,
+        );
+        let yaml = negotiate::is_yaml(accept(request.headers()))
+            && !is_forwarded(&target)
+            && self.aggregated_api(&target).is_none();
+        let running = self.inner.request_metrics.start(&label);
+        let mut classification = flow_control::Classification::default();
+        let answer = if yaml && watches {
+            // A watch is always a stream of JSON lines.
+            Err(ApiError::not_acceptable())
+        } else {
+            let classification = info.is_some().then_some(&mut classification);
+            self.try_handle(user, target, request, classification).await
+        };
+        let answer = match answer {
+            Err(error) if error.is_transient() && self.inner.writer.has_lost_quorum() => {
+                Err(ApiError::no_quorum())
+            }
+            other => other,
+        };
+        if let Some(asked) = info {
+            self.inner.audit.record(user, &asked, answer.as_ref());
+        }
+        let mut response = answer.unwrap_or_else(ApiError::into_response);
+        if yaml {
+            response = yaml::convert(response).await;
+        }
+        classification.write_to(response.headers_mut());
+        drop(running);
+        let (code, waited) = (response.status().as_u16(), classification.waited);
+        let metrics = &self.inner.request_metrics;
+        metrics.record(label, code, began.elapsed(), waited);
+        response
+    }
+
+    /// `classification`: receives the request's FlowSchema. `None`: the request is from this process and needs no seat.
+    async fn try_handle(
+        &self,
+        user: Option<&User>,
+        target: Target,
+        mut request: Request<Body>,
+        classification: Option<&mut flow_control::Classification>,
+    ) -> ApiResult<Response<Body>> {
+        let is_clients_write = classification.is_some() && !request.method().is_safe();
+        // Forwarded before impersonation and authorization, which the leader checks by the newest rules.
+        if let Some(user) = user
+            && let Some(leader) = self.leader_transport_for(&target, is_clients_write)
+        {
+            let again = accepts_any_revision(&request).then(|| without_body(&request));
+            let answer = match leader.forward(user, request) {
+                LeaderRoute::Forwarded(answer) => Ok(answer.await),
+                LeaderRoute::Unknown => Err(ApiError::unavailable(
+                    "there is no leader at the moment: try again",
+                )),
+                LeaderRoute::Local => Err(ApiError::unavailable(
+                    "this server has just become the leader: try again",
+                )),
+            };
+            let unavailable = StatusCode::SERVICE_UNAVAILABLE;
+            match (again, &answer) {
+                // Without a leader, reads that accept any revision are answered from this server's store.
+                (Some(again), Err(_)) => request = again,
+                (Some(again), Ok(answer)) if answer.status() == unavailable => request = again,
+                _ => return answer,
+            }
+        }
+        let sender = user;
+        let impersonated = self.impersonate(user, request.headers())?;
+        let user = impersonated.as_ref().or(user);
+        let attributes = authorize::attributes(request.method(), &target, request.uri());
+        let _seat = match classification {
+            Some(classification) => {
+                let user = authorize::named(user);
+                let flow_control = &self.inner.flow_control;
+                *classification = flow_control.classify(&user, &attributes)?;
+                if is_long_lived(&target, &attributes) {
+                    None
+                } else {
+                    let began = std::time::Instant::now();
+                    let seat = flow_control.admit(classification, &user, &attributes);
+                    let seat = seat.await;
+                    classification.waited = began.elapsed();
+                    seat?
+                }
+            }
+            None => None,
+        };
+        self.authorize(user, &attributes)?;
+        if let Some(api) = self.aggregated_api(&target) {
+            return Box::pin(self.forward_to_extension_server(&api, user, &target, request)).await;
+        }
+        if let Target::Resource(path) = &target {
+            // The query of a proxied request is for the server behind the proxy.
+            if path.subresource.as_deref() != Some("proxy") {
+                let query = Query::parse(request.uri().query())?;
+                let applies = body::media_type(request.headers()) == apply::MEDIA_TYPE;
+                options::check(request.method(), path.name.is_some(), applies, &query)?;
+            }
+            if let Some(name) = path
+                .name
+                .as_deref()
+                .filter(|_| request.method() == Method::PATCH)
+            {
+                coracle_containment::planted::fault("request", name);
+            }
+            let is_read = request.method() == Method::GET && !is_pod_connection(path);
+            let read = sender
+                .filter(|_| is_read)
+                .map(|sender| (sender, without_body(&request)));
+            return tokio::select! {
+                biased;
+                answer = self.handle_resource(user, path, request) => answer,
+                answer = self.forward_on_stall(&target, read) => Ok(answer),
+            };
+        }
+        if target == Target::ObjectVersions {
+            return self.object_versions(user);
+        }
+        if target == Target::Admin {
+            let admin_api = self.inner.admin_api.get();
+            return Ok(admin_api
+                .ok_or_else(ApiError::no_resource)?
+                .call(request)
+                .await);
+        }
+        self.serve_document(target, request).await
+    }
+
+    /// Answers the read-only paths that are no resources: discovery, OpenAPI, health and metrics.
+    async fn serve_document(
+        &self,
+        target: Target,
+        request: Request<Body>,
+    ) -> ApiResult<Response<Body>> {
+        if request.method() != Method::GET && request.method() != Method::HEAD {
+            return Err(ApiError::method_not_allowed());
+        }
+        let kinds = &*self.all_kinds();
+        let apis = &*self.inner.aggregated_apis.all();
+        let accept = accept(request.headers());
+        let aggregated = matches!(
+            negotiate::form(accept, false),
+            Ok(negotiate::Form::Discovery)
+        );
+        let host = request
+            .headers()
+            .get(http::header::HOST)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default();
+        let value: Value = match &target {
+            Target::Health => {
+                let uri = request.uri().clone();
+                return Box::pin(self.health(&uri)).await;
+            }
+            Target::Version => discovery::version(),
+            Target::Statusz => return Ok(self.statusz()),
+            Target::Flagz => return Ok(self.flagz()),
+            Target::Audit => return Ok(self.inner.audit.list()),
+            Target::Capacity => return self.capacity(),
+            Target::Metrics => {
+                let mut page = TextEncoder::default();
+                self.inner.request_metrics.write_to(&mut page);
+                self.inner.flow_control.write_metrics(&mut page);
+                self.write_capacity_metrics(&mut page);
+                self.inner.aggregated_apis.write_metrics(&mut page);
+                if let Some(admin_api) = self.inner.admin_api.get() {
+                    admin_api.write_metrics(&mut page);
+                }
+                if let Some(write) = self.inner.more_metrics.get() {
+                    write(&mut page);
+                }
+                let mut response = Response::new(Body::from(page.finish()));
+                let media = http::HeaderValue::from_static(coracle_exposition::MEDIA_TYPE);
+                response
+                    .headers_mut()
+                    .insert(http::header::CONTENT_TYPE, media);
+                return Ok(response);
+            }
+            Target::CoreVersions | Target::Groups if aggregated => {
+                let core = matches!(target, Target::CoreVersions);
+                let is_beta = accept.is_some_and(|accept| accept.contains("v=v2beta1"))
+                    && !accept.is_some_and(|accept| accept.contains("v=v2;"));
+                let version = if is_beta { "v2beta1" } else { "v2" };
+                let (apis, documents) = if core {
+                    (&[][..], Vec::new())
+                } else {
+                    (apis, self.aggregated_documents(apis).await)
+                };
+                let list = discovery::aggregated(kinds, apis, &documents, core, version);
+                let mut response = json_response(200, list.to_string());
+                response.headers_mut().insert(
+                    http::header::CONTENT_TYPE,
+                    http::HeaderValue::from_static(if is_beta {
+                        "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList"
+                    } else {
+                        "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
+                    }),
+                );
+                return Ok(response);
+            }
+            Target::CoreVersions => discovery::core_versions(host),
+            Target::Groups => discovery::groups(kinds, apis),
+            Target::Group(name) => {
+                discovery::group(kinds, apis, name).ok_or_else(ApiError::no_page)?
+            }
+            Target::Resources { group, version } => {
+                discovery::resources(kinds, group, version).ok_or_else(ApiError::no_page)?
+            }
+            Target::OpenApiV2 | Target::OpenApiIndex | Target::OpenApi(_) => {
+                let (uri, headers) = (request.uri().clone(), request.headers().clone());
+                let custom = self.inner.custom_kinds.all();
+                let extensions = match target {
+                    Target::OpenApiV2 => Box::pin(self.open_api_extensions(apis)).await,
+                    _ => openapi::Extensions::default(),
+                };
+                let apis = apis.iter().map(AggregatedApi::path).collect::<Vec<_>>();
+                // A document of many custom kinds has megabytes.
+                let making = coracle_containment::spawn_blocking(move || {
+                    openapi::respond(&target, &uri, &headers, &custom, &apis, &extensions)
+                });
+                return making
+                    .await
+                    .unwrap_or_else(|error| Err(ApiError::internal(error.to_string())));
+            }
+            Target::OpenIdConfiguration => {
+                tokens::jwt::configuration(&self.inner.identity.address.to_string())
+            }
+            Target::OpenIdKeys => {
+                let keys = self.inner.identity.token_keys.now();
+                let retired = keys.retired.iter().map(|retired| &retired.key);
+                let keys = tokens::jwt::key_set([keys.signing.public()].into_iter().chain(retired));
+                let mut response = json_response(200, keys.to_string());
+                response.headers_mut().insert(
+                    http::header::CONTENT_TYPE,
+                    http::HeaderValue::from_static("application/jwk-set+json"),
+                );
+                return Ok(response);
+            }
+            Target::Resource(_) | Target::Admin | Target::ObjectVersions | Target::Unknown => {
+                return Err(ApiError::no_resource());
+            }
+        };
+        Ok(json_response(200, value.to_string()))
+    }
+}
