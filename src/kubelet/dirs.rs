@@ -1,6 +1,6 @@
 //! Paths of a pod's files.
 
-use super::collected_logs::{self, CollectedLogs};
+use super::logs::collected::{self, CollectedLogs};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -31,7 +31,7 @@ impl Dirs {
             logs: pods.with_file_name("logs"),
             logs_in_memory: run.join("recent-logs"),
             link_to_memory: run.join("recent-logs"),
-            collected_logs: CollectedLogs::new(Path::new(collected_logs::ROOT), instance),
+            collected_logs: CollectedLogs::new(Path::new(collected::ROOT), instance),
             pods,
             run,
             root,
@@ -45,7 +45,7 @@ impl Dirs {
         if in_memory && !self.logs.is_symlink() {
             // One relative link serves both: for collectors it leads into the read-only mount, for shims to this link.
             let name = self.collected_logs.recent_name();
-            collected_logs::replace_link(&self.logs_in_memory, &self.logs.with_file_name(&name))?;
+            collected::replace_link(&self.logs_in_memory, &self.logs.with_file_name(&name))?;
             self.link_to_memory = Path::new("../../..").join(name);
         }
         self.collected_logs.remove_legacy_memory()

@@ -11,14 +11,8 @@
 
 mod actions;
 mod admit;
-mod admit_ports;
-mod admit_security;
-pub mod board;
-mod cgroups;
-mod claim_pause;
 mod clock;
-pub mod collected_logs;
-mod counters;
+mod containers;
 mod crash;
 mod csi;
 mod device_plugins;
@@ -26,40 +20,22 @@ mod devices;
 mod dirs;
 mod events;
 mod eviction;
-mod exec_output;
 mod gc;
-mod hooks;
-mod host_changes;
-mod hotplug;
+pub mod host;
 mod http;
-mod images;
-mod known_node;
-mod lease;
-mod log_links;
-mod machine;
+pub mod logs;
 mod manager;
-mod node_conditions;
-mod node_ips;
-mod node_status;
+mod node;
 pub mod pod;
-mod pod_memory;
-mod power_status;
 pub mod probes;
-mod provisioner;
 mod resource_claims;
-mod runtime_class;
-mod services;
-mod shutdown;
 pub mod spec;
 pub mod static_pods;
 mod stats;
-mod termination_message;
 pub mod unreported;
-mod user_ranges;
 mod volumes;
 mod walk;
 mod worker;
-mod write_trial;
 
 use ::http::{Request, Response};
 use axum::body::Body;
@@ -129,13 +105,13 @@ pub struct ResolverConfig {
     pub cluster_dns: IpAddr,
 }
 
-pub use cgroups::top_pod_cgroups;
+pub use containers::cgroups::top_pod_cgroups;
 pub use devices::{DeviceFlag, Devices};
 pub use eviction::{Flags as EvictionFlags, Settings};
-pub use lease::Heartbeat;
-pub use node_conditions::{SHUTDOWN_MESSAGE, fault_conditions};
-pub use node_ips::NodeIps;
-pub use power_status::{FIRMWARE_FILE, PowerStatus, Sensors};
+pub use host::power_status::{FIRMWARE_FILE, PowerStatus, Sensors};
+pub use node::conditions::{SHUTDOWN_MESSAGE, fault_conditions};
+pub use node::ips::NodeIps;
+pub use node::lease::Heartbeat;
 pub use volumes::{HELPER_VERB, helper_main, unmount};
 
 /// The kubelet's dependencies, passed in by node.rs.
@@ -161,7 +137,7 @@ struct Context {
     runtime: Arc<Runtime>,
     network: Arc<Network>,
     policies: Policies,
-    puller: images::Puller,
+    puller: containers::images::Puller,
     recorder: events::Recorder,
     dirs: dirs::Dirs,
     facts: spec::NodeInfo,
@@ -172,24 +148,24 @@ struct Context {
     node_changed: Arc<Notify>,
     policy: spec::security::SecurityPolicy,
     default_runtime: Option<String>,
-    services: services::Services,
+    services: containers::services::Services,
     resolver: ResolverConfig,
     /// Watches the ConfigMaps and Secrets used in volumes.
     watched: Arc<volumes::ObjectVersionWatcher>,
     /// Node pressure, which limits admission.
     pressure: watch::Receiver<eviction::Pressure>,
-    counters: Arc<counters::Counters>,
+    counters: Arc<stats::counters::Counters>,
     images_dir: PathBuf,
     pods: Arc<manager::Pods>,
     device_plugins: Arc<device_plugins::DevicePlugins>,
-    cgroups: Arc<cgroups::Cgroups>,
-    pauses: claim_pause::Pauses,
+    cgroups: Arc<containers::cgroups::Cgroups>,
+    pauses: volumes::claim_pause::Pauses,
     exclusive_claims: volumes::exclusive::ExclusiveClaims,
     /// Volumes of storage drivers.
     csi: Arc<csi::Csi>,
     resource_claims: Arc<resource_claims::ResourceClaims>,
     /// The memory that pods make the node hold.
-    memory: pod_memory::PodMemory,
+    memory: admit::pod_memory::PodMemory,
     /// Held while checking and granting node resources to a pod.
     resource_lock: tokio::sync::Mutex<()>,
 }
@@ -208,11 +184,11 @@ impl Kubelet {
         parts: KubeletDeps,
         stop: CancellationToken,
     ) -> (Kubelet, impl Future<Output = ()> + Send) {
-        let read = machine::NodeProperties::read(
+        let read = host::machine::NodeProperties::read(
             &config.node_name,
             config.node_ip,
             (config.pod_cidr, config.cluster_cidr6),
-            machine::NodeRole {
+            host::machine::NodeRole {
                 is_server: config.is_server,
                 annotations: config.annotations,
                 labels: config.labels,
@@ -222,7 +198,7 @@ impl Kubelet {
             &config.pods_dir,
             Arc::new(config.settings.clone()),
         );
-        let fixed = Arc::new(machine::NodeProperties {
+        let fixed = Arc::new(host::machine::NodeProperties {
             devices: config.devices,
             ..read
         });
@@ -232,7 +208,7 @@ impl Kubelet {
         };
         let (recorder, recording) =
             events::Recorder::new(parts.client.clone(), source, stop.clone());
-        let services = services::Services(parts.catalog);
+        let services = containers::services::Services(parts.catalog);
         let mut dirs = dirs::Dirs::new(
             config.pods_dir.clone(),
             config.run_dir,
@@ -242,11 +218,11 @@ impl Kubelet {
         if let Err(error) = dirs.show_logs(config.profile.logs.in_memory) {
             tracing::warn!(
                 "log collectors do not see the logs of this node's pods in {}/pods: {error}",
-                collected_logs::ROOT
+                logs::collected::ROOT
             );
         }
         let pods = Arc::new(manager::Pods::default());
-        let counters = Arc::new(counters::Counters::default());
+        let counters = Arc::new(stats::counters::Counters::default());
         let node_changed = Arc::new(Notify::new());
         let device_plugins = Arc::new(device_plugins::DevicePlugins::new(
             dirs.clone(),
@@ -282,14 +258,14 @@ impl Kubelet {
             node_changed: node_changed.clone(),
             images_dir: config.images_dir.clone(),
         };
-        let cgroups = Arc::new(cgroups::Cgroups::new(
+        let cgroups = Arc::new(containers::cgroups::Cgroups::new(
             parts.runtime.limiter(),
             pods.clone(),
             fixed.facts(),
-            cgroups::node_limits(
+            containers::cgroups::node_limits(
                 fixed.cpu_milli,
                 fixed.memory_bytes,
-                machine::pids_max(),
+                host::machine::pids_max(),
                 &config.settings.reserved,
             ),
             (config.settings.pod_pids_max > 0).then_some(config.settings.pod_pids_max),
@@ -311,15 +287,18 @@ impl Kubelet {
         let ctx = Arc::new(Context {
             is_metered: parts.heartbeat.interval.is_some(),
             exclusive_claims: volumes::exclusive::ExclusiveClaims::default(),
-            pauses: claim_pause::Pauses::new(parts.runtime.limiter(), &dirs.run),
+            pauses: volumes::claim_pause::Pauses::new(parts.runtime.limiter(), &dirs.run),
             node_name: config.node_name.clone(),
             client: parts.client.clone(),
             runtime: parts.runtime,
             network: parts.network,
             policies: parts.policies,
-            puller: images::Puller::new(parts.images.clone(), config.profile.images.pulls_parallel),
+            puller: containers::images::Puller::new(
+                parts.images.clone(),
+                config.profile.images.pulls_parallel,
+            ),
             recorder: recorder.clone(),
-            memory: pod_memory::PodMemory::new(config.profile.budgets, pods.clone(), &dirs),
+            memory: admit::pod_memory::PodMemory::new(config.profile.budgets, pods.clone(), &dirs),
             dirs,
             facts: fixed.facts(),
             labels: fixed.labels(),
@@ -330,7 +309,7 @@ impl Kubelet {
             policy: spec::security::SecurityPolicy {
                 seccomp_dir: config.seccomp_dir,
                 seccomp_default: config.seccomp_default && coracle_runtime::seccomp::is_supported(),
-                apparmor: admit_security::apparmor(),
+                apparmor: admit::security::apparmor(),
                 allowed_unsafe_sysctls: config.allowed_unsafe_sysctls,
             },
             services,
@@ -350,10 +329,10 @@ impl Kubelet {
         let storage = config.pods_dir.with_file_name("storage");
         let router = http::router(ctx.clone(), pods.clone(), stats);
         let parts_client = parts.client.clone();
-        let node = node_status::run(
+        let node = node::status::run(
             parts.client,
             fixed,
-            node_status::Sources {
+            node::status::Sources {
                 images: parts.images,
                 pressure,
                 device_plugins: device_plugins.clone(),
@@ -364,20 +343,20 @@ impl Kubelet {
             stop.clone(),
         );
         let registering = csi::run(csi, resource_claims, stop.clone());
-        let living = lease::run(
+        let living = node::lease::run(
             parts_client,
             config.node_name,
             parts.heartbeat,
             stop.clone(),
         );
-        let provisioning = provisioner::run(ctx.clone(), storage, stop.clone());
+        let provisioning = volumes::provisioner::run(ctx.clone(), storage, stop.clone());
         let evicting = evictions.run(stop.clone());
         let collecting = {
             let stop = stop.clone();
             async move { collector.run(stop).await }
         };
         let serving_plugins = device_plugins.run(stop.clone());
-        let linking_logs = log_links::restore(ctx.dirs.clone(), pods.clone(), stop.clone());
+        let linking_logs = logs::links::restore(ctx.dirs.clone(), pods.clone(), stop.clone());
         let kubelet = Kubelet {
             router,
             ctx: ctx.clone(),
@@ -385,7 +364,7 @@ impl Kubelet {
         let following_host = {
             let ctx = ctx.clone();
             stop.clone().run_until_cancelled_owned(async move {
-                tokio::join!(host_changes::follow(&ctx), stats::history::record());
+                tokio::join!(host::changes::follow(&ctx), stats::history::record());
             })
         };
         let managing = Box::pin(manager::run(
@@ -420,7 +399,7 @@ impl Kubelet {
     pub async fn shut_down(&self, grace: std::time::Duration) {
         self.ctx.pods.begin_shutdown();
         self.ctx.node_changed.notify_one();
-        shutdown::stop_pods(&self.ctx.pods, grace).await;
+        node::shutdown::stop_pods(&self.ctx.pods, grace).await;
         if let Some(replicated) = &self.ctx.csi.replicated {
             replicated.unmount_all().await;
         }

@@ -2,17 +2,17 @@
 
 use super::hooks::Stage;
 use super::{CONFIG_RETRY_MS, TOO_LARGE_RETRY_MS, sources};
+use crate::admit::pod_memory::{Allowance, Part};
+use crate::containers::runtime_class;
 use crate::events::Kind;
+use crate::logs::termination_message::remove_old_files;
 use crate::now_ms;
 use crate::pod::backoff::Backoff;
 use crate::pod::ephemeral;
 use crate::pod::record::{Blocked, ImageState};
 use crate::pod::state::Sandbox;
-use crate::pod_memory::{Allowance, Part};
-use crate::runtime_class;
 use crate::spec::build::{ContainerInputs, container_spec, draft};
 use crate::spec::volumes::referenced_by_container;
-use crate::termination_message::remove_old_files;
 use crate::volumes::{self, VolumeError};
 use crate::worker::Worker;
 use coracle_image::{Image, ImageConfig};
@@ -87,7 +87,7 @@ impl Worker {
             }
         };
         self.save_started_image(name);
-        self.watch_devices(name, crate::hotplug::UsedDevice::all_of(&spec));
+        self.watch_devices(name, crate::devices::hotplug::UsedDevice::all_of(&spec));
         let started = {
             // The request holds copies of the spec, so the allowance lasts until the shim has answered.
             let mut starting = Box::pin(self.ctx.runtime.start_container(&self.uid, &spec));
@@ -173,7 +173,8 @@ impl Worker {
             .admit(&self.ctx, self.view.subscribe(), (name, attempt));
         match (&admitted, self.state.containers.get_mut(name)) {
             (Ok(false), _) => {
-                self.pause_until_ms = Some(now_ms() + crate::claim_pause::POLL.as_millis() as i64);
+                self.pause_until_ms =
+                    Some(now_ms() + crate::volumes::claim_pause::POLL.as_millis() as i64);
             }
             (Err(why), Some(record)) => record.start_failed(attempt, why, now_ms()),
             _ => {}
@@ -238,7 +239,7 @@ impl Worker {
         devices
             .add_cdi(&claimed.iter().map(String::as_str).collect::<Vec<_>>())
             .map_err(config)?;
-        let for_backup = crate::claim_pause::variables(&pod, &self.volume_updates.places)
+        let for_backup = crate::volumes::claim_pause::variables(&pod, &self.volume_updates.places)
             .map_err(|e| config(format!("cannot identify the claim's directory: {e}")))?;
         devices.env.extend(for_backup);
         let services = ctx.services.variables(&pod, &allowance.inputs).await;

@@ -1,6 +1,6 @@
 //! Restarts a container whose device has returned. The devices of each container are saved for the node's next process.
 
-use crate::hotplug::{Presence, UsedDevice};
+use crate::devices::hotplug::{Presence, UsedDevice};
 use crate::now_ms;
 use crate::pod::backoff::Backoff;
 use crate::pod::decide::grace_s;

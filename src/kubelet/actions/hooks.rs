@@ -2,8 +2,8 @@
 //!
 //! Each hook runs in its own task, so that it does not delay other containers; at most one per container.
 
+use crate::containers::hooks::{PodTarget, run};
 use crate::events::Kind;
-use crate::hooks::{PodTarget, run};
 use crate::now_ms;
 use crate::pod::decide::grace_s;
 use crate::pod::record::{StartFailure, StopProgress};

@@ -2,11 +2,11 @@
 
 use super::{CONFIG_RETRY_MS, sources};
 use crate::Context;
+use crate::admit::pod_memory::SMALL_BYTES;
+use crate::containers::images::{PullDecision, PullResult, keyring, pull_decision};
 use crate::events::{Kind, RecordEvents};
-use crate::images::{PullDecision, PullResult, keyring, pull_decision};
 use crate::now_ms;
 use crate::pod::record::ImageState;
-use crate::pod_memory::SMALL_BYTES;
 use crate::spec::budget::{Budget, ENTRY_BYTES};
 use crate::worker::Worker;
 use coracle_image::{Image, ImageConfig, Keyring, PullOrigin, PulledImage};

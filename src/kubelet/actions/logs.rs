@@ -1,6 +1,6 @@
 //! Shows a pod's logs to log collectors.
 
-use crate::log_links;
+use crate::logs::links;
 use crate::worker::Worker;
 
 impl Worker {
@@ -16,7 +16,7 @@ impl Worker {
         // Pods run without the links, for example if `/var/log` is read-only.
         let linked = dirs
             .create_pod_logs(&self.uid)
-            .and_then(|()| log_links::add(dirs, &self.pod, &runs));
+            .and_then(|()| links::add(dirs, &self.pod, &runs));
         if let Err(error) = linked {
             tracing::debug!(pod = %self.name(), %error, "log collectors do not see the pod's logs");
         }

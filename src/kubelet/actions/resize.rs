@@ -1,6 +1,6 @@
 //! Resizes a running pod in place.
 
-use crate::cgroups::{container, max_limits};
+use crate::containers::cgroups::{container, max_limits};
 use crate::events::Kind;
 use crate::now_ms;
 use crate::pod::decide::{grace_s, is_complete};

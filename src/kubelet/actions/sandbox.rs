@@ -1,12 +1,12 @@
 //! Creates the pod's sandbox, with its address, `/etc/hosts` and `/etc/resolv.conf`.
 
 use super::retry_ms;
+use crate::containers::runtime_class;
 use crate::crash;
 use crate::events::Kind;
 use crate::now_ms;
 use crate::pod::resize::granted;
 use crate::pod::state::Sandbox;
-use crate::runtime_class;
 use crate::spec::build::sandbox_spec;
 use crate::spec::host_ports::host_ports;
 use crate::spec::hostname;
@@ -56,7 +56,7 @@ impl Worker {
         }
         let mut spec = sandbox_spec(&pod, &ctx.facts.name, resolver.text())?;
         if pod.spec.as_ref().and_then(|s| s.host_users) == Some(false) {
-            let first = crate::user_ranges::first_host_id(&ctx.dirs, &self.uid);
+            let first = crate::containers::user_ranges::first_host_id(&ctx.dirs, &self.uid);
             spec.first_user = Some(first.map_err(|e| e.to_string())?);
         }
         let sandbox = ctx

@@ -1,7 +1,7 @@
 //! Reads the ConfigMaps and Secrets that a container or a pod's volumes refer to. They are not kept afterwards.
 
 use crate::Context;
-use crate::pod_memory::Allowance;
+use crate::admit::pod_memory::Allowance;
 use crate::spec::Sources;
 use crate::spec::budget::{Budget, ENTRY_BYTES};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};

@@ -1,7 +1,7 @@
 //! Remembers the image that each container was started from, as written in the spec, so that the node's next process sees
 //! a change. The status cannot tell: it has any of the image's names.
 
-use crate::collected_logs::replace_link;
+use crate::logs::collected::replace_link;
 use crate::pod::state::containers;
 use crate::worker::Worker;
 use std::path::{Path, PathBuf};

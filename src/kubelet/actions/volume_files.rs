@@ -2,8 +2,8 @@
 
 use super::sources;
 use super::volumes::{Failure, pod_volumes};
+use crate::admit::pod_memory::{Allowance, Part};
 use crate::now_ms;
-use crate::pod_memory::{Allowance, Part};
 use crate::spec::ConfigError;
 use crate::spec::volumes::{
     Plan, VolumeSources, holds_files, overhead_bytes, plan, referenced_by_volumes,

@@ -2,8 +2,8 @@
 
 use super::retry_ms;
 use super::volume_files::{Wanted, Written};
+use crate::containers::images::{PullDecision, pull_decision};
 use crate::events::Kind;
-use crate::images::{PullDecision, pull_decision};
 use crate::now_ms;
 use crate::pod::record::Blocked;
 use crate::pod::state::{Volumes, containers};

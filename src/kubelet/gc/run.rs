@@ -3,11 +3,11 @@
 use super::directories::orphans;
 use super::images::{bytes_to_free, removable};
 use super::in_use;
-use crate::counters::Counters;
 use crate::dirs::Dirs;
 use crate::events::{Kind, RecordEvents, Recorder};
 use crate::eviction::ImageGc;
 use crate::manager::Pods;
+use crate::stats::counters::Counters;
 use crate::stats::filesystem;
 use crate::{now_ms, volumes};
 use coracle_image::Images;

@@ -2,7 +2,7 @@
 
 use super::stats::answer;
 use super::{Server, flag, query, value};
-use crate::board::{flash_devices, temperature};
+use crate::host::board::{flash_devices, temperature};
 use crate::stats::{daily_writes, filesystem, history};
 use ::http::{Request, Response};
 use axum::body::Body;
@@ -44,7 +44,7 @@ pub async fn report(State(server): State<Server>, request: Request<Body>) -> Res
             .pods
             .parent()
             .filter(|_| flag(&query, "write"))?;
-        timeout(TRIAL_TIMEOUT, crate::write_trial::run(data_dir))
+        timeout(TRIAL_TIMEOUT, crate::host::write_trial::run(data_dir))
             .await
             .err()
     };

@@ -507,8 +507,8 @@ impl Manager {
         };
         let refused = eviction::admit(pod, pressure)
             .and_then(|()| admit(pod, others.iter().map(|view| &view.requests), &capacity))
-            .and_then(|()| super::admit_ports::admit(pod, others.iter().map(|view| &*view.pod)))
-            .and_then(|()| super::admit_security::admit(pod, &self.ctx.policy))
+            .and_then(|()| super::admit::ports::admit(pod, others.iter().map(|view| &*view.pod)))
+            .and_then(|()| super::admit::security::admit(pod, &self.ctx.policy))
             .err()?;
         tracing::warn!(pod = %format!("{}/{}", pod.metadata.namespace.as_deref().unwrap_or_default(),
             pod.metadata.name.as_deref().unwrap_or_default()), reason = refused.reason, "pod rejected: {}", refused.message);
@@ -524,7 +524,7 @@ impl Manager {
             "OutOfmemory" => "OutOfmemory",
             "OutOfephemeral-storage" => "OutOfephemeral-storage",
             "NodeAffinity" => "NodeAffinity",
-            super::admit_ports::REASON => super::admit_ports::REASON,
+            super::admit::ports::REASON => super::admit::ports::REASON,
             "SysctlForbidden" => "SysctlForbidden",
             "AppArmor" => "AppArmor",
             eviction::REASON => eviction::REASON,

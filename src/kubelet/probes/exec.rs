@@ -1,7 +1,7 @@
 //! `exec` probes: succeed if a command in the container exits with 0.
 
 use super::outcome::{Outcome, go_seconds};
-use crate::exec_output::wait_with_output;
+use crate::containers::exec_output::wait_with_output;
 use coracle_runtime::{ExecSession, ExecSpec, Runtime};
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ pub mod service_env;
 pub mod volumes;
 
 use super::devices::Devices;
-use super::node_ips::NodeIps;
+use super::node::ips::NodeIps;
 use coracle_network::PodCidr6;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use std::collections::BTreeMap;

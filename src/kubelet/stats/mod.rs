@@ -8,6 +8,7 @@
 
 pub mod cadvisor;
 pub mod claims;
+pub(crate) mod counters;
 pub mod daily_writes;
 mod disk;
 pub mod disk_traffic;

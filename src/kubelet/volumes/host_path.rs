@@ -1,7 +1,7 @@
 //! `hostPath` volumes: checks that the path has the expected type.
 
+use super::provisioner::is_claim_directory;
 use super::{VolumeError, disk};
-use crate::provisioner::is_claim_directory;
 use coracle_containment::storage::{report, report_problem};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -10,6 +10,7 @@
 
 mod atomic_writer;
 mod certificates;
+pub(crate) mod claim_pause;
 mod claims;
 mod empty_dir;
 pub mod exclusive;
@@ -20,6 +21,7 @@ mod mount_table;
 mod nfs;
 mod object_versions;
 mod ownership;
+pub(crate) mod provisioner;
 pub mod recreation;
 mod remove;
 mod tokens;
@@ -247,7 +249,7 @@ pub fn mounts(
                 propagation: draft.propagation,
                 // Pods' logs are a mount of their own there, unlike on other nodes.
                 recursive_read_only: draft.recursive_read_only
-                    || found.path.starts_with(crate::collected_logs::ROOT),
+                    || found.path.starts_with(crate::logs::collected::ROOT),
                 options: draft.options.clone(),
             })
         })

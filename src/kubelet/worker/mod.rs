@@ -4,8 +4,8 @@ mod api_outage;
 
 use super::Context;
 use super::actions::hooks;
+use super::containers::images::PullResult;
 use super::events::{Kind, RecordEvents};
-use super::images::PullResult;
 use super::manager::{DesiredState, PodView};
 use super::pod::decide::{Action, advance, decide};
 use super::pod::ephemeral;
@@ -54,7 +54,7 @@ pub struct Worker {
     pub(super) state: PodState,
     desired: watch::Receiver<DesiredState>,
     pub(super) view: watch::Sender<PodView>,
-    pub(super) backup: crate::claim_pause::Backup,
+    pub(super) backup: crate::volumes::claim_pause::Backup,
     /// Image pulls; aborted with the worker. At most one per container.
     pub(super) pulls: JoinSet<(String, PullResult)>,
     /// Since when there are pulls.
@@ -83,7 +83,7 @@ pub struct Worker {
     /// A static pod's mirror pod in the API.
     pub(super) mirror: Option<Mirror>,
     probes: Probes,
-    pub(super) devices: crate::hotplug::DeviceWatch,
+    pub(super) devices: crate::devices::hotplug::DeviceWatch,
     /// Volume paths, and updates of their content.
     pub(super) volume_updates: VolumeUpdates,
     /// Requests for disk space seen so far, and whether the newest is pending.
@@ -120,7 +120,7 @@ impl Worker {
             state: PodState::default(),
             desired,
             view,
-            backup: crate::claim_pause::Backup::default(),
+            backup: crate::volumes::claim_pause::Backup::default(),
             pulls: JoinSet::new(),
             images: BTreeMap::new(),
             reported_back_offs: BTreeMap::new(),
@@ -136,7 +136,7 @@ impl Worker {
             hooks: JoinSet::new(),
             hook_handles: BTreeMap::new(),
             probes: Probes::default(),
-            devices: crate::hotplug::DeviceWatch::default(),
+            devices: crate::devices::hotplug::DeviceWatch::default(),
             volume_updates: VolumeUpdates::default(),
             reclaims: 0,
             must_reclaim: false,

@@ -1,7 +1,7 @@
 //! Checks the board's hardware: flash wear, power supply and cooling.
 
 use super::{Check, Level};
-use coracle_kubelet::board::{FlashDevice, flash_devices};
+use coracle_kubelet::host::board::{FlashDevice, flash_devices};
 use coracle_kubelet::{FIRMWARE_FILE, PowerStatus, Sensors};
 use std::fs;
 use std::path::Path;

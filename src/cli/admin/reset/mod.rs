@@ -12,7 +12,7 @@ mod report;
 use super::host;
 use anyhow::Context;
 use coracle_kubectl::{DATA_DIR, Outcome};
-use coracle_kubelet::collected_logs::{self, CollectedLogs};
+use coracle_kubelet::logs::collected::{self, CollectedLogs};
 use coracle_network::Network;
 use coracle_node::data_dir::host_record::HostRecord;
 use coracle_runtime::Runtime;
@@ -216,14 +216,14 @@ async fn kill_remaining(record: &HostRecord, report: &mut Report) -> Result<(), 
 
 /// Removes the mounts and links in `/var/log`, before the directories that they lead to.
 fn remove_collected_logs(instance: &str, report: &mut Report) {
-    let logs = CollectedLogs::new(Path::new(collected_logs::ROOT), instance);
+    let logs = CollectedLogs::new(Path::new(collected::ROOT), instance);
     match logs.remove_all() {
         Ok(mounts) => {
             for mount in mounts {
                 report.removed("mount", &mount.display().to_string());
             }
         }
-        Err(cause) => report.failed("links in", collected_logs::ROOT, &cause.into()),
+        Err(cause) => report.failed("links in", collected::ROOT, &cause.into()),
     }
 }
 

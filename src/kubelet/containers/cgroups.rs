@@ -6,12 +6,12 @@
 //! <https://kubernetes.io/docs/tasks/administer-cluster/reserve-compute-resources/>,
 //! <https://github.com/kubernetes/design-proposals-archive/blob/main/node/pod-resource-management.md>
 
-use super::eviction::Reserved;
-use super::manager::Pods;
-use super::pod::state::containers;
-use super::spec::NodeInfo;
-use super::spec::pod_resources::{Amounts, pod_cgroup, pod_requests};
-use super::spec::resources::{cgroup, class, container_resources, live_limits, shares};
+use crate::eviction::Reserved;
+use crate::manager::Pods;
+use crate::pod::state::containers;
+use crate::spec::NodeInfo;
+use crate::spec::pod_resources::{Amounts, pod_cgroup, pod_requests};
+use crate::spec::resources::{cgroup, class, container_resources, live_limits, shares};
 use coracle_runtime::cgroups::limits::{
     LimitError, LimitValue, Limiter, Limits, MissingController,
 };

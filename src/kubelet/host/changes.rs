@@ -1,6 +1,6 @@
 //! Wakes the pods' workers when the node's addresses or the host's resolvers change, or the cluster time is stepped.
 
-use super::Context;
+use crate::Context;
 use coracle_host::DirectoryWatch;
 use coracle_network::dns::resolvers;
 use coracle_object::clock;

@@ -2,6 +2,8 @@
 //! to it and allows it in its cgroup. No device plugin is needed.
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/extended-resource/>
 
+pub(crate) mod hotplug;
+
 use coracle_object::names;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;

@@ -2,9 +2,9 @@
 //! <https://kubernetes.io/docs/tasks/administer-cluster/sysctl-cluster/>. Reasons and messages are those of kubelet's
 //! `sysctl` and `apparmor` admission handlers.
 
-use super::pod::state::{PodFailure, containers};
-use super::spec::hostname::host_network;
-use super::spec::security::{AppArmor, SecurityPolicy};
+use crate::pod::state::{PodFailure, containers};
+use crate::spec::hostname::host_network;
+use crate::spec::security::{AppArmor, SecurityPolicy};
 use k8s_openapi::api::core::v1::{AppArmorProfile, Pod};
 use std::fs;
 

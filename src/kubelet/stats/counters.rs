@@ -1,6 +1,6 @@
 //! The kubelet's own counters for `/metrics`.
 
-use super::probes::metrics::ProbeMetrics;
+use crate::probes::metrics::ProbeMetrics;
 use coracle_exposition::{MetricType, TextEncoder};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! Computes the conditions of this node. Pure.
 
-use super::eviction::Pressure;
-use super::pod::status::time;
-use super::power_status::PowerStatus;
+use crate::eviction::Pressure;
+use crate::host::power_status::PowerStatus;
+use crate::pod::status::time;
 use coracle_containment::host_problems;
 use coracle_containment::storage::Fault;
 use k8s_openapi::api::core::v1::NodeCondition;
@@ -78,7 +78,7 @@ pub fn fault_conditions(fault: &Fault) -> Vec<NodeCondition> {
         Some(fault),
         false,
         None,
-        super::now_ms(),
+        crate::now_ms(),
     );
     all.retain(|condition| [STORAGE_FAULT, "Ready"].contains(&condition.type_.as_str()));
     all

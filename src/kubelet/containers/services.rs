@@ -1,7 +1,7 @@
 //! Service environment variables for containers, from the service catalog shared by the whole node.
 
-use super::spec::budget::Budget;
-use super::spec::{ConfigError, service_env};
+use crate::spec::budget::Budget;
+use crate::spec::{ConfigError, service_env};
 use coracle_network::catalog::{Catalog, ServiceEndpoints};
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Checks that a pod's host ports are free. The scheduler does the same, but not for pods that set `nodeName`.
 
-use super::pod::state::PodFailure;
+use crate::pod::state::PodFailure;
 use coracle_object::host_port::{self, HostPort};
 use k8s_openapi::api::core::v1::Pod;
 

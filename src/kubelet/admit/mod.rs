@@ -2,6 +2,10 @@
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/>. Reasons and messages are those of
 //! kubelet's `lifecycle.PredicateAdmitHandler`.
 
+pub(crate) mod pod_memory;
+pub(crate) mod ports;
+pub(crate) mod security;
+
 use super::pod::state::PodFailure;
 use super::spec::NodeInfo;
 use super::spec::pod_resources::{Amounts, pod_requests};

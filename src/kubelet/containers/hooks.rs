@@ -3,7 +3,7 @@
 //!
 //! Hooks have no timeout of their own; the caller aborts them.
 
-use crate::exec_output::wait_with_output;
+use super::exec_output::wait_with_output;
 use crate::probes;
 use crate::probes::target::{self, Target};
 use coracle_runtime::{ExecSpec, Runtime};

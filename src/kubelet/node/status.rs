@@ -2,15 +2,15 @@
 //!
 //! Heartbeats are not written here, because they would wear the disk; the node's Lease is kept in memory.
 
-use super::csi::Csi;
-use super::device_plugins::{DevicePlugins, PluginDevices};
-use super::events::{Kind, RecordEvents, Recorder};
-use super::eviction::Pressure;
+use super::conditions::{conditions, with_host_problem};
 use super::known_node::KnownNode;
-use super::machine::NodeProperties;
-use super::manager::Pods;
-use super::node_conditions::{conditions, with_host_problem};
-use super::power_status::{PowerStatus, Sensors};
+use crate::csi::Csi;
+use crate::device_plugins::{DevicePlugins, PluginDevices};
+use crate::events::{Kind, RecordEvents, Recorder};
+use crate::eviction::Pressure;
+use crate::host::machine::NodeProperties;
+use crate::host::power_status::{PowerStatus, Sensors};
+use crate::manager::Pods;
 use coracle_client::informer::{Scope, informer};
 use coracle_client::{Client, ClientError, PatchType};
 use coracle_containment::host_problems;
@@ -219,7 +219,7 @@ pub async fn run(
         let sync = async {
             let state = MachineState {
                 pressure: *sources.pressure.borrow(),
-                power_status: sensors.read(super::now_ms()),
+                power_status: sensors.read(crate::now_ms()),
                 storage_fault: storage::fault(),
                 host_problems: host_problems::report(),
                 is_shutting_down: sources.pods.is_shutting_down(),
@@ -286,7 +286,7 @@ async fn sync_status(
     images: &[coracle_image::Image],
 ) -> Result<Node, ClientError> {
     let old = node.status.clone().unwrap_or_default();
-    let new = node_status(fixed, state, images, &old, super::now_ms());
+    let new = node_status(fixed, state, images, &old, crate::now_ms());
     if new == old {
         return Ok(node);
     }
@@ -369,7 +369,7 @@ mod tests {
         let profile = coracle_profile::named("pi-4").unwrap();
         let settings = Settings::new(&profile, &Flags::default()).unwrap();
         let at = Path::new("/");
-        let role = crate::machine::NodeRole::default();
+        let role = crate::host::machine::NodeRole::default();
         let settings = Arc::new(settings);
         let ranges = (
             "10.42.0.0/24".parse().unwrap(),

@@ -4,7 +4,7 @@
 //! is released. The directory is deleted before its object. A path in a PersistentVolume is not trusted: only
 //! directories this provisioner created are deleted.
 
-use super::Context;
+use crate::Context;
 use coracle_client::back_off::BackOff;
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_client::recorder::{event_name, unique_time_ns};
@@ -305,7 +305,7 @@ async fn delete(ctx: &Context, root: &Path, volume: &PersistentVolume) -> Result
             .await;
         return failed.map(drop).map_err(|e| e.to_string());
     }
-    let removed = coracle_containment::spawn_blocking(move || super::volumes::remove_tree(&path));
+    let removed = coracle_containment::spawn_blocking(move || super::remove_tree(&path));
     removed
         .await
         .map_err(|e| e.to_string())?

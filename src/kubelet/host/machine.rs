@@ -1,10 +1,10 @@
 //! Reads this machine's properties for the Node object.
 
-use super::devices::Devices;
-use super::eviction::{Settings, Signal};
-use super::node_ips::NodeIps;
-use super::spec::NodeInfo;
-use super::stats::{filesystem, meminfo};
+use crate::devices::Devices;
+use crate::eviction::{Settings, Signal};
+use crate::node::ips::NodeIps;
+use crate::spec::NodeInfo;
+use crate::stats::{filesystem, meminfo};
 use coracle_network::{PodCidr, PodCidr6};
 use k8s_openapi::api::core::v1::NodeSystemInfo;
 use std::collections::BTreeMap;

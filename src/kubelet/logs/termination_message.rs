@@ -1,10 +1,10 @@
 //! Reads a container's termination message, from its file or its log.
 //! <https://kubernetes.io/docs/tasks/debug/debug-application/determine-reason-pod-failure/>
 
-use super::pod::ephemeral;
-use super::pod::record::Run;
-use super::pod::state::containers;
-use super::worker::Worker;
+use crate::pod::ephemeral;
+use crate::pod::record::Run;
+use crate::pod::state::containers;
+use crate::worker::Worker;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
@@ -19,7 +19,7 @@ const LOG_LINES_MAX: usize = 80;
 
 impl Worker {
     /// Adds the termination message to runs that just ended.
-    pub(super) fn collect_termination_messages(&mut self) {
+    pub(crate) fn collect_termination_messages(&mut self) {
         let pod = self.pod.clone();
         let all = containers(&pod)
             .map(|(_, c)| c.clone())
