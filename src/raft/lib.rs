@@ -7,7 +7,7 @@
 //!
 //! - A transaction is acknowledged only after its log entry is flushed on a quorum and applied here. Concurrent
 //!   transactions share an entry and a flush (`proposer`). Entries are sent to followers while the leader still flushes
-//!   them (`replication_progress`).
+//!   them (`replication::progress`).
 //! - A proposed transaction is never proposed again; its outcome may be [`WriteError::Unknown`].
 //! - Applied state is written unflushed, together with its log position. The purge position is written in one batch
 //!   with the state that it relies on, and files of the log are removed only after that is flushed.
@@ -19,7 +19,7 @@
 //!
 //! A start verifies the store and repairs it (`repair`). A member that may have forgotten a vote or an entry takes no part
 //! until the others have made it a learner (`rejoin`); the only voter rebuilds its state from a snapshot and its log
-//! (`local_snapshot`). A disk that went back in time is found with the others' help (`start_check`).
+//! (`snapshot::local`). A disk that went back in time is found with the others' help (`start_check`).
 //!
 //! With less than [`FREE_BYTES_MIN`] of free space, proposals fail with [`WriteError::Disk`] before they reach the log,
 //! until there is space again. Meanwhile another member with free space leads. This member follows, using preallocated

@@ -42,7 +42,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// openraft's timer fires at one and a half times this, in milliseconds. `heartbeats` and `elections` have their own, so it only
+/// openraft's timer fires at one and a half times this, in milliseconds. `heartbeats` and `election` have their own, so it only
 /// makes a removed leader step down.
 const TIMER_MS: u64 = 1000;
 /// How long openraft waits for votes, and roughly its leader lease, in milliseconds. `pre_vote` decides when to start

@@ -7,7 +7,7 @@
 //! host share both directories: each changes only what leads into its own mounts.
 //!
 //! Once a minute, upstream's kubelet recursively deletes every entry of `/var/log/pods` that is not one of its pods, and
-//! then the links in `/var/log/containers` that lead nowhere. `log_links` restores the links. The logs are safe because
+//! then the links in `/var/log/containers` that lead nowhere. `links` restores the links. The logs are safe because
 //! `.<node>` is a read-only tmpfs: Go's `os.RemoveAll` does not enter a directory whose removal fails with `EROFS`. The mount
 //! in it is writable, so that people can delete logs.
 

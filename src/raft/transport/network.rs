@@ -3,7 +3,7 @@
 //! openraft waits only briefly for an append, and then sends the same entries again. On a slower link or disk
 //! nothing would ever arrive. So a call continues after openraft has given up on it, and when openraft sends the same
 //! entries again, it gets the answer to the call under way. The call may even have started before openraft's request
-//! ([`replication_progress`](crate::replication::progress)).
+//! ([`crate::replication::progress`]).
 
 use super::PeerError;
 use super::peer_client::PeerClient;
