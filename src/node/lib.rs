@@ -8,7 +8,6 @@ mod agent;
 mod clock;
 pub mod data_dir;
 mod failover;
-mod image_archives;
 mod leadership;
 pub mod membership;
 pub mod network;

@@ -1,6 +1,5 @@
 //! Starts the pod runtime, on servers and agents.
 
-use super::image_archives::ImageArchives;
 use super::network::addresses::Addresses;
 use super::network::overlay;
 use super::network::pod_networks::PodNetworks;
@@ -11,6 +10,7 @@ use anyhow::Context;
 use coracle_api::bootstrap::{API_PORT, api_address, dns_address};
 use coracle_client::Client;
 use coracle_image::{ConfigFiles, Images};
+use coracle_image_archives::ImageArchives;
 use coracle_kubelet::static_pods::StaticPods;
 use coracle_kubelet::{Kubelet, KubeletConfig, KubeletDeps, NodeIps, ResolverConfig};
 use coracle_network::{Network, PodCidr};
