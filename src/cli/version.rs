@@ -2,7 +2,7 @@
 
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
-use coracle_upgrade::cluster::Version;
+use coracle_upgrade::Version;
 use http::Method;
 use serde_json::Value;
 use std::process::ExitCode;

@@ -13,6 +13,7 @@ pub mod object_versions;
 pub mod outside;
 pub mod recorder;
 pub mod resolve;
+pub mod server_time;
 pub mod status_texts;
 pub mod token_bucket;
 pub mod unverified_tls;

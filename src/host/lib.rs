@@ -9,6 +9,7 @@ pub mod mirror;
 pub mod mounts;
 pub mod pacing;
 mod page_cache;
+pub mod processes;
 mod remove;
 mod replace;
 

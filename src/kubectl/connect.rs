@@ -81,9 +81,9 @@ impl ClientArgs {
         Ok(Session {
             client: self
                 .impersonation
-                .client(crate::server_time::WithServerTime(HttpsTransport::new(
-                    &endpoint,
-                )?))?,
+                .client(coracle_client::server_time::WithServerTime(
+                    HttpsTransport::new(&endpoint)?,
+                ))?,
             certificate_authority: endpoint.certificate_authority,
             namespace: self
                 .namespace

@@ -20,7 +20,6 @@ pub mod object_watch;
 pub mod remote;
 pub mod resource_args;
 pub mod select;
-pub mod server_time;
 pub mod temp_dir;
 pub mod terminal;
 pub mod verbs;

@@ -70,7 +70,7 @@ pub fn run(args: ReleaseArgs) -> Outcome {
             stable_for,
         } => {
             for path in &binary {
-                coracle_upgrade::cluster::Binary::read(path)?;
+                coracle_upgrade::Binary::read(path)?;
             }
             let contents = Contents {
                 manifests,

@@ -1,9 +1,9 @@
 //! Upgrades the cluster to newer binaries that somebody puts into a folder of a server.
 
 use super::ClusterUpgrade;
-use super::binary::Binary;
 use super::progress::{NodeState, Progress, State};
-use super::version::Version;
+use crate::binary::Binary;
+use crate::version::Version;
 use coracle_client::Client;
 use coracle_manifests::watch::Watch;
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,21 +9,19 @@
 //! - All state is in the cluster ([`Progress`]), so that any server can continue.
 
 mod archive;
-mod binary;
 mod decide;
 mod folder;
 mod lock;
 mod progress;
 mod requests;
 mod step;
-mod version;
 
-pub use binary::{Binary, SignedDigest, digest};
+use crate::binary::{Binary, SignedDigest};
+use crate::version::Version;
 pub use folder::{FolderSettings, follow_folders};
 pub use lock::current_holder;
 pub use progress::{NodeState, Progress, State};
 pub use step::{STEP_VERB, StepOutcome, StepReport, StepRequest};
-pub use version::Version;
 
 use anyhow::Context;
 use coracle_client::{Client, object_path};

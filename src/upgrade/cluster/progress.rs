@@ -1,8 +1,8 @@
 //! The state of an upgrade in turns: the ConfigMap `kube-system/coracle-upgrade`. It is written before and after each
 //! node, so that any server can show it, and the same command continues after an interruption.
 
-use super::binary::Binary;
 use super::step::NAMESPACE;
+use crate::binary::Binary;
 use coracle_client::{Client, ClientError};
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

@@ -1,11 +1,11 @@
 //! Requests of an upgrade in turns. They are repeated while this server restarts or the cluster elects a leader.
 
 use super::archive::IMAGE_PREFIX;
-use super::binary::Binary;
 use super::decide::Member;
 use super::progress::{NodeState, Progress};
 use super::step::{BUILT_IN_IMAGE, NAMESPACE, pod_name};
 use super::{API_TIMEOUT, ClusterUpgrade, POLL_INTERVAL, SERVER_LEASE, UpgradePayload};
+use crate::binary::Binary;
 use axum::body::Body;
 use coracle_client::recorder::{event_name, unique_time_ns};
 use coracle_client::{ClientError, Lines, encode_segment, object_path};

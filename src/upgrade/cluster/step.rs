@@ -4,7 +4,7 @@
 //! own binary, from the built-in image. If that is too old, it is the new binary.
 
 use super::archive::BINARY_PATH;
-use super::binary::SignedDigest;
+use crate::binary::SignedDigest;
 use coracle_object::json_fields::{FieldsMut, at};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use super::facts::Port;
 use super::{Check, Level, system};
-use crate::admin::reset::processes::{listener_of, name_of, node_processes};
+use coracle_host::processes::{listener_of, name_of, node_processes};
 use std::net::SocketAddr;
 use std::path::Path;
 

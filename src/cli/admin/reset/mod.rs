@@ -71,7 +71,7 @@ pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
             "the volume {volume} may have no current copy but this node's: wait until `coracle volume ls` shows another, or use --destroy-volumes"
         );
     }
-    let running = processes::node_processes(&data_dir);
+    let running = coracle_host::processes::node_processes(&data_dir);
     if !args.force {
         if let Some(process) = running.first() {
             anyhow::bail!(
@@ -151,7 +151,8 @@ pub async fn clear_host(data_dir: &Path, record: &HostRecord) -> Outcome {
 
 async fn clear(data_dir: &Path, record: &HostRecord, report: &mut Report) {
     // Without the node process, a pod that waits for its volume could not end.
-    for process in processes::children(coracle_volumes::PROCESS_VERB, &record.run_dir) {
+    for process in coracle_host::processes::children(coracle_volumes::PROCESS_VERB, &record.run_dir)
+    {
         if let Err(cause) = processes::kill(process).await {
             report.failed("process", &process.to_string(), &cause);
         }

@@ -1,87 +1,19 @@
 //! Finds and stops a node's processes: the node itself, its shims, and all processes in its cgroups.
 
 use super::cgroups;
+use coracle_host::processes::children;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill as send};
 use nix::unistd::Pid;
 use std::collections::BTreeSet;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Verbs that run a node.
-const NODES: [&str; 4] = ["up", "join", "demo", "witness"];
 /// Time for a clean shutdown of the node.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for a killed process to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
-
-/// Coracle processes that have a file of the data directory open.
-pub fn node_processes(data_dir: &Path) -> Vec<i32> {
-    processes_with_open_files(data_dir)
-        .into_iter()
-        .filter(|process| {
-            // Not an editor or a backup program that reads the directory.
-            arguments(*process)
-                .iter()
-                .skip(1)
-                .any(|argument| NODES.contains(&argument.as_str()))
-        })
-        .collect()
-}
-
-/// Leaves out those that have ended, and the children of others. Until it executes its program, a node's child has the
-/// node's arguments and files.
-pub fn without_children(processes: &[i32]) -> Vec<i32> {
-    let is_topmost = |process: &i32| parent(*process).is_some_and(|id| !processes.contains(&id));
-    processes.iter().copied().filter(is_topmost).collect()
-}
-
-fn parent(process: i32) -> Option<i32> {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let id = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
-    id.trim().parse().ok()
-}
-
-/// A node whose file system has this data directory, also if it is not visible here.
-pub fn node_with_files_at(data_dir: &Path) -> Option<i32> {
-    let is_node = |process: &i32| {
-        let mut arguments = arguments(*process).into_iter().skip(1);
-        arguments.any(|argument| NODES.contains(&argument.as_str()))
-    };
-    all().filter(is_node).find(|process| {
-        let data_dir = data_dir.strip_prefix("/").unwrap_or(data_dir);
-        let root = PathBuf::from(format!("/proc/{process}/root"));
-        root.join(data_dir).join("cluster.json").exists()
-    })
-}
-
-/// Processes with an open file in the data directory, except pods' files, which the shims keep open.
-fn processes_with_open_files(data_dir: &Path) -> Vec<i32> {
-    let Ok(data_dir) = data_dir.canonicalize() else {
-        return Vec::new();
-    };
-    let pods = data_dir.join("pods");
-    all()
-        .filter(|process| {
-            open_files(*process).any(|path| path.starts_with(&data_dir) && !path.starts_with(&pods))
-        })
-        .filter(|process| !means_another(*process, &data_dir))
-        .collect()
-}
-
-/// Whether the same path leads the process to another directory, in its mount namespace.
-fn means_another(process: i32, directory: &Path) -> bool {
-    let identity = |path: &Path| {
-        std::fs::metadata(path)
-            .map(|found| (found.dev(), found.ino()))
-            .ok()
-    };
-    let below_root = directory.strip_prefix("/").unwrap_or(directory);
-    let theirs = identity(&Path::new(&format!("/proc/{process}/root")).join(below_root));
-    theirs.is_some() && theirs != identity(directory)
-}
 
 /// Processes that still run in the node's cgroups, and its shims.
 pub fn remaining(cgroup_root: &str, run_dir: &Path) -> Result<BTreeSet<i32>, anyhow::Error> {
@@ -101,76 +33,6 @@ pub fn remaining(cgroup_root: &str, run_dir: &Path) -> Result<BTreeSet<i32>, any
     Ok(found
         .filter(|process| *process > 1 && *process != own)
         .collect())
-}
-
-/// The processes that the node with this run directory has started with an internal verb.
-pub fn children(verb: &str, run_dir: &Path) -> impl Iterator<Item = i32> {
-    all().filter(move |process| {
-        let arguments = arguments(*process);
-        arguments.get(1).is_some_and(|found| found == verb)
-            && arguments
-                .iter()
-                .any(|argument| Path::new(argument).starts_with(run_dir))
-            && !means_another(*process, run_dir)
-    })
-}
-
-/// The process that listens on a TCP port, in this network namespace.
-pub fn listener_of(port: u16) -> Option<i32> {
-    let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].map(std::fs::read_to_string);
-    let sockets: Vec<PathBuf> = tables
-        .iter()
-        .flatten()
-        .flat_map(|table| table.lines())
-        .filter_map(|line| listening_socket(line, port))
-        .collect();
-    let own = std::process::id() as i32;
-    all()
-        .chain([own])
-        .find(|process| open_files(*process).any(|file| sockets.contains(&file)))
-}
-
-/// The socket in a line of `/proc/net/tcp` (proc_pid_net(5)) that listens on `port`, as `/proc/PID/fd` names it.
-fn listening_socket(line: &str, port: u16) -> Option<PathBuf> {
-    /// `TCP_LISTEN`, linux/include/net/tcp_states.h
-    const LISTEN: &str = "0A";
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let (address, state, inode) = (fields.get(1)?, fields.get(3)?, fields.get(9)?);
-    let (_, found) = address.rsplit_once(':')?;
-    let is_it = *state == LISTEN && u16::from_str_radix(found, 16) == Ok(port);
-    is_it.then(|| PathBuf::from(format!("socket:[{inode}]")))
-}
-
-/// The name of a process's program.
-pub fn name_of(process: i32) -> String {
-    let name = std::fs::read_to_string(format!("/proc/{process}/comm"));
-    name.unwrap_or_default().trim().to_owned()
-}
-
-fn all() -> impl Iterator<Item = i32> {
-    let own = std::process::id() as i32;
-    std::fs::read_dir("/proc")
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
-        .filter(move |process| *process != own)
-}
-
-fn open_files(process: i32) -> impl Iterator<Item = PathBuf> {
-    std::fs::read_dir(format!("/proc/{process}/fd"))
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| std::fs::read_link(entry.path()).ok())
-}
-
-fn arguments(process: i32) -> Vec<String> {
-    let bytes = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
-    bytes
-        .split(|byte| *byte == 0)
-        .map(|argument| String::from_utf8_lossy(argument).into_owned())
-        .collect()
 }
 
 /// Sends SIGTERM, and SIGKILL if the process does not exit in time.
@@ -220,6 +82,7 @@ async fn wait_for_exit(process: i32, timeout: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use coracle_host::processes::{node_processes, processes_with_open_files, without_children};
 
     #[tokio::test]
     async fn a_process_with_an_open_file_is_found_and_stopped() {

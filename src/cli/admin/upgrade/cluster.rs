@@ -7,9 +7,8 @@ use coracle_kubectl::Outcome;
 use coracle_kubectl::print::table::render;
 use coracle_mesh::join::Role;
 use coracle_node::ClusterConfig;
-use coracle_upgrade::cluster::{
-    Binary, ClusterUpgrade, NodeState, Progress, State, Version, current_holder,
-};
+use coracle_upgrade::cluster::{ClusterUpgrade, NodeState, Progress, State, current_holder};
+use coracle_upgrade::{Binary, Version};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;

@@ -18,8 +18,8 @@ pub use ready::ReadyNotifier;
 pub use step::run as run_step;
 
 use super::host;
-use super::reset::processes;
 use anyhow::Context;
+use coracle_host::processes;
 use coracle_kubectl::Outcome;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};

@@ -3,11 +3,12 @@
 
 use super::record::{Record, State};
 use super::{UpgradeArgs, node_process, run_with_lease, total_timeout};
-use crate::admin::reset::processes;
 use crate::admin::up::log_to_stderr;
 use anyhow::Context;
 use coracle_host::mounts::{self, Mount};
-use coracle_upgrade::cluster::{StepOutcome, StepReport, StepRequest, digest};
+use coracle_host::processes;
+use coracle_upgrade::cluster::{StepOutcome, StepReport, StepRequest};
+use coracle_upgrade::digest;
 use nix::sched::{CloneFlags, setns};
 use std::ffi::OsString;
 use std::fs::File;

@@ -37,7 +37,7 @@ pub async fn acquire(
         return Ok(None);
     };
     // The Lease has the cluster time. A server that does not answer is reported by the next step.
-    let _ = coracle_kubectl::server_time::ask(&client).await;
+    let _ = coracle_client::server_time::ask(&client).await;
     acquire_with(&client, node, longest, QUORUM_TIMEOUT).await?;
     Ok(Some(UpgradeLease(client)))
 }

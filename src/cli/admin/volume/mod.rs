@@ -158,7 +158,7 @@ async fn replicated(
 }
 
 async fn list(client: &Client) -> Result<(), anyhow::Error> {
-    let now = coracle_kubectl::server_time::ask(client).await?.as_second();
+    let now = coracle_client::server_time::ask(client).await?.as_second();
     let mut lines = vec![
         [
             "CLAIM",

@@ -1,7 +1,7 @@
 //! Takes the cluster time from the server's first response, so that ages are right whatever this computer's clock shows.
 
+use crate::{Client, ClientError, Transport};
 use axum::body::Body;
-use coracle_client::{Client, ClientError, Transport};
 use coracle_object::{clock, time};
 use futures::future::BoxFuture;
 use http::{Request, Response, header};
