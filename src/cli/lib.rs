@@ -203,7 +203,10 @@ pub fn main(source: Source) -> ExitCode {
     coracle_containment::install_panic_hook();
     let mut arguments = std::env::args_os();
     let verb = arguments.nth(1);
-    if verb.as_deref().is_some_and(upgrade::is_guard) {
+    if verb
+        .as_deref()
+        .is_some_and(coracle_upgrade::node::guard::is_guard)
+    {
         return upgrade::run_guard(&arguments.collect::<Vec<_>>());
     }
     if verb.as_deref().is_some_and(|verb| verb == STEP_VERB) {

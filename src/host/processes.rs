@@ -62,11 +62,6 @@ pub fn processes_with_open_files(data_dir: &Path) -> Vec<i32> {
 
 /// Whether the same path leads the process to another directory, in its mount namespace.
 fn means_another(process: i32, directory: &Path) -> bool {
-    let identity = |path: &Path| {
-        std::fs::metadata(path)
-            .map(|found| (found.dev(), found.ino()))
-            .ok()
-    };
     let below_root = directory.strip_prefix("/").unwrap_or(directory);
     let theirs = identity(&Path::new(&format!("/proc/{process}/root")).join(below_root));
     theirs.is_some() && theirs != identity(directory)
@@ -114,6 +109,16 @@ fn listening_socket(line: &str, port: u16) -> Option<PathBuf> {
 pub fn name_of(process: i32) -> String {
     let name = std::fs::read_to_string(format!("/proc/{process}/comm"));
     name.unwrap_or_default().trim().to_owned()
+}
+
+/// Whether both paths are known to lead to one file.
+pub fn is_same_file(one: &Path, other: &Path) -> bool {
+    identity(one).is_some_and(|one| Some(one) == identity(other))
+}
+
+fn identity(path: &Path) -> Option<(u64, u64)> {
+    let found = std::fs::metadata(path).ok()?;
+    Some((found.dev(), found.ino()))
 }
 
 fn all() -> impl Iterator<Item = i32> {

@@ -1,22 +1,50 @@
 //! A binary to upgrade nodes to, and the proof that a server of this cluster chose it.
 
 use super::version::Version;
-use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use coracle_mesh::identity::pki_dir;
-use coracle_mesh::identity::{Authority, NodeIdentity, is_signed_message};
+use coracle_mesh::identity::{Authority, IdentityError, NodeIdentity, is_signed_message, pki_dir};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fs::File;
-use std::io::{Read, Seek};
+use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
 
 /// The purpose of the signature.
 const PURPOSE: &str = "upgrade";
 /// Larger than any build of ours, also for debugging.
 const BYTES_MAX: u64 = 1 << 30;
+
+#[derive(Debug, thiserror::Error)]
+pub enum BinaryError {
+    #[error("{path}: {cause}")]
+    File { path: PathBuf, cause: io::Error },
+    #[error("{0} is not a program")]
+    NotAProgram(PathBuf),
+    #[error("{0} is not a program for a processor that Coracle runs on")]
+    UnknownProcessor(PathBuf),
+    #[error("{path} is incomplete: it has {bytes} of {expected} bytes")]
+    Incomplete {
+        path: PathBuf,
+        bytes: u64,
+        expected: u64,
+    },
+    #[error("{0} is not a coracle binary")]
+    NotCoracle(PathBuf),
+    #[error("this node has not joined a cluster")]
+    NotJoined,
+    #[error(
+        "the binary is refused: its signature is not from this cluster's certificate authority"
+    )]
+    ForeignSignature,
+    #[error("the binary is refused: it is not the one that was signed")]
+    WrongDigest,
+    #[error("cannot read the binary: {0}")]
+    Read(io::Error),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+}
 
 #[derive(Debug, Clone)]
 pub struct Binary {
@@ -31,45 +59,44 @@ pub struct Binary {
 
 impl Binary {
     /// Reads what is needed to know about the file. Takes some seconds on a slow card.
-    pub fn read(path: &Path) -> Result<Binary, anyhow::Error> {
-        let name = path.display();
-        let mut file = File::open(path).with_context(|| name.to_string())?;
-        let data = file.metadata().with_context(|| name.to_string())?;
-        anyhow::ensure!(
-            data.is_file() && data.len() <= BYTES_MAX,
-            "{name} is not a program"
-        );
-        let mut head = [0; ElfHead::BYTES];
-        let head = match file.read_exact(&mut head) {
-            Ok(()) => ElfHead::parse(&head),
-            Err(_) => None,
+    pub fn read(path: &Path) -> Result<Binary, BinaryError> {
+        let failed = |cause| BinaryError::File {
+            path: path.to_owned(),
+            cause,
         };
-        let head = head.with_context(|| {
-            format!("{name} is not a program for a processor that Coracle runs on")
-        })?;
-        anyhow::ensure!(
-            data.len() >= head.file_bytes,
-            "{name} is incomplete: it has {} of {} bytes",
-            data.len(),
-            head.file_bytes
-        );
+        let mut file = File::open(path).map_err(failed)?;
+        let data = file.metadata().map_err(failed)?;
+        if !data.is_file() || data.len() > BYTES_MAX {
+            return Err(BinaryError::NotAProgram(path.to_owned()));
+        }
+
+        let head = ElfHead::read(&file).map_err(failed)?;
+        let head = head.ok_or_else(|| BinaryError::UnknownProcessor(path.to_owned()))?;
+        if data.len() < head.file_bytes {
+            return Err(BinaryError::Incomplete {
+                path: path.to_owned(),
+                bytes: data.len(),
+                expected: head.file_bytes,
+            });
+        }
+
         let mut read = || {
             let version = Version::read(&file)?;
             file.rewind()?;
             std::io::Result::Ok((version, digest(&file)?))
         };
-        let (version, digest) = read().with_context(|| name.to_string())?;
+        let (version, digest) = read().map_err(failed)?;
         Ok(Binary {
             path: path.to_owned(),
             architecture: head.architecture,
-            version: version.with_context(|| format!("{name} is not a coracle binary"))?,
+            version: version.ok_or_else(|| BinaryError::NotCoracle(path.to_owned()))?,
             digest,
             bytes: data.len(),
         })
     }
 
     /// Signs the binary with the cluster's authority, whose key is on this server.
-    pub fn sign(&self, data_dir: &Path) -> Result<SignedDigest, anyhow::Error> {
+    pub fn sign(&self, data_dir: &Path) -> Result<SignedDigest, BinaryError> {
         let authority = Authority::open(&pki_dir(data_dir))?;
         let signature = authority.sign_message(PURPOSE, &message(&self.digest, self.bytes))?;
         Ok(SignedDigest {
@@ -102,19 +129,19 @@ pub struct SignedDigest {
 
 impl SignedDigest {
     /// Checks the file against the digest, and the signature against the authorities that this node trusts.
-    pub fn verify(&self, file: &File, data_dir: &Path) -> Result<(), anyhow::Error> {
+    pub fn verify(&self, file: &File, data_dir: &Path) -> Result<(), BinaryError> {
         let trusted = NodeIdentity::open(&data_dir.join("identity"))?.credential()?;
-        let (_, trusted) = trusted.context("this node has not joined a cluster")?;
+        let (_, trusted) = trusted.ok_or(BinaryError::NotJoined)?;
         let signature = STANDARD.decode(&self.signature).unwrap_or_default();
         let message = message(&self.digest, self.bytes);
-        anyhow::ensure!(
-            is_signed_message(&trusted, PURPOSE, &message, &signature),
-            "the binary is refused: its signature is not from this cluster's certificate authority"
-        );
-        anyhow::ensure!(
-            file.metadata()?.len() == self.bytes && digest(file)? == self.digest,
-            "the binary is refused: it is not the one that was signed"
-        );
+        if !is_signed_message(&trusted, PURPOSE, &message, &signature) {
+            return Err(BinaryError::ForeignSignature);
+        }
+
+        let bytes = file.metadata().map_err(BinaryError::Read)?.len();
+        if bytes != self.bytes || digest(file).map_err(BinaryError::Read)? != self.digest {
+            return Err(BinaryError::WrongDigest);
+        }
         Ok(())
     }
 }
@@ -128,6 +155,15 @@ struct ElfHead {
 
 impl ElfHead {
     const BYTES: usize = 64;
+
+    fn read(mut file: &File) -> io::Result<Option<ElfHead>> {
+        let mut head = [0; ElfHead::BYTES];
+        match file.read_exact(&mut head) {
+            Ok(()) => Ok(ElfHead::parse(&head)),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
 
     /// The processors of our boards are all little-endian.
     fn parse(head: &[u8; ElfHead::BYTES]) -> Option<ElfHead> {

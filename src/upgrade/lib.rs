@@ -1,8 +1,15 @@
 //! Replaces the binaries of nodes while their containers keep running.
+//!
+//! [`node::upgrade`] is the only function that asks a node to take another binary. `coracle upgrade` calls it on its own host.
+//! [`cluster`] calls it on each node in turn, through a pod: for `--cluster`, for folders and for releases.
+//!
+//! - A new binary stays installed only if the node was Ready with it.
+//! - Old and new binaries read each other's records and messages, so fields may only be added.
 
 mod binary;
 pub mod cluster;
+pub mod node;
 mod version;
 
-pub use binary::{Binary, digest};
+pub use binary::{Binary, BinaryError};
 pub use version::Version;

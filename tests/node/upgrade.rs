@@ -102,6 +102,19 @@ fn a_good_binary_is_taken_and_a_bad_one_is_not() {
         let object = format!("node/{}", node.name);
         assert_eq!(node.value("default", &object, ready), "True");
     }
+
+    // A package manager has replaced the file already.
+    let bytes = || std::fs::metadata(&installed).unwrap().len();
+    let good = bytes();
+    let unpacked = script(directory.path(), "unpacked", &format!("{says}exit 3\n"));
+    std::fs::rename(unpacked, &installed).unwrap();
+    upgrade(&node, &previous, "1m").must_fail_with("was replaced or removed");
+    upgrade(&node, &installed, "1m").must_fail_with("ready again with the old binary");
+    assert_eq!(bytes(), good);
+    std::fs::rename(&previous, &installed).unwrap();
+    upgrade(&node, &installed, "2m").must_say("the node is ready with v");
+    assert_eq!(identity(&node), before);
+
     assert_eq!(node.pid(), process);
     node.coracle(&["version"]).must_say("Server Version: v");
     node.reset().must();

@@ -46,7 +46,7 @@ pub fn main() -> ExitCode {
     coracle_containment::install_panic_hook();
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     if let [verb, rest @ ..] = &arguments[..]
-        && upgrade::is_guard(verb)
+        && coracle_upgrade::node::guard::is_guard(verb)
     {
         return upgrade::run_guard(rest);
     }

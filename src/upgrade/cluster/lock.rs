@@ -1,5 +1,6 @@
 //! Lets only one process upgrade the cluster: it renews a Lease. Others compare no clocks, but see whether it changes.
 
+use super::ClusterError;
 use super::step::NAMESPACE;
 use coracle_client::{Client, ClientError, DeleteParams};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
@@ -28,7 +29,7 @@ impl Lock {
         client: &Client,
         node: &str,
         report: &(dyn Fn(&str) + Send + Sync),
-    ) -> Result<Lock, anyhow::Error> {
+    ) -> Result<Lock, ClusterError> {
         let lock = Lock {
             client: client.clone(),
             holder: format!("{node} {}", std::process::id()),
@@ -49,7 +50,10 @@ impl Lock {
                 Some((before, since)) if before.metadata == there.metadata => *since,
                 Some(_) => {
                     let (node, process) = holder.split_once(' ').unwrap_or((holder, "unknown"));
-                    anyhow::bail!("process {process} on {node} is upgrading the cluster already")
+                    return Err(ClusterError::Locked {
+                        node: node.to_owned(),
+                        process: process.to_owned(),
+                    });
                 }
                 None => Instant::now(),
             };

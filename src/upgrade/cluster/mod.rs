@@ -24,7 +24,7 @@ pub use progress::{NodeState, Progress, State};
 pub use step::{STEP_VERB, StepOutcome, StepReport, StepRequest};
 
 use anyhow::Context;
-use coracle_client::{Client, object_path};
+use coracle_client::{Client, ClientError, object_path};
 use decide::{may_restart, next_node, reason_to_stop};
 use http::Method;
 use lock::Lock;
@@ -53,6 +53,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// more.
 const TRIES: usize = 2;
 
+#[derive(Debug, thiserror::Error)]
+pub enum ClusterError {
+    #[error("process {process} on {node} is upgrading the cluster already")]
+    Locked { node: String, process: String },
+    #[error("another process has taken over the upgrade")]
+    TakenOver,
+    #[error("cannot decode the list of members: {0}")]
+    Members(serde_json::Error),
+    #[error(transparent)]
+    Api(#[from] ClientError),
+}
+
 pub struct ClusterUpgrade<'r> {
     pub client: Client,
     /// This server's data directory, with the authority's key.
@@ -80,17 +92,17 @@ struct UpgradePayload {
 
 impl ClusterUpgrade<'_> {
     /// Upgrades all nodes, or continues an interrupted upgrade. The result also says why it stopped.
-    pub async fn run(&self) -> Result<Progress, anyhow::Error> {
+    pub async fn run(&self) -> Result<Progress, ClusterError> {
         let lock = Lock::acquire(&self.client, &self.node, self.report).await?;
         let ended = tokio::select! {
             ended = self.upgrade_all() => ended,
-            () = lock.keep() => anyhow::bail!("another process has taken over the upgrade"),
+            () = lock.keep() => return Err(ClusterError::TakenOver),
         };
         lock.release().await;
         ended
     }
 
-    async fn upgrade_all(&self) -> Result<Progress, anyhow::Error> {
+    async fn upgrade_all(&self) -> Result<Progress, ClusterError> {
         let backwards = self
             .binaries
             .iter()

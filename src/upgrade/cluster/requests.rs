@@ -4,7 +4,9 @@ use super::archive::IMAGE_PREFIX;
 use super::decide::Member;
 use super::progress::{NodeState, Progress};
 use super::step::{BUILT_IN_IMAGE, NAMESPACE, pod_name};
-use super::{API_TIMEOUT, ClusterUpgrade, POLL_INTERVAL, SERVER_LEASE, UpgradePayload};
+use super::{
+    API_TIMEOUT, ClusterError, ClusterUpgrade, POLL_INTERVAL, SERVER_LEASE, UpgradePayload,
+};
 use crate::binary::Binary;
 use axum::body::Body;
 use coracle_client::recorder::{event_name, unique_time_ns};
@@ -164,7 +166,7 @@ impl ClusterUpgrade<'_> {
     }
 
     /// The members, after a request to each of the other voters: a connection may outlive its node for a while.
-    pub async fn present_members(&self, node: &str) -> Result<Vec<Member>, anyhow::Error> {
+    pub async fn present_members(&self, node: &str) -> Result<Vec<Member>, ClusterError> {
         let mut members = self.members().await?;
         let others = members.iter_mut().filter(|member| member.name != node);
         for voter in others.filter(|member| member.votes() && !member.witness) {
@@ -197,17 +199,16 @@ impl ClusterUpgrade<'_> {
         false
     }
 
-    pub async fn nodes(&self) -> Result<Vec<NodeInfo>, anyhow::Error> {
+    pub async fn nodes(&self) -> Result<Vec<NodeInfo>, ClusterError> {
         let nodes = self.call(Method::GET, "/api/v1/nodes", None).await?;
         let nodes = list(&nodes, "/items").iter();
         Ok(nodes.map(NodeInfo::read).collect())
     }
 
-    pub async fn members(&self) -> Result<Vec<Member>, anyhow::Error> {
+    pub async fn members(&self) -> Result<Vec<Member>, ClusterError> {
         let members = self.call(Method::GET, "/coracle/members", None).await?;
-        Ok(serde_json::from_value(
-            members.get("items").cloned().unwrap_or_default(),
-        )?)
+        serde_json::from_value(members.get("items").cloned().unwrap_or_default())
+            .map_err(ClusterError::Members)
     }
 
     pub async fn read_progress(&self) -> Result<Option<Progress>, ClientError> {

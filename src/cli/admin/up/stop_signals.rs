@@ -1,7 +1,7 @@
 //! The signals that stop a node, and what its process does then.
 
-use crate::admin::upgrade;
 use coracle_kubectl::Outcome;
+use coracle_upgrade::node::{guard, is_requested};
 use std::path::Path;
 use std::process::ExitCode;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -22,8 +22,8 @@ impl StopReason {
     pub fn finish(self, data_dir: &Path) -> Outcome {
         match self {
             StopReason::Requested | StopReason::PowerFailure => Ok(ExitCode::SUCCESS),
-            StopReason::Upgrade => Err(upgrade::become_guard(data_dir)),
-            StopReason::Repair => Ok(upgrade::start_again()),
+            StopReason::Upgrade => Err(guard::become_guard(data_dir)),
+            StopReason::Repair => Ok(guard::start_again()),
         }
     }
 }
@@ -54,7 +54,7 @@ impl StopSignals {
                 _ = self.terminate.recv() => return StopReason::Requested,
                 _ = self.power.recv() => return StopReason::PowerFailure,
                 _ = self.upgrade.recv() => {
-                    if upgrade::is_requested(data_dir) {
+                    if is_requested(data_dir) {
                         return StopReason::Upgrade;
                     }
                     tracing::warn!("ignored SIGUSR2, because no upgrade is recorded");

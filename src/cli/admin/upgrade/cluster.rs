@@ -1,13 +1,15 @@
 //! `coracle upgrade --cluster`: upgrades all nodes in turns, or shows how far that got.
 
-use super::{node_process, upgrade_lease};
 use crate::admin::host;
 use anyhow::Context;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::print::table::render;
 use coracle_mesh::join::Role;
 use coracle_node::ClusterConfig;
-use coracle_upgrade::cluster::{ClusterUpgrade, NodeState, Progress, State, current_holder};
+use coracle_upgrade::cluster::{
+    ClusterError, ClusterUpgrade, NodeState, Progress, State, current_holder,
+};
+use coracle_upgrade::node::{node_process, own_client};
 use coracle_upgrade::{Binary, Version};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -25,7 +27,7 @@ pub async fn run(binaries: Vec<PathBuf>, timeout: Duration, data_dir: PathBuf) -
             data_dir.display()
         )
     })?;
-    let client = upgrade_lease::own_client(&data_dir)?.context("the server has not started yet")?;
+    let client = own_client(&data_dir)?.context("the server has not started yet")?;
     if binaries.is_empty() {
         let progress = Progress::read(&client).await?;
         let Some(progress) = progress else {
@@ -58,7 +60,11 @@ pub async fn run(binaries: Vec<PathBuf>, timeout: Duration, data_dir: PathBuf) -
         keep_results: false,
         report: &|line| println!("{line}"),
     };
-    let progress = upgrade.run().await?;
+    let progress = match upgrade.run().await {
+        // Errors of the API are printed in the format of kubectl.
+        Err(ClusterError::Api(error)) => return Err(error.into()),
+        result => result?,
+    };
     println!("{}", summary(&progress));
     let all = progress.nodes.values();
     let all = progress.state == State::Finished

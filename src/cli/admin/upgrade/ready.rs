@@ -1,16 +1,9 @@
 //! Reports that a node is Ready to the guard of an upgrade or to the service manager (`sd_notify(3)`).
 
-use super::record::{Record, State};
 use coracle_node::process::notify;
+use coracle_upgrade::node::guard::{READY, socket};
+use coracle_upgrade::node::{Record, State};
 use std::path::{Path, PathBuf};
-
-/// The notification for readiness.
-pub const READY: &str = "READY=1";
-
-/// The guard's socket. Only root can read its directory.
-pub fn socket(data_dir: &Path) -> PathBuf {
-    data_dir.join("upgrade.sock")
-}
 
 /// The upgrade record at the node's start, and whether the guard started the node.
 #[derive(Debug)]

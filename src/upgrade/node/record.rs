@@ -1,8 +1,9 @@
 //! `<data_dir>/upgrade.json`: the state of an upgrade. It is synced to disk before each step, so that the next process
 //! (the guard, the new binary, or a node after a power cut) knows what was going on.
 
-use coracle_node::data_dir::private_file;
+use super::error::{UpgradeError, in_file};
 use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 const FILE: &str = "upgrade.json";
@@ -45,15 +46,25 @@ pub enum State {
 
 impl Record {
     /// `None`: there has been no upgrade.
-    pub fn read(data_dir: &Path) -> Result<Option<Record>, anyhow::Error> {
-        private_file::read(
-            &data_dir.join(FILE),
-            "records the state of an upgrade and is damaged; remove it",
-        )
+    pub fn read(data_dir: &Path) -> Result<Option<Record>, UpgradeError> {
+        let path = data_dir.join(FILE);
+        match std::fs::read(&path) {
+            Ok(text) => serde_json::from_slice(&text)
+                .map(Some)
+                .map_err(|cause| UpgradeError::DamagedRecord { path, cause }),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(cause) => Err(UpgradeError::File { path, cause }),
+        }
     }
 
-    pub fn write(&self, data_dir: &Path) -> Result<(), anyhow::Error> {
-        private_file::write(&data_dir.join(FILE), self)
+    pub fn write(&self, data_dir: &Path) -> Result<(), UpgradeError> {
+        let path = data_dir.join(FILE);
+        let write = || coracle_host::replace_private(&path, &serde_json::to_vec_pretty(self)?);
+        write().map_err(in_file(&path))
+    }
+
+    pub fn is_in_progress(&self) -> bool {
+        matches!(self.state, State::Asked | State::OnTrial) && !self.ready
     }
 
     /// The record that a Ready node writes after it found `self` at its start; `None` if nothing changes. `on_trial`:

@@ -1,14 +1,14 @@
 //! `coracle upgrade-step`: upgrades the node of the host that this container runs on. `coracle upgrade --cluster` runs it
 //! in a privileged pod on each node.
 
-use super::record::{Record, State};
-use super::{UpgradeArgs, node_process, run_with_lease, total_timeout};
-use crate::admin::up::log_to_stderr;
+use super::error::{UpgradeError, in_file};
+use super::process::{node_process, running_binary};
+use super::{Record, Request, total_timeout, upgrade_with_lease};
+use crate::binary::digest;
+use crate::cluster::{StepOutcome, StepReport, StepRequest};
 use anyhow::Context;
 use coracle_host::mounts::{self, Mount};
 use coracle_host::processes;
-use coracle_upgrade::cluster::{StepOutcome, StepReport, StepRequest};
-use coracle_upgrade::digest;
 use nix::sched::{CloneFlags, setns};
 use std::ffi::OsString;
 use std::fs::File;
@@ -25,20 +25,25 @@ const TERMINATION_LOG: &str = "/dev/termination-log";
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Runs the step and reports the result to the kubelet.
-pub fn run(arguments: &[OsString]) -> ExitCode {
-    log_to_stderr("info");
+/// Runs the step and reports the result to the kubelet. `node_name` reads the name from a data directory.
+pub fn run(
+    arguments: &[OsString],
+    node_name: fn(&Path) -> Option<String>,
+    print: fn(&str),
+) -> ExitCode {
     let log = File::options().write(true).open(TERMINATION_LOG);
-    let report = perform(arguments).unwrap_or_else(|error| StepReport {
+    let report = perform(arguments, node_name, print).unwrap_or_else(|error| StepReport {
         outcome: StepOutcome::Failed,
         message: format!("{error:#}"),
     });
-    eprintln!("{}", report.message);
+    print(&report.message);
     let written = log
         .map_err(anyhow::Error::from)
         .and_then(|mut log| Ok(log.write_all(&serde_json::to_vec(&report)?)?));
     if let Err(error) = written {
-        eprintln!("cannot write the result to {TERMINATION_LOG}: {error:#}");
+        print(&format!(
+            "cannot write the result to {TERMINATION_LOG}: {error:#}"
+        ));
     }
     if report.outcome == StepOutcome::Failed {
         ExitCode::FAILURE
@@ -48,7 +53,11 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
 }
 
 /// Must be called before any thread is started.
-fn perform(arguments: &[OsString]) -> Result<StepReport, anyhow::Error> {
+fn perform(
+    arguments: &[OsString],
+    node_name: fn(&Path) -> Option<String>,
+    print: fn(&str),
+) -> Result<StepReport, anyhow::Error> {
     let request = arguments.first().and_then(|request| request.to_str());
     let request = request.context(
         "this verb is internal; to upgrade a cluster, use `coracle upgrade --cluster --binary PATH`",
@@ -61,7 +70,8 @@ fn perform(arguments: &[OsString]) -> Result<StepReport, anyhow::Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    runtime.block_on(upgrade(&request, &binary, data_dir))
+    let node = node_name(&data_dir).unwrap_or_default();
+    Ok(runtime.block_on(upgrade(&request, &binary, &data_dir, &node, print))?)
 }
 
 /// The node's data directory, which holds this container's files.
@@ -92,13 +102,19 @@ fn enter_host(data_dir: &Path) -> Result<(), anyhow::Error> {
 async fn upgrade(
     request: &StepRequest,
     binary: &File,
-    data_dir: PathBuf,
-) -> Result<StepReport, anyhow::Error> {
-    request.signed.verify(binary, &data_dir)?;
+    data_dir: &Path,
+    node: &str,
+    report: fn(&str),
+) -> Result<StepReport, UpgradeError> {
+    request.signed.verify(binary, data_dir)?;
     let timeout = Duration::from_secs(request.timeout_seconds);
-    let process = idle_node(&data_dir, total_timeout(timeout)).await?;
-    let running = File::open(format!("/proc/{process}/exe"))?;
-    if digest(running)? == request.signed.digest {
+    let process = idle_node(data_dir, total_timeout(timeout)).await?;
+
+    let running = running_binary(process);
+    let running_digest = File::open(&running)
+        .and_then(digest)
+        .map_err(in_file(&running))?;
+    if running_digest == request.signed.digest {
         return Ok(StepReport {
             outcome: StepOutcome::Unchanged,
             message: "the node runs this binary already".to_owned(),
@@ -106,40 +122,36 @@ async fn upgrade(
     }
     // The image's files are not visible here, but the open file is.
     let path = format!("/proc/self/fd/{}", binary.as_raw_fd());
-    let args = UpgradeArgs {
-        binary: path.clone().into(),
+    let request = Request {
+        binary: Path::new(&path),
+        data_dir,
         timeout,
+        report,
     };
-    match run_with_lease(args, data_dir).await {
+    match upgrade_with_lease(&request, node).await {
         Ok(_) => Ok(StepReport {
             outcome: StepOutcome::Upgraded,
             message: "the node is ready with the new binary".to_owned(),
         }),
-        Err(error) => {
-            let message = format!("{error:#}").replace(&path, "the new binary");
-            anyhow::bail!(message)
-        }
+        Err(error) => Ok(StepReport {
+            outcome: StepOutcome::Failed,
+            message: error.to_string().replace(&path, "the new binary"),
+        }),
     }
 }
 
 /// Waits until the node runs and no upgrade is in progress, such as one whose step was interrupted.
-async fn idle_node(data_dir: &Path, patience: Duration) -> Result<i32, anyhow::Error> {
+async fn idle_node(data_dir: &Path, timeout: Duration) -> Result<i32, UpgradeError> {
     let started = Instant::now();
     loop {
         let record = Record::read(data_dir)?;
-        let is_upgrading = record.is_some_and(|record| {
-            matches!(record.state, State::Asked | State::OnTrial) && !record.ready
-        });
-        let limit = if is_upgrading {
-            patience
-        } else {
-            START_TIMEOUT
-        };
+        let is_upgrading = record.is_some_and(|record| record.is_in_progress());
+        let limit = if is_upgrading { timeout } else { START_TIMEOUT };
         match node_process(data_dir) {
             Ok(process) if !is_upgrading => return Ok(process),
             Err(error) if started.elapsed() >= limit => return Err(error),
             _ if started.elapsed() >= limit => {
-                anyhow::bail!("an earlier upgrade of the node does not end")
+                return Err(UpgradeError::EarlierUpgradeHangs);
             }
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }

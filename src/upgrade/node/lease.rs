@@ -3,9 +3,10 @@
 //! The server that is being upgraded holds a Lease, which expires if it is never released. Agents and witnesses need
 //! none: they have no permission to write it, and agents do not vote.
 
-use coracle_client::{Client, DeleteParams, object_path, read_value};
-use coracle_kubectl::connect::{ClientArgs, get};
-use coracle_kubectl::impersonation::ImpersonationArgs;
+use coracle_client::https::{HttpsError, HttpsTransport};
+use coracle_client::kubeconfig::{self, KubeconfigError, Sources};
+use coracle_client::server_time::WithServerTime;
+use coracle_client::{Client, ClientError, DeleteParams, object_path};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
@@ -13,13 +14,31 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const NAMESPACE: &str = "kube-system";
-const NAME: &str = coracle_upgrade::cluster::SERVER_LEASE;
+const NAME: &str = crate::cluster::SERVER_LEASE;
 /// Time to delete the Lease: the API of a node that has just become Ready may need a moment.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Time for the cluster to accept writes again: when one of two servers restarts, an election takes some seconds.
 const QUORUM_TIMEOUT: Duration = Duration::from_mins(1);
+
+#[derive(Debug, thiserror::Error)]
+pub enum LeaseError {
+    #[error(
+        "{0} is being upgraded, and only one server is upgraded at a time: try again when it is done. If that upgrade was aborted, \
+         release its lease with `coracle -n {NAMESPACE} delete lease {NAME}`"
+    )]
+    Held(String),
+    #[error(
+        "the cluster accepts no writes, so it is unknown whether another server is being upgraded: try again when it has a quorum. If \
+         this server needs the new binary to work again, stop the node, replace the binary by hand and start it: {0}"
+    )]
+    NoQuorum(ClientError),
+    #[error(transparent)]
+    Kubeconfig(#[from] KubeconfigError),
+    #[error(transparent)]
+    Https(#[from] HttpsError),
+}
 
 /// The lease that allows the restart of a server.
 pub struct UpgradeLease(Client);
@@ -32,7 +51,7 @@ pub async fn acquire(
     data_dir: &Path,
     node: &str,
     longest: Duration,
-) -> Result<Option<UpgradeLease>, anyhow::Error> {
+) -> Result<Option<UpgradeLease>, LeaseError> {
     let Some(client) = own_client(data_dir)? else {
         return Ok(None);
     };
@@ -43,27 +62,26 @@ pub async fn acquire(
 }
 
 /// An administrator's client of the server on this host. `None`: it is not a server.
-pub fn own_client(data_dir: &Path) -> Result<Option<Client>, anyhow::Error> {
+pub fn own_client(data_dir: &Path) -> Result<Option<Client>, LeaseError> {
     let kubeconfig = data_dir.join("admin.kubeconfig");
     if !kubeconfig.exists() {
         return Ok(None);
     }
-    let own = ClientArgs {
-        kubeconfig: Some(kubeconfig),
-        context: None,
-        namespace: None,
-        data_dir: data_dir.to_owned(),
-        impersonation: ImpersonationArgs::default(),
+
+    let sources = Sources {
+        explicit: Some(kubeconfig),
+        ..Sources::default()
     };
-    Ok(Some(own.connect()?.client))
+    let transport = HttpsTransport::new(&kubeconfig::load(&sources, None)?)?;
+    Ok(Some(Client::new(WithServerTime(transport))))
 }
 
 async fn acquire_with(
     client: &Client,
     node: &str,
     longest: Duration,
-    patience: Duration,
-) -> Result<(), anyhow::Error> {
+    timeout: Duration,
+) -> Result<(), LeaseError> {
     let started = Instant::now();
     loop {
         let now = coracle_object::clock::now();
@@ -77,10 +95,7 @@ async fn acquire_with(
             Err(_) => cached_lease(client).await,
         };
         if let Some(holder) = there.as_ref().and_then(|there| holder(there, node, now)) {
-            anyhow::bail!(
-                "{holder} is being upgraded, and only one server is upgraded at a time: try again when it is done. If that upgrade was aborted, \
-                 release its lease with `coracle -n {NAMESPACE} delete lease {NAME}`"
-            );
+            return Err(LeaseError::Held(holder.to_owned()));
         }
         if let Some(there) = there.filter(|_| refused.code() == Some(409)) {
             // With the resourceVersion that was read, only one of two servers can take over an expired lease.
@@ -90,11 +105,8 @@ async fn acquire_with(
                 return Ok(());
             }
         }
-        if started.elapsed() >= patience {
-            return Err(anyhow::Error::from(refused).context(
-                "the cluster accepts no writes, so it is unknown whether another server is being upgraded: try again when it has a quorum. If \
-                 this server needs the new binary to work again, stop the node, replace the binary by hand and start it",
-            ));
+        if started.elapsed() >= timeout {
+            return Err(LeaseError::NoQuorum(refused));
         }
         tokio::time::sleep(RETRY).await;
     }
@@ -110,14 +122,14 @@ async fn cached_lease(client: &Client) -> Option<Lease> {
         Some(NAME),
         None,
     );
-    let query = [("resourceVersion", "0".to_owned())];
-    let answer = get(client, &path, &query, "application/json").await.ok()?;
-    serde_json::from_value(read_value(answer).await.ok()?).ok()
+    let path = format!("{path}?resourceVersion=0");
+    let lease = client.send_value(http::Method::GET, &path, None).await;
+    serde_json::from_value(lease.ok()?).ok()
 }
 
 impl UpgradeLease {
     /// Deletes the Lease, so that the next server can be upgraded.
-    pub async fn release(self) {
+    pub async fn release(self, report: fn(&str)) {
         let deleting = async {
             let params = DeleteParams::default();
             while let Err(error) = self.0.delete::<Lease>(Some(NAMESPACE), NAME, &params).await {
@@ -131,9 +143,9 @@ impl UpgradeLease {
             .await
             .is_err()
         {
-            eprintln!(
+            report(&format!(
                 "cannot delete the Lease {NAMESPACE}/{NAME}: other servers can be upgraded when it expires in some minutes"
-            );
+            ));
         }
     }
 }

@@ -1,0 +1,66 @@
+//! Why the upgrade of a node has failed.
+
+use super::{CheckError, LeaseError, State};
+use crate::BinaryError;
+use nix::errno::Errno;
+use std::io;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, thiserror::Error)]
+pub enum UpgradeError {
+    #[error(
+        "{0}: no node is running with this data directory: replace the binary by hand and start the node"
+    )]
+    NotRunning(PathBuf),
+    #[error(
+        "the node (process {0}) is still starting, or its version does not support upgrades: try again, or replace the binary by hand and restart the node"
+    )]
+    Starting(i32),
+    #[error(
+        "{0}: the node's binary was replaced or removed after the node was started; restart the node first"
+    )]
+    Replaced(PathBuf),
+    #[error("another `coracle upgrade` of this node is running")]
+    Locked,
+    #[error("an upgrade to {version} is already running; wait until it ends, at most {seconds} s")]
+    InProgress { version: String, seconds: u64 },
+    #[error("an earlier upgrade of the node does not end")]
+    EarlierUpgradeHangs,
+    #[error("{0} is not a file")]
+    NotAFile(PathBuf),
+    #[error("cannot install {binary}: {cause}")]
+    Refused { binary: PathBuf, cause: CheckError },
+    #[error("cannot send SIGUSR2 to the node: {0}")]
+    Signal(Errno),
+    #[error("the new binary was rejected: {why}; the node is ready again with the old binary")]
+    RolledBack { why: String },
+    #[error("the new binary was rejected: {why}; the node is not running")]
+    RolledBackAndStopped { why: String },
+    #[error("the node exited during the upgrade (state: {}); start it again: it uses the installed binary", state_name(*.0))]
+    Exited(Option<State>),
+    #[error("the node is not ready after {seconds} s (state: {}); read its log. The old binary is next to the installed one, with the suffix `.previous`", state_name(*.state))]
+    TimedOut { seconds: u64, state: Option<State> },
+    #[error("{path}: this file records the state of an upgrade and is damaged; remove it: {cause}")]
+    DamagedRecord {
+        path: PathBuf,
+        cause: serde_json::Error,
+    },
+    #[error("{path}: {cause}")]
+    File { path: PathBuf, cause: io::Error },
+    #[error(transparent)]
+    Binary(#[from] BinaryError),
+    #[error(transparent)]
+    Lease(#[from] LeaseError),
+}
+
+fn state_name(state: Option<State>) -> String {
+    state.map_or("unknown".to_owned(), |state| format!("{state:?}"))
+}
+
+/// For `map_err`: adds the file's path to an error.
+pub(super) fn in_file(path: &Path) -> impl FnOnce(io::Error) -> UpgradeError {
+    move |cause| UpgradeError::File {
+        path: path.to_owned(),
+        cause,
+    }
+}
