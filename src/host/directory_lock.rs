@@ -6,6 +6,8 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub const LOCK_FILE: &str = "lock";
+
 pub type DirectoryLock = Flock<File>;
 
 #[derive(Debug, thiserror::Error)]
@@ -18,7 +20,7 @@ pub enum LockError {
 
 /// Locks the data directory for this process. The lock ends with the process in any case.
 pub fn lock_directory(data_dir: &Path) -> Result<DirectoryLock, LockError> {
-    let path = data_dir.join("lock");
+    let path = data_dir.join(LOCK_FILE);
     let failed = |source| LockError::Io {
         path: path.clone(),
         source,

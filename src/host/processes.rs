@@ -1,5 +1,6 @@
 //! Finds the processes of a node in `/proc`.
 
+use crate::directory_lock::LOCK_FILE;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -10,13 +11,8 @@ const NODES: [&str; 4] = ["up", "join", "demo", "witness"];
 pub fn node_processes(data_dir: &Path) -> Vec<i32> {
     processes_with_open_files(data_dir)
         .into_iter()
-        .filter(|process| {
-            // Not an editor or a backup program that reads the directory.
-            arguments(*process)
-                .iter()
-                .skip(1)
-                .any(|argument| NODES.contains(&argument.as_str()))
-        })
+        // Not an editor or a backup program that reads the directory.
+        .filter(|process| is_node(*process))
         .collect()
 }
 
@@ -33,17 +29,36 @@ fn parent(process: i32) -> Option<i32> {
     id.trim().parse().ok()
 }
 
-/// A node whose file system has this data directory, also if it is not visible here.
-pub fn node_with_files_at(data_dir: &Path) -> Option<i32> {
-    let is_node = |process: &i32| {
-        let mut arguments = arguments(*process).into_iter().skip(1);
-        arguments.any(|argument| NODES.contains(&argument.as_str()))
+/// The node that has locked `data_dir` and has the pod with this UID. The path is as that node sees it. Other nodes of the host may see the same
+/// directory, or have their own at the same path.
+pub fn node_of_pod(data_dir: &Path, pod: &str) -> Option<i32> {
+    let below_root = data_dir.strip_prefix("/").unwrap_or(data_dir);
+    let is_owner = |process: &i32| {
+        let data_dir = Path::new(&format!("/proc/{process}/root")).join(below_root);
+        data_dir.join("pods").join(pod).exists() && has_open(*process, &data_dir.join(LOCK_FILE))
     };
-    all().filter(is_node).find(|process| {
-        let data_dir = data_dir.strip_prefix("/").unwrap_or(data_dir);
-        let root = PathBuf::from(format!("/proc/{process}/root"));
-        root.join(data_dir).join("cluster.json").exists()
-    })
+
+    let owners: Vec<i32> = all()
+        .filter(|process| is_node(*process))
+        .filter(is_owner)
+        .collect();
+    without_children(&owners).first().copied()
+}
+
+fn is_node(process: i32) -> bool {
+    let mut arguments = arguments(process).into_iter().skip(1);
+    arguments.any(|argument| NODES.contains(&argument.as_str()))
+}
+
+fn has_open(process: i32, file: &Path) -> bool {
+    // Names come first, because the metadata of a file on a stalled volume would block.
+    let has_name = |link: &PathBuf| {
+        link.read_link()
+            .is_ok_and(|target| target.file_name() == file.file_name())
+    };
+    descriptors(process)
+        .filter(has_name)
+        .any(|link| is_same_file(&link, file))
 }
 
 /// Processes with an open file in the data directory, except pods' files, which the shims keep open.
@@ -132,11 +147,15 @@ fn all() -> impl Iterator<Item = i32> {
 }
 
 fn open_files(process: i32) -> impl Iterator<Item = PathBuf> {
+    descriptors(process).filter_map(|link| link.read_link().ok())
+}
+
+fn descriptors(process: i32) -> impl Iterator<Item = PathBuf> {
     std::fs::read_dir(format!("/proc/{process}/fd"))
         .into_iter()
         .flatten()
         .flatten()
-        .filter_map(|entry| std::fs::read_link(entry.path()).ok())
+        .map(|entry| entry.path())
 }
 
 fn arguments(process: i32) -> Vec<String> {
@@ -145,4 +164,37 @@ fn arguments(process: i32) -> Vec<String> {
         .split(|byte| *byte == 0)
         .map(|argument| String::from_utf8_lossy(argument).into_owned())
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read;
+    use std::process::{Command, Stdio};
+
+    #[test]
+    fn a_pod_belongs_to_the_node_that_has_locked_its_directory() {
+        let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let nodes = directories.each_ref().map(|directory| {
+            std::fs::create_dir_all(directory.path().join("pods/uid")).unwrap();
+            let mut node = Command::new("sh")
+                .args(["-c", "exec 3>lock; echo; read line", "up"])
+                .current_dir(directory)
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()
+                .unwrap();
+            node.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+            node
+        });
+
+        for (directory, node) in directories.iter().zip(&nodes) {
+            assert_eq!(node_of_pod(directory.path(), "uid"), Some(node.id() as i32));
+            assert_eq!(node_of_pod(directory.path(), "other"), None);
+        }
+
+        for mut node in nodes {
+            node.wait().unwrap();
+        }
+    }
 }

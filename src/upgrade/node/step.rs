@@ -65,8 +65,9 @@ fn perform(
     let request: StepRequest = serde_json::from_str(request)?;
     let binary = File::open(&request.binary).with_context(|| request.binary.clone())?;
     let mounts = mounts::read()?;
-    let data_dir = data_dir(&mounts).context("this is not a container on a node")?;
-    enter_host(&data_dir)?;
+    let (data_dir, pod) = data_dir_and_pod(&mounts).context("this is not a container on a node")?;
+    enter_host(&data_dir, &pod)?;
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -74,18 +75,19 @@ fn perform(
     Ok(runtime.block_on(upgrade(&request, &binary, &data_dir, &node, print))?)
 }
 
-/// The node's data directory, which holds this container's files.
-fn data_dir(mounts: &[Mount]) -> Option<PathBuf> {
+/// The node's data directory, which holds this container's files, and the UID of its pod.
+fn data_dir_and_pod(mounts: &[Mount]) -> Option<(PathBuf, String)> {
     let root = mounts.iter().find(|mount| mount.point == Path::new("/"))?;
-    let (data_dir, _) = root.upper_dir.as_ref()?.to_str()?.rsplit_once("/pods/")?;
-    Some(data_dir.into())
+    let (data_dir, rest) = root.upper_dir.as_ref()?.to_str()?.rsplit_once("/pods/")?;
+    let (pod, _) = rest.split_once('/')?;
+    Some((data_dir.into(), pod.to_owned()))
 }
 
-/// Moves this process into the mount namespace of the host's node, to see its files where the node sees them.
-fn enter_host(data_dir: &Path) -> Result<(), anyhow::Error> {
+/// Moves this process into the mount namespace of its pod's node, to see its files where the node sees them.
+fn enter_host(data_dir: &Path, pod: &str) -> Result<(), anyhow::Error> {
     let started = std::time::Instant::now();
     let process = loop {
-        match processes::node_with_files_at(data_dir) {
+        match processes::node_of_pod(data_dir, pod) {
             Some(process) => break process,
             None if started.elapsed() >= START_TIMEOUT => {
                 anyhow::bail!("no node is running with {}", data_dir.display())
@@ -173,12 +175,12 @@ mod tests {
         };
         let upper = "/mnt/pods/my\\040disk/pods/9a3f-36/containers/upgrade/0/upper";
         assert_eq!(
-            data_dir(&mounts(upper)),
-            Some(PathBuf::from("/mnt/pods/my disk"))
+            data_dir_and_pod(&mounts(upper)),
+            Some(("/mnt/pods/my disk".into(), "9a3f-36".into()))
         );
-        assert_eq!(data_dir(&mounts("/other")), None);
+        assert_eq!(data_dir_and_pod(&mounts("/other")), None);
         assert_eq!(
-            data_dir(&mounts::parse(b"1 1 8:1 / / rw - ext4 /dev/sda1 rw\n")),
+            data_dir_and_pod(&mounts::parse(b"1 1 8:1 / / rw - ext4 /dev/sda1 rw\n")),
             None
         );
     }
