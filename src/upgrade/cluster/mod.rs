@@ -274,13 +274,16 @@ impl ClusterUpgrade<'_> {
         );
         let pods = object_path("", "v1", "pods", Some(NAMESPACE), None, None);
         let own = pod_path(&node.name);
-        // An interrupted run may have left one.
-        self.delete(&own).await?;
-        match self.call(Method::POST, &pods, Some(&pod)).await {
-            // Created by an attempt whose answer was lost.
-            Err(error) if error.is_conflict() => {}
-            created => created.map(drop)?,
+        if !self.has_own_step(node, payload).await? {
+            // An interrupted run may have left one.
+            self.delete(&own).await?;
+            match self.call(Method::POST, &pods, Some(&pod)).await {
+                // Created by an attempt whose answer was lost.
+                Err(error) if error.is_conflict() => {}
+                created => created.map(drop)?,
+            }
         }
+
         let started = Instant::now();
         let until = started + STEP_TIMEOUT + 2 * self.timeout;
         let result = loop {
@@ -299,6 +302,24 @@ impl ClusterUpgrade<'_> {
         };
         self.delete(&own).await?;
         Ok(result)
+    }
+
+    /// Whether this server has started its own step with this binary before. That step restarts the process that waits for it, so without its
+    /// result a rejected binary would be tried for ever.
+    async fn has_own_step(
+        &self,
+        node: &NodeInfo,
+        payload: &UpgradePayload,
+    ) -> Result<bool, ClientError> {
+        if !self.keep_results || node.name != self.node {
+            return Ok(false);
+        }
+
+        match self.call(Method::GET, &pod_path(&node.name), None).await {
+            Ok(pod) => Ok(step::installs(&pod, &payload.binary.digest)),
+            Err(error) if error.is_not_found() => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     async fn pack(&self, binary: &Binary) -> Result<UpgradePayload, anyhow::Error> {

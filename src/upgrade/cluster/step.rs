@@ -110,6 +110,14 @@ pub fn pod(
     pod
 }
 
+/// Whether the pod is a step for the binary with this digest.
+pub fn installs(pod: &Value, digest: &str) -> bool {
+    let command = coracle_object::json_fields::list(pod, "/spec/containers/0/command");
+    let request = command.last().and_then(Value::as_str).unwrap_or_default();
+    serde_json::from_str::<StepRequest>(request)
+        .is_ok_and(|request| request.signed.digest == digest)
+}
+
 /// The pod's outcome.
 #[derive(Debug, PartialEq, Eq)]
 pub enum PodResult {
