@@ -1,9 +1,12 @@
 //! Imports the image archives in folders of this node, such as those on its SD card. Garbage collection keeps their
 //! images while the archives are there, because an offline site could not pull them again.
+//!
+//! Single archives, such as those of a release, are imported on request and kept in the same way.
 
-use coracle_image::Images;
+use coracle_image::{ImageError, Images};
 use coracle_manifests::watch::Watch;
 use coracle_manifests::writers;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -28,95 +31,158 @@ struct Imported {
     images: Vec<String>,
 }
 
+/// All methods but [`ImageArchives::follow`] block.
 pub struct ImageArchives {
     folders: Vec<PathBuf>,
     images: Arc<Images>,
-    /// Where the table below is stored, so that a start need not read the archives again.
+    /// Where the table is stored, so that a start need not read the archives again.
     record: PathBuf,
-    imported: BTreeMap<PathBuf, Imported>,
+    /// Locked during an import.
+    state: Mutex<State>,
+}
+
+type Table = BTreeMap<PathBuf, Imported>;
+
+struct State {
+    imported: Table,
+    /// Archives outside the folders.
+    requested: BTreeSet<PathBuf>,
 }
 
 impl ImageArchives {
-    pub fn new(folders: Vec<PathBuf>, images: Arc<Images>, data_dir: &Path) -> ImageArchives {
+    /// Archives in `requested_dir` that an earlier process has imported stay requested.
+    pub fn new(
+        folders: Vec<PathBuf>,
+        requested_dir: Option<&Path>,
+        images: Arc<Images>,
+        data_dir: &Path,
+    ) -> ImageArchives {
         let record = data_dir.join("image-archives.json");
         // Without the record, all archives are imported again.
         let stored = fs::read(&record).ok();
         let imported = stored.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let mut imported: Table = imported.unwrap_or_default();
+
+        let mut requested = BTreeSet::new();
+        for (path, archive) in imported.clone() {
+            // Earlier versions have recorded symbolic links to these files.
+            let file = path.read_link().unwrap_or(path);
+            if requested_dir.is_some_and(|directory| file.starts_with(directory)) {
+                imported.insert(file.clone(), archive);
+                requested.insert(file);
+            }
+        }
+
         ImageArchives {
             folders,
             images,
             record,
-            imported: imported.unwrap_or_default(),
+            state: Mutex::new(State {
+                imported,
+                requested,
+            }),
+        }
+    }
+
+    pub fn images(&self) -> &Arc<Images> {
+        &self.images
+    }
+
+    /// Imports an archive unless its images are here, and keeps them until [`ImageArchives::set_requested`] leaves it out.
+    pub fn import(&self, path: &Path) -> Result<(), ImageError> {
+        let mut state = self.state.lock();
+        let archive = self.import_changed(path, &state.imported)?;
+
+        let mut table = state.imported.clone();
+        table.insert(path.to_owned(), archive);
+        state.requested.insert(path.to_owned());
+        self.keep(&mut state, table);
+        Ok(())
+    }
+
+    /// Keeps the images of exactly these archives, besides those of the folders.
+    pub fn set_requested(&self, paths: BTreeSet<PathBuf>) {
+        let before = std::mem::replace(&mut self.state.lock().requested, paths.clone());
+        if before != paths {
+            self.import_all();
         }
     }
 
     /// Imports new and changed archives one by one. Those that cannot be imported are tried again with the next change
-    /// in a folder. Blocks.
-    pub fn import(&mut self) {
-        let mut found = BTreeMap::new();
-        for path in self.folders.iter().flat_map(|folder| archives(folder)) {
-            let Ok(data) = fs::metadata(&path) else {
-                continue;
-            };
-            let now = (data.size(), data.mtime());
-            let present = |id: &String| matches!(self.images.find(id), Ok(Some(image)) if self.images.damaged_layer(&image).is_none());
-            let known = self.imported.get(&path).filter(|known| {
-                (known.size, known.modified_seconds) == now && known.images.iter().all(present)
-            });
-            if let Some(known) = known {
-                found.insert(path, known.clone());
-                continue;
-            }
-            // The end of the copy is another change.
-            if writers::check_none(&path).is_err() {
-                continue;
-            }
-            match self.import_one(&path) {
-                Ok(images) => {
-                    tracing::info!("imported {} image(s) of {}", images.len(), path.display());
-                    let (size, modified_seconds) = now;
-                    found.insert(
-                        path,
-                        Imported {
-                            size,
-                            modified_seconds,
-                            images,
-                        },
-                    );
+    /// in a folder.
+    pub fn import_all(&self) {
+        let mut state = self.state.lock();
+        let in_folders = self.folders.iter().flat_map(|folder| archives(folder));
+        let mut table = Table::new();
+        for path in in_folders.chain(state.requested.iter().cloned()) {
+            match self.import_changed(&path, &state.imported) {
+                Ok(archive) => {
+                    table.insert(path, archive);
                 }
+                // The end of the copy is another change.
+                Err(_) if writers::check_none(&path).is_err() => {}
                 Err(error) => tracing::warn!("cannot import {}: {error}", path.display()),
             }
         }
+
         // An archive that cannot be read at the moment is not gone, so its images stay.
-        for (path, known) in &self.imported {
+        for (path, known) in &state.imported {
             if path.try_exists().is_err() {
-                found.insert(path.clone(), known.clone());
+                table.insert(path.clone(), known.clone());
             }
         }
-        let images = found
-            .values()
-            .flat_map(|archive| archive.images.iter().cloned());
-        self.images.keep(images.collect());
-        if found != self.imported {
-            self.imported = found;
-            if let Err(error) = self.store() {
-                tracing::warn!("cannot write {}: {error}", self.record.display());
-            }
-        }
+        self.keep(&mut state, table);
     }
 
-    fn import_one(&self, path: &Path) -> Result<Vec<String>, anyhow::Error> {
-        let images = self.images.import(&mut File::open(path)?, &|_| {})?;
-        Ok(images.into_iter().map(|image| image.id).collect())
+    fn import_changed(&self, path: &Path, table: &Table) -> Result<Imported, ImageError> {
+        let unreadable = |source| ImageError::Io {
+            action: "read",
+            path: path.to_owned(),
+            source,
+        };
+        let data = fs::metadata(path).map_err(unreadable)?;
+        if let Some(known) = table.get(path)
+            && (known.size, known.modified_seconds) == (data.size(), data.mtime())
+            && known.images.iter().all(|id| self.is_intact(id))
+        {
+            return Ok(known.clone());
+        }
+
+        writers::check_none(path).map_err(unreadable)?;
+        let mut file = File::open(path).map_err(unreadable)?;
+        let images = self.images.import(&mut file, &|_| {})?;
+        tracing::info!("imported {} image(s) of {}", images.len(), path.display());
+        Ok(Imported {
+            size: data.size(),
+            modified_seconds: data.mtime(),
+            images: images.into_iter().map(|image| image.id).collect(),
+        })
+    }
+
+    fn is_intact(&self, id: &str) -> bool {
+        matches!(self.images.find(id), Ok(Some(image)) if self.images.damaged_layer(&image).is_none())
+    }
+
+    /// Protects the table's images from garbage collection, and stores it.
+    fn keep(&self, state: &mut State, table: Table) {
+        let images = table.values().flat_map(|archive| &archive.images);
+        self.images.keep(images.cloned().collect());
+
+        if table != state.imported
+            && let Err(error) = self.store(&table)
+        {
+            tracing::warn!("cannot write {}: {error}", self.record.display());
+        }
+        state.imported = table;
     }
 
     /// A half-written record is as good as none.
-    fn store(&self) -> io::Result<()> {
-        fs::write(&self.record, serde_json::to_vec(&self.imported)?)
+    fn store(&self, table: &Table) -> io::Result<()> {
+        fs::write(&self.record, serde_json::to_vec(table)?)
     }
 
     /// Follows changes in the folders.
-    pub async fn follow(mut self) {
+    pub async fn follow(self: Arc<Self>) {
         let mut watch = Watch::new();
         loop {
             // A missing folder appears in one that exists.
@@ -131,14 +197,12 @@ impl ImageArchives {
                 }
                 watch.settled(SETTLE, SETTLE_MAX).await;
             }
-            let importing = tokio::task::spawn_blocking(move || {
-                self.import();
-                self
-            });
-            match importing.await {
-                Ok(archives) => self = archives,
+
+            let archives = self.clone();
+            let importing = tokio::task::spawn_blocking(move || archives.import_all());
+            if importing.await.is_err() {
                 // The process ends.
-                Err(_) => return,
+                return;
             }
         }
     }

@@ -93,13 +93,13 @@ impl PodRuntime {
 }
 
 impl Node {
-    /// Starts the kubelet. Returns its images.
+    /// Starts the kubelet. Returns the importer of its images.
     pub(super) async fn start_kubelet(
         &mut self,
         config: NodeConfig,
         pod_runtime: PodRuntime,
         role: KubeletOptions,
-    ) -> Result<Arc<Images>, anyhow::Error> {
+    ) -> Result<Arc<ImageArchives>, anyhow::Error> {
         let PodRuntime {
             executable,
             kubelet_dir,
@@ -152,17 +152,20 @@ impl Node {
         .await??;
         neighbours::connect(&images, &self.mesh);
         let folders = config.image_dirs.clone();
-        let mut archives = ImageArchives::new(folders, images.clone(), &config.data_dir);
+        let release_files = config
+            .releases
+            .is_some()
+            .then(|| coracle_releases::files_dir(&config.data_dir));
+        let archives = Arc::new(ImageArchives::new(
+            folders,
+            release_files.as_deref(),
+            images.clone(),
+            &config.data_dir,
+        ));
         // Before the first pod needs them.
-        let archives = tokio::task::spawn_blocking(move || {
-            archives.import();
-            archives
-        });
-        let archives = archives.await?;
-        let stop = self.stop.child_token();
-        self.run("image archives", async move {
-            stop.run_until_cancelled(archives.follow()).await;
-        });
+        let importer = archives.clone();
+        tokio::task::spawn_blocking(move || importer.import_all()).await?;
+        self.run_until_stop("image archives", archives.clone().follow());
         let looking_after = network.clone().run_restore_loop(self.stop.child_token());
         self.run("host network", looking_after);
         self.run_until_stop(
@@ -193,7 +196,7 @@ impl Node {
             client: role.client,
             runtime,
             events,
-            images: images.clone(),
+            images,
             network,
             catalog,
             replicated_volumes,
@@ -234,7 +237,7 @@ impl Node {
         self.kubelet = Some(kubelet.clone());
         let _ = role.local_kubelet.set(kubelet);
         self.run("kubelet", running);
-        Ok(images)
+        Ok(archives)
     }
 
     /// The addresses for the kubelet, which follow this node's.

@@ -35,7 +35,7 @@ use coracle_mesh::token_keys::TokenKeys;
 use coracle_mesh::{Mesh, Service};
 use coracle_network::PodCidr;
 use coracle_raft::Raft;
-use coracle_upgrade::cluster::{FolderSettings, follow_folders};
+use coracle_upgrade::cluster::{Upgrader, UpgraderSettings};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -262,12 +262,10 @@ impl Node {
             ),
         );
         let mut releases = None;
-        if let Some(settings) = config.releases.take() {
+        if let Some(settings) = config.releases.clone() {
             let folders = coracle_releases::Folders::create(&config.data_dir)
                 .context("cannot create the folders of releases")?;
             config.apply_dirs.push(folders.manifests.clone());
-            config.image_dirs.push(folders.images.clone());
-            config.upgrade_dirs.push(folders.upgrades.clone());
             releases = Some((
                 settings,
                 folders,
@@ -288,15 +286,20 @@ impl Node {
                 coracle_containment::Work::restarting_part("manifests", &stop, start).await;
             });
         }
-        let upgrades = FolderSettings {
+        let upgrades = UpgraderSettings {
             folders: config.upgrade_dirs.clone(),
             data_dir: config.data_dir.clone(),
             node: config.node_name.clone(),
         };
-        if !upgrades.folders.is_empty() {
-            let client = client("system:coracle:upgrades", &["system:masters"]);
-            let following = follow_folders(upgrades, client, self.stop.child_token());
-            self.run("upgrades from folders", following);
+        let upgrader = Arc::new(Upgrader::new(
+            upgrades,
+            client("system:coracle:upgrades", &["system:masters"]),
+        ));
+        if !config.upgrade_dirs.is_empty() {
+            let upgrader = upgrader.clone();
+            self.run_until_stop("upgrades from folders", async move {
+                upgrader.follow_folders().await;
+            });
         }
         if let Some(pool) = &config.load_balancer_addresses {
             self.store_address_pool(masters.clone(), pool);
@@ -322,11 +325,13 @@ impl Node {
             report_through(others, config.node_name.clone()),
         );
         self.raft = Some(raft);
-        let images = self.start_kubelet(config, runtime, role).await?;
+        let archives = self.start_kubelet(config, runtime, role).await?;
         if let Some((settings, folders, client)) = releases {
             self.run_until_stop(
                 "releases",
-                Box::pin(coracle_releases::follow(settings, folders, client, images)),
+                Box::pin(coracle_releases::follow(
+                    settings, folders, client, archives, upgrader,
+                )),
             );
         }
         Ok(())

@@ -4,21 +4,26 @@ use crate::channel::{Channel, PublicKey, Release, Role};
 use crate::download::{Download, Window};
 use crate::holds::Holds;
 use crate::judge::{ENTRY, judge};
+use crate::prepare::{PrepareError, prepare};
 use crate::source::Source;
+use crate::upgrade::upgrade_nodes;
 use anyhow::{Context, ensure};
 use coracle_client::Client;
 use coracle_client::outside::Trust;
 use coracle_containment::host_problems::{self, HostProblem};
 use coracle_containment::spawn_blocking;
 use coracle_host::back_off::exponential;
-use coracle_image::{Images, Keyring};
+use coracle_image::Keyring;
+use coracle_image_archives::ImageArchives;
+use coracle_upgrade::cluster::Upgrader;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::sleep;
 
 /// The code of the problem that a site has after it went back.
 pub const UNDONE: &str = "ReleaseUndone";
@@ -31,8 +36,8 @@ const HOLD_SAVE_SECONDS: u64 = 600;
 const RETRY_MIN: Duration = Duration::from_secs(2);
 /// A release during whose trial the node starts this often may be the cause.
 const STARTS_MAX: u32 = 3;
-/// For an image on a slow card.
-const IMPORT_TIMEOUT: Duration = Duration::from_mins(30);
+/// Each import that fails on a full disk wears the SD card.
+const IMPORT_RETRY_MAX: Duration = Duration::from_mins(30);
 
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -52,54 +57,50 @@ pub struct Settings {
 #[derive(Debug, Clone)]
 pub struct Folders {
     pub manifests: PathBuf,
-    pub images: PathBuf,
-    pub upgrades: PathBuf,
     /// Named by their content.
     files: PathBuf,
     state: PathBuf,
 }
 
+/// The directory of the downloaded files.
+pub fn files_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join("releases/files")
+}
+
 impl Folders {
     pub fn create(data_dir: &Path) -> io::Result<Folders> {
-        let [manifests, images, upgrades, files, state] =
-            ["manifests", "images", "upgrades", "files", "state.json"]
-                .map(|name| data_dir.join("releases").join(name));
-        [&manifests, &images, &upgrades, &files]
-            .into_iter()
-            .try_for_each(fs::create_dir_all)?;
-        Ok(Folders {
-            manifests,
-            images,
-            upgrades,
-            files,
-            state,
-        })
+        let folders = Folders {
+            manifests: data_dir.join("releases/manifests"),
+            files: files_dir(data_dir),
+            state: data_dir.join("releases/state.json"),
+        };
+        fs::create_dir_all(&folders.manifests)?;
+        fs::create_dir_all(&folders.files)?;
+        Ok(folders)
     }
 
-    /// Gives the folders the images of these releases, and the binaries of the first, which is good. Returns the files that they name.
-    fn link(&self, releases: [Option<&Release>; 2]) -> io::Result<BTreeSet<PathBuf>> {
-        let (mut links, mut named) = (BTreeMap::new(), BTreeSet::new());
-        for (release, is_good) in releases.into_iter().zip([true, false]) {
-            for file in release.iter().flat_map(|release| &release.files) {
-                let (name, path) = (file.content.name(), self.files.join(file.content.name()));
-                match file.role {
-                    Role::Image(_) => links.insert(self.images.join(name + ".tar"), path.clone()),
-                    Role::Binary(_) if is_good => {
-                        links.insert(self.upgrades.join(name), path.clone())
-                    }
-                    _ => None,
-                };
-                named.insert(path);
+    /// Earlier versions have two folders of symbolic links to the files. They make them again from the state.
+    fn remove_links(&self) -> io::Result<()> {
+        for name in ["images", "upgrades"] {
+            let folder = self.files.with_file_name(name);
+            if folder.try_exists()? {
+                retain(&folder, |_| false)?;
+                fs::remove_dir(folder)?;
             }
         }
-        for folder in [&self.images, &self.upgrades] {
-            retain(folder, |path| links.contains_key(path))?;
-        }
-        links
-            .iter()
-            .filter(|(link, _)| !link.is_symlink())
-            .try_for_each(|(link, path)| std::os::unix::fs::symlink(path, link))?;
-        Ok(named)
+        Ok(())
+    }
+
+    fn paths<'r>(
+        &self,
+        releases: impl IntoIterator<Item = &'r Release>,
+        is_wanted: fn(&Role) -> bool,
+    ) -> BTreeSet<PathBuf> {
+        let files = releases.into_iter().flat_map(|release| &release.files);
+        files
+            .filter(|file| is_wanted(&file.role))
+            .map(|file| self.files.join(file.content.name()))
+            .collect()
     }
 
     /// Returns the checksum of the objects.
@@ -154,11 +155,13 @@ struct Follower {
     settings: Settings,
     folders: Folders,
     client: Client,
-    images: Arc<Images>,
+    archives: Arc<ImageArchives>,
+    /// Those of the good release.
+    binaries: watch::Sender<Vec<PathBuf>>,
     is_new: bool,
 }
 
-fn report(code: &'static str, predicate: String, remedy: &str) {
+pub fn report(code: &'static str, predicate: String, remedy: &str) {
     host_problems::set(
         code,
         HostProblem {
@@ -170,17 +173,36 @@ fn report(code: &'static str, predicate: String, remedy: &str) {
 }
 
 /// Never returns.
-pub async fn follow(settings: Settings, folders: Folders, client: Client, images: Arc<Images>) {
-    let (mut follower, mut failures) = (
-        Follower {
-            settings,
-            folders,
-            client,
-            images,
-            is_new: true,
-        },
-        0,
+pub async fn follow(
+    settings: Settings,
+    folders: Folders,
+    client: Client,
+    archives: Arc<ImageArchives>,
+    upgrader: Arc<Upgrader>,
+) {
+    if let Err(error) = folders.remove_links() {
+        tracing::warn!(
+            "cannot remove the links that an earlier version made for releases: {error}"
+        );
+    }
+
+    let (binaries, to_install) = watch::channel(Vec::new());
+    let follower = Follower {
+        settings,
+        folders,
+        client,
+        archives,
+        binaries,
+        is_new: true,
+    };
+    tokio::join!(
+        Box::pin(follow_channel(follower)),
+        Box::pin(upgrade_nodes(&upgrader, to_install))
     );
+}
+
+async fn follow_channel(mut follower: Follower) {
+    let mut failures = 0;
     loop {
         let interval = follower.settings.interval;
         match follower.step().await {
@@ -196,7 +218,12 @@ pub async fn follow(settings: Settings, folders: Folders, client: Client, images
                     format!("cannot follow its release channel: {error:#}"),
                     "it runs the release that it has, and tries again",
                 );
-                sleep(exponential(RETRY_MIN, failures, interval)).await;
+                let longest = if error.is::<PrepareError>() {
+                    interval.max(IMPORT_RETRY_MAX)
+                } else {
+                    interval
+                };
+                sleep(exponential(RETRY_MIN, failures, longest)).await;
                 failures += 1;
             }
         }
@@ -243,6 +270,15 @@ impl Follower {
             )?,
         };
         let is_new = std::mem::take(&mut self.is_new);
+        if is_new {
+            let binaries = self
+                .folders
+                .paths(&state.good, |role| matches!(role, Role::Binary(_)));
+            self.binaries.send_replace(binaries.into_iter().collect());
+            self.keep_images(&state, state.trial.as_ref().map(|(release, _)| release))
+                .await?;
+        }
+
         if let Some((release, starts)) = &mut state.trial {
             *starts += u32::from(is_new);
             let (release, starts) = (release.clone(), *starts);
@@ -254,21 +290,10 @@ impl Follower {
                 Ok(checksum) => judge(&self.client, &release, &checksum).await,
                 Err(error) => Err(format!("{error:#}")),
             };
-            (state.trial, state.undone) = (None, verdict.err().map(|why| (release.number, why)));
-            if state.undone.is_none() {
-                tracing::info!("release {} is ready", release.number);
-                state.good = Some(release);
-            }
-            self.save(&state)?;
-            let named = self.folders.link([state.good.as_ref(), None])?;
-            retain(&self.folders.files, |path| named.contains(path))?;
-            self.is_new = true;
+            self.end_trial(state, release, verdict.err())?;
             return Ok(true);
         }
         let checksum = self.apply(&state).await?;
-        if is_new {
-            self.folders.link([state.good.as_ref(), None])?;
-        }
         match &state.undone {
             Some((number, why)) => {
                 let back = state.good.as_ref().map_or_else(
@@ -296,6 +321,40 @@ impl Follower {
             None => host_problems::clear(UNDONE),
         }
         self.get_next(state).await
+    }
+
+    /// Keeps the images of the good release and of `next`, and leaves those of other releases to garbage collection.
+    async fn keep_images(
+        &self,
+        state: &State,
+        next: Option<&Release>,
+    ) -> Result<(), tokio::task::JoinError> {
+        let paths = self.folders.paths(state.good.iter().chain(next), |role| {
+            matches!(role, Role::Image(_))
+        });
+        let archives = self.archives.clone();
+        spawn_blocking(move || archives.set_requested(paths)).await
+    }
+
+    /// Makes `release` the good one, or records why it is undone. The next step acts on that.
+    fn end_trial(
+        &mut self,
+        mut state: State,
+        release: Release,
+        failure: Option<String>,
+    ) -> io::Result<()> {
+        state.trial = None;
+        state.tried_serial = release.serial;
+        state.undone = failure.map(|why| (release.number, why));
+        if state.undone.is_none() {
+            tracing::info!("release {} is ready", release.number);
+            state.good = Some(release);
+        }
+        self.save(&state)?;
+        self.is_new = true;
+
+        let needed = self.folders.paths(&state.good, |_| true);
+        retain(&self.folders.files, |path| needed.contains(path))
     }
 
     /// Waits until no Lease holds `release` back.
@@ -332,8 +391,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Returns whether a trial has begun.
-    async fn get_next(&self, mut state: State) -> Result<bool, anyhow::Error> {
+    /// Returns whether the next step is due at once.
+    async fn get_next(&mut self, mut state: State) -> Result<bool, anyhow::Error> {
         let Settings {
             source,
             trust,
@@ -342,8 +401,9 @@ impl Follower {
             bytes_per_second,
             window,
             ..
-        } = &self.settings;
-        let Some((visit, index)) = source.visit(&self.images, trust).await? else {
+        } = &self.settings.clone();
+        let images = self.archives.images().clone();
+        let Some((visit, index)) = source.visit(&images, trust).await? else {
             host_problems::clear(REFUSED);
             return Ok(false);
         };
@@ -385,38 +445,26 @@ impl Follower {
                 .await
                 .with_context(|| format!("release {}", release.number))?;
         }
-        self.folders.link([state.good.as_ref(), Some(release)])?;
-        for name in &release.pulled_images {
-            if self.images.find(name)?.is_none() {
-                download.await_window().await;
-                Box::pin(self.images.pull(name, &Keyring::default(), &|_| {})).await?;
+
+        match prepare(release, &self.folders.files, &self.archives).await {
+            Err(error) if error.is_permanent() => {
+                self.end_trial(state, release.clone(), Some(error.to_string()))?;
+                return Ok(true);
             }
+            result => result?,
         }
-        for file in &release.files {
-            if let Role::Image(names) = &file.role {
-                let importing = async {
-                    while !names
-                        .iter()
-                        .all(|name| matches!(self.images.find(name), Ok(Some(_))))
-                    {
-                        sleep(Duration::from_millis(500)).await;
-                    }
-                };
-                timeout(IMPORT_TIMEOUT, importing)
-                    .await
-                    .ok()
-                    .with_context(|| {
-                        format!(
-                            "the image {} was not imported; the node's log says why",
-                            names.join(", ")
-                        )
-                    })?;
+        self.keep_images(&state, Some(release)).await?;
+
+        for name in &release.pulled_images {
+            if images.find(name)?.is_none() {
+                download.await_window().await;
+                Box::pin(images.pull(name, &Keyring::default(), &|_| {})).await?;
             }
         }
         self.await_holds(&mut state, release).await?;
         // All of that may have taken days.
         if source
-            .visit(&self.images, trust)
+            .visit(&images, trust)
             .await?
             .is_none_or(|(_, now)| now != index)
         {

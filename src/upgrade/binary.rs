@@ -1,14 +1,18 @@
 //! A binary to upgrade nodes to, and the proof that a server of this cluster chose it.
 
 use super::version::Version;
+use crate::node::candidate::{CheckError, printed_version};
+use crate::node::guard::RUNNING_BINARY;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_mesh::identity::{Authority, IdentityError, NodeIdentity, is_signed_message, pki_dir};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::fs::File;
+use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Seek};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 
 /// The purpose of the signature.
@@ -44,6 +48,35 @@ pub enum BinaryError {
     Read(io::Error),
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Check(#[from] CheckError),
+}
+
+impl BinaryError {
+    /// Whether the file's content is the cause, so that another try would fail too.
+    pub fn is_permanent(&self) -> bool {
+        match self {
+            Self::NotAProgram(_)
+            | Self::UnknownProcessor(_)
+            | Self::Incomplete { .. }
+            | Self::NotCoracle(_)
+            | Self::ForeignSignature
+            | Self::WrongDigest => true,
+            // The kernel kills processes when memory is short.
+            Self::Check(CheckError::NotCoracle { status, .. }) => {
+                status.signal() != Some(libc::SIGKILL)
+            }
+            // ENOENT: its dynamic loader is missing.
+            Self::Check(CheckError::Execute(cause)) => {
+                matches!(cause.raw_os_error(), Some(libc::ENOEXEC | libc::ENOENT))
+            }
+            Self::Check(CheckError::TimedOut)
+            | Self::File { .. }
+            | Self::Read(_)
+            | Self::NotJoined
+            | Self::Identity(_) => false,
+        }
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -93,6 +126,42 @@ impl Binary {
             digest,
             bytes: data.len(),
         })
+    }
+
+    /// [`Binary::read`] on a blocking thread.
+    pub async fn load(path: &Path) -> Result<Binary, BinaryError> {
+        let path = path.to_owned();
+        let reading = tokio::task::spawn_blocking(move || Binary::read(&path));
+        reading
+            .await
+            .map_err(|error| BinaryError::Read(error.into()))?
+    }
+
+    /// Finds out early whether this node would refuse the file. If it is a newer binary for this processor, it is made executable and prints its
+    /// version, so it must come from a trusted source.
+    pub async fn check(path: &Path) -> Result<(), BinaryError> {
+        let binary = Binary::load(path).await?;
+        let own = File::open(RUNNING_BINARY)
+            .and_then(|file| ElfHead::read(&file))
+            .map_err(BinaryError::Read)?;
+        let is_native = own.is_some_and(|own| own.architecture == binary.architecture);
+        if !is_native || binary.version <= Version::own() {
+            return Ok(());
+        }
+
+        fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(|cause| {
+            BinaryError::File {
+                path: binary.path,
+                cause,
+            }
+        })?;
+        match printed_version(path).await {
+            // The disk is mounted `noexec`. The upgrade repeats this check next to the installed binary.
+            Err(CheckError::Execute(cause)) if cause.kind() == io::ErrorKind::PermissionDenied => {
+                Ok(())
+            }
+            result => Ok(result.map(drop)?),
+        }
     }
 
     /// Signs the binary with the cluster's authority, whose key is on this server.

@@ -10,13 +10,18 @@ use std::process::Command;
 tests![nodes_are_upgraded_in_turns_and_a_bad_binary_stops_at_the_first];
 
 /// What a binary is recognised by.
-const STAMP: &[u8] = b"\ncoracle binary v9.9.9+\n";
+pub const STAMP: &[u8] = b"\ncoracle binary v9.9.9+\n";
 
-/// Builds a small program that becomes the program under test, which takes long to compress and to send.
-fn small_program(directory: &Path) -> PathBuf {
+/// Builds a small program that becomes the program under test, which takes long to compress and to send. A copy that ends with
+/// `broken` only prints its version.
+pub fn small_program(directory: &Path) -> PathBuf {
     let (source, program) = (directory.join("small.rs"), directory.join("small"));
     let text = r#"use std::os::unix::process::CommandExt;
         fn main() {
+            let is_broken = std::fs::read("/proc/self/exe").unwrap().ends_with(b"broken");
+            if is_broken && std::env::args().nth(1).unwrap() != "version" {
+                std::process::exit(3);
+            }
             let error = std::process::Command::new("PROGRAM").args(std::env::args_os().skip(1)).exec();
             panic!("{error}");
         }"#;

@@ -1,12 +1,16 @@
 //! Sites that follow one channel: on a web server, in a registry and on a stick. `RELEASE_SITES` sets their number.
 
+use crate::cluster_upgrades::{STAMP, small_program};
 use crate::common::{CommandResult, TestNode, eventually, program, run, seen};
 use crate::health::receiver::Receiver;
 use crate::lab::Lab;
 use std::fs;
 use std::process::{Child, Command, Stdio};
 
-tests![releases_go_out_in_waves_and_a_bad_one_is_undone];
+tests![
+    releases_go_out_in_waves_and_a_bad_one_is_undone,
+    a_bad_image_or_binary_is_reported_with_its_cause
+];
 
 const APPLICATION: &str = r"
 apiVersion: apps/v1
@@ -227,4 +231,85 @@ fn releases_go_out_in_waves_and_a_bad_one_is_undone() {
     );
     await_status(&lab.nodes[0], "none of its keys has signed it");
     assert_eq!(number(&lab.nodes[0]), "2");
+}
+
+fn a_bad_image_or_binary_is_reported_with_its_cause() {
+    let files = tempfile::tempdir().unwrap();
+    let path = |name: &str| files.path().join(name);
+    let shell = |line: &str| {
+        run(Command::new("sh")
+            .args(["-ec", line])
+            .env("CORACLE", program())
+            .current_dir(files.path()))
+        .must()
+    };
+    let build = |options: &str| {
+        shell(&format!(
+            "$CORACLE release build manifests --channel channel --key key --stable-for 1 {options}"
+        ))
+    };
+    let key = shell("mkdir manifests; cp $CORACLE installed; $CORACLE release keygen key").stdout;
+    let object = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: shop, namespace: default}";
+    fs::write(path("manifests/shop.yaml"), object).unwrap();
+    fs::write(path("stamp"), STAMP).unwrap();
+    small_program(files.path());
+    build("");
+
+    let mut lab = Lab::new();
+    lab.add_node();
+    let site = &mut lab.nodes[0];
+    site.binary = Some(path("installed"));
+    site.options = vec![
+        format!("--release-channel={}", path("channel").display()),
+        format!("--release-key={}", key.trim()),
+        "--release-interval=1".to_owned(),
+    ];
+    site.up();
+    let await_log = |text: &str, count: usize| {
+        assert!(
+            eventually(|| site.log().matches(text).count() >= count),
+            "{}",
+            site.log()
+        );
+    };
+    await_log("release 1 is ready", 1);
+
+    // The archive lacks the files that it names.
+    let manifest = r#"[{"Config": "lost.json", "RepoTags": ["test.local/shop:2"], "Layers": []}]"#;
+    fs::write(path("manifest.json"), manifest).unwrap();
+    shell("tar -cf image.tar manifest.json");
+    build("--image image.tar");
+    await_status(
+        site,
+        "has undone release 2 and is back at release 1, because the image test.local/shop:2 was not imported",
+    );
+    site.coracle(&["status"]).must_fail_with("lost.json");
+
+    shell("cat /bin/busybox stamp > other");
+    build("--binary other");
+    await_status(
+        site,
+        "has undone release 3 and is back at release 1, because the binary other was refused: it is not a coracle",
+    );
+    assert_eq!(number(site), "1");
+
+    // Only the node's restart shows that this one is bad.
+    shell("cat small stamp > exits; printf broken >> exits");
+    build("--binary exits");
+    await_log("rejected the new binary", 1);
+    await_log("the node is up", 2);
+    await_status(site, "ReleaseUpgradeFailed");
+    site.coracle(&["status"])
+        .must_fail_with("it exited with exit status: 3");
+    assert_eq!(site.log().matches("rejected the new binary").count(), 1);
+
+    shell("cat small stamp > good");
+    build("--binary good");
+    await_log("the node is up", 4);
+    await_log("upgraded to v9.9.9", 1);
+    shell("cmp good installed");
+    assert!(eventually(
+        || !seen(site.coracle(&["status"]).stdout).contains("Release")
+    ));
+    assert_eq!(number(site), "5");
 }

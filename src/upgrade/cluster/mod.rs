@@ -10,18 +10,18 @@
 
 mod archive;
 mod decide;
-mod folder;
 mod lock;
 mod progress;
 mod requests;
 mod step;
+mod unattended;
 
 use crate::binary::{Binary, SignedDigest};
 use crate::version::Version;
-pub use folder::{FolderSettings, follow_folders};
 pub use lock::current_holder;
 pub use progress::{NodeState, Progress, State};
 pub use step::{STEP_VERB, StepOutcome, StepReport, StepRequest};
+pub use unattended::{RETRY, UnattendedError, Upgrader, UpgraderSettings};
 
 use anyhow::Context;
 use coracle_client::{Client, ClientError, object_path};

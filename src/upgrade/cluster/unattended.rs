@@ -1,8 +1,8 @@
-//! Upgrades the cluster to newer binaries that somebody puts into a folder of a server.
+//! Upgrades the cluster to newer binaries that somebody puts into a folder of a server, or that a release brings.
 
-use super::ClusterUpgrade;
 use super::progress::{NodeState, Progress, State};
-use crate::binary::Binary;
+use super::{ClusterError, ClusterUpgrade};
+use crate::binary::{Binary, BinaryError};
 use crate::version::Version;
 use coracle_client::Client;
 use coracle_manifests::watch::Watch;
@@ -11,7 +11,8 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// A node on trial with a new binary stops soon after it became Ready, and must not start anything.
 const TRIAL: Duration = Duration::from_secs(20);
@@ -19,39 +20,135 @@ const TRIAL: Duration = Duration::from_secs(20);
 const SETTLE: Duration = Duration::from_secs(2);
 const SETTLE_MAX: Duration = Duration::from_mins(10);
 /// Pause before nodes that were offline are looked for, or after an error.
-const RETRY: Duration = Duration::from_mins(5);
+pub const RETRY: Duration = Duration::from_mins(5);
 /// Time for a node to become Ready: as for the command.
 const READY_TIMEOUT: Duration = Duration::from_mins(2);
 
 #[derive(Debug, Clone)]
-pub struct FolderSettings {
+pub struct UpgraderSettings {
     pub folders: Vec<PathBuf>,
     pub data_dir: PathBuf,
     /// This server's name.
     pub node: String,
 }
 
-/// Follows the folders until `stop`. An upgrade that is interrupted continues at the next start.
-pub async fn follow_folders(settings: FolderSettings, client: Client, stop: CancellationToken) {
-    let following = async {
-        tokio::time::sleep(TRIAL).await;
+#[derive(Debug, thiserror::Error)]
+pub enum UnattendedError {
+    /// The binary is not tried on this node again. `message` is the node's line in the progress.
+    #[error("{node}: {message}")]
+    Failed {
+        node: String,
+        message: String,
+        others_wait: bool,
+    },
+    #[error("some nodes are offline, or the servers need them")]
+    NodesWait,
+    #[error(transparent)]
+    Binary(#[from] BinaryError),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+}
+
+/// Runs one upgrade at a time, to the newest binaries of all sources. One that is interrupted continues at the next start.
+pub struct Upgrader {
+    settings: UpgraderSettings,
+    client: Client,
+    not_before: Instant,
+    sources: Mutex<Sources>,
+}
+
+#[derive(Default)]
+struct Sources {
+    in_folders: Files,
+    offered: Vec<Binary>,
+}
+
+impl Upgrader {
+    pub fn new(settings: UpgraderSettings, client: Client) -> Upgrader {
+        Upgrader {
+            settings,
+            client,
+            not_before: Instant::now() + TRIAL,
+            sources: Mutex::default(),
+        }
+    }
+
+    /// Upgrades all nodes to these binaries, unless they or the folders have newer ones. They replace those of the last call. After an error,
+    /// call it again to continue.
+    pub async fn upgrade_to(&self, paths: &[PathBuf]) -> Result<(), UnattendedError> {
+        // Locked first, so that after a start the folders' binaries are not taken for the only ones.
+        let mut sources = self.sources.lock().await;
+        sources
+            .offered
+            .retain(|binary| paths.contains(&binary.path));
+        if paths.is_empty() {
+            return Ok(());
+        }
+        sleep_until(self.not_before).await;
+
+        for path in paths {
+            if !sources.offered.iter().any(|binary| binary.path == *path) {
+                sources.offered.push(Binary::load(path).await?);
+            }
+        }
+        self.upgrade(&mut sources).await
+    }
+
+    /// Never returns.
+    pub async fn follow_folders(&self) {
+        sleep_until(self.not_before).await;
         let mut watch = Watch::new();
-        let mut files = BTreeMap::new();
         loop {
-            let is_watched = watch.set(directories(&settings.folders));
-            files = read_folders(&settings.folders, files).await;
-            let newest = newest(files.values().flatten());
-            let is_done = newest.is_empty() || upgrade(&settings, &client, newest).await;
+            let is_watched = watch.set(directories(&self.settings.folders));
+            let result = self.upgrade(&mut *self.sources.lock().await).await;
+            let is_done = match result {
+                Ok(()) => true,
+                Err(UnattendedError::Failed { others_wait, .. }) => !others_wait,
+                Err(UnattendedError::NodesWait) => false,
+                Err(error) => {
+                    tracing::warn!("cannot upgrade the cluster: {error}; trying again later");
+                    false
+                }
+            };
+
             if !is_watched {
                 continue;
             }
             tokio::select! {
                 () = watch.changed() => watch.settled(SETTLE, SETTLE_MAX).await,
-                () = tokio::time::sleep(RETRY), if !is_done => {}
+                () = sleep(RETRY), if !is_done => {}
             }
         }
-    };
-    stop.run_until_cancelled(following).await;
+    }
+
+    async fn upgrade(&self, sources: &mut Sources) -> Result<(), UnattendedError> {
+        let known = std::mem::take(&mut sources.in_folders);
+        sources.in_folders = read_folders(&self.settings.folders, known).await;
+        let binaries = newest(
+            sources
+                .in_folders
+                .values()
+                .flatten()
+                .chain(&sources.offered),
+        );
+        if binaries.is_empty() {
+            return Ok(());
+        }
+
+        let upgrade = ClusterUpgrade {
+            client: self.client.clone(),
+            data_dir: self.settings.data_dir.clone(),
+            node: self.settings.node.clone(),
+            installed: Version::own(),
+            binaries,
+            timeout: READY_TIMEOUT,
+            keep_results: true,
+            report: &|line| tracing::info!("upgrade of the cluster: {line}"),
+        };
+        Box::pin(run_if_due(&upgrade))
+            .await?
+            .map_or(Ok(()), result_of)
+    }
 }
 
 /// Each folder, or the directory above that it will appear in.
@@ -116,49 +213,48 @@ fn newest<'b>(binaries: impl Iterator<Item = &'b Binary>) -> Vec<Binary> {
     newest.into_values().cloned().collect()
 }
 
-/// Upgrades the cluster if necessary. Returns false if there is something to do later.
-async fn upgrade(settings: &FolderSettings, client: &Client, binaries: Vec<Binary>) -> bool {
-    let upgrade = ClusterUpgrade {
-        client: client.clone(),
-        data_dir: settings.data_dir.clone(),
-        node: settings.node.clone(),
-        installed: Version::own(),
-        binaries,
-        timeout: READY_TIMEOUT,
-        keep_results: true,
-        report: &|line| tracing::info!("upgrade of the cluster: {line}"),
-    };
-    let attempt = async {
-        let stored = upgrade.read_progress().await?;
-        let new = Progress::new(&upgrade.binaries, false);
-        let is_newer = upgrade
-            .binaries
-            .iter()
-            .any(|binary| binary.version > upgrade.installed);
-        match next_action(&new, is_newer, stored.as_ref()) {
-            Action::Nothing => return Ok(true),
-            Action::Upgrade => {}
-            Action::UpgradeReturned(offline) => {
-                let nodes = upgrade.nodes().await?;
-                if !nodes
-                    .iter()
-                    .any(|node| node.ready && offline.contains(&node.name))
-                {
-                    return Ok(false);
-                }
-            }
+/// Upgrades the cluster if necessary. Returns the progress with these binaries, if there is any.
+async fn run_if_due(upgrade: &ClusterUpgrade<'_>) -> Result<Option<Progress>, ClusterError> {
+    let stored = upgrade.read_progress().await?;
+    let new = Progress::new(&upgrade.binaries, false);
+    let is_newer = upgrade
+        .binaries
+        .iter()
+        .any(|binary| binary.version > upgrade.installed);
+
+    let is_due = match next_action(&new, is_newer, stored.as_ref()) {
+        Action::Nothing => false,
+        Action::Upgrade => true,
+        Action::UpgradeReturned(offline) => {
+            let nodes = upgrade.nodes().await?;
+            nodes
+                .iter()
+                .any(|node| node.ready && offline.contains(&node.name))
         }
-        let progress = upgrade.run().await?;
-        if !progress.why.is_empty() {
-            tracing::warn!("stopped the upgrade of the cluster: {}", progress.why);
-        }
-        let is_absent = [NodeState::Offline, NodeState::Needed];
-        anyhow::Ok(is_absent.iter().all(|state| progress.count(*state) == 0))
     };
-    attempt.await.unwrap_or_else(|error| {
-        tracing::warn!("cannot upgrade the cluster: {error:#}; trying again later");
-        false
-    })
+    if !is_due {
+        return Ok(stored.filter(|stored| stored.binaries == new.binaries));
+    }
+
+    let progress = upgrade.run().await?;
+    if !progress.why.is_empty() {
+        tracing::warn!("stopped the upgrade of the cluster: {}", progress.why);
+    }
+    Ok(Some(progress))
+}
+
+fn result_of(progress: Progress) -> Result<(), UnattendedError> {
+    let others_wait = next_action(&progress, false, Some(&progress)) != Action::Nothing;
+    let mut nodes = progress.nodes.into_iter();
+    match nodes.find(|(_, result)| result.state == NodeState::Failed) {
+        Some((node, result)) => Err(UnattendedError::Failed {
+            node,
+            message: result.message,
+            others_wait,
+        }),
+        None if others_wait => Err(UnattendedError::NodesWait),
+        None => Ok(()),
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
