@@ -3,9 +3,10 @@
 //! Flushes with writes are counted through the volume's life. Each start of a primary begins a generation with a random
 //! ID, so two copies that have gone on separately differ in it, like raft's logs in their terms.
 
+use super::Assumptions;
 use serde::{Deserialize, Serialize};
 
-/// A copy that was away for more generations counts as an ancestor.
+/// A copy that was away for more generations cannot be compared, and is kept.
 pub const GENERATIONS_MAX: usize = 32;
 
 /// The flushes from `first` to `last`, made by one process of one primary.
@@ -35,6 +36,8 @@ pub struct History {
     pub generations: Vec<Generation>,
     /// The last flush that is known to have returned to the application. Later ones may be lost in a power cut.
     pub acknowledged: u64,
+    #[serde(default)]
+    pub assumptions: Assumptions,
 }
 
 impl History {
@@ -54,14 +57,19 @@ impl History {
             .find(|generation| (generation.first..=generation.last).contains(&self.acknowledged))
     }
 
-    /// Whether a copy with this history has every flush that `other` knows to be acknowledged.
-    pub fn covers(&self, other: &History) -> bool {
+    /// Whether this history proves that its copy has every flush that `other` knows to be acknowledged.
+    pub fn contains(&self, other: &History) -> bool {
         let Some(needed) = other.acknowledged_generation() else {
             return true;
         };
         let has_it = |own: &Generation| own.id == needed.id && own.last >= other.acknowledged;
+        self.generations.iter().any(has_it)
+    }
+
+    /// Like [`Self::contains`], but also true if `other` is too old to compare. That is no reason to destroy its copy.
+    pub fn covers(&self, other: &History) -> bool {
         let is_forgotten = |oldest: &Generation| other.acknowledged < oldest.first;
-        self.generations.iter().any(has_it) || self.generations.first().is_some_and(is_forgotten)
+        self.contains(other) || self.generations.first().is_some_and(is_forgotten)
     }
 
     /// Adds a generation, or extends the newest. Returns whether it is new.
@@ -94,6 +102,7 @@ mod tests {
         History {
             generations: generations.iter().copied().map(Generation::from).collect(),
             acknowledged,
+            ..History::default()
         }
     }
 
@@ -126,7 +135,7 @@ mod tests {
             acknowledged.acknowledge(id.into());
         }
         assert_eq!(acknowledged.generations.len(), GENERATIONS_MAX);
-        assert!(acknowledged.covers(&first));
+        assert!(acknowledged.covers(&first) && !acknowledged.contains(&first));
         assert_eq!(unacknowledged.generations.len(), GENERATIONS_MAX);
         assert!(!History::default().covers(&unacknowledged));
     }

@@ -3,10 +3,12 @@
 //! It is an annotation of the PersistentVolume, so raft orders its changes. Each change is made from one version and
 //! is written only if the object still has that version.
 
+mod assumptions;
 mod history;
 mod placement;
 mod transition;
 
+pub use assumptions::{Assumption, Assumptions};
 pub use history::{Generation, History};
 pub use placement::NodeFacts;
 pub use transition::TransitionError;
@@ -166,7 +168,9 @@ impl Record {
                 record.bytes
             )));
         }
-        if record.history.generations.len() > history::GENERATIONS_MAX {
+        if record.history.generations.len() > history::GENERATIONS_MAX
+            || record.history.assumptions.recent.len() > assumptions::ASSUMPTIONS_MAX
+        {
             return Err(invalid(&"its history is too long"));
         }
         Ok(record)

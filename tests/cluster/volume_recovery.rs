@@ -84,7 +84,7 @@ fn a_worse_copy_never_replaces_a_better_one() {
     site.lab.nodes[1].up_unready();
     assert!(eventually(|| site.synced().len() > before));
     site.lab.nodes[2].up_unready();
-    site.await_status("has acknowledged writes that the volume");
+    site.await_status("have acknowledged writes that the volume");
     site.await_current(&[1, 2]);
     let keeper = site.name(2);
     let remove = site.node().coracle(&["node", "remove", keeper]);

@@ -51,7 +51,7 @@ impl Volumes {
                     format!("if the volume has no current copy, `coracle volume recover {name} --node {node}` goes on with this one; {choices}"),
                 ),
                 Reason::Diverged => (
-                    format!("keeps the copy {name}{origin}, which has acknowledged writes that the volume {} lacks", volume_of(name)),
+                    format!("keeps the copy {name}{origin}, which may have acknowledged writes that the volume {} lacks", volume_of(name)),
                     choices,
                 ),
             };

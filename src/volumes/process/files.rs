@@ -287,6 +287,7 @@ mod tests {
         History {
             generations: vec![(7, 1, 5).into()],
             acknowledged: 5,
+            ..History::default()
         }
     }
 

@@ -14,7 +14,7 @@ use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
-/// A read of a damaged block waits until a copy has been away this long: after a power cut, boards start at different times.
+/// How long a read of a bad block waits for a copy that is away: after a power cut, boards start at different times.
 const READ_WAITS_FOR: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,7 +148,7 @@ impl<D: Disk> Replica<D> {
         let has_damage = self.regions.has_verdict(blocks.clone(), Verdict::Damaged)?;
         let has_doubt = self.regions.has_verdict(blocks, Verdict::Doubtful)?;
         if !has_damage && (!has_doubt || !Safeguard::AskOnDoubt.is_on()) {
-            return self.end_repair(true, now);
+            return self.end_repair(true, links, now);
         }
 
         let mut unasked = self
@@ -175,13 +175,22 @@ impl<D: Disk> Replica<D> {
             Purpose::Background => Duration::ZERO,
         };
         let has_asked_all = unasked.clone().next().is_none();
-        if unasked.all(|(_, peer)| now >= peer.behind_since + timeout) {
-            self.end_repair(has_asked_all, now)?;
+        // Only this copy's own crash leaves doubt, and the others may have lost their power with it.
+        let may_be_starting = has_doubt
+            && repair.purpose != Purpose::Background
+            && now < self.opened_at + READ_WAITS_FOR;
+        if unasked.all(|(_, peer)| !may_be_starting && now >= peer.behind_since + timeout) {
+            self.end_repair(has_asked_all, links, now)?;
         }
         Ok(())
     }
 
-    fn end_repair(&mut self, has_asked_all: bool, now: Duration) -> io::Result<()> {
+    fn end_repair(
+        &mut self,
+        has_asked_all: bool,
+        links: &mut impl Links,
+        now: Duration,
+    ) -> io::Result<()> {
         let Some(mut repair) = self.repair.take() else {
             return Ok(());
         };
@@ -195,6 +204,9 @@ impl<D: Disk> Replica<D> {
             Purpose::CatchUp => blocks.clone(),
             Purpose::Background => blocks.start..blocks.start,
         };
+        if !has_asked_all {
+            self.note_assumptions(needed.clone(), links)?;
+        }
         let has_believed = self.regions.believe(needed, Verdict::Doubtful, now)?;
         repair.has_changed |= has_believed;
         // Without a history it has not had checksums of blocks either.

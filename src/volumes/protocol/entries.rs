@@ -196,7 +196,7 @@ mod tests {
 
         #[test]
         fn only_a_valid_stamp_advances_a_history(field in 0..4_usize, bit in 0..8_u32) {
-            let at = |last| History { generations: vec![(7, 1, last).into()], acknowledged: last };
+            let at = |last| History { generations: vec![(7, 1, last).into()], acknowledged: last, ..History::default() };
             let mut history = at(5);
             let mut flipped = stamp(&at(9));
             flipped[field][0] ^= 1 << bit;

@@ -2,7 +2,7 @@
 //!
 //! A copy with data format 3 knows those up to `Damaged`, and ignores the data of `Hello` and `Flush`.
 
-use coracle_replication::History;
+use coracle_replication::{Assumptions, History};
 use serde::{Deserialize, Serialize};
 
 /// The checksums in one message: those of 128 MiB.
@@ -87,6 +87,8 @@ pub enum Message {
     Verify {
         region: u64,
     },
+    /// The primary has taken more blocks without proof.
+    Assumed(Assumptions),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 //! The primary sends each write to the other copies, over one ordered link each. A new link begins with a comparison of
 //! the histories, and then of all regions' checksums, so no copy has to remember what another one has missed.
 
+mod assumptions;
 mod catch_up;
 mod damage;
 mod disk;
@@ -99,6 +100,7 @@ pub struct Replica<D> {
     announce_at: Option<Duration>,
     /// When the file system last read or wrote.
     used_at: Option<Duration>,
+    opened_at: Duration,
     reporting: Reporting,
     repair: Option<Repair>,
     damage: Damage,
@@ -126,6 +128,7 @@ impl<D: Disk> Replica<D> {
             has_own_generation: false,
             announce_at: None,
             used_at: None,
+            opened_at: now,
             repair: None,
             damage: Damage::default(),
             sweep: Sweep::new(now),

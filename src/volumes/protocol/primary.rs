@@ -93,6 +93,7 @@ impl<D: Disk> Replica<D> {
                 damaged = Some(offset / D::REGION_BYTES);
             }
         }
+        self.end_assumptions(offset, data)?;
         Ok(damaged)
     }
 
@@ -111,6 +112,7 @@ impl<D: Disk> Replica<D> {
             position = message::encode(&History {
                 generations: newest.copied().into_iter().collect(),
                 acknowledged: history.map_or(0, |history| history.acknowledged),
+                ..History::default()
             });
         }
 

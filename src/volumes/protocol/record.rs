@@ -99,6 +99,11 @@ impl<D: Disk> Replica<D> {
             self.regions.disk.resize(record.bytes)?;
         }
 
+        // A copy that the record drops meets no primary again.
+        if !record.is_deleted && !record.is_held_by(&self.state.node) {
+            self.state.is_diverged |= self.contradicts(&record.history.assumptions)?;
+        }
+
         let was_serving = self.is_serving();
         let old = std::mem::replace(&mut self.state.record, record);
         self.update_state(&old);

@@ -6,6 +6,8 @@ pub enum Safeguard {
     VerifiedReads,
     /// A block that may have been interrupted is asked of the other copies before it is believed.
     AskOnDoubt,
+    /// A copy with the original of a block that was believed in its absence is kept.
+    KeepOriginal,
     /// A catch-up does not send a damaged block.
     DamageStaysLocal,
     /// A copy is torn from the first write of a catch-up.

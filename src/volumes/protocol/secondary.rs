@@ -66,11 +66,19 @@ impl<D: Disk> Replica<D> {
         let is_listed_current = self.state.record.is_current(&self.state.node);
         let is_covered = match (&primary.history, &self.state.history) {
             _ if !Safeguard::HistoryCheck.is_on() => true,
-            (Some(theirs), Some(ours)) => theirs.covers(ours),
+            (Some(theirs), Some(ours)) => theirs.contains(ours),
             // Had the primary acknowledged anything without counting it, this copy would be stale or know of it.
             (None, Some(ours)) => ours.acknowledged == 0 || !is_listed_current,
             (_, None) => true,
         };
+
+        if let Some(theirs) = primary.history.as_ref().filter(|_| is_covered) {
+            if self.contradicts(&theirs.assumptions)? {
+                self.set_link(name, Link::Refused);
+                return self.diverge().map(drop);
+            }
+            self.learn_assumptions(&theirs.assumptions)?;
+        }
 
         let histories = primary.history.as_ref().zip(self.state.history.as_ref());
         let lacks_flushes = histories.is_some_and(|(theirs, ours)| !ours.covers(theirs));
@@ -180,6 +188,7 @@ impl<D: Disk> Replica<D> {
                     self.regions.note_position(history)?;
                 }
             }
+            Message::Assumed(assumptions) => self.learn_assumptions(&assumptions)?,
             Message::LeftBehind => follower.is_left_behind = true,
             Message::Diverged => return self.diverge(),
             message => return answer(&mut self.regions, count, &message, send),

@@ -79,7 +79,7 @@ impl State {
         }
         let is_reported = record.reported_version > self.listed_version;
         let is_proven = match &self.history {
-            Some(history) => is_reported && record.history.covers(history),
+            Some(history) => is_reported && record.history.contains(history),
             // Its primary may be of the same format, and then never reports.
             None => is_reported || !is_restored && record.version > self.listed_version,
         };

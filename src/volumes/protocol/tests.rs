@@ -92,6 +92,13 @@ impl Pair {
         (outcome, data[0])
     }
 
+    /// The primary starts again, without its link.
+    fn restart(&mut self) {
+        let disk = self.primary.disk().clone();
+        let state = disk.0.borrow().state.clone().unwrap();
+        self.primary = Replica::open(disk, state, 0, self.now).unwrap();
+    }
+
     fn syncs(&self) -> u64 {
         self.primary.regions.disk.0.borrow().syncs
     }
@@ -139,6 +146,58 @@ fn a_block_stays_damaged_until_a_copy_returns() {
 }
 
 #[test]
+fn rot_after_a_crash_waits_for_a_board_that_starts_later() {
+    let mut pair = Pair::new();
+    pair.commit(5, 1);
+    rot(&mut pair.primary, 5);
+    pair.restart();
+
+    pair.now += Duration::from_secs(50);
+    assert_eq!(pair.read(5).0, Outcome::Busy);
+    pair.connect();
+    assert_eq!(pair.read(5), (Outcome::Done, 1));
+}
+
+#[test]
+fn the_original_of_a_believed_block_is_kept_unless_it_is_outdated() {
+    for is_overwritten in [false, true] {
+        let mut pair = Pair::new();
+        pair.commit(5, 1);
+        rot(&mut pair.primary, 5);
+        pair.restart();
+        pair.now += Duration::from_mins(1);
+        assert_eq!(pair.read(5), (Outcome::Done, 0x81));
+        if is_overwritten {
+            pair.commit(5, 2);
+        }
+
+        pair.restart();
+        pair.connect();
+        let content = pair.secondary.disk().0.borrow().data.cached[40];
+        assert_eq!(content, if is_overwritten { 2 } else { 1 });
+        assert_eq!(pair.secondary.state.is_diverged, !is_overwritten);
+    }
+}
+
+#[test]
+fn a_copy_that_is_older_than_the_history_is_kept() {
+    for (starts, is_kept) in [(20, false), (40, true)] {
+        let mut pair = Pair::new();
+        pair.commit(5, 1);
+        pair.commit(5, 2);
+        for _ in 0..starts {
+            pair.restart();
+            pair.commit(5, 3);
+            pair.primary.acknowledge(u64::MAX);
+            pair.primary.save().unwrap();
+        }
+
+        pair.connect();
+        assert_eq!(pair.secondary.state.is_diverged, is_kept);
+    }
+}
+
+#[test]
 fn a_scrub_keeps_both_copies_if_they_differ_with_good_checksums() {
     let mut pair = Pair::new();
     pair.commit(5, 1);
@@ -167,7 +226,7 @@ fn a_commit_is_one_sync_and_regions_open_in_batches() {
 proptest! {
     /// The disk panics at an access outside the volume.
     #[test]
-    fn any_message_stays_inside_the_volume(is_primary: bool, messages in prop::collection::vec((0..20_u8, any::<bool>(), any::<[u64; 2]>(), 0..4_usize), 0..20)) {
+    fn any_message_stays_inside_the_volume(is_primary: bool, messages in prop::collection::vec((0..21_u8, any::<bool>(), any::<[u64; 2]>(), 0..4_usize), 0..20)) {
         let (node, peer) = if is_primary { ("a", "b") } else { ("b", "a") };
         let (mut replica, mut sent, now) = (copy_on(node), Vec::new(), Duration::ZERO);
         let introduction = message::encode(&Introduction { history: Some(History::default()), is_left_behind: false });

@@ -230,6 +230,22 @@ impl World<'_> {
         }
     }
 
+    /// Whether rot was believed in place of this write, and the application has not replaced it.
+    fn is_original(&self, block: usize, write: u64) -> bool {
+        self.model.originals.contains(&(block, write)) && self.model.last_writes[block] == write
+    }
+
+    /// A card that was wiped was not the last with such a write.
+    pub fn check_originals_kept(&self, wiped: &Card) -> Result<(), String> {
+        for &(block, write) in &self.model.originals {
+            let has_it = |card: &Card| card.block(block) == Some(write);
+            if self.is_original(block, write) && has_it(wiped) && !self.any_card(has_it) {
+                return Err(format!("block {block} has lost its original {write}"));
+            }
+        }
+        Ok(())
+    }
+
     /// The last intact content of a flushed block was not overwritten.
     pub fn check_overwritten(&mut self, node: usize) -> Result<(), String> {
         let overwritten = std::mem::take(&mut self.nodes[node].disk.0.borrow_mut().overwritten);
@@ -238,7 +254,7 @@ impl World<'_> {
             for promise in &self.model.promises[block] {
                 if self.model.keeps(old, promise.write)
                     && !self.is_given_up(*promise)
-                    && !self.model.excused.contains(&(block, new))
+                    && (!self.model.excused.contains(&(block, new)) || self.is_original(block, old))
                     && !self.any_card(|card| self.model.has_intact(card, block, promise.write))
                     && (promise.write > 0 || new & ROT != 0)
                 {
@@ -265,6 +281,7 @@ impl World<'_> {
             .filter(|(_, peer)| peer.session().is_some_and(|session| !session.is_diverged()))
             .map(|(name, _)| number_of(name))
             .collect();
+        let is_copy_away = linked.len() < replica.peers.len();
 
         for (block, verdict) in believed {
             let block = block as usize;
@@ -273,6 +290,7 @@ impl World<'_> {
                 self.accept_loss(node, block)?;
                 continue;
             }
+            self.counts.believed_interrupted += u64::from(content & ROT == 0 && is_copy_away);
             if content & ROT == 0 || !self.model.excused.insert((block, content)) {
                 continue;
             }
@@ -293,7 +311,10 @@ impl World<'_> {
                 ));
             }
             self.counts.believed_rot += 1;
-            self.counts.believed_while_away += u64::from(was_at_rest && self.any_card(has_it));
+            if was_at_rest && write > 0 && self.any_card(has_it) {
+                self.counts.believed_while_away += 1;
+                self.model.originals.insert((block, write));
+            }
         }
         Ok(())
     }

@@ -54,9 +54,9 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Only a card or the cluster that has gone back in time may need a person.
+    /// Only a card or the cluster that has gone back in time may need a person, or the removal of the last good node.
     fn recover_best_copy(&mut self) -> Result<(), String> {
-        if !self.may_have_forked && !self.has_older_cards {
+        if !self.may_have_forked && !self.has_older_cards && !self.has_removed_last_copy {
             return Err(format!("no copy is current: {:?}", self.record()));
         }
         let rank = |node: &usize| {
@@ -88,6 +88,9 @@ impl World<'_> {
             let mut promises = self.model.promises[block].iter();
             promises.any(|promise| promise.write == write && !promise.is_abandoned)
         };
+        // The zeros of a new copy are no evidence of a block that was never written and has lost its checksum.
+        let is_placeholder =
+            own & !ROT == 0 && !self.nodes[primary].disk.0.borrow().has_checksum(block);
         match outcome {
             Some(Outcome::Done) if record.current().all(|name| content(name) == Some(own)) => {
                 Ok(())
@@ -95,6 +98,7 @@ impl World<'_> {
             Some(Outcome::Done) => Err(format!("the copies differ in block {block}")),
             Some(Outcome::Damaged)
                 if own & ROT != 0
+                    && !is_placeholder
                     && is_flushed(own & !ROT)
                     && !self.rotten_entries.contains(&block)
                     && record

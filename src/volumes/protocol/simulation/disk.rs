@@ -1,6 +1,6 @@
 //! A card in memory that loses what was not synced, and fails on request.
 
-use crate::protocol::entries::{BlockEntry, Verdict};
+use crate::protocol::entries::{BlockEntry, UNKNOWN, Verdict};
 use crate::protocol::{Disk, File, State, initial_entry};
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -79,13 +79,21 @@ impl Card {
         block / 4 * SLOT + block % 4 * BLOCK
     }
 
-    /// Whether the copy knows that it lacks this block.
-    pub fn is_marked_damaged(&self, block: usize) -> bool {
+    fn entry(&self, block: usize) -> BlockEntry {
         let at = Card::entry_offset(block);
         let bytes = self.blocks.cached.get(at..at + BLOCK);
-        bytes.is_some_and(|bytes| {
-            BlockEntry::decode(bytes.try_into().unwrap()).verdict == Verdict::Damaged
-        })
+        bytes
+            .map(|bytes| BlockEntry::decode(bytes.try_into().unwrap()))
+            .unwrap_or_default()
+    }
+
+    pub fn has_checksum(&self, block: usize) -> bool {
+        self.entry(block).sum != UNKNOWN
+    }
+
+    /// Whether the copy knows that it lacks this block.
+    pub fn is_marked_damaged(&self, block: usize) -> bool {
+        self.entry(block).verdict == Verdict::Damaged
     }
 
     fn change(&mut self) -> io::Result<()> {

@@ -38,7 +38,11 @@ impl World<'_> {
                 self.wipe(node);
             }
             12 | 13 if self.has_older_cards => self.take_or_restore_image(node),
-            14 | 15 if self.has_rot => self.rot(node),
+            14 if self.has_rot && other == 0 => self.rot_in_power_cut(),
+            14 | 15 if self.has_rot => {
+                let block = self.random.random_range(0..BLOCKS);
+                self.rot(node, block);
+            }
             _ => {}
         }
     }
@@ -100,9 +104,34 @@ impl World<'_> {
         }
     }
 
+    /// All boards lose power, which damages a flushed block of the primary. It is read before the others return.
+    fn rot_in_power_cut(&mut self) {
+        let primary = number_of(&self.record().primary);
+        let flushed = self.model.all();
+        let at_rest =
+            flushed.filter(|(block, promise)| self.model.last_writes[*block] == promise.write);
+        let newest = at_rest.max_by_key(|(_, promise)| promise.write);
+        let Some((block, _)) = newest.filter(|_| !self.nodes[primary].is_removed) else {
+            return;
+        };
+
+        self.switch_off_all_but(primary);
+        self.stop(primary, true);
+        self.rot(primary, block);
+
+        self.start(primary);
+        self.now += Duration::from_mins(1);
+        self.with(primary, |replica, _, now| {
+            let offset = (block * BLOCK) as u64;
+            if replica.is_serving() && replica.is_valid(offset, BLOCK) {
+                replica.read(offset, &mut [0; BLOCK], now)?;
+            }
+            Ok(())
+        });
+    }
+
     /// Anywhere, at any time: in data, in either table, or in a stamp.
-    fn rot(&mut self, node: usize) {
-        let block = self.random.random_range(0..BLOCKS);
+    fn rot(&mut self, node: usize, block: usize) {
         let mut card = self.nodes[node].disk.0.borrow_mut();
         // Each card rots in its own way.
         let bits = 1 << (ROT.trailing_zeros() + node as u32) | 1 << 55;

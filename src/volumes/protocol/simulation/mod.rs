@@ -41,6 +41,7 @@ fn no_flushed_write_is_lost() {
     assert!(counts.flushes > 20 * seeds && counts.mounts > 3 * seeds);
     let events = [
         counts.repaired,
+        counts.believed_while_away,
         counts.older_cards,
         counts.restores,
         counts.recoveries,
@@ -55,6 +56,7 @@ fn each_safeguard_is_needed() {
     let safeguards = [
         Safeguard::VerifiedReads,
         Safeguard::AskOnDoubt,
+        Safeguard::KeepOriginal,
         Safeguard::DamageStaysLocal,
         Safeguard::TornMark,
         Safeguard::HistoryCheck,

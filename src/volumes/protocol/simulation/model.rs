@@ -34,6 +34,8 @@ pub struct Model {
     pub last_writes: [u64; BLOCKS],
     /// Blocks and rotten contents that may be read.
     pub excused: BTreeSet<(usize, u64)>,
+    /// Blocks and writes of those that a card that was away had intact. A card must still hold them.
+    pub originals: BTreeSet<(usize, u64)>,
 }
 
 impl Model {
@@ -46,6 +48,7 @@ impl Model {
             promises: Default::default(),
             last_writes: [0; BLOCKS],
             excused: BTreeSet::new(),
+            originals: BTreeSet::new(),
         }
     }
 

@@ -70,15 +70,7 @@ impl World<'_> {
 
     /// `coracle node remove`, without `--destroy-volumes`.
     fn remove(&mut self, node: usize) {
-        // A card that has failed in silence is beyond any rule.
-        let is_there = |name: &str| {
-            let other = &self.nodes[number_of(name)];
-            let is_sound = other
-                .replica
-                .as_ref()
-                .is_some_and(|replica| replica.is_whole());
-            self.is_ready(number_of(name)) && is_sound && !other.has_gone_back
-        };
+        let is_there = |name: &str| self.is_ready(number_of(name));
         let is_guarded = self.flaw != Some(Flaw::RemovalGuard);
         if self
             .record()
@@ -95,6 +87,12 @@ impl World<'_> {
         {
             return;
         }
+
+        // A board that has started again with another card has been away for longer than its links last.
+        let is_linked = self.queues.keys().any(|(_, to)| *to == node);
+        self.nodes[node].had_partner &= is_linked || self.nodes[node].replica.is_none();
+        self.has_removed_last_copy |=
+            self.record().is_current(NAMES[node]) && !self.is_redundant(node);
         self.stop(node, true);
         self.nodes[node].is_removed = true;
     }

@@ -72,6 +72,8 @@ pub struct Counts {
     pub mounts: u64,
     pub repaired: u64,
     pub failed_reads: u64,
+    /// Interrupted writes that were believed while a copy was away.
+    pub believed_interrupted: u64,
     pub believed_rot: u64,
     /// Of those: a card that was away had the block intact.
     pub believed_while_away: u64,
@@ -113,6 +115,8 @@ pub struct World<'a> {
     /// The highest epoch that `recover` has begun, or 0.
     pub recovered_epoch: u64,
     pub has_accepted_damage: bool,
+    /// A node was removed before the cluster knew that the other card had failed.
+    pub has_removed_last_copy: bool,
     pub counts: &'a mut Counts,
     pub delivered: u64,
     failure: Option<String>,
@@ -157,6 +161,7 @@ impl World<'_> {
             may_have_forked: false,
             recovered_epoch: 0,
             has_accepted_damage: false,
+            has_removed_last_copy: false,
             counts,
             delivered: 0,
             failure: None,
@@ -303,7 +308,12 @@ impl World<'_> {
                 self.counts.kept += 1;
                 self.wipe(node);
             }
-            Disposition::Remove if has_copy => self.wipe(node),
+            Disposition::Remove if has_copy => {
+                let card = disk.0.borrow().clone();
+                self.wipe(node);
+                let checked = self.check_originals_kept(&card);
+                self.note(checked);
+            }
             Disposition::Keep | Disposition::Remove => {}
         }
     }
