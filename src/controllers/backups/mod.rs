@@ -188,7 +188,7 @@ fn end_pods(state: &ClusterState, namespace: &str, schedule: &Schedule<'_>) -> V
         let is_needed_elsewhere =
             is_for_one_node && !users.is_empty() && users.iter().all(is_elsewhere);
 
-        // A pod that is deleted before its first container stays Pending, and its Job would wait for it.
+        // On a node of version 0.1.0, a pod that is deleted before its first container stays Pending, and its Job would wait for it.
         let is_deleted = pod.metadata.deletion_grace_period_seconds == Some(0);
 
         if is_deleted || is_stranded(state, pod) && (is_replicated || pod.is_terminating()) {

@@ -92,7 +92,7 @@ pub fn phase(pod: &Pod, state: &PodState) -> Phase {
             Phase::Failed
         };
     }
-    if ending && stopped > 0 && running == 0 {
+    if ending {
         return Phase::Failed;
     }
     if (init_pending && running == 0 && stopped == 0) || waiting > 0 {

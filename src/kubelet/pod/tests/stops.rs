@@ -66,6 +66,7 @@ fn deletion_during_init_and_of_a_pod_that_never_ran() {
     world.delete(30);
     world.settle();
     assert_eq!(world.take_actions(), "clean, delete");
+    assert_eq!(world.phase(), Phase::Failed);
 }
 
 #[test]
