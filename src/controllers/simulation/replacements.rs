@@ -2,9 +2,9 @@
 //!
 //! The simulated scheduler ignores reserved claims, like a pod with a `nodeName`.
 
-use super::Simulation;
 use super::actors::{self, is_bound};
-use super::scenarios::run_scenario;
+use super::scenarios::{let_time_pass, run_scenario};
+use super::{Simulation, Step};
 use crate::replacement::{
     LABEL, NEW_VOLUME_FOR, Operation, Phase, Request, Source, legacy, operation_name,
     temporary_name,
@@ -260,6 +260,37 @@ fn a_copy_is_dropped_if_a_pod_has_had_the_claim() {
             assert!(!simulation.check_end("a", &old_volume).await);
         });
     }
+}
+
+#[test]
+fn a_restore_fails_soon_after_its_node_dies() {
+    run_scenario(async |simulation| {
+        simulation.deploy(&["a"]).await;
+        let old_volume = simulation.volume_of("a").await;
+        simulation.order("a", Source::Backup).await;
+        let path = format!("{PODS}?labelSelector=job-name");
+        let node = loop {
+            assert!(!simulation.has_ended("a").await);
+            simulation.write_and_crash().await;
+            let pods = actors::items(&simulation.admin, &path).await;
+            if let Some(pod) = pods.iter().find(|pod| is_bound(pod)) {
+                break text(pod, "/spec/nodeName").to_owned();
+            }
+        };
+
+        let index = actors::NODES.iter().position(|name| *name == node).unwrap();
+        simulation.step(&Step::Silence(index, true)).await;
+        let_time_pass(simulation, 12).await;
+        let failure = simulation.operation("a").await.unwrap().progress.failure;
+        assert!(
+            failure
+                .unwrap()
+                .starts_with(&format!("node {node} stopped"))
+        );
+
+        simulation.step(&Step::Silence(index, false)).await;
+        assert!(!simulation.check_end("a", &old_volume).await);
+    });
 }
 
 #[test]

@@ -75,7 +75,7 @@ fn a_lost_node_comes_back() {
 }
 
 /// Lets time pass and runs everything that is due, but no kubelet.
-async fn let_time_pass(simulation: &mut Simulation, rounds: usize) {
+pub async fn let_time_pass(simulation: &mut Simulation, rounds: usize) {
     for _ in 0..rounds {
         simulation.step(&Step::Advance(10)).await;
         simulation.apply_all_events().await;

@@ -3,6 +3,7 @@
 use super::operation::{LABEL, PROBE, PROGRESS, Phase, Source, temporary_name};
 use super::{Operation, Replacement, annotation, claim_key, delete, job_result, operations, patch};
 use crate::action::{Action, Plan, Target};
+use crate::clock;
 use crate::cluster_state::key;
 use coracle_object::storage::RESERVED_FOR_JOB;
 use k8s_openapi::api::batch::v1::Job;
@@ -13,6 +14,8 @@ use serde_json::json;
 const PREPARE_SECONDS: i64 = 180;
 /// Enough to pull the image over a poor link.
 const START_SECONDS: i64 = 600;
+/// Counted from when the node is called unreachable. Its pod survives a restart of the node process, or a short loss of its link.
+const SILENCE_SECONDS: i64 = 30;
 /// The longest time that workloads are down while other pods of the claim do not end.
 pub const STOP_SECONDS: i64 = 600;
 /// Time for a command that watches to read the Job's log.
@@ -177,6 +180,18 @@ impl Replacement<'_> {
             (Some("Complete"), Source::Backup) => return self.enter(Phase::Stopping),
             (Some(_), _) => return self.fail(self.request.job_failure()),
             (None, _) => {}
+        }
+
+        if let Some((node, since)) = self.silent_job_node() {
+            let end = clock::after(since, SILENCE_SECONDS);
+            if self.now >= end {
+                return self.fail(format!(
+                    "node {node} stopped answering while it filled the new volume; repeat the command"
+                ));
+            }
+            let mut plan = Plan::default();
+            clock::requeue_at(&mut plan, end, self.now);
+            return plan;
         }
 
         let uid = job.metadata.uid.as_deref().unwrap_or_default();

@@ -5,7 +5,7 @@ use super::workloads::{Workload, is_scalable};
 use super::{Replacement, annotation, delete, patch, volume_of};
 use crate::action::{Action, Target};
 use crate::cluster_state::{PodView, controller, key};
-use crate::node::readiness;
+use crate::node::{condition, readiness};
 use crate::storage::{needed_claims, uses_claim};
 use coracle_claim_backup::schedule_name;
 use coracle_object::storage::RESERVED_FOR_JOB;
@@ -180,6 +180,21 @@ impl Replacement<'_> {
             grace_period_seconds: Some(0),
             propagation: None,
         })
+    }
+
+    /// The node of our Job's pod, and since when it is unreachable.
+    pub fn silent_job_node(&self) -> Option<(String, Timestamp)> {
+        let uid = self.request.job_uid.as_deref()?;
+        let mut pods = self.state.pods.owned_by(uid);
+        let name = pods
+            .find(|pod| !pod.is_finished())?
+            .spec
+            .node_name
+            .clone()?;
+
+        let node = self.state.nodes.get(&(String::new(), name.clone()))?;
+        let ready = condition(node, "Ready").filter(|ready| ready.status == "Unknown")?;
+        Some((name, ready.last_transition_time.as_ref()?.0))
     }
 
     /// They would keep the temporary claim for ever.
