@@ -8,7 +8,7 @@ use coracle_object::time::{age, human_duration};
 use coracle_replication::{ANNOTATION, CopyState, Record};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A claim that is replicated or has backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,15 @@ pub struct VolumeState {
 }
 
 impl VolumeState {
+    /// Takes the current copies on other nodes than these out of the count.
+    pub fn count_only(&mut self, ready: &BTreeSet<String>) {
+        let current = self.copies.iter_mut().filter(|copy| !copy.ends_with(')'));
+        for node in current.filter(|node| !ready.contains(*node)) {
+            node.push_str(" (not ready)");
+            self.current_copies = self.current_copies.saturating_sub(1);
+        }
+    }
+
     pub fn backup_age(&self, now: i64) -> String {
         match &self.last_backup {
             Some(time) => format!("{} ago", age(time, now)),
@@ -142,4 +151,21 @@ pub async fn volume_states(client: &Client, now: i64) -> Result<Vec<VolumeState>
     )
     .await?;
     Ok(states.into_list())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_on_a_dead_node_is_not_counted() {
+        let mut state = VolumeState {
+            copies: ["a", "b", "c (failed)"].map(str::to_owned).into(),
+            current_copies: 2,
+            ..VolumeState::default()
+        };
+        state.count_only(&["a".to_owned()].into());
+        assert_eq!(state.copies, ["a", "b (not ready)", "c (failed)"]);
+        assert_eq!(state.current_copies, 1);
+    }
 }

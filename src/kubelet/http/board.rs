@@ -58,6 +58,7 @@ pub async fn report(State(server): State<Server>, request: Request<Body>) -> Res
         _ => None,
     };
     let value = json!({
+        "keptCopiesError": kept.as_ref().and_then(|kept| kept.as_ref().err()).map(ToString::to_string),
         "keptCopies": kept.and_then(Result::ok),
         "cpuPercent": node.cpu_rate.map(|rate| rate / cpus / 10_000_000),
         "memoryUsedBytes": node.memory.working_set(),

@@ -122,11 +122,17 @@ pub async fn check_removal(client: &Client, node: &str) -> Result<(), anyhow::Er
         );
     }
 
-    // A node that cannot say keeps its files all the same, and `coracle reset` asks again.
-    if ready.contains(node)
-        && let Ok(kept) = recovery::kept_copies(client, node).await
-        && let Some(copy) = kept.first()
-    {
+    if !ready.contains(node) {
+        return Ok(());
+    }
+    // A node that has just died still counts as ready, and must be removable. The removal leaves its files.
+    let kept = recovery::reported_copies(client, node).await;
+    if let Err(error) = &kept {
+        eprintln!(
+            "Warning: {error:#}. It may keep copies of volumes; `coracle reset` on it checks that before it deletes them."
+        );
+    }
+    if let Some(copy) = kept.iter().flatten().flatten().next() {
         anyhow::bail!(
             "node {node} keeps the copy {}, which no volume has: adopt or discard it as `coracle status` says, {override_it}",
             copy.name
@@ -172,7 +178,15 @@ async fn list(client: &Client) -> Result<(), anyhow::Error> {
         .map(str::to_owned)
         .to_vec(),
     ];
-    for state in volume_states(client, now).await? {
+    let ready = recovery::ready_nodes(client).await;
+    if let Err(error) = &ready {
+        eprintln!("Warning: copies on nodes that are not ready count too: {error:#}");
+    }
+
+    for mut state in volume_states(client, now).await? {
+        if let Ok(ready) = &ready {
+            state.count_only(ready);
+        }
         let claim = if state.claim.is_empty() {
             "<none>".to_owned()
         } else {

@@ -96,15 +96,27 @@ pub async fn ready_nodes(client: &Client) -> Result<BTreeSet<String>, anyhow::Er
     Ok(ready.filter_map(|node| node.metadata.name).collect())
 }
 
-pub async fn kept_copies(client: &Client, node: &str) -> Result<Vec<KeptCopy>, anyhow::Error> {
+async fn kept_copies(client: &Client, node: &str) -> Result<Vec<KeptCopy>, anyhow::Error> {
+    let copies = reported_copies(client, node).await?;
+    copies.with_context(|| format!("node {node} cannot list its copies; it may need an upgrade"))
+}
+
+/// `None`: the node has version 0.1.0, or no replicated volumes.
+pub async fn reported_copies(
+    client: &Client,
+    node: &str,
+) -> Result<Option<Vec<KeptCopy>>, anyhow::Error> {
     let path = format!("/api/v1/nodes/{node}/proxy/stats/board");
     let query = [("kept", "true".to_owned())];
     let report = tokio::time::timeout(Duration::from_secs(10), fetch(client, &path, &query))
         .await
         .with_context(|| format!("node {node} does not answer"))?
         .with_context(|| format!("cannot ask node {node} for its copies"))?;
-    Vec::deserialize(report.field("keptCopies"))
-        .with_context(|| format!("node {node} cannot list its copies; it may need an upgrade"))
+
+    if let Some(error) = report.field("keptCopiesError").as_str() {
+        bail!("node {node} cannot list its copies: {error}");
+    }
+    Ok(Option::deserialize(report.field("keptCopies"))?)
 }
 
 pub async fn recover(args: RecoverArgs, client: ClientArgs) -> Result<(), anyhow::Error> {

@@ -149,6 +149,11 @@ pub async fn start(objects: Objects<'_>, order: &Order<'_>) -> Result<Start, any
     let old = objects.find(CLAIM, order.claim).await?;
     let temporary = temporary_claim(order, old.as_ref())?;
     let job = job(objects, order, old.as_ref()).await?;
+    if old.is_none() && order.new.class.is_none() {
+        eprintln!(
+            "The new claim gets the default class. For a replicated one, use --class {CLASS}."
+        );
+    }
 
     operations.create(&request).await?;
     let prepared = prepare(objects, order, &temporary, &job).await;
