@@ -31,11 +31,11 @@ enum ReleaseVerb {
         /// The percentage of sites that take it.
         #[arg(long, default_value_t = 100, value_parser = value_parser!(u8).range(..=100))]
         share: u8,
-        /// A site undoes the release if its workloads are not ready after this time.
-        #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+        /// A site undoes the release if its workloads are not ready after this time, such as 10m. A number means seconds.
+        #[arg(long, value_name = "DURATION", default_value_t = 600, value_parser = seconds::<0>)]
         ready_within: u64,
         /// They must stay ready for this long.
-        #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+        #[arg(long, value_name = "DURATION", default_value_t = 60, value_parser = seconds::<0>)]
         stable_for: u64,
     },
     /// Change the percentage of sites that take the newest release. Sites that have it keep it.
@@ -117,8 +117,8 @@ pub struct FollowArgs {
     #[arg(long, value_name = "PERCENT", requires = "release_channel", value_parser = value_parser!(u8).range(1..=100))]
     release_wave: Option<u8>,
     /// The time between two looks at the channel [default: 3600].
-    #[arg(long, value_name = "SECONDS", requires = "release_channel", value_parser = value_parser!(u32).range(1..))]
-    release_interval: Option<u32>,
+    #[arg(long, value_name = "DURATION", requires = "release_channel", value_parser = seconds::<1>)]
+    release_interval: Option<u64>,
     /// The most that a release is downloaded at, in kB a second.
     #[arg(long, value_name = "KB", requires = "release_channel", value_parser = value_parser!(u32).range(1..))]
     release_rate: Option<u32>,
@@ -129,8 +129,8 @@ pub struct FollowArgs {
     #[arg(long, value_name = "FILE", requires = "release_channel")]
     release_ca_file: Option<PathBuf>,
     /// Somebody must act when Leases have held releases back for this long [default: 86400].
-    #[arg(long, value_name = "SECONDS", requires = "release_channel")]
-    release_hold_alarm: Option<u32>,
+    #[arg(long, value_name = "DURATION", requires = "release_channel", value_parser = seconds::<0>)]
+    release_hold_alarm: Option<u64>,
 }
 
 impl FollowArgs {
@@ -153,12 +153,44 @@ impl FollowArgs {
         Ok(self.release_channel.clone().map(|source| Settings {
             source,
             trust,
-            hold_alarm: Duration::from_secs(self.release_hold_alarm.unwrap_or(86_400).into()),
+            hold_alarm: Duration::from_secs(self.release_hold_alarm.unwrap_or(86_400)),
             keys: self.release_key.clone(),
             place: self.release_wave.map(|wave| wave - 1),
-            interval: Duration::from_secs(self.release_interval.unwrap_or(3600).into()),
+            interval: Duration::from_secs(self.release_interval.unwrap_or(3600)),
             bytes_per_second: self.release_rate.map(|rate| u64::from(rate) * 1000),
             window: self.release_window,
         }))
+    }
+}
+
+/// Parses a duration, or a number of seconds.
+fn seconds<const MIN: u64>(text: &str) -> Result<u64, anyhow::Error> {
+    let seconds = match text.parse() {
+        Ok(seconds) => seconds,
+        Err(_) => coracle_object::duration::parse_non_negative_ms(text)
+            .map_err(anyhow::Error::msg)?
+            .unsigned_abs()
+            .div_ceil(1000),
+    };
+    anyhow::ensure!(
+        (MIN..=u32::MAX.into()).contains(&seconds),
+        "it must be between {MIN} and {} seconds",
+        u32::MAX
+    );
+    Ok(seconds)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_a_duration_or_seconds() {
+        let parsed = ["600", "10m", "1ms", "0", "-1s", "soon", "4294967296"]
+            .map(|text| seconds::<1>(text).ok());
+        assert_eq!(
+            parsed,
+            [Some(600), Some(600), Some(1), None, None, None, None]
+        );
     }
 }
