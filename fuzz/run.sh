@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the fuzz targets and runs them: fuzz/run.sh [--quick] [--jobs N] [SECONDS, default 10] [TARGET…]
-# docs/testing.md describes it.
+# docs/develop/testing.md describes it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

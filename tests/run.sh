@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The steps of `./dev check` (quick), `./dev test` (all) and `./dev board` (board), which install what these need. docs/testing.md describes them.
+# The steps of `./dev check` (quick), `./dev test` (all) and `./dev board` (board), which install what these need. docs/develop/testing.md describes them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 logs=target/ci

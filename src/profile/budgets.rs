@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-/// Each is charged before the memory is allocated. docs/limits.md says what users see.
+/// Each is charged before the memory is allocated. docs/reference/limits.md says what users see.
 #[derive(Debug, Clone, Copy, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct Budgets {

@@ -31,13 +31,13 @@ fn each_name_of_ours_has_an_owner() {
         .collect();
     assert!(names.len() > 20, "{names:?}");
 
-    let page = read("docs/annotations.md");
+    let page = read("docs/reference/annotations.md");
     names.retain(|name| !page.contains(&format!("`{name}`")));
-    assert!(names.is_empty(), "docs/annotations.md lacks {names:?}");
+    assert!(names.is_empty(), "annotations.md lacks {names:?}");
 }
 
 fn the_tests_of_promises_exist() {
-    let page = read("docs/security.md");
+    let page = read("docs/operate/security.md") + &read("docs/operate/upgrades.md");
     let comments = page.split("<!-- tests:").skip(1);
     let mut names: BTreeSet<&str> = comments
         .flat_map(|rest| rest.split("-->").next().unwrap().split_whitespace())
@@ -50,6 +50,6 @@ fn the_tests_of_promises_exist() {
     }
     assert!(
         names.is_empty(),
-        "docs/security.md names missing tests: {names:?}"
+        "the manual names missing tests: {names:?}"
     );
 }

@@ -1,4 +1,4 @@
-"""The faults of the storm. docs/testing.md lists them."""
+"""The faults of the storm. docs/develop/testing.md#storm lists them."""
 
 import random
 from contextlib import ExitStack

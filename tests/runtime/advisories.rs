@@ -1,4 +1,4 @@
-//! The patterns of runc's and youki's advisories; docs/security.md says which test is for which. Links that leave a
+//! The patterns of runc's and youki's advisories; docs/operate/security.md#container-escapes says which test is for which. Links that leave a
 //! container lead to the test's scratch directory.
 
 use crate::node::{Node, UID};

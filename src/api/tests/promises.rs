@@ -1,4 +1,4 @@
-//! Promises of docs/security.md that no other test checks.
+//! Promises of docs/operate/security.md that no other test checks.
 
 use super::{PODS, Server, agent, pod, server};
 use crate::AuthenticationConfig;

@@ -62,7 +62,7 @@ pub enum Severity {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Problem {
-    /// Names the kind of problem, and never changes. docs/status.md lists them.
+    /// Names the kind of problem, and never changes. docs/reference/problem-codes.md lists them.
     #[serde(default)]
     pub code: String,
     pub severity: Severity,

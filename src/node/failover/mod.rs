@@ -1,5 +1,5 @@
 //! What servers add to the nodes' own detection of outages: the cluster's settings for it, and fast failover.
-//! `docs/failover.md` has the course of events.
+//! `docs/operate/failover.md` has the course of events.
 
 mod candidates;
 

@@ -1,7 +1,7 @@
 //! Keeps an image's and a volume's links from leading libcontainer out of the container's root.
 //!
 //! libcontainer resolves the targets of mounts safely. But it then fills `ROOT/dev` by plain paths, before `pivot_root`,
-//! and trusts what it finds in `/proc`. So nothing may replace those directories, or the root. docs/security.md lists the advisories.
+//! and trusts what it finds in `/proc`. So nothing may replace those directories, or the root. docs/operate/security.md#container-escapes lists the advisories.
 
 use crate::types::Mount;
 use coracle_object::json_fields::FieldsMut;
