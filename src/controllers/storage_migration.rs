@@ -6,6 +6,7 @@
 use coracle_client::back_off::BackOff;
 use coracle_client::informer::{Event, Scope, informer_at};
 use coracle_client::{Client, ClientError, encode_segment, object_path};
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{list, text};
 use futures::StreamExt;
 use http::Method;
@@ -45,9 +46,7 @@ pub async fn run(client: &Client) {
 }
 
 fn has_ended(migration: &Value) -> bool {
-    list(migration, "/status/conditions")
-        .iter()
-        .any(|one| matches!(text(one, "/type"), "Succeeded" | "Failed") && one["status"] == "True")
+    has_condition(migration, "Succeeded") || has_condition(migration, "Failed")
 }
 
 async fn patch(client: &Client, path: &str, patch: &Value) -> Result<Value, ClientError> {

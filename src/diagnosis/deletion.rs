@@ -3,7 +3,8 @@
 
 use super::cause::Cause;
 use super::containers::all_containers;
-use super::pod_facts::{Lookup, PodFacts, condition};
+use super::pod_facts::{Lookup, PodFacts};
+use coracle_object::conditions::condition;
 use coracle_object::json_fields::{integer, list, text};
 use coracle_object::time;
 use serde_json::Value;

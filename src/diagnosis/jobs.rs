@@ -4,7 +4,8 @@
 
 use super::cause::Cause;
 use super::object_facts::ObjectFacts;
-use super::pod_facts::{condition, last_seen};
+use super::pod_facts::last_seen;
+use coracle_object::conditions::condition;
 use coracle_object::cron::Cron;
 use coracle_object::cron::{local_time_zone, schedule};
 use coracle_object::json_fields::{boolean, integer, present, text};

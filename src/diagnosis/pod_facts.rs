@@ -1,7 +1,8 @@
 //! The facts about a pod and the objects it depends on.
 
 use coracle_client::recorder::COMBINED_PREFIX;
-use coracle_object::json_fields::{list, text};
+use coracle_object::conditions::condition;
+use coracle_object::json_fields::text;
 use coracle_object::time;
 use serde_json::Value;
 
@@ -136,12 +137,4 @@ pub fn last_seen(event: &Value) -> &str {
     .map(|pointer| text(event, pointer))
     .find(|time| !time.is_empty())
     .unwrap_or("")
-}
-
-/// An object's condition of a type, or null.
-pub fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
-    list(object, "/status/conditions")
-        .iter()
-        .find(|condition| text(condition, "/type") == kind)
-        .unwrap_or(&Value::Null)
 }

@@ -2,7 +2,7 @@
 
 use crate::cause::Cause;
 use crate::cluster::{ObjectName, Problem, Severity};
-use crate::pod_facts::condition;
+use coracle_object::conditions::condition;
 use coracle_object::json_fields::{Fields, text};
 use coracle_replication::{ANNOTATION, CopyState, DRIVER, Record};
 use serde_json::Value;

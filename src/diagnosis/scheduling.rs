@@ -1,7 +1,8 @@
 //! Pods that cannot be scheduled, and pods whose node has a problem.
 
 use super::cause::Cause;
-use super::pod_facts::{Lookup, PodFacts, condition};
+use super::pod_facts::{Lookup, PodFacts};
+use coracle_object::conditions::condition;
 use coracle_object::json_fields::{boolean, list, map, present, text};
 use coracle_object::pod::pod_resource;
 use coracle_object::quantity::Quantity;

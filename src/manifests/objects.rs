@@ -7,6 +7,7 @@ use crate::manifest::{Manifest, ObjectId};
 use coracle_client::back_off::BackOff;
 use coracle_client::{Client, ClientError, DeleteParams, object_path};
 use coracle_kustomize::is_needed_by_others;
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, list, map, present, text};
 use http::Method;
 use serde_json::{Value, json};
@@ -175,12 +176,8 @@ impl<'a> Objects<'a> {
         let mut back_off = BackOff::default();
         for _ in 0..ESTABLISHED_ATTEMPTS {
             let definition = self.client.send_value(Method::GET, path, None).await;
-            let is_established = definition.is_ok_and(|definition| {
-                let mut conditions = list(&definition, "/status/conditions").iter();
-                conditions.any(|condition| {
-                    condition["type"] == "Established" && condition["status"] == "True"
-                })
-            });
+            let is_established =
+                definition.is_ok_and(|definition| has_condition(&definition, "Established"));
             if is_established {
                 return;
             }

@@ -5,6 +5,7 @@
 
 pub mod address_pool;
 pub mod clock;
+pub mod conditions;
 pub mod cron;
 pub mod decode;
 pub mod documents;

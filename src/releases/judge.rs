@@ -3,6 +3,7 @@
 use crate::channel::Release;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_manifests::manifest::{COLLECTION, Manifest};
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{integer, list, text};
 use http::Method;
 use serde_json::Value;
@@ -58,7 +59,7 @@ async fn obstacle(client: &Client, checksum: &str) -> Result<Option<String>, Cli
     let nodes = get(client, "/api/v1/nodes").await?;
     let absent = list(&nodes, "/items")
         .iter()
-        .filter(|node| !has(node, "Ready"))
+        .filter(|node| !has_condition(node, "Ready"))
         .count() as i64;
     for id in manifest
         .status
@@ -91,12 +92,6 @@ async fn obstacle(client: &Client, checksum: &str) -> Result<Option<String>, Cli
         }
     }
     Ok(None)
-}
-
-fn has(object: &Value, kind: &str) -> bool {
-    list(object, "/status/conditions")
-        .iter()
-        .any(|condition| text(condition, "/type") == kind && text(condition, "/status") == "True")
 }
 
 /// A board that is off must not fail every DaemonSet.
@@ -133,8 +128,8 @@ fn is_ready(workload: &Value, absent_nodes: i64) -> bool {
                 && status("numberAvailable") >= wanted
                 && status("updatedNumberScheduled") >= updated(wanted)
         }
-        "Job" => has(workload, "Complete"),
-        _ => has(workload, "Ready") || text(workload, "/status/phase") == "Succeeded",
+        "Job" => has_condition(workload, "Complete"),
+        _ => has_condition(workload, "Ready") || text(workload, "/status/phase") == "Succeeded",
     }
 }
 
@@ -164,7 +159,7 @@ async fn replace_stuck_pods(client: &Client, set: &Value) -> Result<(), ClientEr
         .iter()
         .filter(|pod| text(pod, "/metadata/ownerReferences/0/uid") == text(set, "/metadata/uid"))
     {
-        if !has(pod, "Ready")
+        if !has_condition(pod, "Ready")
             && !revisions.contains(&text(pod, "/metadata/labels/controller-revision-hash"))
         {
             client

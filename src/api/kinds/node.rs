@@ -3,6 +3,7 @@
 use super::errors::Errors;
 use super::fields::{set_default, set_or_remove};
 use super::{FieldError, Strategy, addresses, metadata};
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_object::names;
 use serde_json::{Value, json};
@@ -32,9 +33,7 @@ impl Strategy for Node {
     /// Keeps pods away until the node controller has seen the node ready.
     fn prepare_create(&self, object: &mut Value) {
         let taint = json!({"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"});
-        let is_ready = list(object, "/status/conditions")
-            .iter()
-            .any(|one| one["type"] == "Ready" && one["status"] == "True");
+        let is_ready = has_condition(object, "Ready");
         let mut taints = list(object, "/spec/taints").to_vec();
         if !is_ready
             && !taints

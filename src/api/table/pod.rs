@@ -1,5 +1,6 @@
 //! Table cells of pods. The STATUS logic follows upstream's `printPod` (`pkg/printers/internalversion`).
 
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{boolean, integer, list, present, text};
 use coracle_object::pod::ContainerSpec;
 use coracle_object::time;
@@ -134,12 +135,6 @@ fn termination_reason(status: &Value) -> String {
         "" => format!("ExitCode:{}", integer(status, "/state/terminated/exitCode")),
         reason => reason.into(),
     }
-}
-
-fn has_condition(pod: &Value, kind: &str) -> bool {
-    list(pod, "/status/conditions")
-        .iter()
-        .any(|c| text(c, "/type") == kind && text(c, "/status") == "True")
 }
 
 fn or_none(value: &str) -> Value {

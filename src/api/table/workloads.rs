@@ -2,6 +2,7 @@
 
 use super::Column;
 use super::columns::{AGE, NAME, column};
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object::selector::written;
 use coracle_object::time;
@@ -323,11 +324,7 @@ fn controller(object: &Value) -> String {
 }
 
 fn job_status(job: &Value) -> &'static str {
-    let has = |kind: &str| {
-        list(job, "/status/conditions").iter().any(|condition| {
-            text(condition, "/type") == kind && text(condition, "/status") == "True"
-        })
-    };
+    let has = |kind: &str| has_condition(job, kind);
     if has("Complete") {
         "Complete"
     } else if has("Failed") {

@@ -14,6 +14,7 @@ use crate::{Api, Call, decode_stored, discovery, key, prefix};
 use axum::body::Body;
 use bytes::Bytes;
 use coracle_admission::Operation;
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, FieldsMut, integer, list, map, present, text};
 use coracle_object::selector::LabelSelector;
 use coracle_store::{Expect, ListOptions, Op, Stored};
@@ -145,9 +146,7 @@ fn covers(budget: &Value, pod: &Value) -> bool {
 /// A pod that is not ready does not count as healthy, so it can be evicted if the budget has enough healthy ones or its
 /// policy allows it.
 fn needs_no_disruption(budget: &Value, pod: &Value) -> bool {
-    let ready = list(pod, "/status/conditions")
-        .iter()
-        .any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
+    let ready = has_condition(pod, "Ready");
     if ready {
         return false;
     }

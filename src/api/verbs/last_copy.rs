@@ -3,6 +3,7 @@
 
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, decode_stored};
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, list, present, text};
 use coracle_replication::{ANNOTATION, Record};
 use coracle_store::Key;
@@ -50,10 +51,7 @@ impl Api {
         let mut nodes = BTreeMap::new();
         for name in record.copies.keys() {
             let node = self.read_or_null(format!("nodes/{name}"))?;
-            let mut conditions = list(&node, "/status/conditions").iter();
-            let is_ready = conditions.any(|condition| {
-                text(condition, "/type") == "Ready" && text(condition, "/status") == "True"
-            });
+            let is_ready = has_condition(&node, "Ready");
             if !node.is_null() {
                 nodes.insert(name.as_str(), is_ready);
             }

@@ -3,11 +3,11 @@
 use super::objects::{is_ignored, name_of};
 use super::{Problem, Severity};
 use crate::cause::Cause;
-use crate::pod_facts::condition;
 use coracle_claim_backup::{
     BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME,
     Wait, final_exit_code,
 };
+use coracle_object::conditions::condition;
 use coracle_object::cron::{Cron, local_time_zone};
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, text};
 use coracle_object::time::age;

@@ -3,8 +3,8 @@
 use super::storage::out_of_service;
 use super::{NodeLoad, NodeState, ObjectName, Problem, Severity};
 use crate::cause::Cause;
-use crate::pod_facts::condition;
 use coracle_containment::host_problems;
+use coracle_object::conditions::condition;
 use coracle_object::json_fields::{boolean, list, text};
 use coracle_object::time;
 use serde_json::Value;

@@ -3,8 +3,8 @@
 use super::{ObjectName, Problem, Severity};
 use crate::cause::Cause;
 use crate::object_facts::ObjectFacts;
-use crate::pod_facts::condition;
 use crate::{applied_manifest, conditions, namespace_and_claim, pod_failure};
+use coracle_object::conditions::condition;
 use coracle_object::json_fields::{present, text};
 use serde_json::Value;
 

@@ -3,9 +3,9 @@
 use super::objects::{is_ignored, name_of};
 use super::{ObjectName, Problem, Severity};
 use crate::cause::Cause;
-use crate::pod_facts::condition;
 use coracle_ingress_rules::annotations::{ForeignAnnotations, SERVE_UNPROTECTED};
 use coracle_ingress_rules::classes::{CLASS, is_ours};
+use coracle_object::conditions::condition;
 use coracle_object::json_fields::{integer, list, map, present, text};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};

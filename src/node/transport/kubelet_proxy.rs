@@ -7,7 +7,7 @@ use coracle_api::status::ApiError;
 use coracle_client::{Client, object_path};
 use coracle_kubelet::Kubelet;
 use coracle_mesh::{Duplex, Handler, Mesh, Peer, PeerId, Purpose, Reason, Refusal, Service};
-use coracle_object::json_fields::list;
+use coracle_object::conditions::has_condition;
 use coracle_streaming::http_tunnel;
 use futures::future::{BoxFuture, FutureExt};
 use http::{Method, Request, Response, Uri};
@@ -49,10 +49,7 @@ impl KubeletProxy {
         let path = format!("{path}?resourceVersion=0");
         let object = self.client.get()?.send_value(Method::GET, &path, None);
         let object = object.await.ok()?;
-        let mut conditions = list(&object, "/status/conditions").iter();
-        if !conditions
-            .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
-        {
+        if !has_condition(&object, "Ready") {
             return None;
         }
         let place = place(serde_json::from_value(object).ok()?)?;

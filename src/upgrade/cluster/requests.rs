@@ -12,6 +12,7 @@ use axum::body::Body;
 use coracle_client::recorder::{event_name, unique_time_ns};
 use coracle_client::{ClientError, Lines, encode_segment, object_path};
 use coracle_image::built_in_image_id;
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{list, text};
 use futures::future::BoxFuture;
 use http::{Method, Request, header};
@@ -258,13 +259,11 @@ impl ClusterUpgrade<'_> {
 
 impl NodeInfo {
     fn read(node: &Value) -> NodeInfo {
-        let mut conditions = list(node, "/status/conditions").iter();
         NodeInfo {
             name: text(node, "/metadata/name").to_owned(),
             uid: text(node, "/metadata/uid").to_owned(),
             architecture: text(node, "/status/nodeInfo/architecture").to_owned(),
-            ready: conditions
-                .any(|condition| condition["type"] == "Ready" && condition["status"] == "True"),
+            ready: has_condition(node, "Ready"),
         }
     }
 }

@@ -10,7 +10,7 @@ use coracle_claim_backup::{
 use coracle_client::{ClientError, ListParams};
 use coracle_controllers::backups::{self, current_job_spec, nodes_with_data, set_variable};
 use coracle_diagnosis::gather::events;
-use coracle_diagnosis::pod_facts::condition;
+use coracle_object::conditions::condition;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};

@@ -3,8 +3,8 @@
 use anyhow::bail;
 use coracle_client::{ClientError, PatchType, object_path};
 use coracle_diagnosis::gather::{events, fetch};
-use coracle_diagnosis::pod_facts::condition;
 use coracle_kubectl::connect::Session;
+use coracle_object::conditions::condition;
 use coracle_object::json_fields::{list, text};
 use http::Method;
 use serde_json::{Value, json};

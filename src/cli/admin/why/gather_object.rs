@@ -9,6 +9,7 @@ use coracle_diagnosis::pod::diagnose;
 use coracle_kubectl::connect::{Session, items};
 use coracle_kubectl::discovery::{Discovery, Resource};
 use coracle_kubectl::object_ref::ObjectRef;
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{at, boolean, list as list_at, text};
 use coracle_object::selector::LabelSelector;
 use serde_json::Value;
@@ -129,9 +130,7 @@ async fn unhealthy_pod(
         age(b).cmp(&age(a))
     });
     for pod in pods {
-        let ready = list_at(&pod, "/status/conditions").iter().any(|condition| {
-            text(condition, "/type") == "Ready" && text(condition, "/status") == "True"
-        });
+        let ready = has_condition(&pod, "Ready");
         if ready {
             continue;
         }

@@ -2,6 +2,7 @@
 
 use super::containers;
 use super::page::{self, Page, date, entries, name_and_namespace, or_none};
+use coracle_object::conditions::condition;
 use coracle_object::json_fields::{integer, list, present, text};
 use coracle_object::time;
 use serde_json::Value;
@@ -32,10 +33,7 @@ pub fn write(page: &mut Page, pod: &Value, now: i64) {
     }
     for gate in gates {
         let kind = text(gate, "/conditionType");
-        let status = list(pod, "/status/conditions")
-            .iter()
-            .find(|condition| text(condition, "/type") == kind)
-            .map_or("", |condition| text(condition, "/status"));
+        let status = text(condition(pod, kind), "/status");
         page.row(1, [&format!("{kind} "), or_none(status)]);
     }
     let columns = [("Type", "/type"), ("Status", "/status")];

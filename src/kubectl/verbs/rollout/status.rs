@@ -1,6 +1,7 @@
 //! Computes a rollout's progress, with kubectl's messages.
 
-use coracle_object::json_fields::{integer, list, text};
+use coracle_object::conditions::condition;
+use coracle_object::json_fields::{integer, text};
 use serde_json::Value;
 
 /// A message, and whether the rollout is complete.
@@ -47,10 +48,7 @@ fn deployment(object: &Value, revision: i64) -> Result<Status, anyhow::Error> {
             "Waiting for deployment spec update to be observed...".to_owned(),
         ));
     }
-    let late = list(object, "/status/conditions").iter().any(|condition| {
-        text(condition, "/type") == "Progressing"
-            && text(condition, "/reason") == "ProgressDeadlineExceeded"
-    });
+    let late = text(condition(object, "Progressing"), "/reason") == "ProgressDeadlineExceeded";
     anyhow::ensure!(!late, "deployment {name:?} exceeded its progress deadline");
     let expected = object
         .pointer("/spec/replicas")

@@ -3,20 +3,18 @@
 use super::job_policies::count_indexes;
 use crate::kinds::errors::Errors;
 use crate::kinds::{FieldError, status};
-use coracle_object::json_fields::{boolean, integer, list, present, text};
+use coracle_object::conditions::has_condition;
+use coracle_object::json_fields::{boolean, integer, present, text};
 use serde_json::Value;
-
-fn has(job: &Value, condition: &str) -> bool {
-    list(job, "/status/conditions")
-        .iter()
-        .any(|one| one["type"] == condition && one["status"] == "True")
-}
 
 pub fn validate(job: &Value) -> Vec<FieldError> {
     let (mut errors, status) = (status::counts(job), &job["status"]);
-    let (is_complete, is_failed) = (has(job, "Complete"), has(job, "Failed"));
+    let (is_complete, is_failed) = (has_condition(job, "Complete"), has_condition(job, "Failed"));
     let is_finished = is_complete || is_failed;
-    let (has_target, has_met) = (has(job, "FailureTarget"), has(job, "SuccessCriteriaMet"));
+    let (has_target, has_met) = (
+        has_condition(job, "FailureTarget"),
+        has_condition(job, "SuccessCriteriaMet"),
+    );
     let (start, end) = (text(status, "/startTime"), text(status, "/completionTime"));
     let has_uncounted = present(status, "/uncountedTerminatedPods/succeeded/0")
         || present(status, "/uncountedTerminatedPods/failed/0");
@@ -116,7 +114,7 @@ pub fn validate(job: &Value) -> Vec<FieldError> {
 pub fn validate_change(old: &Value, job: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
     for condition in ["Complete", "Failed", "FailureTarget", "SuccessCriteriaMet"] {
-        if has(old, condition) && !has(job, condition) {
+        if has_condition(old, condition) && !has_condition(job, condition) {
             errors.push(FieldError::invalid_hidden(
                 "status.conditions",
                 &format!("cannot disable the terminal {condition}=True condition"),
