@@ -1,6 +1,7 @@
 //! Finds the parts of a chunk that the old version has, or nearly has.
 
-use crate::{Base, ENCODED_BYTES_MAX, put_number};
+use crate::{Base, ENCODED_BYTES_MAX};
+use coracle_object::varint;
 use flate2::Compression;
 use flate2::write::DeflateEncoder;
 use std::io::{self, Write};
@@ -162,8 +163,8 @@ impl<B: Base> Encoder<B> {
             Vec::new(),
             DeflateEncoder::new(Vec::new(), Compression::default()),
         );
-        put_number(&mut head, sections.steps.len() as u64);
-        put_number(&mut head, sections.differences.len() as u64);
+        varint::write(&mut head, sections.steps.len() as u64);
+        varint::write(&mut head, sections.differences.len() as u64);
         out.write_all(&head)?;
         for section in [sections.steps, sections.differences, sections.new] {
             out.write_all(&section)?;
@@ -190,7 +191,7 @@ impl Sections {
             matched.len() as u64,
             (jump << 1 ^ jump >> 63).cast_unsigned(),
         ] {
-            put_number(&mut self.steps, number);
+            varint::write(&mut self.steps, number);
         }
         self.new.extend_from_slice(new);
         self.offset = offset + matched.len() as u64;
@@ -205,8 +206,8 @@ impl Sections {
             let (equal, after) = rest.split_at(rest.iter().take_while(|byte| **byte == 0).count());
             let (differing, after) =
                 after.split_at(after.iter().take_while(|byte| **byte != 0).count());
-            put_number(&mut self.steps, equal.len() as u64);
-            put_number(&mut self.steps, differing.len() as u64);
+            varint::write(&mut self.steps, equal.len() as u64);
+            varint::write(&mut self.steps, differing.len() as u64);
             self.differences.extend_from_slice(differing);
             rest = after;
         }

@@ -10,6 +10,7 @@ mod encoder;
 
 pub use encoder::Encoder;
 
+use coracle_object::varint;
 use std::io::{self, Read};
 
 /// The longest chunk of the new version.
@@ -42,25 +43,8 @@ fn invalid() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "a delta is malformed")
 }
 
-/// LEB128.
-fn put_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
 fn take_number(input: &mut &[u8]) -> io::Result<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *input.split_off_first().ok_or_else(invalid)?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok(number);
-        }
-    }
-    Err(invalid())
+    varint::read(input).map_err(|_| invalid())
 }
 
 fn take_length(input: &mut &[u8]) -> io::Result<usize> {

@@ -34,6 +34,7 @@ pub mod time;
 pub mod topology;
 pub mod unschedulable;
 pub mod url;
+pub mod varint;
 pub mod vni;
 pub mod volume_matching;
 pub mod yaml;

@@ -3,6 +3,7 @@
 use super::engine::EngineError;
 use super::{Body, Key, Revision};
 use bytes::{Buf, Bytes};
+use coracle_object::varint;
 use serde::{Deserialize, Serialize};
 
 /// Prefix of objects' keys.
@@ -39,7 +40,7 @@ impl Row {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.json.len() + 24);
         for number in [self.revision.0, self.created.0, self.json.len() as u64] {
-            put_varint(&mut out, number);
+            varint::write(&mut out, number);
         }
         out.extend_from_slice(&self.json);
         out
@@ -64,15 +65,6 @@ impl Row {
             json: bytes,
         })
     }
-}
-
-/// `postcard`'s varint: 7 bits per byte, least significant first.
-fn put_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push((number as u8) | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
 }
 
 pub fn object_key(key: &str) -> Vec<u8> {

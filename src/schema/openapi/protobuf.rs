@@ -1,6 +1,7 @@
 //! Encodes OpenAPI 2 documents in protobuf, which kubectl asks for.
 //! <https://github.com/google/gnostic-models/blob/main/openapiv2/OpenAPIv2.proto>
 
+use coracle_object::varint;
 use serde_json::Value;
 
 /// How a JSON value is encoded.
@@ -221,16 +222,16 @@ fn write(into: &mut Vec<u8>, number: u32, format: &Format, value: &Value) {
         }
         (Text, _) => write_bytes(into, number, value.as_str().unwrap_or_default().as_bytes()),
         (Bool, _) => {
-            write_varint(into, u64::from(number) << 3);
-            write_varint(into, value.as_bool().unwrap_or_default().into());
+            varint::write(into, u64::from(number) << 3);
+            varint::write(into, value.as_bool().unwrap_or_default().into());
         }
         (Integer, _) => {
-            write_varint(into, u64::from(number) << 3);
+            varint::write(into, u64::from(number) << 3);
             // Negative numbers have the bits of their 64-bit form.
-            write_varint(into, value.as_i64().unwrap_or_default() as u64);
+            varint::write(into, value.as_i64().unwrap_or_default() as u64);
         }
         (Double, _) => {
-            write_varint(into, u64::from(number) << 3 | 1);
+            varint::write(into, u64::from(number) << 3 | 1);
             let double = value.as_f64().unwrap_or_default();
             into.extend_from_slice(&double.to_le_bytes());
         }
@@ -278,15 +279,7 @@ fn write_message(into: &mut Vec<u8>, number: u32, write: impl FnOnce(&mut Vec<u8
 
 /// Writes a field of wire type 2: text, bytes or a message.
 fn write_bytes(into: &mut Vec<u8>, number: u32, bytes: &[u8]) {
-    write_varint(into, u64::from(number) << 3 | 2);
-    write_varint(into, bytes.len() as u64);
+    varint::write(into, u64::from(number) << 3 | 2);
+    varint::write(into, bytes.len() as u64);
     into.extend_from_slice(bytes);
-}
-
-fn write_varint(into: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        into.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    into.push(value as u8);
 }

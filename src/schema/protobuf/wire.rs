@@ -2,6 +2,7 @@
 //! <https://protobuf.dev/programming-guides/encoding/>
 
 use super::DecodeErrorKind;
+use coracle_object::varint::{self, VarintError};
 
 /// Maximum field number in protobuf.
 const FIELD_NUMBER_MAX: u64 = (1 << 29) - 1;
@@ -72,22 +73,11 @@ impl<'a> Reader<'a> {
         Ok(Some((number as u32, wire)))
     }
 
-    /// A number of up to 64 bits: seven bits per byte, lowest first.
     pub fn varint(&mut self) -> Result<u64, DecodeErrorKind> {
-        let mut number = 0_u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.take(1)?.first().copied().unwrap_or_default();
-            let bits = u64::from(byte & 0x7f);
-            // Only one bit of the tenth byte fits.
-            if shift == 63 && bits > 1 {
-                return Err(DecodeErrorKind::Varint);
-            }
-            number |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Ok(number);
-            }
-        }
-        Err(DecodeErrorKind::Varint)
+        varint::read(&mut self.rest).map_err(|error| match error {
+            VarintError::Truncated => DecodeErrorKind::Truncated { missing: 1 },
+            VarintError::Overflow => DecodeErrorKind::Varint,
+        })
     }
 
     fn take(&mut self, length: u64) -> Result<&'a [u8], DecodeErrorKind> {
