@@ -1,5 +1,6 @@
 //! A work queue like client-go's: each key is queued once, can be delayed, and is retried with back-off after failures.
 
+use coracle_host::back_off;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -109,9 +110,9 @@ impl<K: Ord + Clone> WorkQueue<K> {
     /// The key's work failed or has to wait: retry after a back-off, or earlier if the key is added again.
     pub fn retry_later(&mut self, key: &K, now: Instant) {
         if let Some(entry) = self.entries.get_mut(key) {
-            let wait = BACK_OFF_FIRST.saturating_mul(1 << entry.failures.min(16));
+            let wait = back_off::exponential(BACK_OFF_FIRST, entry.failures, BACK_OFF_LAST);
             entry.failures = entry.failures.saturating_add(1);
-            let at = now + wait.min(BACK_OFF_LAST);
+            let at = now + wait;
             entry.at = if entry.again { entry.at.min(at) } else { at };
             entry.running = false;
             entry.again = false;

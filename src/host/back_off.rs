@@ -8,6 +8,11 @@ pub fn exponential(first: Duration, doublings: u32, longest: Duration) -> Durati
     first.saturating_mul(factor).min(longest)
 }
 
+/// The delay that follows `last`.
+pub fn doubled(last: Duration, longest: Duration) -> Duration {
+    exponential(last, 1, longest)
+}
+
 /// Scales the second half of `delay` by `random` (0 to 1), so that nodes do not all retry at once after an outage.
 pub fn with_jitter(delay: Duration, random: f64) -> Duration {
     delay.mul_f64(0.5 + random.clamp(0.0, 1.0) / 2.0)

@@ -5,6 +5,7 @@
 use super::filter_set::FilterSet;
 use super::pod_and_node_info::PodKey;
 use coracle_client::back_off::BackOff;
+use coracle_host::back_off;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -65,8 +66,7 @@ pub struct SchedulingQueue {
 }
 
 fn back_off(attempts: u32) -> Duration {
-    let doubled = 1_u32 << attempts.saturating_sub(1).min(16);
-    BACK_OFF_FIRST.saturating_mul(doubled).min(BACK_OFF_LAST)
+    back_off::exponential(BACK_OFF_FIRST, attempts.saturating_sub(1), BACK_OFF_LAST)
 }
 
 impl SchedulingQueue {

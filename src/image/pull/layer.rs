@@ -11,6 +11,7 @@ use crate::neighbours::{
 };
 use crate::registry::{RemoteImage, blob};
 use crate::{ImageError, Progress};
+use coracle_host::back_off;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -65,7 +66,7 @@ impl Attempts {
         // Nodes that start together should not ask together for ever.
         let delay = self.delay.mul_f64(0.5 + rand::random::<f64>() / 2.0);
         tokio::time::sleep(delay).await;
-        self.delay = (self.delay * 2).min(RETRY_DELAY_MAX);
+        self.delay = back_off::doubled(self.delay, RETRY_DELAY_MAX);
     }
 
     /// Counts a failure of other nodes. After several, or after a damaged layer, only the registry is left.

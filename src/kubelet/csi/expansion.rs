@@ -6,6 +6,7 @@ use super::driver::capability;
 use crate::events::{Kind, Recorder};
 use crate::spec::volumes::CsiVolume;
 use coracle_client::PatchType;
+use coracle_host::back_off;
 use coracle_object::quantity::Quantity;
 use coracle_volumes::{Finding, GrowthError, set_condition};
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
@@ -128,7 +129,7 @@ impl Csi {
             }
 
             tokio::time::sleep(retry).await;
-            retry = (retry * 2).min(RETRY_MAX);
+            retry = back_off::doubled(retry, RETRY_MAX);
             match self.reread(&claim).await {
                 Some(newest) if !is_pending(&newest) => return,
                 Some(newest) => *claim = newest,

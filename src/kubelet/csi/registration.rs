@@ -7,6 +7,7 @@ use super::{Csi, node_info};
 use crate::resource_claims::ResourceClaims;
 use crate::static_pods::DirectoryWatch;
 use coracle_grpc::{Client, Status};
+use coracle_host::back_off;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -73,7 +74,7 @@ async fn follow(csi: &Csi, claims: &Arc<ResourceClaims>) {
         } else {
             tokio::time::sleep(retry).await;
         }
-        retry = (retry * 2).min(RETRY_MAX);
+        retry = back_off::doubled(retry, RETRY_MAX);
     }
 }
 

@@ -3,6 +3,7 @@
 use super::Csi;
 use super::paths::{FoundRecord, Record, cannot_read};
 use crate::volumes::{if_found, remove_left};
+use coracle_host::back_off;
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -105,7 +106,7 @@ impl Csi {
                     }
                 }
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(ORPHAN_RETRY_MAX);
+                pause = back_off::doubled(pause, ORPHAN_RETRY_MAX);
             }
         };
         stop.run_until_cancelled(clearing).await;

@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/architecture/nodes/#node-heartbeats>
 
 use coracle_client::{Client, ClientError};
+use coracle_host::back_off;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
@@ -50,7 +51,7 @@ pub async fn run(client: Client, node: String, heartbeat: Heartbeat, stop: Cance
             }
             Err(error) => {
                 tracing::debug!(node, %error, "node lease not renewed; retrying");
-                let next = (retry * 2).min(RETRY_MAX);
+                let next = back_off::doubled(retry, RETRY_MAX);
                 std::mem::replace(&mut retry, next)
             }
         };

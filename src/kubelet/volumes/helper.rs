@@ -3,6 +3,7 @@
 
 use super::Ownership;
 use super::nfs::program as nfs;
+use coracle_host::back_off;
 use coracle_runtime::subpath;
 use nix::mount::{MntFlags, umount2};
 use std::ffi::OsStr;
@@ -115,7 +116,7 @@ fn run_command(command: &mut Command, deadline: Duration) -> Ended {
             }
             Ok(None) => {
                 std::thread::sleep(pause);
-                pause = (pause * 2).min(PAUSE_MAX);
+                pause = back_off::doubled(pause, PAUSE_MAX);
             }
         }
     }

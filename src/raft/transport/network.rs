@@ -12,6 +12,7 @@ use crate::log::disk_stall::FLUSH_TIME_MAX;
 use crate::replication::append::{HEARTBEAT_DEADLINE, PendingAppend};
 use crate::replication::progress::ReplicationProgress;
 use crate::{Member, NodeId, Types};
+use coracle_host::back_off;
 use openraft::error::{
     Fatal, InstallSnapshotError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout,
     Unreachable,
@@ -324,8 +325,9 @@ impl RaftNetwork<Types> for PeerNetwork {
 
     fn backoff(&self) -> Backoff {
         let (first, longest) = BACKOFF;
-        let growing =
-            std::iter::successors(Some(first), move |last| Some((*last * 2).min(longest)));
+        let growing = std::iter::successors(Some(first), move |last| {
+            Some(back_off::doubled(*last, longest))
+        });
         Backoff::new(growing)
     }
 }
