@@ -19,7 +19,7 @@ fn act(directory: &Path, action: &str) {
     let inside = || match action {
         "abort" => std::process::abort(),
         "kill" => {
-            crate::planted::clear_notes();
+            crate::notes::RECORD.get().unwrap().clear();
             nix::sys::signal::raise(nix::sys::signal::SIGKILL).unwrap();
         }
         "growth" => {

@@ -13,7 +13,6 @@ mod actions;
 mod admit;
 mod clock;
 mod containers;
-mod crash;
 mod csi;
 mod device_plugins;
 mod devices;

@@ -2,7 +2,6 @@
 
 use super::retry_ms;
 use crate::containers::runtime_class;
-use crate::crash;
 use crate::events::Kind;
 use crate::now_ms;
 use crate::pod::resize::granted;
@@ -12,6 +11,7 @@ use crate::spec::host_ports::host_ports;
 use crate::spec::hostname;
 use crate::spec::resolv_conf::resolv_conf;
 use crate::worker::Worker;
+use coracle_containment::planted;
 use coracle_network::dns::resolvers;
 use coracle_runtime::SandboxStatus;
 
@@ -64,13 +64,13 @@ impl Worker {
             .create_sandbox(&spec)
             .await
             .map_err(|e| e.to_string())?;
-        crash::point(|| "sandbox without an address".to_owned());
+        planted::crash_point(|| "sandbox without an address".to_owned());
         let ready = async {
             let granted = granted(&pod, &self.state).into_owned();
             let settled = ctx.cgroups.apply(&granted).await;
             settled.map_err(|e| e.to_string())?;
             let ip = self.attach(&sandbox).await?;
-            crash::point(|| "sandbox without its hosts file".to_owned());
+            planted::crash_point(|| "sandbox without its hosts file".to_owned());
             self.write_hosts(&ip).await?;
             Ok::<String, String>(ip)
         }

@@ -1,7 +1,6 @@
 //! Stops containers and releases the pod's resources.
 
 use super::hooks::Stage;
-use crate::crash;
 use crate::events::Kind;
 use crate::now_ms;
 use crate::pod::health;
@@ -11,6 +10,7 @@ use crate::pod::state::containers;
 use crate::spec::command;
 use crate::volumes;
 use crate::worker::Worker;
+use coracle_containment::planted;
 use coracle_runtime::{RunId, RuntimeError};
 use k8s_openapi::api::core::v1::Container;
 use std::path::PathBuf;
@@ -164,7 +164,7 @@ impl Worker {
             self.pause();
             return;
         }
-        crash::point(|| "sandbox gone, address held".to_owned());
+        planted::crash_point(|| "sandbox gone, address held".to_owned());
         if let Err(error) = self.ctx.network.detach(&self.uid).await {
             tracing::warn!(pod = %self.name(), %error, "address not released; the next start releases it");
         }

@@ -17,9 +17,9 @@ use super::pod::status::pod_status;
 use super::probes::Probes;
 use super::static_pods::mirror::Mirror;
 use super::volumes::{self, VolumeUpdates};
-use crate::crash;
 use coracle_client::back_off::BackOff;
 use coracle_client::{ClientError, DeleteParams, PatchType};
+use coracle_containment::planted;
 use coracle_image::Image;
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use std::collections::BTreeMap;
@@ -233,7 +233,7 @@ impl Worker {
                 self.follow_host();
             }
             if self.state.any_running() {
-                coracle_containment::planted::fault("kubelet", self.pod_name());
+                planted::fault("kubelet", self.pod_name());
             }
             self.remove_exited_containers().await;
             let now_ms = super::now_ms();
@@ -356,7 +356,7 @@ impl Worker {
 
     async fn act(&mut self, action: Action) {
         tracing::debug!(pod = %self.name(), ?action, "acting");
-        let name = if crash::armed() {
+        let name = if planted::has_crash_point() {
             action.name()
         } else {
             String::new()
@@ -374,7 +374,7 @@ impl Worker {
             }
             _ => {}
         }
-        crash::point(|| format!("before {name}"));
+        planted::crash_point(|| format!("before {name}"));
         match action {
             // Boxed, because these futures would enlarge every worker.
             Action::PrepareVolumes => Box::pin(self.prepare_volumes()).await,
@@ -400,7 +400,7 @@ impl Worker {
             Action::DeletePod => self.confirm_deletion().await,
             Action::Exit => {}
         }
-        crash::point(|| format!("after {name}"));
+        planted::crash_point(|| format!("after {name}"));
     }
 
     /// Writes the pod's status if it differs from the API's.
