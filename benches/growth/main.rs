@@ -8,14 +8,11 @@
 mod busybox;
 #[path = "../../tests/common/mod.rs"]
 mod common;
-#[path = "../cluster/fleet.rs"]
 #[allow(dead_code)]
 mod fleet;
 #[path = "../gauge/mod.rs"]
 mod gauge;
 mod meter;
-#[path = "../cluster/objects.rs"]
-#[allow(dead_code)]
 mod objects;
 mod operations;
 

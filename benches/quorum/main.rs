@@ -10,7 +10,7 @@ mod bare;
 mod common;
 mod etcd;
 mod failover;
-#[path = "../cluster/fleet.rs"]
+#[path = "../growth/fleet.rs"]
 #[allow(dead_code)]
 mod fleet;
 #[path = "../gauge/mod.rs"]

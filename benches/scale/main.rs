@@ -58,7 +58,7 @@ fn main() {
     let images = tempfile::tempdir().unwrap();
     busybox::write_archive_named(&images.path().join("sleep.tar"), IMAGE, "", 0);
     let mut lab = Lab::new();
-    // All nodes have the image, as from their cards. `benches/images.rs` measures how nodes pass images on.
+    // All nodes have the image, as from their cards.
     lab.options = vec![format!("--image-dir={}", images.path().display())];
     lab.start_first_server();
     lab.join_nodes(SERVERS, 0);
