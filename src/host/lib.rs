@@ -16,7 +16,7 @@ mod replace;
 pub use directory_lock::{DirectoryLock, LockError, lock_directory};
 pub use directory_watch::{DirectoryWatch, WatchState};
 pub use io_priority::UrgentIo;
-pub use memory::{mapped_file_bytes, memory_available, memory_limit};
+pub use memory::{memory_available, memory_limit};
 pub use page_cache::drop_cached_pages;
 pub use remove::{remove_dir_all, remove_if_present};
 pub use replace::{replace, replace_durably, replace_private};

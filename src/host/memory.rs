@@ -31,11 +31,6 @@ fn available_below(root: &Path) -> Option<u64> {
         .min()
 }
 
-/// The pages of files that this process has mapped, mostly its own code.
-pub fn mapped_file_bytes() -> Option<u64> {
-    size_in(Path::new("/proc/self/status"), "RssFile:")
-}
-
 /// Reads a line like `MemTotal: 1024 kB`, in bytes.
 fn size_in(file: &Path, name: &str) -> Option<u64> {
     let text = fs::read_to_string(file).ok()?;

@@ -1,8 +1,6 @@
 //! The node as a process: its memory, its watchdogs and its service manager.
 
 pub mod allocator;
-pub mod code_pages;
-pub mod fault_around;
 pub mod heap;
 pub mod memory_trim;
 pub mod notify;
