@@ -13,7 +13,7 @@ mod common;
 mod gauge;
 
 use common::TestNode;
-use gauge::{cpu_ticks, mib, millis, private_bytes, rss_bytes, written_bytes};
+use gauge::{anonymous_bytes, cpu_ticks, mib, millis, private_bytes, written_bytes};
 use std::time::{Duration, Instant};
 
 /// Pods applied one after the other to measure latency.
@@ -39,7 +39,11 @@ fn main() {
 
     let pid = node.pid();
     settle(&node);
-    rows.push(("RSS of the node, idle".into(), mib(rss_bytes(pid)), ""));
+    rows.push((
+        "anonymous memory of the node, idle".into(),
+        mib(anonymous_bytes(pid)),
+        "",
+    ));
 
     let mut latencies: Vec<Duration> = (0..APPLIES)
         .map(|number| apply_to_running(&node, number))
@@ -63,14 +67,9 @@ fn main() {
     }
     settle(&node);
     rows.push((
-        "RSS of the node, 10 pods".into(),
-        mib(rss_bytes(pid)),
-        "≤ 32 MiB",
-    ));
-    rows.push((
-        "… of it not from files".into(),
-        mib(gauge::anonymous_bytes(pid)),
-        "",
+        "anonymous memory of the node, 10 pods".into(),
+        mib(anonymous_bytes(pid)),
+        "≤ 16 MiB",
     ));
     let shims = shim_pids(&node);
     let private: u64 =
@@ -96,9 +95,9 @@ fn main() {
         "≤ 0.3 %",
     ));
     rows.push((
-        "RSS of the node, 10 pods, a minute later".into(),
-        mib(rss_bytes(pid)),
-        "≤ 32 MiB",
+        "anonymous memory of the node, 10 pods, a minute later".into(),
+        mib(anonymous_bytes(pid)),
+        "≤ 16 MiB",
     ));
     node.kubectl(&["delete", "pods", "--all", "--grace-period=1"])
         .must();
@@ -157,9 +156,9 @@ fn fifty(node: &TestNode, rows: &mut Vec<(String, String, &str)>) {
         "≤ 2 %",
     ));
     rows.push((
-        format!("RSS of the node, {PODS_AT_ONCE} pods"),
-        mib(rss_bytes(pid)),
-        "≤ 48 MiB",
+        format!("anonymous memory of the node, {PODS_AT_ONCE} pods"),
+        mib(anonymous_bytes(pid)),
+        "",
     ));
     let shims = shim_pids(node);
     let most = shims.iter().map(|&pid| private_bytes(pid)).max();
