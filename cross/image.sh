@@ -82,7 +82,7 @@ for word in cgroup_enable=memory cgroup_memory=1; do
   case " $line " in *" $word "*) ;; *) line="$line $word" ;; esac
 done
 echo "$line" > "$work/cmdline.txt"
-mcopy -o -i "$start" "$work/cmdline.txt" ::cmdline.txt && mcopy -o -i "$start" cross/service/coracle.toml ::coracle.toml ||
+{ mcopy -o -i "$start" "$work/cmdline.txt" ::cmdline.txt && mcopy -o -i "$start" cross/service/coracle.toml ::coracle.toml; } ||
   stop_with "the first partition is full"
 
 mv "$made.part" "$made"

@@ -13,6 +13,7 @@ case "${1:-}" in
   x86_64) triple="x86_64-*-musl" ;;
   *) echo "usage: cross/sizes.sh aarch64|armv7|armv6|riscv64|x86_64 [COUNT]" >&2; exit 2 ;;
 esac
+# shellcheck disable=SC2206 # The triple is a pattern.
 binaries=(target/$triple/board/coracle)
 [ -e "${binaries[0]}" ] || { echo "there is no ${binaries[0]}: build it with cross/build.sh $1" >&2; exit 2; }
 nm --print-size --demangle --radix=d "${binaries[0]}" |

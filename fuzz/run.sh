@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-quick= jobs=$(nproc)
+quick='' jobs=$(nproc)
 while [[ ${1:-} = --* ]]; do
   case $1 in
     --quick) quick=1 ;;
@@ -26,7 +26,7 @@ libfuzzer=${LIBFUZZER:-${found[-1]}}
 }
 
 # The libraries after libFuzzer are named again, because a static link resolves symbols in order.
-flags=(-Clink-arg="$libfuzzer" -Clink-arg=-Wl,-Bstatic,--start-group,-lstdc++,-lm,-lgcc_eh,-lgcc,-lc,--end-group)
+flags=(-Clink-arg="$libfuzzer" '-Clink-arg=-Wl,-Bstatic,--start-group,-lstdc++,-lm,-lgcc_eh,-lgcc,-lc,--end-group')
 # With --quick all crates come from the build of the tests, without counters.
 [ -n "$quick" ] || export RUSTC_WORKSPACE_WRAPPER=$PWD/fuzz/instrument.sh
 cargo rustc --locked -p coracle-fuzz --example fuzz --features libfuzzer -- "${flags[@]}"

@@ -13,7 +13,8 @@ host() {
   ip -o addr | sed 's/^[0-9]*: //'
   nft list ruleset
   cat /proc/sys/net/ipv4/ip_forward
-  ls -d /var/lib/* /run/* /tmp/* 2>/dev/null | grep -v -e '^/tmp/host\.' -e '^/tmp/up\.log$' -e '^/tmp/limited\.yaml$'
+  find /var/lib /run /tmp -mindepth 1 -maxdepth 1 ! -name '.*' | sort |
+    grep -v -e '^/tmp/host\.' -e '^/tmp/up\.log$' -e '^/tmp/limited\.yaml$'
   pidof coracle
   return 0
 }
@@ -26,7 +27,8 @@ same() {
 step "doctor"
 coracle doctor
 coracle doctor --fix || failed "doctor: this board cannot be a node"
-grep -q '^cgroup2 /sys/fs/cgroup ' /proc/mounts && ! grep -q '^[^ ]* [^ ]* cgroup ' /proc/mounts || failed "this is not pure cgroup v2"
+grep -q '^cgroup2 /sys/fs/cgroup ' /proc/mounts || failed "cgroup v2 is not mounted"
+! grep -q '^[^ ]* [^ ]* cgroup ' /proc/mounts || failed "this is not pure cgroup v2"
 passed "doctor finds nothing in the way, under pure cgroup v2"
 
 # Loaded modules and the root's cgroup.subtree_control are not compared, because other programs may use them by now.
@@ -49,7 +51,8 @@ step "up, with the board's watchdog"
 modprobe i6300esb
 coracle up --watchdog /dev/watchdog > /tmp/up.log 2>&1 &
 until_true 180 grep -q 'the node is up' /tmp/up.log || failed "the node is not up"
-export KUBECONFIG=$(sed -n 's/.*export KUBECONFIG=//p' /tmp/up.log)
+KUBECONFIG=$(sed -n 's/.*export KUBECONFIG=//p' /tmp/up.log)
+export KUBECONFIG
 ready() { coracle get nodes | grep -qw Ready; }
 until_true 60 ready || failed "the node is not Ready: $(coracle get nodes 2>&1)"
 coracle get nodes
@@ -120,7 +123,7 @@ step "an NFS volume, from the kernel's own server"
 share=/tmp/share expiry=2147483647
 mkdir -p $share/films
 echo 'from the server' > $share/films/list
-modprobe nfsd && mount -t nfsd nfsd /proc/fs/nfsd || failed "this kernel has no NFS server"
+{ modprobe nfsd && mount -t nfsd nfsd /proc/fs/nfsd; } || failed "this kernel has no NFS server"
 # The server is set up through its files. The flags: any client port, asynchronous, no subtree check, a file system number.
 # Without threads it forgets its port and what it exports.
 serve() {
@@ -161,7 +164,8 @@ mounted || failed "no NFS share is mounted"
 # The container's file system, seen from outside.
 for process in $(pidof coracle); do [ ! -e "/proc/$process/root/films" ] || root=/proc/$process/root; done
 [ "$(cat "$root/films/list")" = 'from the server' ] || failed "the container does not see the server's files"
-echo 'from the pod' > "$root/media/note" && [ "$(cat $share/note)" = 'from the pod' ] || failed "the container cannot write to the server"
+echo 'from the pod' > "$root/media/note" || failed "the container cannot write to its volume"
+[ "$(cat $share/note)" = 'from the pod' ] || failed "the container cannot write to the server"
 ! touch "$root/films/new" 2> /dev/null || failed "the container can write to a read-only mount"
 passed "the container has the server's files, below a sub path too"
 
@@ -171,11 +175,11 @@ writer=$!
 sed 's/name: limited/name: other/' /tmp/limited.yaml | coracle apply -f - || failed "apply ended with $?"
 until_true 60 pod_runs other || failed "another pod does not run while the server is away: $(coracle describe pod other)"
 node=$(pidof coracle | tr ' ' '\n' | while read -r process; do tr '\0' ' ' < "/proc/$process/cmdline" | grep -q '^coracle up' && echo "$process"; done)
-kill -9 $node
+for process in $node; do kill -9 "$process"; done
 # The watchdog is still running, and would reset the board.
 coracle up --watchdog /dev/watchdog > /tmp/up.log 2>&1 &
 until_true 60 ready || failed "the node does not start again while the server is away"
-pod_runs media && [ -d "$root/proc" ] || failed "the pod did not survive the node process"
+{ pod_runs media && [ -d "$root/proc" ]; } || failed "the pod did not survive the node process"
 passed "while the server is away, other pods start, and the node process too"
 coracle delete pod media other --wait=false || failed "delete ended with $?"
 until_true 60 unmounted || failed "the share is still mounted"

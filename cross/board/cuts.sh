@@ -17,7 +17,8 @@ fi
 coracle doctor --fix > /dev/null
 coracle up > /tmp/up.log 2>&1 &
 until_true 120 grep -q 'the node is up' /tmp/up.log || failed "the node is not up"
-export KUBECONFIG=$(sed -n 's/.*export KUBECONFIG=//p' /tmp/up.log)
+KUBECONFIG=$(sed -n 's/.*export KUBECONFIG=//p' /tmp/up.log)
+export KUBECONFIG
 echo "up after $(cut -d. -f1 /proc/uptime) s"
 
 if [ "$1" = none ]; then

@@ -18,9 +18,10 @@ on() {
   arch=$(cat "$board/arch")
   # An empty `romfile=` disables network boot, whose ROM may not be installed.
   export BOARD_ARCH=$arch BOARD_DISK=$board/disk.img BOARD_FILES=$lab/files BOARD_WORD=$1 BOARD_PID_FILE=$board/pid BOARD_SECONDS_MAX=7200
-  export BOARD_DEVICES="-netdev user,id=out,restrict=on,hostfwd=tcp:127.0.0.1:$(ssh_port "$1")-:22 -device virtio-net-pci,netdev=out,romfile= \
+  BOARD_DEVICES="-netdev user,id=out,restrict=on,hostfwd=tcp:127.0.0.1:$(ssh_port "$1")-:22 -device virtio-net-pci,netdev=out,romfile= \
     -netdev socket,id=wire,mcast=230.0.0.77:22200,localaddr=127.0.0.1 -device virtio-net-pci,id=plug,netdev=wire,romfile=,mac=52:54:00:c0:ac:0$1 \
     -monitor tcp:127.0.0.1:$(monitor_port "$1"),server,nowait"
+  export BOARD_DEVICES
   setsid cross/board/boot.sh "dist/coracle-$arch" cross/board/serve.sh "$(cat "$lab/memory")" >> "$board/console" 2>&1 < /dev/null &
 }
 

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # Emulated boards on one switch with a DHCP server, for test.sh. It sets `root` (see root.sh), `work` and `package`.
+: "${root:?}" "${work:?}" "${package:?}"
 
 LAN=192.168.50
 WAIT_SECONDS=${SYSTEM_WAIT_SECONDS:-600}
@@ -53,7 +54,7 @@ start_dhcp() {
     --dhcp-authoritative --dhcp-range=$LAN.0,static --dhcp-host="52:54:00:00:00:01,$(address 1)" --dhcp-host="52:54:00:00:00:02,$(address 2)" &
   dhcp=$!
 }
-stop_dhcp() { [ -z "${dhcp:-}" ] || { kill "$dhcp" && wait "$dhcp" || true; dhcp=; }; }
+stop_dhcp() { [ -z "${dhcp:-}" ] || { { kill "$dhcp" && wait "$dhcp"; } || true; dhcp=; }; }
 address() { echo "$LAN.$((first_address + $1))"; }
 
 # The disk's changes last until the emulator ends. The package is the second disk.

@@ -55,6 +55,7 @@ serves_page() {
     answers=$(for _ in {1..12}; do curl -sS --noproxy '*' --fail --max-time 5 "http://$(address "$board"):30080/" || exit; done)  || return
     [ "$(grep -o 'Hello from [a-z0-9-]*' <<< "$answers" | sort -u | tee /dev/stderr | wc -l)" = ${#boards[@]} ] || return
   done
+  # shellcheck disable=SC2016 # The board's shell expands it.
   on 1 'for pod in $(coracle get pods -l app=web -o name); do coracle exec $pod -- /usr/bin/curl -sS --max-time 20 http://web/; done'
 }
 has_addresses() {
@@ -139,6 +140,7 @@ POD"
 make_switch
 for board in "${boards[@]}"; do power_on "$board"; done
 for board in "${boards[@]}"; do await "pi$board does not boot" has_booted "$board"; done
+# shellcheck disable=SC2016 # The board's shell expands it.
 on_all 'tar -C /tmp -xf /dev/vdb; dpkg -i /tmp/*.deb; rm /tmp/*.deb; [ "$(stat -fc %T /sys/fs/cgroup)" = cgroup2fs ]'
 passed "the package is installed"
 

@@ -1,4 +1,4 @@
-"""Commits numbered rows to SQLite or PostgreSQL in /data, and notes each acknowledged one in /notes, which is outside the volume.
+"""Commits numbered rows to SQLite or PostgreSQL in /data, and notes each acknowledged one in /notes, off the volume.
 
 At its start it checks the database, and that no noted row is missing. What it finds goes to /notes/faults.
 """
@@ -21,7 +21,7 @@ IS_EMULATED = Path("/notes/console").exists()
 
 
 def note(name: str, text: str) -> None:
-    with open(f"/notes/{name}", "a") as file:
+    with Path("/notes", name).open("a") as file:
         file.write(f"{text}\n")
     # An emulated board forgets its notes with its power.
     if IS_EMULATED:
@@ -37,7 +37,11 @@ def open_sqlite() -> tuple[Any, str]:
 
 def open_postgres() -> tuple[Any, str]:
     if not Path("/data/postgres").exists():
-        subprocess.run("rm -rf /data/new && initdb --data-checksums /data/new && mv /data/new /data/postgres", shell=True, check=True)
+        subprocess.run(
+            "rm -rf /data/new && initdb --data-checksums /data/new && mv /data/new /data/postgres",
+            shell=True,
+            check=True,
+        )
     # Its process number may be in use in this container.
     Path("/data/postgres/postmaster.pid").unlink(missing_ok=True)
     options = "-k /tmp -c listen_addresses= -c jit=off -c shared_buffers=16MB -c min_wal_size=32MB -c max_wal_size=64MB"
@@ -57,9 +61,12 @@ row, count = cursor.fetchone()
 cursor.execute("create table if not exists starts (node text)")
 cursor.execute("insert into starts values ('')")
 database.commit()
-noted = max((int(line.split()[1]) for line in open(f"/notes/{KIND}")), default=0)
+with Path("/notes", KIND).open() as lines:
+    noted = max((int(line.split()[1]) for line in lines), default=0)
 if verdict != "ok" or row < noted or count != min(row, ROWS_KEPT):
-    note("faults", f"{KIND} on {NODE}: {count} rows up to {row}, but {noted} were acknowledged; its check says {verdict}")
+    note(
+        "faults", f"{KIND} on {NODE}: {count} rows up to {row}, but {noted} were acknowledged; its check says {verdict}"
+    )
 note("checks", KIND)
 first_row = row
 while True:

@@ -74,6 +74,7 @@ mosquitto() {
   k rollout status statefulset/broker --timeout 180s
   eventually 60 address_of broker
   address=$(address_of broker)
+  # shellcheck disable=SC2317 # `says` calls it.
   receive() { chroot "$image/root" mosquitto_sub --host "$address" --topic cellar --retained-only -C 1 -W 5; }
   eventually 60 chroot "$image/root" mosquitto_pub --host "$address" --topic cellar --message 12 --retain --qos 1
   says 12 receive || fail "the message is not retained"
@@ -96,6 +97,7 @@ systemd() {
 prometheus() {
   local series
   k rollout status deployment/prometheus --timeout 180s
+  # shellcheck disable=SC2317 # `says` calls it.
   query() {
     k exec deployment/prometheus -- curl --silent --data-urlencode "query=$1" localhost:9090/api/v1/query | grep -o '"[0-9.]*"]' | tr -d '"]'
   }

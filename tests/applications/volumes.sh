@@ -36,7 +36,7 @@ power_off() {
   ip netns delete "node$1"
 }
 
-start_cluster
+start_cluster 3
 for kind in sqlite postgres; do start_database "$kind" coracle-replicated; done
 faults=(cut cut cut cut kill kill kill kill short-cut short-kill kill-all kill-copy)
 for round in $(seq "$rounds"); do

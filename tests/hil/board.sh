@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Functions for the scripts that tests/hil runs on a board. Loaded after cross/board/words.sh.
 PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin
 here=/var/tmp/coracle-hil
@@ -19,17 +20,20 @@ start_node() {
   elif managed; then rc-service coracle start
   elif [ -z "$(node_process)" ]; then
     coracle doctor --fix > /dev/null
+    # shellcheck source=/dev/null
     . /etc/coracle/options
     export CORACLE_TOKEN
     mkdir -p /var/log
+    # shellcheck disable=SC2086 # One word for each option.
     setsid coracle up $CORACLE_OPTIONS >> /var/log/coracle.log 2>&1 < /dev/null &
   fi
 }
 stop_node() {
   if [ -d /run/systemd/system ]; then systemctl stop coracle
   elif managed; then rc-service coracle stop
-  else kill $(node_process)
+  else node_process | xargs kill
   fi
+  # shellcheck disable=SC2317 # `until_true` calls it.
   stopped() { [ -z "$(node_process)" ]; }
   until_true 60 stopped || say_why "the node does not stop"
 }
@@ -39,6 +43,7 @@ node_log() {
 
 # ready NODE SECONDS: waits until this board's API shows the node as Ready.
 ready() {
+  # shellcheck disable=SC2317 # `until_true` calls it.
   is_ready() { coracle get node "$1" --no-headers | grep -qw Ready; }
   until_true "$2" is_ready "$1" || { coracle get nodes >&2; node_log >&2; say_why "$1 is not Ready within $2 s"; }
 }

@@ -1,13 +1,13 @@
-"""Deploys a whole application with `utils.create_from_yaml`: the manifest of the web shop that another test applies with kubectl."""
+"""Deploys a whole application with `utils.create_from_yaml`: the web shop that another test applies with kubectl."""
 
 import os
 from pathlib import Path
 
 import yaml
-from helper import NAMESPACE, client, until
-
 from kubernetes import utils
 from kubernetes.dynamic import DynamicClient
+
+from helper import NAMESPACE, client, until
 
 FILE = Path(__file__).parent.parent / "applications" / "shop.yaml"
 OBJECTS = list(yaml.safe_load_all(FILE.read_text().replace("$KUBECTL", os.environ["KUBECTL"])))
@@ -36,9 +36,7 @@ slices = client.DiscoveryV1Api(api)
 
 
 def addresses(service):
-    listed = slices.list_namespaced_endpoint_slice(
-        NAMESPACE, label_selector=f"kubernetes.io/service-name={service}"
-    )
+    listed = slices.list_namespaced_endpoint_slice(NAMESPACE, label_selector=f"kubernetes.io/service-name={service}")
     points = [point for one in listed.items for point in one.endpoints or []]
     return [point.addresses[0] for point in points if point.conditions.ready]
 

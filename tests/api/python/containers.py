@@ -1,12 +1,10 @@
 """A running pod: exec with every channel, exit codes, followed logs and a forwarded port."""
 
-import socket
-
-from helper import NAMESPACE, client, pod_spec, refused, until
-
 from kubernetes import watch
 from kubernetes.stream import portforward, stream
 from kubernetes.stream.ws_client import ERROR_CHANNEL
+
+from helper import NAMESPACE, client, pod_spec, refused, until
 
 core = client.CoreV1Api()
 script = "echo one; echo two; httpd -f -p 8080 -h /etc"

@@ -1,15 +1,14 @@
 """The dynamic client: it finds kinds by discovery and works on untyped objects."""
 
-import os
 import tempfile
-
-from helper import NAMESPACE, client, deployment, until
 
 from kubernetes.dynamic import DynamicClient
 from kubernetes.dynamic.exceptions import ConflictError, NotFoundError, ResourceNotFoundError
 
+from helper import NAMESPACE, client, deployment, until
+
 api = client.ApiClient()
-cache = os.path.join(tempfile.mkdtemp(), "discovery.json")
+cache = f"{tempfile.mkdtemp()}/discovery.json"
 dynamic = DynamicClient(api, cache_file=cache)
 
 assert dynamic.version["kubernetes"]["major"] == "1"

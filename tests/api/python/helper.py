@@ -55,9 +55,7 @@ def gone(read, name):
 def pod_spec(command, **more):
     """The spec of a pod with one container and a short grace period."""
     container = client.V1Container(name="main", image=IMAGE, command=command)
-    return client.V1PodSpec(
-        containers=[container], termination_grace_period_seconds=1, **more
-    )
+    return client.V1PodSpec(containers=[container], termination_grace_period_seconds=1, **more)
 
 
 def deployment(name, replicas, command=("sleep", "3600")):

@@ -9,9 +9,7 @@ JSON = "application/json-patch+json"
 
 
 def config_map(name, labels=None, **data):
-    return client.V1ConfigMap(
-        metadata=client.V1ObjectMeta(name=name, labels=labels), data=data
-    )
+    return client.V1ConfigMap(metadata=client.V1ObjectMeta(name=name, labels=labels), data=data)
 
 
 # Create, and the errors of create and read.

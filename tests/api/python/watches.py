@@ -2,9 +2,9 @@
 
 import threading
 
-from helper import NAMESPACE, client
-
 from kubernetes import watch
+
+from helper import NAMESPACE, client
 
 core = client.CoreV1Api()
 
@@ -78,7 +78,7 @@ assert listed.kind == "PodList" and int(listed.metadata.resource_version) >= int
 
 # An invalid revision is refused.
 try:
-    for event in watch.Watch().stream(
+    for _ in watch.Watch().stream(
         core.list_namespaced_config_map, NAMESPACE, resource_version="x", timeout_seconds=1
     ):
         pass

@@ -37,7 +37,10 @@ apps.replace_namespaced_deployment_scale("web", NAMESPACE, scale)
 available("web", 3)
 apps.patch_namespaced_deployment_scale("web", NAMESPACE, {"spec": {"replicas": 1}})
 available("web", 1)
-template = {"metadata": {"annotations": {"why": "new"}}, "spec": {"containers": [{"name": "main", "env": [{"name": "A", "value": "b"}]}]}}
+template = {
+    "metadata": {"annotations": {"why": "new"}},
+    "spec": {"containers": [{"name": "main", "env": [{"name": "A", "value": "b"}]}]},
+}
 apps.patch_namespaced_deployment("web", NAMESPACE, {"spec": {"template": template}})
 available("web", 1)
 container = apps.read_namespaced_deployment("web", NAMESPACE).spec.template.spec.containers[0]
@@ -130,7 +133,5 @@ with refused(422, "Invalid", "spec.replicas"):
 
 # A patch of the object cannot change its status: that needs the status subresource.
 apps.create_namespaced_deployment(NAMESPACE, deployment("still", 0))
-until(
-    lambda: apps.read_namespaced_deployment("still", NAMESPACE).status.observed_generation == 1, "observed"
-)
+until(lambda: apps.read_namespaced_deployment("still", NAMESPACE).status.observed_generation == 1, "observed")
 assert apps.patch_namespaced_deployment("still", NAMESPACE, {"status": {"replicas": 9}}).status.replicas is None
