@@ -1,23 +1,17 @@
 """Endurance tests of a coracle binary, on boards that are namespaces. Needs root; see docs/develop/testing.md#endurance."""
 
 import argparse
-import io
-import logging
-import signal
 import sys
-import tempfile
-import time
+from functools import partial
 from pathlib import Path
 
 import ageing
 import clock
 import lab
 import plan
+import runner
 import slow_cards
 import storm
-from checks import FAILURES, log
-
-STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -65,36 +59,9 @@ def run(entered: lab.Lab, arguments: argparse.Namespace) -> bool:
     return storm.run(entered, options)
 
 
-def interrupt(*_: object) -> None:
-    """Ends the test, and lets no further signal disturb the clean-up."""
-    for number in STOP_SIGNALS:
-        signal.signal(number, signal.SIG_IGN)
-    sys.exit("interrupted")
-
-
 def main() -> int:
     arguments = parse_arguments()
-    for number in STOP_SIGNALS:
-        signal.signal(number, interrupt)
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(line_buffering=True)
-
-    logs = Path(arguments.logs or tempfile.mkdtemp(prefix=f"coracle-{arguments.scenario}-")).resolve()
-    logs.mkdir(parents=True, exist_ok=True)
-    logging.basicConfig(filename=logs / "test.log", level=logging.INFO, format="%(asctime)s %(message)s")
-    print(f"{arguments.scenario}: the logs are in {logs}")
-
-    start = time.monotonic()
-    try:
-        with lab.enter(arguments.binary, logs) as entered:
-            passed = run(entered, arguments)
-    except FAILURES as error:
-        log.exception("the test has ended early")
-        print(error)
-        passed = False
-
-    print(f"{arguments.scenario}: {'passed' if passed else 'FAILED'} after {time.monotonic() - start:.0f} s")
-    return 0 if passed else 1
+    return runner.run_in_lab(arguments.scenario, arguments.binary, arguments.logs, partial(run, arguments=arguments))
 
 
 if __name__ == "__main__":

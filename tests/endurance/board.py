@@ -71,10 +71,13 @@ class Board:
             address add {self.address}/24 dev eth0
             route replace default via {GATEWAY}\nEND""")
 
+    def node_command(self) -> str:
+        return f"""{self.lab.binary} up --node-name {self.name} --cgroup-root {self.cgroup} --profile {self.profile}
+            --image-dir {self.lab.work}/images --eviction-pressure-transition-period 10s {self.options}"""
+
     def switch_on(self, before_start: Callable[[], object] = lambda: None) -> None:
         """Boots the board. `before_start` runs when the card is mounted."""
-        node = f"""{self.lab.binary} up --node-name {self.name} --cgroup-root {self.cgroup} --profile {self.profile}
-            --image-dir {self.lab.work}/images --eviction-pressure-transition-period 10s {self.options}"""
+        node = self.node_command()
         with self.log.open("a") as log, self.card.at_speed(FAST):
             unshare = subprocess.Popen(
                 ["unshare", "--net", "--pid", "--kill-child", "--mount-proc", INIT, self.card.device, *node.split()],

@@ -24,6 +24,7 @@ E_PHOFF = 32
 E_PHNUM = 56
 PT_LOAD = 1
 PT_NOTE = 4
+PT_GNU_RELRO = 0x6474E552
 PF_READ_EXECUTE = 5
 PROGRAM_HEADER = struct.Struct("<IIQQQQQQ")
 
@@ -97,7 +98,7 @@ def page_aligned(number: int) -> int:
 
 
 def make_shiftable(binary: Path) -> None:
-    """Appends clock.c to the binary. Its program header takes the place of a note's."""
+    """Appends clock.c to the binary. Its program header takes the place of one that the program can run without."""
     require(os.uname().machine == "x86_64", "differing clocks need x86_64")
     program = bytearray(binary.read_bytes())
     (entry,) = struct.unpack_from("<Q", program, E_ENTRY)
@@ -106,9 +107,10 @@ def make_shiftable(binary: Path) -> None:
     headers = slice(table, table + count * PROGRAM_HEADER.size)
     segments = [Segment(*fields) for fields in PROGRAM_HEADER.iter_unpack(program[headers])]
 
-    notes = [segment for segment in segments if segment.type == PT_NOTE]
-    require(notes, "the binary has no program header to spare")
-    segments.remove(notes[-1])
+    # A binary with musl has no notes.
+    spare = [segment for kind in (PT_GNU_RELRO, PT_NOTE) for segment in segments if segment.type == kind]
+    require(spare, "the binary has no program header to spare")
+    segments.remove(spare[-1])
 
     offset = page_aligned(len(program))
     address = page_aligned(max(segment.address + segment.memory_size for segment in segments))
