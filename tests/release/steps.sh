@@ -1,0 +1,136 @@
+# shellcheck shell=bash
+# The steps of `./dev release-check`, for driver.sh. `dev` has the functions that install what they need.
+
+HOST=$(uname -m)
+SHIPPED=dist/coracle-$HOST
+ARCHITECTURES=(aarch64 armv7 armv6 riscv64 x86_64)
+LAST_CHECKOUT=$STATE/last-release
+
+# These would make the scripts test something else.
+unset BOARD_ARCH BOARD_WORD BOARD_DISK BINARY INTO COMPRESSION CARGO_TARGET_DIR
+
+# An input is an architecture, or `last-release`.
+files_of() {
+  if [ "$1" = last-release ]; then
+    echo "${CORACLE_LAST_RELEASE:-$LAST_CHECKOUT/$SHIPPED}"
+  else
+    printf '%s\n' dist/coracle{,-witness}-"$1"
+  fi
+}
+
+build() {
+  [[ $1 != last-release || -z ${CORACLE_LAST_RELEASE:-} ]] || return 0
+  install_packages "${BUILD_PACKAGES[@]}" "${CROSS_PACKAGES[@]}"
+  install_rust
+  if [ "$1" = last-release ]; then build_last_release; else cross/build.sh "$1"; fi
+}
+
+# The last release is the newest commit with a recorded snapshot.
+build_last_release() {
+  local commit
+  commit=$(dirname tests/compatibility/releases/*/snapshot | xargs basename -a | xargs git rev-list --max-count 1)
+  [ -d "$LAST_CHECKOUT/.git" ] || git clone --quiet --shared . "$LAST_CHECKOUT"
+  [ "$(git -C "$LAST_CHECKOUT" rev-parse HEAD)" = "$commit" ] || git -C "$LAST_CHECKOUT" checkout --quiet --force "$commit"
+
+  cd "$LAST_CHECKOUT" || return
+  unset RUSTUP_TOOLCHAIN CORACLE_BUILD
+  install_rust
+  cross/build.sh "$HOST" coracle
+}
+
+privileged() { as_root env "PATH=$PATH" "$@"; }
+
+# in_lab SUITE COMMAND
+in_lab() {
+  install_packages "${BUILD_PACKAGES[@]}" "${NODE_PACKAGES[@]}" "${ENDURANCE_PACKAGES[@]}" xz-utils
+  privileged python3 -B "tests/$1" "$2" "$SHIPPED" --logs "$(mktemp -d "$STATE/$1-$2-XXX")"
+}
+
+step advisories '' 'known faults of the dependencies; needs the network, and is never skipped'
+check_advisories() {
+  install_packages "${BUILD_PACKAGES[@]}" git
+  install_rust
+  install_cargo_deny
+  cargo-deny --locked check advisories
+}
+
+step board aarch64 'an emulated aarch64 board with pure cgroup v2, and power cuts'
+check_board() {
+  install_packages "${BOARD_PACKAGES[@]}"
+  cross/board/suite.sh
+}
+
+step packages "$HOST" "this machine's archive and Debian package, and the demo from the latter"
+check_packages() {
+  install_packages "${NODE_PACKAGES[@]}" file iproute2
+  cross/package.sh "$HOST" | xargs tests/release/packages.sh "$SHIPPED" "$STATE/unpacked"
+  privileged unshare --net sh -ec "ip link set lo up; $STATE/unpacked/usr/bin/coracle demo --once"
+}
+
+step compatibility "$HOST" 'the data, snapshots, volumes, channels and flags of earlier releases'
+check_compatibility() { in_lab compatibility check; }
+
+step upgrade "$HOST last-release" 'a rolling upgrade from the last release; CORACLE_LAST_RELEASE may name its binary'
+check_upgrade() {
+  install_packages "${NODE_PACKAGES[@]}" curl iproute2 python3-venv
+  install_kubectl
+  privileged tests/applications/upgrade.sh "$(files_of last-release)" "$SHIPPED"
+}
+
+step applications "$HOST" 'PostgreSQL, Traefik, Prometheus and others on three nodes; needs micromamba'
+check_applications() {
+  install_for_applications
+  privileged tests/applications/run.sh "$SHIPPED"
+}
+
+step backups "$HOST" 'two databases return from their backups on new boards; needs micromamba'
+check_backups() {
+  install_for_applications
+  privileged tests/applications/backups.sh "$SHIPPED"
+}
+
+step storm "$HOST" 'ten rounds of overlapping faults; needs x86_64, and cgroup v1 for its slow cards'
+check_storm() { in_lab endurance storm; }
+
+step census "$HOST" 'repeated operations, after which nothing may have grown'
+check_census() {
+  install_restic
+  in_lab endurance census
+}
+
+step board-cards aarch64 'three emulated boards form a cluster from their SD cards alone'
+check_board_cards() {
+  install_packages "${BOARD_PACKAGES[@]}"
+  cross/board/cards.sh
+}
+
+step board-volumes armv7 'databases on replicated volumes of emulated 32-bit boards, with power cuts'
+check_board_volumes() {
+  install_packages "${BOARD_PACKAGES[@]}" mmdebstrap openssh-client
+  # It runs as root, and the other steps must be able to write to the same directories.
+  trap 'as_root chown -R "$UID" target/emulated-{board,lab}' EXIT
+  privileged cross/board/volumes.sh
+}
+
+step hil 'aarch64 armv7' 'installation, faults and removal on three emulated boards, over SSH'
+check_hil() {
+  install_packages "${BOARD_PACKAGES[@]}" openssh-client
+  install_rust
+  install_kubectl
+  HIL_BOARDS=emulated cargo test --locked --test hil
+}
+
+step system x86_64 'the Debian package under systemd, with DHCP, Docker and firewalls'
+check_system() {
+  install_packages dnsmasq-base e2fsprogs iproute2 mmdebstrap qemu-system-x86
+  privileged cross/system/test.sh
+}
+
+step all-packages "${ARCHITECTURES[*]}" 'the archives and Debian packages of all architectures'
+check_all_packages() {
+  local arch
+  install_packages file qemu-user-static
+  for arch in "${ARCHITECTURES[@]}"; do
+    cross/package.sh "$arch" | xargs tests/release/packages.sh "dist/coracle-$arch" "$STATE/unpacked"
+  done
+}

@@ -1,0 +1,60 @@
+#!/usr/bin/env bash
+# Tests driver.sh with toy steps in a temporary repository: what it repeats, what it skips, and when it fails.
+set -euo pipefail
+DRIVER=$(realpath "$(dirname "$0")/driver.sh")
+export DRIVER
+work=$(mktemp -d)
+trap 'rm -rf --one-file-system "$work"' EXIT
+cd "$work"
+
+cat > toy <<'TOY'
+set -euo pipefail
+. "$DRIVER"
+files_of() { echo "target/$1"; }
+build() { echo "build-$1" >> target/ran; eval "${BUILD:-}"; echo "${CONTENT:-same}" > "target/$1"; }
+step one arm first
+check_one() { echo one >> target/ran; eval "${ONE:-}"; true; }
+step two x86 second
+check_two() { echo two >> target/ran; }
+step outside '' third
+check_outside() { echo outside >> target/ran; }
+release_check "$@"
+TOY
+mkdir target
+echo /target > .gitignore
+git init --quiet
+git add .
+git -c user.name=test -c user.email=test@example.org -c commit.gpgSign=false commit --quiet --message toy
+
+fail() { cat target/output; echo "FAILED: $*" >&2; exit 1; }
+shows() { grep -Eq "$1" target/output || fail "the table lacks $1"; }
+
+# expect DESCRIPTION EXIT_CODE WHAT_RUNS STEP…
+expect() {
+  local code=0 ran
+  : > target/ran
+  { bash toy "${@:4}" || code=$?; } > target/output 2>&1
+  ran=$(xargs < target/ran)
+  [ "$code $ran" = "$2 $3" ] || fail "$1: ran '$ran' with exit code $code, not '$3' with $2"
+}
+
+expect 'an unknown step starts nothing' 2 '' one absent
+ONE=false expect 'a failed command ends its step, and only that' 1 'build-arm one build-x86 two outside'
+shows '^one +FAILED'
+ONE=no-such-program expect 'a step that cannot run fails' 1 one one
+ONE='kill -9 $$' expect 'the driver is killed' 137 one one
+expect 'a killed step is repeated, and a passed one skipped' 0 'one outside'
+shows "^two +passed before +[0-9]+ s +$(sha256sum target/x86 | cut -c 1-12) +target/"
+logs=(target/release-check/one-*.log)
+[ ${#logs[@]} = 4 ] || fail "${#logs[@]} logs of four attempts are kept"
+
+echo other > target/arm
+CONTENT=new expect 'another binary is replaced and tested' 0 'build-arm one' one two
+echo '# changed' >> toy
+expect 'a changed file counts' 0 'build-arm one' one
+touch new
+BUILD=false expect 'a new file counts, and a failed build tests no old binary' 1 build-arm one
+BUILD='rm target/arm; exit' expect 'a build without a binary fails' 1 build-arm one
+ONE='echo more >> new' expect 'sources that change during a step fail it' 1 'build-arm one' one
+ONE='echo more >> target/arm' expect 'a binary that changes during a step fails it' 1 'build-arm one' one
+echo "the driver of the release check: ok"
