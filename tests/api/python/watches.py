@@ -78,9 +78,7 @@ assert listed.kind == "PodList" and int(listed.metadata.resource_version) >= int
 
 # An invalid revision is refused.
 try:
-    for _ in watch.Watch().stream(
-        core.list_namespaced_config_map, NAMESPACE, resource_version="x", timeout_seconds=1
-    ):
+    for _ in watch.Watch().stream(core.list_namespaced_config_map, NAMESPACE, resource_version="x", timeout_seconds=1):
         pass
 except client.ApiException as error:
     assert error.status == 400, error
