@@ -91,9 +91,13 @@ def pod_templates(api: Api, fixture: Fixture) -> None:
             require(f"{collection}/{name}" in fixture.objects(), f"a rollout has begun, with {name}")
 
 
+def superblock(node: Node) -> str:
+    return shell(f"dumpe2fs -h {node.data}/volumes/pvc-*/data")
+
+
 def volume_copy(node: Node) -> None:
     """A copy has checksums of its blocks, and a file system that e2fsck 1.46 knows."""
     (data,) = node.data.glob("volumes/pvc-*/data")
     for name in ("blocks", "position"):
         require(any(data.with_name(name).read_bytes()), f"the file `{name}` on {node.name} is empty")
-    require("orphan_file" not in shell(f"dumpe2fs -h {data}"), f"the file system on {node.name} has orphan_file")
+    require("orphan_file" not in superblock(node), f"the file system on {node.name} has orphan_file")

@@ -9,7 +9,7 @@ import contents
 import migrations
 import nodes
 import surface
-from api import Api
+from api import CORE, Api
 from checks import FAILURES, CheckError, eventually, log, require, shell
 from fixture import Fixture
 from lab import Lab
@@ -63,6 +63,18 @@ def require_two_copies(server: Node) -> None:
     require(" 2/2 " in table, f"a copy is not current: {table}")
 
 
+def remount_volume(server: Node, api: Api) -> None:
+    """A file system gets today's layout only after a clean unmount."""
+
+    def is_unmounted() -> None:
+        require("replicated-0" not in api.by_name(f"{CORE}/pods"), "the pod has not ended")
+        require("needs_recovery" not in migrations.superblock(server), "the volume is still mounted")
+
+    server.coracle("scale statefulset replicated --replicas 0")
+    eventually(is_unmounted, pause=POLL_SECONDS)
+    server.coracle("scale statefulset replicated --replicas 1")
+
+
 def runs_release(server: Node, api: Api, number: int) -> None:
     def is_accepted() -> None:
         state = api.get("/api/v1/namespaces/kube-system/configmaps/coracle-release")["data"]
@@ -105,6 +117,8 @@ def check_data(fixture: Fixture, server: Node, agent: Node) -> None:
 
     if fixture.has_verb("volume"):
         with part(fixture, "replicated volume"):
+            rows_in_pod(server, "replicated")
+            remount_volume(server, api)
             rows_in_pod(server, "replicated")
             eventually(lambda: require_two_copies(server))
             eventually(lambda: migrations.volume_copy(server))
