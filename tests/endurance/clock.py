@@ -24,7 +24,7 @@ E_PHOFF = 32
 E_PHNUM = 56
 PT_LOAD = 1
 PT_NOTE = 4
-PT_GNU_RELRO = 0x6474E552
+PT_PHDR = 6
 PF_READ_EXECUTE = 5
 PROGRAM_HEADER = struct.Struct("<IIQQQQQQ")
 
@@ -107,8 +107,8 @@ def make_shiftable(binary: Path) -> None:
     headers = slice(table, table + count * PROGRAM_HEADER.size)
     segments = [Segment(*fields) for fields in PROGRAM_HEADER.iter_unpack(program[headers])]
 
-    # A binary with musl has no notes.
-    spare = [segment for kind in (PT_GNU_RELRO, PT_NOTE) for segment in segments if segment.type == kind]
+    # A binary with musl has no notes. Its addresses are fixed, so it does not need PT_PHDR.
+    spare = [segment for kind in (PT_PHDR, PT_NOTE) for segment in segments if segment.type == kind]
     require(spare, "the binary has no program header to spare")
     segments.remove(spare[-1])
 
