@@ -1,4 +1,4 @@
-"""Endurance tests of a coracle binary, on boards that are namespaces. Needs root; see docs/develop/testing.md#endurance."""
+"""Endurance tests on boards that are namespaces. Needs root; see docs/develop/testing.md#endurance."""
 
 import argparse
 import sys
