@@ -32,7 +32,7 @@ impl Volumes {
             super::kept::note_claim(copy).await;
             let status = copy.status.borrow().clone();
             let has_answered = copy.has_answered.swap(false, Ordering::Relaxed);
-            if status.as_ref().is_some_and(|status| !status.answers_pings) {
+            if has_old_process(copy) {
                 replace_old_process(copy).await;
                 continue;
             }
@@ -71,6 +71,13 @@ fn stall(copy: &LocalCopy, fault: &str) -> HostProblem {
             .to_owned(),
         is_urgent: true,
     }
+}
+
+pub(super) fn has_old_process(copy: &LocalCopy) -> bool {
+    copy.status
+        .borrow()
+        .as_ref()
+        .is_some_and(|status| !status.answers_pings)
 }
 
 /// A process outlives an upgrade of its node. The next one verifies reads, so it takes over when nothing is mounted.
