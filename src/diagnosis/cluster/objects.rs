@@ -4,8 +4,9 @@ use super::{ObjectName, Problem, Severity};
 use crate::cause::Cause;
 use crate::object_facts::ObjectFacts;
 use crate::{applied_manifest, conditions, namespace_and_claim, pod_failure};
+use coracle_controllers::replacement::NEW_VOLUME_FOR;
 use coracle_object::conditions::condition;
-use coracle_object::json_fields::{present, text};
+use coracle_object::json_fields::{Fields, present, text};
 use serde_json::Value;
 
 /// Time for a provisioner to create a volume.
@@ -77,6 +78,14 @@ pub fn claim_problem(object: Value, classes: &[Value], now: i64) -> Option<Probl
     {
         return None;
     }
+    // A temporary claim loses its volume on purpose, when the real claim gets it.
+    let is_temporary = object
+        .field(["metadata", "annotations", NEW_VOLUME_FOR])
+        .is_string();
+    if is_temporary && text(&object, "/status/phase") == "Lost" {
+        return None;
+    }
+
     let class_name = text(&object, "/spec/storageClassName");
     let class = classes
         .iter()
@@ -163,5 +172,15 @@ mod tests {
                 "{class} {mode} {age}"
             );
         }
+    }
+
+    #[test]
+    fn only_a_temporary_claim_may_lose_its_volume() {
+        let is_problem = |annotation: &str| {
+            let metadata = serde_json::json!({"name": "a", "annotations": {annotation: "b"}});
+            let claim = serde_json::json!({"metadata": metadata, "status": {"phase": "Lost"}});
+            claim_problem(claim, &[], 0).is_some()
+        };
+        assert!(is_problem("other") && !is_problem(NEW_VOLUME_FOR));
     }
 }
