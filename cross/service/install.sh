@@ -75,6 +75,7 @@ cp coracle "$binary.new"
 chmod 755 "$binary.new"
 sync "$binary.new" 2>/dev/null || sync
 mv "$binary.new" "$binary"
+[ "$ran" = no ] || CORACLE_UPGRADE_FROM_PACKAGE=1 "$binary" upgrade --binary "$binary"
 # Not every small system has install(1).
 put() { cp "$1" "$2" && chmod "$3" "$2"; }
 [ -e /etc/coracle/options ] || put options /etc/coracle/options 600

@@ -1,9 +1,10 @@
 //! `coracle upgrade`: containers keep running, and a bad binary is rolled back.
 
-use crate::common::TestNode;
+use crate::common::{TestNode, run};
 use crate::lifecycle::script_pod;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 tests![a_good_binary_is_taken_and_a_bad_one_is_not];
 
@@ -109,10 +110,21 @@ fn a_good_binary_is_taken_and_a_bad_one_is_not() {
     let unpacked = script(directory.path(), "unpacked", &format!("{says}exit 3\n"));
     std::fs::rename(unpacked, &installed).unwrap();
     upgrade(&node, &previous, "1m").must_fail_with("was replaced or removed");
-    upgrade(&node, &installed, "1m").must_fail_with("ready again with the old binary");
+    let from_package = |data_dir: &Path| {
+        run(Command::new(env!("CARGO_BIN_EXE_coracle"))
+            .env("CORACLE_UPGRADE_FROM_PACKAGE", "1")
+            .args(["upgrade", "--binary"])
+            .arg(&installed)
+            .arg("--data-dir")
+            .arg(data_dir))
+    };
+    let untried = from_package(directory.path()).must();
+    assert!(untried.stderr.contains("without a trial") && bytes() != good);
+    from_package(&node.data_dir()).must_fail_with("ready again with the old binary");
     assert_eq!(bytes(), good);
     std::fs::rename(&previous, &installed).unwrap();
-    upgrade(&node, &installed, "2m").must_say("the node is ready with v");
+    from_package(&node.data_dir()).must_say("the node is ready with v");
+    assert!(!directory.path().join("coracle.new").exists());
     assert_eq!(identity(&node), before);
 
     assert_eq!(node.pid(), process);

@@ -10,6 +10,7 @@ pub(crate) mod candidate;
 mod error;
 pub mod guard;
 mod lease;
+mod package;
 mod process;
 mod record;
 pub mod step;
@@ -17,6 +18,7 @@ pub mod step;
 pub use candidate::CheckError;
 pub use error::UpgradeError;
 pub use lease::{LeaseError, own_client};
+pub use package::{PackageTrial, upgrade_from_package};
 pub use process::node_process;
 pub use record::{Record, State};
 

@@ -10,7 +10,7 @@ pub use ready::ReadyNotifier;
 use super::host;
 use super::up::log_to_stderr;
 use coracle_kubectl::Outcome;
-use coracle_upgrade::node::{self, Request};
+use coracle_upgrade::node::{self, PackageTrial, Request};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -40,6 +40,8 @@ pub struct UpgradeVerbArgs {
     cluster: bool,
 }
 
+/// Set by the packages' scripts. It is no flag, because after a rollback they may call an older binary.
+const FROM_PACKAGE: &str = "CORACLE_UPGRADE_FROM_PACKAGE";
 const TIMEOUT_MIN: Duration = Duration::from_secs(10);
 const TIMEOUT_MAX: Duration = Duration::from_hours(1);
 
@@ -65,8 +67,19 @@ pub async fn run_verb(args: UpgradeVerbArgs, data_dir: PathBuf) -> Outcome {
     host::require_root("upgrade")?;
     let name = coracle_node::name_of(&data_dir).unwrap_or_default();
     let args = UpgradeArgs { binary, timeout };
-    let version = node::upgrade_with_lease(&args.request(&data_dir), &name).await?;
-    Ok(print_success(&version))
+    let request = args.request(&data_dir);
+    if std::env::var_os(FROM_PACKAGE).is_none() {
+        let version = node::upgrade_with_lease(&request, &name).await?;
+        return Ok(print_success(&version));
+    }
+
+    match node::upgrade_from_package(&request, &name).await? {
+        PackageTrial::Passed(version) => Ok(print_success(&version)),
+        PackageTrial::Inconclusive(error) => {
+            eprintln!("The new binary is installed without a trial: {error}");
+            Ok(ExitCode::SUCCESS)
+        }
+    }
 }
 
 /// Upgrades the witness on this host.
