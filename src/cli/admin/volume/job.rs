@@ -166,7 +166,15 @@ impl Objects<'_> {
                         text(&pod, "/metadata/uid")
                     );
                     for event in events(&self.0.client, namespace, &selector).await {
-                        said = said + text(&event, "/message") + "\n";
+                        // A container has started, so the volumes were mounted after all.
+                        if last.is_none() || text(&event, "/reason") != "FailedMount" {
+                            said = said + text(&event, "/message") + "\n";
+                        }
+                    }
+                    if said.trim().is_empty() {
+                        bail!(
+                            "job {name} has failed without a message, as after a power cut; repeat the command"
+                        );
                     }
                     bail!("job {name} has failed:\n{}", said.trim());
                 }
