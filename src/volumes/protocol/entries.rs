@@ -164,11 +164,16 @@ pub fn stamp(history: &History) -> Stamp {
     stamp_of(id.into(), history.last(), history.acknowledged)
 }
 
+pub fn is_valid_stamp(stamp: Stamp) -> bool {
+    let [id, last, acknowledged, _] = stamp.map(u64::from_le_bytes);
+    stamp == stamp_of(id, last, acknowledged)
+}
+
 /// Advances the history to a valid stamp of its newest generation. Returns whether the stamp had a later flush.
 pub fn apply_stamp(history: &mut History, stamp: Stamp) -> bool {
     let [id, last, acknowledged, _] = stamp.map(u64::from_le_bytes);
     let newest = history.generations.last_mut();
-    let is_valid = stamp == stamp_of(id, last, acknowledged);
+    let is_valid = is_valid_stamp(stamp);
     let Some(newest) = newest.filter(|newest| is_valid && u64::from(newest.id) == id) else {
         return false;
     };

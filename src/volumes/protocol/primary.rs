@@ -130,9 +130,9 @@ impl<D: Disk> Replica<D> {
     }
 
     /// Syncs the data, and what has changed of the history.
-    pub(super) fn sync(&mut self, has_advanced: bool, must_save: bool) -> io::Result<()> {
+    pub(super) fn sync(&mut self, has_advanced: bool, mut must_save: bool) -> io::Result<()> {
         match self.state.history.as_ref().filter(|_| has_advanced) {
-            Some(history) if !must_save => self.regions.sync_at(history)?,
+            Some(history) if !must_save => must_save = !self.regions.sync_at(history)?,
             _ => self.regions.sync()?,
         }
         if must_save {

@@ -106,6 +106,7 @@ impl<D: Disk> Replica<D> {
 
         let was_serving = self.is_serving();
         let old = std::mem::replace(&mut self.state.record, record);
+        self.recount_flushes()?;
         self.update_state(&old);
         self.save()?;
 
@@ -117,6 +118,23 @@ impl<D: Disk> Replica<D> {
         self.update_peers(&old, was_serving, links, now);
         self.follow_record(now);
         self.obey_requests(&old, now)
+    }
+
+    /// Rot in a table may hide the newest stamp, and must not make this copy look like an older card.
+    fn recount_flushes(&mut self) -> io::Result<()> {
+        let count = self.region_count();
+        let State {
+            node,
+            record,
+            history,
+            ..
+        } = &mut self.state;
+        match history {
+            Some(own) if record.is_current(node) && !own.covers(&record.history) => {
+                self.regions.restore_position(count, own, true)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn update_state(&mut self, old: &Record) {

@@ -198,6 +198,17 @@ fn a_copy_that_is_older_than_the_history_is_kept() {
 }
 
 #[test]
+fn a_rotten_position_loses_no_flushes() {
+    let mut pair = Pair::new();
+    (1..=3).for_each(|content| pair.commit(5, content));
+    pair.primary.regions.close(1).unwrap();
+    pair.primary.disk().0.borrow_mut().position.rot(8, 0x80);
+
+    pair.restart();
+    assert_eq!(pair.primary.state.history.unwrap().last(), 3);
+}
+
+#[test]
 fn a_scrub_keeps_both_copies_if_they_differ_with_good_checksums() {
     let mut pair = Pair::new();
     pair.commit(5, 1);

@@ -71,7 +71,7 @@ impl<D: Disk> Regions<D> {
         };
 
         if let Some(history) = history {
-            regions.restore_position(count, history)?;
+            regions.restore_position(count, history, false)?;
         }
         Ok(regions)
     }

@@ -2,18 +2,26 @@
 
 use super::Regions;
 use crate::protocol::disk::{Disk, File};
-use crate::protocol::entries::{self, RegionEntry, Stamp};
+use crate::protocol::entries::{self, EMPTY, RegionEntry, Stamp};
 use coracle_replication::History;
 use std::io;
 
 impl<D: Disk> Regions<D> {
-    /// Advances the history to the newest stamp of these regions.
-    pub(super) fn restore_position(&mut self, count: u64, history: &mut History) -> io::Result<()> {
+    /// Advances the history to the newest stamp of these regions. Closed ones are read only if `is_in_doubt`.
+    pub fn restore_position(
+        &mut self,
+        count: u64,
+        history: &mut History,
+        is_in_doubt: bool,
+    ) -> io::Result<()> {
         let position = self.read_stamp(File::Position, 0)?;
         entries::apply_stamp(history, position);
+
+        let reads_all = is_in_doubt || !entries::is_valid_stamp(position);
         let mut has_advanced = false;
         for region in 0..count {
-            if self.entry(region)? == RegionEntry::Open {
+            let entry = self.entry(region)?;
+            if entry == RegionEntry::Open || reads_all && entry != RegionEntry::Closed(EMPTY) {
                 let stamp = self.read_stamp(File::Blocks, Self::stamp_offset(region))?;
                 has_advanced |= entries::apply_stamp(history, stamp);
             }
@@ -35,7 +43,8 @@ impl<D: Disk> Regions<D> {
     }
 
     /// Syncs, and with that the history's position. The stamp goes into a slot that has to be written anyway.
-    pub fn sync_at(&mut self, history: &History) -> io::Result<()> {
+    /// Returns `false` if there is no such slot.
+    pub fn sync_at(&mut self, history: &History) -> io::Result<bool> {
         let stamp = entries::stamp(history);
         let last = self.recent.last().map(|(region, _)| *region);
         match last {
@@ -45,12 +54,11 @@ impl<D: Disk> Regions<D> {
                     .write(File::Blocks, offset, stamp.as_flattened())?;
                 self.stamped = Some((region, stamp));
                 self.is_dirty = true;
-                self.sync()
+                self.sync().map(|()| true)
             }
             _ => {
-                self.sync()?;
                 self.stamped = None;
-                self.save_position(stamp)
+                self.sync().map(|()| false)
             }
         }
     }
