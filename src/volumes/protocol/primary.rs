@@ -105,8 +105,14 @@ impl<D: Disk> Replica<D> {
         let is_new_generation = has_writes && !self.has_own_generation;
         let mut position = Vec::new();
         if has_writes {
-            self.count_flush();
+            let count = self.count_flush();
             self.announce_at = None;
+            // Without other copies the sync completes the flush, and only this card can tell that after a power cut.
+            if self.missing(self.flushes).next().is_none() {
+                self.acknowledge(count);
+                self.announce_at = Some(now + ANNOUNCE_AFTER);
+            }
+
             let history = self.state.history.as_ref();
             let newest = history.and_then(|history| history.generations.last());
             position = message::encode(&History {

@@ -209,6 +209,19 @@ fn a_rotten_position_loses_no_flushes() {
 }
 
 #[test]
+fn a_copy_that_is_alone_knows_its_last_flush_after_a_crash() {
+    let mut pair = Pair::new();
+    let alone = pair.primary.record().changed(|next| next.remove_copy("b"));
+    pair.primary
+        .set_record(alone, &mut pair.sent, pair.now)
+        .unwrap();
+    pair.commit(5, 1);
+
+    pair.restart();
+    assert_eq!(pair.primary.state.history.unwrap().acknowledged, 1);
+}
+
+#[test]
 fn a_scrub_keeps_both_copies_if_they_differ_with_good_checksums() {
     let mut pair = Pair::new();
     pair.commit(5, 1);
