@@ -204,7 +204,8 @@ impl<D: Disk> Replica<D> {
             Purpose::CatchUp => blocks.clone(),
             Purpose::Background => blocks.start..blocks.start,
         };
-        if !has_asked_all {
+        // A restored record may not list the copies that there are.
+        if !has_asked_all || repair.asked.is_empty() {
             self.note_assumptions(needed.clone(), links)?;
         }
         let has_believed = self.regions.believe(needed, Verdict::Doubtful, now)?;

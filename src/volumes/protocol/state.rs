@@ -79,7 +79,16 @@ impl State {
         }
         let is_reported = record.reported_version > self.listed_version;
         let is_proven = match &self.history {
-            Some(history) => is_reported && record.history.contains(history),
+            Some(history) => {
+                // Only its process could compare the blocks, and that learns them with the record that drops the copy.
+                let unseen = record
+                    .history
+                    .assumptions
+                    .since(&self.record.history.assumptions);
+                let is_compared =
+                    unseen.is_some_and(|unseen| unseen.iter().all(|block| block.taken.is_none()));
+                is_reported && is_compared && record.history.contains(history)
+            }
             // Its primary may be of the same format, and then never reports.
             None => is_reported || !is_restored && record.version > self.listed_version,
         };
