@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Builds the static, stripped binaries for one board architecture:
 #
-#   cross/build.sh [--quick|--check] aarch64|armv7|armv6|riscv64|x86_64 [PROGRAM…]     or the name of a profile: pi-4, pi-zero, …
+#   cross/build.sh [--quick|--check|--doc] aarch64|armv7|armv6|riscv64|x86_64 [PROGRAM…]     or the name of a profile: pi-4, pi-zero, …
 #
 # --quick skips the size optimisations, which takes a third of the time: for checks.
-# --check only checks the types, as `cargo check` does.
+# --check only checks the types, as `cargo check` does. --doc builds the crates' documentation, and fails on a warning.
 # Writes dist/coracle-<arch>, and dist/coracle-witness-<arch> for boards that are too small for it; or only the named programs.
 #
 # Needs: cargo, patch, python3 with venv and pip (for the zig C compiler, which brings musl for every target).
@@ -16,6 +16,7 @@ build=board verb=zigbuild
 case ${1:-} in
   --quick) build=board-quick; shift ;;
   --check) build=board-check verb=check; shift ;;
+  --doc) build=board-check verb=doc; shift ;;
 esac
 
 # A firmware profile has its board's target.
@@ -28,7 +29,7 @@ case $wanted in
   armv6|arm-*) arch=armv6 target=arm-unknown-linux-musleabihf ;;
   riscv64|riscv64gc-*) arch=riscv64 target=riscv64gc-unknown-linux-musl ;;
   x86_64|x86_64-*) arch=x86_64 target=x86_64-unknown-linux-musl ;;
-  *) echo "usage: cross/build.sh [--quick|--check] aarch64|armv7|armv6|riscv64|x86_64, or a profile of firmware-profiles/" >&2; exit 2 ;;
+  *) echo "usage: cross/build.sh [--quick|--check|--doc] aarch64|armv7|armv6|riscv64|x86_64, or a profile of firmware-profiles/" >&2; exit 2 ;;
 esac
 programs=("${@:2}")
 [ ${#programs[@]} -gt 0 ] || programs=(coracle coracle-witness)
@@ -73,10 +74,13 @@ esac
 CORACLE_BUILD=${CORACLE_BUILD:-$(TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd 2>/dev/null || true)}
 export CORACLE_BUILD
 
-cargo-zigbuild "$verb" --locked --profile "$build" --features coracle-cli/witness "${programs[@]/#/--bin=}" --target "$target" \
+selection=("${programs[@]/#/--bin=}")
+[ "$verb" != doc ] || selection=(--lib --no-deps --document-private-items --keep-going --config "build.rustdocflags = ['-Dwarnings']")
+
+cargo-zigbuild "$verb" --locked --profile "$build" --features coracle-cli/witness "${selection[@]}" --target "$target" \
   -Zbuild-std=std,panic_unwind -Zbuild-std-features=optimize_for_size,panic-unwind \
   "${overrides[@]}" --config "target.$target.rustflags = [$flags]"
-[ "$verb" != check ] || exit 0
+[ "$verb" = zigbuild ] || exit 0
 sysroot=$(rustc --print sysroot)
 objcopy=("$sysroot"/lib/rustlib/*/bin/rust-objcopy)
 mkdir -p dist

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# The steps of `./dev check` (quick), `./dev test` (all) and `./dev board` (board), which install what these need. docs/develop/testing.md describes them.
+# The steps of `./dev check` (quick) and `./dev test` (all), which install what these need. docs/develop/testing.md describes them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 logs=target/ci
 rm -rf --one-file-system "$logs"
 mkdir -p "$logs"
 
-# Only tests with real nodes get a second try, and only this many in a run.
-REPEATABLE=(api node cluster)
-REPEATS_MAX=3
+SUITES=(cluster node api store network runtime image simulation)
+BINARY=${CARGO_TARGET_DIR:-target}/$(rustc --print host-tuple)/debug/coracle
 RUNNER=CARGO_TARGET_$(rustc --print host-tuple | tr a-z- A-Z_)_RUNNER
 
 # step NAME COMMAND…: runs the command and records its wall and processor time. `set -e` has no effect in it, so commands
@@ -23,64 +22,33 @@ step() {
   return "$code"
 }
 
-# cargo_test SUITE ARGUMENT…: tests that are marked as ignored need root or a program, and have both here.
-# The limit ends a test program that hangs; lib has one program for each crate.
-cargo_test() {
-  local target=(--test "$1") limit=60m
-  [ "$1" != lib ] || { target=(--lib) && limit=15m; }
-  env "$RUNNER=${!RUNNER:-} timeout --foreground --verbose --kill-after=1m $limit" \
-    cargo test --locked --no-fail-fast "${target[@]}" -- --include-ignored "${@:2}" < /dev/null
+# limited TIME COMMAND…: runs it as root, and ends it if it hangs.
+limited() { ${!RUNNER:+"${!RUNNER}"} timeout --foreground --verbose --kill-after=2m "$@" < /dev/null; }
+
+# logged NAME COMMAND…: runs tests, and fails also if there were none.
+logged() {
+  "${@:2}" 2>&1 | tee "$logs/$1.log" || return
+  grep -q '^test result: ok\. [1-9]' "$logs/$1.log" || { echo "$1 ran no test"; return 1; }
 }
 
-# suite SUITE [ARGUMENT…]: runs a suite, and notes the failed tests that `repeat` may try again.
+build_suites() { cargo test --locked --color never --no-run "${SUITES[@]/#/--test=}" 2>&1 | tee "$logs/programs"; }
+
+# suite SUITE [ARGUMENT…]: runs without cargo, which would wait for the builds beside it. Tests that are marked as ignored need
+# root or a program, and have both here.
 suite() {
-  local name=$1 log=$logs/$1.log code=0 tests
-  cargo_test "$@" > "$log" 2>&1 || code=$?
-  cat "$log"
-  if [ "$code" = 0 ]; then
-    grep -q '^test result: ok\. [1-9]' "$log" || { echo "$name ran no test"; return 1; }
-    return
-  fi
-  [[ " ${REPEATABLE[*]} " = *" $name "* ]] || return "$code"
-  mapfile -t tests < <(sed -n '/^failures:$/,/^test result/s/^    \([a-z0-9_]*::[^ ]*\)$/\1/p' "$log" | sort -u)
-  [ ${#tests[@]} -gt 0 ] || return "$code"
-  printf '%s\n' "${tests[@]/#/$name }" >> "$logs/repeat"
+  local program
+  program=$(sed -n "s|^ *Executable tests/$1/main.rs (\(.*\))\$|\1|p" "$logs/programs")
+  RUST_LIB_BACKTRACE=0 step "tests: $1" logged "$1" limited 60m "$program" --include-ignored "${@:2}" || true
 }
 
-repeat() {
-  local name test code=0
-  if [ "$(wc -l < "$logs/repeat")" -gt "$REPEATS_MAX" ]; then
-    echo "more than $REPEATS_MAX tests failed:" && cat "$logs/repeat"
-    return 1
-  fi
-  while read -r name test; do
-    if cargo_test "$name" --exact "$test"; then
-      echo "$name $test" >> "$logs/unsteady"
-    else
-      echo "$name $test" >> "$logs/failed"
-      code=1
-    fi
-  done < "$logs/repeat"
-  return "$code"
+# Each crate has a program, and a limit, of its own.
+unit_tests() {
+  logged lib env "$RUNNER=${!RUNNER:-} timeout --foreground --verbose --kill-after=1m 15m" \
+    cargo test --locked --no-fail-fast --lib -- --include-ignored < /dev/null
 }
 
-lint_scripts() {
-  local python=target/tools/linters/bin/python
-  local sources=(tests/endurance benches/slow_flush.py) rules=(--no-cache --config tests/endurance/ruff.toml)
-  "$python" -m ruff format "${rules[@]}" --check "${sources[@]}" &&
-    (cd tests/endurance && "../../$python" -m ruff check --no-cache --config ruff.toml . ../../benches/slow_flush.py) &&
-    "$python" -m mypy --strict --cache-dir target/mypy "${sources[@]}" &&
-    shellcheck --external-sources dev tests/run.sh tests/endurance/*.sh benches/volumes.sh &&
-    shellcheck --shell sh src/cli/admin/volume/copy.sh src/controllers/backups/scripts/*.sh
-}
-
-# endurance SCENARIO OPTION…: runs it with the binary of the tests.
-endurance() {
-  local binary
-  binary=${CARGO_TARGET_DIR:-target}/$(rustc --print host-tuple)/debug/coracle
-  ${!RUNNER:+"${!RUNNER}"} timeout --foreground --verbose --kill-after=2m 15m \
-    python3 -B tests/endurance "$1" "$binary" --logs "$logs/$1" "${@:2}"
-}
+# in_lab FOLDER COMMAND OPTION…: runs a suite in Python with the binary of the tests.
+in_lab() { limited 15m python3 -B "tests/$1" "$2" "$BINARY" --logs "$logs/$2" "${@:3}"; }
 
 short_storm() {
   local lacking=()
@@ -89,23 +57,7 @@ short_storm() {
   if [ ${#lacking[@]} -gt 0 ]; then
     echo "test storm ... ignored in part: this machine needs ${lacking[*]}" > "$logs/storm.log"
   fi
-  endurance storm --seed 42 --rounds 3 "${lacking[@]}"
-}
-
-arm_binary() {
-  cross/build.sh --quick aarch64 &&
-    ! file -b dist/coracle-aarch64 | grep 'dynamically linked' &&
-    qemu-aarch64-static dist/coracle-aarch64 version &&
-    qemu-aarch64-static dist/coracle-witness-aarch64 version &&
-    # Some checks may fail on a build machine; here they only have to run.
-    { qemu-aarch64-static dist/coracle-aarch64 doctor || true; } | tee "$logs/doctor.txt" &&
-    grep -q cgroup "$logs/doctor.txt"
-}
-
-boards() {
-  step "aarch64: a static binary that runs under emulation" arm_binary &&
-    step "emulated board: pure cgroup v2, a node's life from a bare host and back" cross/board/test.sh &&
-    step "emulated board: two power cuts" cross/board/power_cuts.sh 2
+  in_lab endurance storm --seed 42 --rounds 3 "${lacking[@]}"
 }
 
 # beside NAME COMMAND…: runs it in the background; `join` prints its output.
@@ -153,10 +105,17 @@ run_tests_as_root() {
   export "$RUNNER=$PWD/tests/as_root.sh"
 }
 
-if [ "$1" = board ]; then
-  boards
-  exit
-fi
+# The suites with nodes wait more than they compute, so this runs beside them. Unit tests and fuzz targets have deadlines.
+compute() {
+  if (at_low_priority step "lints and build: unit tests, benches" cargo test --locked --lib --tests --benches --no-run); then
+    step "tests: lib" unit_tests || true
+    step "fuzz targets, 2 s each" fuzz/run.sh --quick 2 || true
+  fi
+  (at_low_priority suite simulation --seeds 100)
+}
+
+# The documentation is built from what the check has compiled.
+cross_check() { step "armv7: types" cross/build.sh --check armv7 && step "documentation of the crates" cross/build.sh --doc armv7; }
 
 step "format" cargo fmt --all --check
 if [ "$1" = quick ]; then
@@ -167,30 +126,26 @@ fi
 
 run_tests_as_root
 step "dependencies: licences, duplicates, sources" cargo-deny --locked check licenses bans sources
-step "lints of Python and shell" lint_scripts
-# It takes the processor time that the rest leaves: most suites wait more than they compute.
-beside armv7 at_low_priority step "armv7: types" cross/build.sh --check armv7
+step "lints of shell, Python and links" tests/lint.sh
+step "the driver of the release check" tests/release/test.sh
+beside armv7 at_low_priority cross_check
 deny_lints
-step "lints and build" cargo test --locked --lib --tests --benches --no-run
+step "lints and build: the product and its suites" build_suites
 
 # A failure from here on is reported at the end, after all other steps.
-beside cluster step "tests: cluster" suite cluster
-step "tests: lib" suite lib || true
-step "tests: simulation, 100 seeds" suite simulation --seeds 100 || true
-for name in store network runtime image api node; do
-  step "tests: $name" suite "$name" || true
-done
-step "fuzz targets, 2 s each" fuzz/run.sh --quick 2 || true
+beside cluster suite cluster
+beside compute compute
+for name in node api store network runtime image; do suite "$name"; done
+step "files and flags of earlier releases" in_lab compatibility check || true
+step "census, short form" in_lab endurance census --form short || true
+# The storm's slow cards leave little room in its deadlines.
 join cluster
-join armv7
-# These have deadlines, so they wait until the other suites have ended.
 step "storm, 3 rounds" short_storm || true
-step "census, short form" endurance census --form short || true
-[ ! -e "$logs/repeat" ] || step "second try" repeat || true
+join compute
+join armv7
 
 printf '\n== done in %s s; wall and processor time of each step, in seconds\n' "$SECONDS"
 sort -rn "$logs/times" | awk '{ printf "%7.0f %7.0f ", $1, $2 + $3; $1 = $2 = $3 = ""; print }'
-[ ! -e "$logs/unsteady" ] || sed 's/.*/DEFECT to mend: & passed only at the second try/' "$logs/unsteady"
 if grep -h '^test .* \.\.\. ignored' "$logs"/*.log && [ -n "${CORACLE_TESTS_STRICT:-}" ]; then
   echo "the ignored tests above" >> "$logs/failed"
 fi
