@@ -16,8 +16,8 @@ echo "without pods: $(memory)"
 
 coracle create deployment five --image=coracle.local/hello --replicas=5 || failed "no Deployment"
 coracle rollout status deployment/five --timeout=180s || failed "the pods do not run: $(coracle get pods)"
-# After some minutes the node releases the memory of code that only ran once.
-sleep 240
+# The node returns free memory when it has been idle for a while.
+sleep 70
 echo "with 5 pods: $(memory)"
 for process in $(pidof coracle); do
   [ "$process" = "$(node)" ] || grep -h RssAnon "/proc/$process/status"
