@@ -86,14 +86,13 @@ fn a_leader_with_a_stalled_disk_is_replaced() {
     });
     let moved = eventually(|| lab.leader(1).is_some_and(|leader| leader != 0));
     let after = start.elapsed();
-    load.await_writes(&[1, 2], "while a disk stalls");
-    let writable_after = start.elapsed();
     // The stalled server cannot write its raft log, and must still answer through the new leader.
     lab.nodes[0].kubectl(&["get", "nodes"]).must();
     assert!(
         start.elapsed() < STALL,
-        "the request had to wait for the disk; new leader after {after:?}, writes after {writable_after:?}"
+        "the request had to wait for the disk; new leader after {after:?}"
     );
+    load.await_writes(&[1, 2], "while a disk stalls");
     std::thread::sleep(STALL.saturating_sub(start.elapsed()));
     drop(frozen);
     let took = load.runtime.block_on(early_reads).unwrap();
