@@ -8,6 +8,13 @@ mkdir -p "$logs"
 
 SUITES=(cluster node api store network runtime image simulation)
 BINARY=${CARGO_TARGET_DIR:-target}/$(rustc --print host-tuple)/debug/coracle
+# Only these tests get a second try, and one that needs it is printed as a defect.
+SECOND_TRY=(
+  # An election has to end within a stall of seven seconds, which a busy machine can miss.
+  replacing::a_leader_with_a_stalled_disk_is_replaced
+  # In about one of 25 runs the repaired server takes over a minute to rejoin. The cause is not known.
+  cards::a_server_of_three_gets_store_and_keys_from_the_others
+)
 RUNNER=CARGO_TARGET_$(rustc --print host-tuple | tr a-z- A-Z_)_RUNNER
 
 # step NAME COMMAND…: runs the command and records its wall and processor time. `set -e` has no effect in it, so commands
@@ -33,13 +40,21 @@ logged() {
 
 build_suites() { cargo test --locked --color never --no-run "${SUITES[@]/#/--test=}" 2>&1 | tee "$logs/programs"; }
 
-# suite SUITE [ARGUMENT…]: runs without cargo, which would wait for the builds beside it. Tests that are marked as ignored need
-# root or a program, and have both here.
-suite() {
-  local program
+# run_suite SUITE [ARGUMENT…]: runs without cargo, which would wait for the builds beside it. Tests that are marked as ignored
+# need root or a program, and have both here.
+run_suite() {
+  local program failed test
   program=$(sed -n "s|^ *Executable tests/$1/main.rs (\(.*\))\$|\1|p" "$logs/programs")
-  RUST_LIB_BACKTRACE=0 step "tests: $1" logged "$1" limited 60m "$program" --include-ignored "${@:2}" || true
+  ! logged "$1" limited 60m "$program" --include-ignored "${@:2}" || return 0
+
+  mapfile -t failed < <(sed -n '/^failures:$/,/^test result/s/^    \([a-z0-9_]*::[^ ]*\)$/\1/p' "$logs/$1.log" | sort -u)
+  [ ${#failed[@]} -gt 0 ] || return 1
+  for test in "${failed[@]}"; do
+    [[ " ${SECOND_TRY[*]} " = *" $test "* ]] && logged second-try limited 15m "$program" --exact "$test" || return
+    echo "$1 $test" >> "$logs/unsteady"
+  done
 }
+suite() { RUST_LIB_BACKTRACE=0 step "tests: $1" run_suite "$@" || true; }
 
 # Each crate has a program, and a limit, of its own.
 unit_tests() {
@@ -111,7 +126,6 @@ compute() {
     step "tests: lib" unit_tests || true
     step "fuzz targets, 2 s each" fuzz/run.sh --quick 2 || true
   fi
-  (at_low_priority suite simulation --seeds 100)
 }
 
 # The documentation is built from what the check has compiled.
@@ -136,6 +150,7 @@ step "lints and build: the product and its suites" build_suites
 beside cluster suite cluster
 beside compute compute
 for name in node api store network runtime image; do suite "$name"; done
+suite simulation --seeds 100
 step "files and flags of earlier releases" in_lab compatibility check || true
 step "census, short form" in_lab endurance census --form short || true
 # The storm's slow cards leave little room in its deadlines.
@@ -146,6 +161,7 @@ join armv7
 
 printf '\n== done in %s s; wall and processor time of each step, in seconds\n' "$SECONDS"
 sort -rn "$logs/times" | awk '{ printf "%7.0f %7.0f ", $1, $2 + $3; $1 = $2 = $3 = ""; print }'
+[ ! -e "$logs/unsteady" ] || sed 's/.*/DEFECT to mend: & passed only at the second try/' "$logs/unsteady"
 if grep -h '^test .* \.\.\. ignored' "$logs"/*.log && [ -n "${CORACLE_TESTS_STRICT:-}" ]; then
   echo "the ignored tests above" >> "$logs/failed"
 fi
