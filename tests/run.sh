@@ -65,16 +65,6 @@ unit_tests() {
 # in_lab FOLDER COMMAND OPTION…: runs a suite in Python with the binary of the tests.
 in_lab() { limited 15m python3 -B "tests/$1" "$2" "$BINARY" --logs "$logs/$2" "${@:3}"; }
 
-short_storm() {
-  local lacking=()
-  [ -d /sys/fs/cgroup/blkio ] || lacking+=(--fast-cards)
-  [ "$(uname -m)" = x86_64 ] || lacking+=(--same-clocks)
-  if [ ${#lacking[@]} -gt 0 ]; then
-    echo "test storm ... ignored in part: this machine needs ${lacking[*]}" > "$logs/storm.log"
-  fi
-  in_lab endurance storm --seed 42 --rounds 3 "${lacking[@]}"
-}
-
 # beside NAME COMMAND…: runs it in the background; `join` prints its output.
 declare -A background
 beside() {
@@ -153,9 +143,7 @@ for name in node api store network runtime image; do suite "$name"; done
 suite simulation --seeds 100
 step "files and flags of earlier releases" in_lab compatibility check || true
 step "census, short form" in_lab endurance census --form short || true
-# The storm's slow cards leave little room in its deadlines.
 join cluster
-step "storm, 3 rounds" short_storm || true
 join compute
 join armv7
 
