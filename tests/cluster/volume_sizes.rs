@@ -90,7 +90,8 @@ fn a_claim_stays_usable_on_a_small_disk() {
     );
     await_code(node, "ClaimNotResized", false);
 
-    let fill = "mkdir /v/kept; ! dd if=/dev/zero of=/v/large bs=1M";
+    // The error below aborts the journal, which loses what was not synced.
+    let fill = "mkdir /v/kept; ! dd if=/dev/zero of=/v/large bs=1M && dd if=/dev/null of=/v/large conv=notrunc,fsync";
     node.kubectl(&["exec", "app", "--", "sh", "-c", fill])
         .must();
     node.wait_for(

@@ -335,7 +335,10 @@ fn a_lone_copy_waits_for_a_person() {
     site.on_node(1, &["volume", "recover", "other"])
         .must_fail_with("no copy of the volume other");
     assert_eq!(site.synced().len(), held);
-    site.on_node(1, &["volume", "recover", &site.volume]).must();
+    // That line may be from the start of the nodes, and the command refuses until the link has timed out.
+    assert!(eventually(|| site
+        .on_node(1, &["volume", "recover", &site.volume])
+        .ok));
     site.await_rows_on(1);
 
     // The cluster learns of the decision.

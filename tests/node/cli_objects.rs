@@ -26,18 +26,20 @@ pub fn assert_same_output(node: &TestNode, space: &str, arguments: &str) {
     let (theirs, ours) = (all("kubectl"), all("coracle"));
     let neutral = |text: &str| text.replace("kubectl", "NAME").replace("coracle", "NAME");
     let outcome = |ran: &CommandResult| (ran.code, neutral(&ran.stdout), neutral(&ran.stderr));
-    let run_both = || {
-        let theirs = node.kubectl(&theirs.iter().map(String::as_str).collect::<Vec<_>>());
-        let ours = node.coracle(&ours.iter().map(String::as_str).collect::<Vec<_>>());
-        (outcome(&theirs), outcome(&ours))
-    };
-    let (mut theirs, mut ours) = run_both();
+    let run_theirs =
+        || outcome(&node.kubectl(&theirs.iter().map(String::as_str).collect::<Vec<_>>()));
+    let run_ours = || outcome(&node.coracle(&ours.iter().map(String::as_str).collect::<Vec<_>>()));
+    let (mut theirs, mut ours) = (run_theirs(), run_ours());
+
     // An object's age may change between the two; other differences stay.
-    for _ in 0..5 {
-        if theirs == ours || !arguments.starts_with("get ") {
-            break;
-        }
-        (theirs, ours) = run_both();
+    if theirs != ours && arguments.starts_with("get ") {
+        crate::common::eventually(|| {
+            std::thread::scope(|scope| {
+                scope.spawn(|| theirs = run_theirs());
+                ours = run_ours();
+            });
+            theirs == ours
+        });
     }
     assert_eq!(theirs, ours, "{arguments}");
 }
