@@ -110,8 +110,14 @@ run_tests_as_root() {
   export "$RUNNER=$PWD/tests/as_root.sh"
 }
 
-# The suites with nodes wait more than they compute, so this runs beside them. Unit tests and fuzz targets have deadlines.
+clusters() {
+  suite cluster
+  step "census, short form" in_lab endurance census --form short || true
+}
+
+# The suites with nodes wait more than they compute, so this runs beside them. Only the build has no deadlines.
 compute() {
+  suite simulation --seeds 100
   if (at_low_priority step "lints and build: unit tests, benches" cargo test --locked --lib --tests --benches --no-run); then
     step "tests: lib" unit_tests || true
     step "fuzz targets, 2 s each" fuzz/run.sh --quick 2 || true
@@ -137,12 +143,10 @@ deny_lints
 step "lints and build: the product and its suites" build_suites
 
 # A failure from here on is reported at the end, after all other steps.
-beside cluster suite cluster
+beside cluster clusters
 beside compute compute
 for name in node api store network runtime image; do suite "$name"; done
-suite simulation --seeds 100
 step "files and flags of earlier releases" in_lab compatibility check || true
-step "census, short form" in_lab endurance census --form short || true
 join cluster
 join compute
 join armv7
