@@ -75,7 +75,7 @@ CORACLE_BUILD=${CORACLE_BUILD:-$(TZ=UTC git log -1 --date=format-local:%Y%m%d%H%
 export CORACLE_BUILD
 
 selection=("${programs[@]/#/--bin=}")
-[ "$verb" != doc ] || selection=(--lib --no-deps --document-private-items --keep-going --config "build.rustdocflags = ['-Dwarnings']")
+[ "$verb" != doc ] || selection=(--lib --no-deps --document-private-items --keep-going --config "build.rustdocflags = ['-Dwarnings', '-Arustdoc::private_intra_doc_links']")
 
 cargo-zigbuild "$verb" --locked --profile "$build" --features coracle-cli/witness "${selection[@]}" --target "$target" \
   -Zbuild-std=std,panic_unwind -Zbuild-std-features=optimize_for_size,panic-unwind \

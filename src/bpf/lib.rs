@@ -91,7 +91,7 @@ impl ProgramBuilder {
         self.instruction(comparison, register, 0, 0, number)
     }
 
-    /// Like [`Program::jump`], but compares two registers.
+    /// Like [`Self::jump`], but compares two registers.
     pub fn jump_register(
         &mut self,
         comparison: u8,

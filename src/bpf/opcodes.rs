@@ -12,7 +12,7 @@ pub const LOAD_BYTE: u8 = 0x71; // BPF_LDX | BPF_MEM | BPF_B
 pub const LOAD_HALF: u8 = 0x69; // BPF_LDX | BPF_MEM | BPF_H
 pub const LOAD_WORD: u8 = 0x61; // BPF_LDX | BPF_MEM | BPF_W
 pub const LOAD_DOUBLE: u8 = 0x79; // BPF_LDX | BPF_MEM | BPF_DW
-/// Loads a 64-bit value, which takes two instructions. With [`OF_MAP`] as the source register it loads a map.
+/// Loads a 64-bit value, which takes two instructions. With [`MAP_DESCRIPTOR`] as the source register it loads a map.
 pub const LOAD_WIDE: u8 = 0x18; // BPF_LD | BPF_IMM | BPF_DW
 pub const MAP_DESCRIPTOR: Register = 1; // BPF_PSEUDO_MAP_FD
 /// Stores to memory: `*(to + offset) = from`.

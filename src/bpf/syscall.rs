@@ -72,7 +72,7 @@ pub fn load(purpose: ProgramType, program: &[Instruction]) -> io::Result<OwnedFd
     create_descriptor(PROG_LOAD, &mut attributes)
 }
 
-/// Attaches a [`Purpose::Device`] program to a cgroup v2 directory. It stays attached until the cgroup is removed.
+/// Attaches a [`ProgramType::CgroupDevice`] program to a cgroup v2 directory. It stays attached until the cgroup is removed.
 pub fn attach_to_cgroup(cgroup: BorrowedFd, program: BorrowedFd) -> io::Result<()> {
     let mut attributes = AttachAttributes {
         target: cgroup.as_raw_fd().cast_unsigned(),
@@ -154,7 +154,7 @@ pub mod test_run {
         context_out: u64,
     }
 
-    /// Runs a [`Purpose::Packet`] program on `packet`, with `words` of its context set (index in `struct __sk_buff` and
+    /// Runs a [`ProgramType::SchedClassifier`] program on `packet`, with `words` of its context set (index in `struct __sk_buff` and
     /// value). Returns the program's return value and the resulting packet.
     pub fn run(
         program: BorrowedFd,

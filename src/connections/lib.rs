@@ -1,6 +1,6 @@
 //! Accepts and serves incoming connections, for every socket of the node.
 //!
-//! [`accept`] runs one task per connection, [`http::serve`] handles HTTP requests. The number of connections is
+//! [`accept()`] runs one task per connection, [`http::serve`] handles HTTP requests. The number of connections is
 //! limited, and at the limit those that are not protected make room for new ones. Idle connections time out, and all
 //! are closed when the node stops.
 

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! For their objects, [`Definition::compile`] reads an established definition. Its [`Version`]s decode (`prune`), default
-//! and validate objects, and have their type for server-side apply. [`open_api`] publishes the schemas.
+//! and validate objects, and have their type for server-side apply. [`open_api()`] publishes the schemas.
 //! [`ConversionWebhook`] writes the request to a webhook that converts objects, and checks its answer.
 
 mod columns;

@@ -244,7 +244,7 @@ pub struct ProcessUser {
 #[derive(Debug, Clone)]
 pub struct SandboxStatus {
     pub spec: SandboxSpec,
-    /// The shim's process id; its /proc/<pid>/ns/net is the pod's network namespace.
+    /// The shim's process id; its `/proc/<pid>/ns/net` is the pod's network namespace.
     pub pid: i32,
     pub containers: Vec<ContainerStatus>,
 }

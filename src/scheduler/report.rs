@@ -37,7 +37,7 @@ fn disruption_condition(now: &str) -> Value {
     }]}})
 }
 
-/// An event about `pod`. The time comes from [`name_time`].
+/// An event about `pod`.
 pub fn event(pod: &PodInfo, kind: &str, reason: &str, message: &str, time_ns: u64) -> Value {
     let message = message.get(..message.floor_char_boundary(MESSAGE_BYTES_MAX));
     let time = Timestamp::from_nanosecond(time_ns.into()).unwrap_or_default();

@@ -45,7 +45,7 @@ pub fn set_default(object: &mut Value, field: &str, value: impl Into<Value>) {
     }
 }
 
-/// Like [`default_to`], but also replaces the empty string, which means "not set" in Go types without a pointer.
+/// Like [`set_default`], but also replaces the empty string, which means "not set" in Go types without a pointer.
 pub fn set_default_text(object: &mut Value, field: &str, text: &str) {
     if object.get(field).is_some_and(|value| value == "") {
         set_or_remove(object, field, Value::Null);

@@ -83,7 +83,7 @@ fn check_wear(card: &FlashDevice) -> Check {
     }
 }
 
-/// Checks the bits that [`THROTTLED`] documents.
+/// Checks the bits of the firmware's `get_throttled`.
 fn check_throttled(bits: u32) -> Check {
     const NOW: [(u32, &str); 4] = [
         (0, "the voltage is too low"),
