@@ -1,4 +1,4 @@
-//! Restores into an empty directory, which cannot know what was removed after the snapshot.
+//! Restores of snapshots, and the recovery from a lost quorum.
 
 use crate::common::{CommandResult, coracle, run};
 use crate::lab::Lab;
@@ -6,7 +6,10 @@ use crate::removal::{WHO, bearer, certificate, join_tokens, kubectl_with, pod_wi
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-tests![a_restore_keeps_out_stolen_nodes_and_revoked_tokens];
+tests![
+    a_restore_keeps_out_stolen_nodes_and_revoked_tokens,
+    a_joined_server_goes_on_alone
+];
 
 fn restore(lab: &Lab, node: usize, snapshot: &str, options: &[&str]) -> CommandResult {
     let mut command = coracle();
@@ -91,4 +94,33 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
     let ready = "{.status.conditions[?(@.type==\"Ready\")].status}";
     let node = format!("node/{}", lab.nodes[joining].name);
     lab.nodes[new].wait_for("default", &node, ready, "True");
+}
+
+/// One by `recover`, and one from a snapshot.
+fn a_joined_server_goes_on_alone() {
+    let mut lab = Lab::cluster(3, 0);
+    lab.await_voters(0, 3);
+    lab.nodes[0]
+        .kubectl(&["create", "configmap", "before"])
+        .must();
+    lab.nodes[1].kubectl(&["get", "configmap", "before"]).must();
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = directory.path().join("before").display().to_string();
+    lab.nodes[0]
+        .coracle(&["snapshot", "save", &snapshot])
+        .must();
+    for node in &mut lab.nodes {
+        node.kill_hard();
+    }
+
+    run(coracle()
+        .args(["recover", "--yes", "--data-dir"])
+        .arg(lab.nodes[1].data_dir()))
+    .must();
+    restore(&lab, 2, &snapshot, &["--force"]).must();
+    for node in &mut lab.nodes[1..] {
+        node.up();
+        node.kubectl(&["delete", "configmap", "before"]).must();
+        node.stop();
+    }
 }
