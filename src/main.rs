@@ -1,9 +1,9 @@
 //! The command line, nothing else.
 
-use coracle_cli::CachingAllocator;
+use coracle_cli::CountingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: CachingAllocator = CachingAllocator;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> std::process::ExitCode {
     coracle_cli::main(coracle_cli::Source {

@@ -15,7 +15,7 @@ mod version;
 
 pub use admin::witness_program::main as witness_main;
 pub use coracle_api::Source;
-pub use coracle_node::process::allocator::CachingAllocator;
+pub use coracle_node::process::allocator::CountingAllocator;
 
 use admin::up::{self, config_file};
 use admin::{

@@ -1,6 +1,6 @@
 //! Returns unused memory of the node process to the kernel, but does not wake up an idle node for it.
 
-use super::{allocator, heap, stack};
+use super::{heap, stack};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use std::time::Duration;
@@ -13,7 +13,6 @@ const WORK_SECONDS_MIN: i64 = 1;
 /// Returns unused memory now, for example after start-up.
 pub fn trim() {
     stack::trim();
-    allocator::free_unused_caches();
     heap::trim();
 }
 

@@ -20,7 +20,7 @@ use coracle_network::{ClusterCidr, PodCidr};
 use coracle_node::data_dir::FullDiskStart;
 use coracle_node::data_dir::host_record::{self, HostRecord};
 use coracle_node::membership::cluster_seed;
-use coracle_node::process::{allocator, heap, memory_trim, notify, watchdog};
+use coracle_node::process::{heap, memory_trim, notify, watchdog};
 use coracle_node::{ClusterConfig, IngressListeners, JoinPlan, Node, NodeConfig};
 use coracle_object::address_pool::AddressPool;
 use coracle_profile::Profile;
@@ -532,10 +532,6 @@ pub fn runtime(profile: &Profile) -> Result<tokio::runtime::Runtime, std::io::Er
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(profile.threads.workers.max(1))
         .max_blocking_threads(profile.threads.blocking_max.max(1))
-        .on_thread_start(allocator::attach_cache)
-        .on_thread_park(allocator::detach_cache)
-        .on_thread_unpark(allocator::attach_cache)
-        .on_thread_stop(allocator::detach_cache)
         .enable_all()
         .build()
 }
