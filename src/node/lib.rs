@@ -48,6 +48,7 @@ pub use membership::JoinPlan;
 pub use membership::cluster_config::ClusterConfig;
 pub use membership::join_policy::KEY_ANNOTATION;
 pub use membership::lost_identity::replace_if_lost as replace_lost_identity;
+pub use membership::member_record::forget_members;
 pub use membership::removal::{Revocations, SnapshotAccess};
 pub use membership::server_name::ServerName;
 pub use network::ingress::IngressListeners;

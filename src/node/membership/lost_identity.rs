@@ -46,12 +46,8 @@ pub fn replace_if_lost(data_dir: &Path) -> Result<bool, anyhow::Error> {
     let is_lost = ClusterConfig::exists(data_dir) && NodeIdentity::check(&directory).is_err();
     if is_lost {
         set_aside(data_dir, &[])?;
-    } else if ClusterConfig::exists(data_dir) {
-        // Without a record, the next start would take the servers that this one has joined for voters, and wait for them.
-        member_record::MemberRecord::default().write(data_dir)?;
-    } else {
-        mirror::remove(&data_dir.join(member_record::FILE))?;
     }
+    member_record::forget_members(data_dir)?;
     Ok(is_lost)
 }
 

@@ -56,3 +56,12 @@ impl MemberRecord {
         private_file::write_mirrored(&data_dir.join(FILE), self)
     }
 }
+
+/// After the store has been recovered or restored, this server is its only member.
+pub fn forget_members(data_dir: &Path) -> Result<(), anyhow::Error> {
+    if ClusterConfig::exists(data_dir) {
+        // Without a record, the next start would guess the members from the join, and wait for them.
+        return MemberRecord::default().write(data_dir);
+    }
+    Ok(coracle_host::mirror::remove(&data_dir.join(FILE))?)
+}

@@ -82,6 +82,8 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         amendments,
     )
     .await?;
+    coracle_node::forget_members(data_dir)?;
+
     println!(
         "Restored {} objects from {} into {}; the cluster continues at revision {}.",
         restored.objects,
