@@ -101,9 +101,9 @@ fn a_joined_server_goes_on_alone() {
     let mut lab = Lab::cluster(3, 0);
     lab.await_voters(0, 3);
     lab.nodes[0]
-        .kubectl(&["create", "configmap", "before"])
+        .kubectl(&["create", "secret", "generic", "before"])
         .must();
-    lab.nodes[1].kubectl(&["get", "configmap", "before"]).must();
+    lab.nodes[1].kubectl(&["get", "secret", "before"]).must();
     let directory = tempfile::tempdir().unwrap();
     let snapshot = directory.path().join("before").display().to_string();
     lab.nodes[0]
@@ -118,9 +118,12 @@ fn a_joined_server_goes_on_alone() {
         .arg(lab.nodes[1].data_dir()))
     .must();
     restore(&lab, 2, &snapshot, &["--force"]).must();
+    let lost = lab.nodes[0].name.clone();
     for node in &mut lab.nodes[1..] {
         node.up();
-        node.kubectl(&["delete", "configmap", "before"]).must();
+        node.coracle(&["node", "remove", &lost])
+            .must_say("default/before");
+        node.kubectl(&["delete", "secret", "before"]).must();
         node.stop();
     }
 }

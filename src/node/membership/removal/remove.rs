@@ -16,6 +16,8 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
+
 /// Why a node was not removed.
 #[derive(Debug, thiserror::Error)]
 pub enum RemovalError {
@@ -63,7 +65,8 @@ impl NodeRemover {
         let (name, role) = self
             .identify(key, &nodes)
             .ok_or(RemovalError::Unknown(key))?;
-        if role != Role::Agent {
+        let members = self.control.status().members;
+        if members.iter().any(|member| member.number == key.0) {
             // This server still has to write; the others remove it from the membership afterwards.
             if key == self.removals.mesh.id() {
                 self.control.demote(key.0).await?;
@@ -135,11 +138,22 @@ impl NodeRemover {
             .peers()
             .into_iter()
             .find(|peer| peer.id == key);
-        let name = peer.and_then(|peer| peer.name).or_else(|| {
-            let node = nodes.iter().find(|node| has_key(node, key))?;
-            node.metadata.name.clone()
-        });
-        name.map(|name| (name, Role::Agent))
+        let node = nodes.iter().find(|node| has_key(node, key));
+        let name = peer
+            .and_then(|peer| peer.name)
+            .or_else(|| node?.metadata.name.clone())?;
+
+        // After a recovery or a restore, the lost servers are no members any more, but their disks still have the keys.
+        let labels = node.and_then(|node| node.metadata.labels.as_ref());
+        let was_server = labels.is_some_and(|labels| labels.contains_key(SERVER_LABEL));
+        Some((
+            name,
+            if was_server {
+                Role::Server
+            } else {
+                Role::Agent
+            },
+        ))
     }
 
     /// Completes interrupted removals: nodes missing in the cluster's list, and listed nodes that are still members.
