@@ -154,7 +154,7 @@ pub mod test_run {
         context_out: u64,
     }
 
-    /// Runs a [`ProgramType::SchedClassifier`] program on `packet`, with `words` of its context set (index in `struct __sk_buff` and
+    /// Runs a `SchedClassifier` program on `packet`, with `words` of its context set (index in `struct __sk_buff` and
     /// value). Returns the program's return value and the resulting packet.
     pub fn run(
         program: BorrowedFd,
