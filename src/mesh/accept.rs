@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 /// How long a connection whose handshake failed still uses memory: three times the probe timeout while no round trip
 /// has been measured (RFC 9000, section 10.2, and RFC 9002, section 6.2).
-const DRAINING: Duration = Duration::from_secs(3);
+pub const DRAINING: Duration = Duration::from_secs(3);
 
 /// Accepts connections on an endpoint until the mesh stops.
 pub async fn run(shared: Arc<MeshState>, endpoint: Endpoint) {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Bytes buffered per client before its handshake is processed: twice a first flight.
-const INCOMING_BYTES_MAX: u64 = 8 * 1024;
+pub const INCOMING_BYTES_MAX: u64 = 8 * 1024;
 
 /// Relayed packets travel inside a stream, which splits them as needed. Larger packets mean fewer encryptions and
 /// headers.
@@ -108,8 +108,8 @@ pub fn client_config(
 
 /// With a reset key that survives restarts, a restarted node can tell peers at once that their old connections are dead
 /// (RFC 9000, section 10.3), instead of leaving them to time out.
-pub fn endpoint_config(credentials: &Credentials) -> EndpointConfig {
-    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &credentials.reset_key);
+pub fn endpoint_config(reset_key: &[u8; 32]) -> EndpointConfig {
+    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, reset_key);
     let mut config = EndpointConfig::new(Arc::new(key));
     config.cid_generator(|| Box::new(RandomConnectionId));
     config
@@ -144,10 +144,7 @@ pub fn bind(
         address: listen,
         cause,
     };
-    let socket = UdpSocket::bind(listen)
-        .or_else(|error| bind_without_ipv6(listen, error))
-        .map_err(failed)?;
-    enlarge_buffers(&socket);
+    let socket = bind_udp(listen).map_err(failed)?;
     let broadcasts = listen
         .ip()
         .is_unspecified()
@@ -158,12 +155,19 @@ pub fn bind(
         .and_then(MeshSocket::new)
         .map_err(failed)?;
     let endpoint = Endpoint::new_with_abstract_socket(
-        endpoint_config(credentials),
+        endpoint_config(&credentials.reset_key),
         Some(server_config(credentials, limits, MeshTransport::Udp)),
         socket.clone(),
         thread.runtime(),
     );
     Ok((endpoint.map_err(failed)?, socket, broadcasts.flatten()))
+}
+
+/// Binds a socket with large buffers. Without IPv6 in the kernel, `[::]` means `0.0.0.0`.
+pub fn bind_udp(listen: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = UdpSocket::bind(listen).or_else(|error| bind_without_ipv6(listen, error))?;
+    enlarge_buffers(&socket);
+    Ok(socket)
 }
 
 /// Enlarges the socket's buffers, beyond the system's limit where this process may. A smaller buffer is not an error.

@@ -53,6 +53,7 @@ mod thread;
 pub mod time_floor;
 mod tls;
 pub mod token_keys;
+pub mod transport;
 pub mod usage;
 pub mod wire;
 

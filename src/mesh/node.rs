@@ -494,7 +494,7 @@ fn relay_endpoint(
     thread: &QuicThread,
 ) -> Result<RelayEndpoint, MeshError> {
     let socket = RelaySocket::new();
-    let mut config = endpoint_config(credentials);
+    let mut config = endpoint_config(&credentials.reset_key);
     // Never fails: the value is above QUIC's minimum.
     let _ = config.max_udp_payload_size(RELAYED_MTU);
     let endpoint = Endpoint::new_with_abstract_socket(

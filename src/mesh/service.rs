@@ -35,10 +35,12 @@ pub enum Service {
     Volume = 13,
     /// The cluster time.
     Clock = 14,
+    /// Which server holds a link between a site and its hub, and streams through that server.
+    Hub = 15,
 }
 
 impl Service {
-    pub const ALL: [Service; 14] = [
+    pub const ALL: [Service; 15] = [
         Service::Raft,
         Service::Write,
         Service::Read,
@@ -53,6 +55,7 @@ impl Service {
         Service::Reachability,
         Service::Volume,
         Service::Clock,
+        Service::Hub,
     ];
 
     /// Whether a node with this role may use the service. Any member may relay and be relayed, because relayed
@@ -73,6 +76,7 @@ impl Service {
             | Service::Read
             | Service::Leases
             | Service::Kubelet
+            | Service::Hub
             | Service::Snapshot => &[Role::Server],
         };
         roles.contains(&role)
@@ -107,6 +111,7 @@ impl fmt::Display for Service {
             Service::Reachability => "reachability",
             Service::Volume => "volume",
             Service::Clock => "clock",
+            Service::Hub => "hub",
         })
     }
 }
@@ -122,6 +127,6 @@ mod tests {
             assert_eq!(Service::from_number(service.number()), Some(service));
         }
         assert_eq!(Service::from_number(0), None);
-        assert_eq!(Service::from_number(15), None);
+        assert_eq!(Service::from_number(16), None);
     }
 }

@@ -8,7 +8,7 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use std::collections::HashMap;
 use std::io::{self, IoSliceMut};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -163,6 +163,10 @@ impl MeshSocket {
     }
 
     fn send_udp(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        if is_tunnel_alias(transmit.destination) {
+            return Ok(());
+        }
+
         self.udp.try_send(transmit)?;
         Account::Wire.sent(with_headers(
             transmit.destination,
@@ -171,6 +175,18 @@ impl MeshSocket {
         ));
         Ok(())
     }
+}
+
+/// An address for a tunnel whose other end has no known or no unique one. It is in 0.1.0.0/16, which is no valid
+/// destination (RFC 1122, section 3.2.1.3). Its packets are dropped when the tunnel has ended.
+pub fn tunnel_alias(number: u32) -> SocketAddr {
+    let [first, second, third, fourth] = number.to_be_bytes();
+    let port = u16::from_be_bytes([first, second]).saturating_add(1);
+    (Ipv4Addr::new(0, 1, third, fourth), port).into()
+}
+
+fn is_tunnel_alias(address: SocketAddr) -> bool {
+    matches!(address.ip().to_canonical(), IpAddr::V4(ip) if matches!(ip.octets(), [0, 1, ..]))
 }
 
 fn with_headers(address: SocketAddr, bytes: usize, packet_bytes: usize) -> usize {

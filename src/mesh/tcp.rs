@@ -56,7 +56,7 @@ pub async fn fall_back(
         let began = Instant::now();
         let attempts = [
             futures::FutureExt::boxed(TcpStream::connect(address)),
-            futures::FutureExt::boxed(through_proxy(address)),
+            futures::FutureExt::boxed(through_proxy(address.to_string())),
         ];
         match futures::future::select_ok(attempts)
             .await
@@ -132,14 +132,15 @@ impl Drop for Shown {
     }
 }
 
-/// By `HTTPS_PROXY` and `NO_PROXY`. A direct connection gets a head start.
-async fn through_proxy(address: SocketAddr) -> io::Result<TcpStream> {
+/// Connects to `HOST:PORT` by `HTTPS_PROXY` and `NO_PROXY`; the proxy resolves the name. A direct connection gets a
+/// head start. The error's kind is `Unsupported` if no proxy applies.
+pub async fn through_proxy(address: String) -> io::Result<TcpStream> {
     let target = format!("https://{address}")
         .parse()
         .map_err(io::Error::other)?;
     let proxy = Matcher::from_env()
         .intercept(&target)
-        .ok_or(io::ErrorKind::ConnectionRefused)?;
+        .ok_or(io::ErrorKind::Unsupported)?;
     let host = proxy
         .uri()
         .host()

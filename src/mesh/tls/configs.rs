@@ -148,7 +148,7 @@ fn reset_key(key: &PrivateKeyDer<'_>) -> [u8; 32] {
 }
 
 /// ring, preferring the cipher that is faster on this machine: few small boards have AES instructions.
-fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     if !has_aes() {
         provider

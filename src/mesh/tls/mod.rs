@@ -5,6 +5,9 @@
 mod configs;
 mod verify;
 
-pub use configs::{Credentials, DATAGRAM_ALPN, JOIN_ALPN, MESH_ALPN, MeshIdentity, join_client};
+pub use configs::{
+    Credentials, DATAGRAM_ALPN, JOIN_ALPN, MESH_ALPN, MeshIdentity, join_client, provider,
+};
 #[cfg(test)]
 pub use verify::PinnedVerifier;
+pub use verify::never_tls12;

@@ -132,7 +132,7 @@ fn cause(error: webpki::Error) -> Error {
 }
 
 /// QUIC uses TLS 1.3 only (RFC 9001, section 4.2).
-fn never_tls12() -> Error {
+pub fn never_tls12() -> Error {
     Error::General("TLS 1.2 in QUIC".to_owned())
 }
 
