@@ -35,6 +35,18 @@ struct Variable {
 }
 
 impl Plugin {
+    /// The `user` of a kubeconfig that runs this plugin.
+    pub fn to_user(&self) -> Value {
+        let variable =
+            |variable: &Variable| json!({"name": variable.name, "value": variable.value});
+        let env: Vec<Value> = self.env.iter().map(variable).collect();
+        json!({"exec": {
+            "apiVersion": self.api_version, "command": self.command.to_string_lossy(), "args": self.args, "env": env,
+            "installHint": self.install_hint, "interactiveMode": self.interactive_mode,
+            "provideClusterInfo": self.provide_cluster_info,
+        }})
+    }
+
     /// Gives `endpoint` the token or the certificate that the plugin prints.
     pub fn sign_in(&self, endpoint: &mut Endpoint) -> Result<(), String> {
         let is_interactive = self.interactive_mode != "Never" && std::io::stdin().is_terminal();

@@ -65,6 +65,8 @@ pub struct Endpoint {
     pub token: Option<String>,
     /// Default namespace of commands.
     pub namespace: Option<String>,
+    /// The plugin or the token file that renews the credentials, as the `user` of a kubeconfig.
+    pub credential_source: Option<serde_json::Value>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -143,6 +145,7 @@ pub fn load(sources: &Sources, context: Option<&str>) -> Result<Endpoint, Kubeco
     let mut merged = File::default();
     for path in files {
         let file = read(&path)?;
+        let path = std::path::absolute(&path).unwrap_or(path);
         let base = path.parent().unwrap_or(Path::new("."));
         merge(&mut merged, with_absolute_paths(file, base));
     }
@@ -332,11 +335,14 @@ fn resolve(file: File, context: Option<&str>) -> Result<Endpoint, KubeconfigErro
         "client-certificate-data",
     )?;
     let key = data_or_file(user.client_key_data, user.client_key, "client-key-data")?;
-    let token = match (user.token, user.token_file) {
-        (Some(token), _) => Some(token),
-        (None, Some(path)) => Some(read_line(&path)?),
-        (None, None) => None,
+    let token_file = user.token_file.filter(|_| user.token.is_none());
+    let token = match &token_file {
+        Some(path) => Some(read_line(path)?),
+        None => user.token,
     };
+    let credential_source = token_file
+        .filter(|_| certificate.is_none())
+        .map(|path| serde_json::json!({"tokenFile": path.to_string_lossy()}));
     let mut endpoint = Endpoint {
         server: cluster.server.trim_end_matches('/').to_owned(),
         tls_server_name: cluster.tls_server_name,
@@ -348,6 +354,7 @@ fn resolve(file: File, context: Option<&str>) -> Result<Endpoint, KubeconfigErro
         client_certificate: certificate.zip(key),
         token,
         namespace: context.namespace.filter(|namespace| !namespace.is_empty()),
+        credential_source,
     };
     if let Some(plugin) = user
         .exec
@@ -359,6 +366,7 @@ fn resolve(file: File, context: Option<&str>) -> Result<Endpoint, KubeconfigErro
                 command: plugin.command.display().to_string(),
                 cause,
             })?;
+        endpoint.credential_source = Some(plugin.to_user());
     }
     Ok(endpoint)
 }
