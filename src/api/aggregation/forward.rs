@@ -60,19 +60,8 @@ impl Api {
         };
         let lasts = crate::server::is_long_running(&request)
             || matches!(target, Target::Resource(path) if is_pod_connection(path));
-        let deadline = Instant::now() + limit;
         let sent = self.send_to_extension_server(api, user, request);
-        let response = timeout_at(deadline, sent).await.map_err(|_| {
-            ApiError::timeout(format!(
-                "{} did not answer within {} seconds",
-                api.server(),
-                limit.as_secs()
-            ))
-        })??;
-        if lasts {
-            return Ok(response);
-        }
-        Ok(response.map(|body| Body::from_stream(until(deadline, body.into_data_stream()))))
+        answer_within(limit, lasts, &api.server(), sent).await
     }
 
     /// Sends a request as `user`, whether the server is available or not.
@@ -156,6 +145,27 @@ impl AggregatedApi {
             service.namespace, service.name
         )
     }
+}
+
+/// Gives `server` a limited time for its response: for the head if the request `lasts`, and otherwise for the body too.
+pub async fn answer_within(
+    limit: Duration,
+    lasts: bool,
+    server: &str,
+    sent: impl Future<Output = ApiResult<Response<Body>>>,
+) -> ApiResult<Response<Body>> {
+    let deadline = Instant::now() + limit;
+    let response = timeout_at(deadline, sent).await.map_err(|_| {
+        ApiError::timeout(format!(
+            "{server} did not answer within {} seconds",
+            limit.as_secs()
+        ))
+    })??;
+
+    if lasts {
+        return Ok(response);
+    }
+    Ok(response.map(|body| Body::from_stream(until(deadline, body.into_data_stream()))))
 }
 
 /// Ends a body with an error at the deadline, so that nobody takes the part for the whole.

@@ -17,3 +17,4 @@ mod open_api;
 pub use api_services::{AggregatedApi, AggregatedApis, LOCAL_VERSION_PRIORITY};
 pub use availability::run;
 pub use discovery::{Documents, VersionDocument};
+pub use forward::answer_within;
