@@ -32,6 +32,7 @@ pub mod request;
 mod routing;
 pub mod server;
 mod settings;
+pub mod sites;
 pub mod status;
 pub mod table;
 pub mod tokens;
@@ -50,6 +51,7 @@ pub use authz::node_limits::writes as node_writes;
 pub use budgets::share_with_servers;
 pub use discovery::{GIT_VERSION, SOURCE, Source, architecture};
 pub use identity::{Identity, SignCertificate, has_signed};
+pub use routing::dispatch::is_forwarded;
 pub use settings::Settings;
 pub use transport::{AdminApi, LeaderRoute, LeaderTransport, NodeTransport};
 
@@ -140,6 +142,8 @@ struct Inner {
     address: parking_lot::Mutex<std::net::SocketAddr>,
     /// Unset in tests without an admin API.
     admin_api: OnceLock<Arc<dyn AdminApi>>,
+    /// Set on a hub.
+    site_proxy: parking_lot::Mutex<Option<std::sync::Weak<dyn sites::SiteProxy>>>,
     /// Unset on a single-server cluster.
     leader: OnceLock<Arc<dyn LeaderTransport>>,
     /// Nodes that were removed from the cluster. Unset without a mesh.
@@ -218,6 +222,7 @@ impl Api {
                 any_quota: None.into(),
                 is_dual_stack: AtomicBool::new(false),
                 admin_api: OnceLock::new(),
+                site_proxy: None.into(),
                 leader: OnceLock::new(),
                 removed_nodes: OnceLock::new(),
                 witnesses: OnceLock::new(),

@@ -109,7 +109,7 @@ impl LongRunningPermit {
 
 /// Whether a request is long-running: exec and port-forward upgrade the connection, watches and followed logs have a
 /// query parameter.
-pub(super) fn is_long_running(request: &Request<Body>) -> bool {
+pub fn is_long_running(request: &Request<Body>) -> bool {
     let query = request.uri().query().unwrap_or_default();
     let stays = |(key, value): (Cow<'_, str>, Cow<'_, str>)| {
         matches!(&*key, "watch" | "follow") && coracle_object::url::is_true(&value)
@@ -238,8 +238,12 @@ async fn serve_connection(
     client.connection.close();
 }
 
+/// Marks a response whose `Date` is the time of another cluster, as its extension.
+#[derive(Clone)]
+pub struct ForeignDate;
+
 /// The console and the command line take the cluster time from this header. hyper would send the system clock.
-fn set_date(response: &mut Response<Body>) {
+pub(crate) fn set_date(response: &mut Response<Body>) {
     if coracle_object::clock::skew_seconds() == 0 {
         return;
     }
@@ -288,7 +292,9 @@ impl Client {
             Interface::Api => api.handle(user, request).await,
             Interface::Kubelet(node) => api.handle_for_kubelet(node, user, request).await,
         };
-        set_date(&mut response);
+        if response.extensions().get::<ForeignDate>().is_none() {
+            set_date(&mut response);
+        }
         match token {
             Some(token) => self.end_with_token(response, token),
             None => response,

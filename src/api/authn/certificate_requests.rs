@@ -9,6 +9,7 @@ use crate::authz::rbac::rules::{Attributes, Resource};
 use crate::kinds::certificate_signing_request::{self as requests, APPROVED, FAILED};
 use crate::kinds::{Kind, Subresource};
 use crate::objects::metadata::timestamp;
+use crate::sites::VIEWERS;
 use crate::status::{ApiError, ApiResult, qualified};
 use crate::{Api, Call, User};
 use base64::Engine;
@@ -50,7 +51,8 @@ pub(crate) fn set_requester(user: Option<&User>, object: &mut Value) -> Result<(
     }
     let groups = requests::certificate_request(object).map(|request| request.holder.organisations);
     let groups = groups.unwrap_or_default();
-    let is_of_the_cluster = |group: &&String| [ADMINISTRATORS, SERVERS].contains(&group.as_str());
+    let is_of_the_cluster =
+        |group: &&String| [ADMINISTRATORS, SERVERS, VIEWERS].contains(&group.as_str());
     match groups.iter().find(is_of_the_cluster) {
         Some(group) => Err(format!(
             "use of {CLIENT} signer with {group} group is not allowed"

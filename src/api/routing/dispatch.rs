@@ -12,7 +12,7 @@ use crate::status::{ApiError, ApiResult, json_response};
 use crate::verbs::apply;
 use crate::{
     Api, LeaderRoute, User, accept, audit, discovery, flow_control, is_pod_connection, openapi,
-    tokens,
+    sites, tokens,
 };
 use axum::body::Body;
 use coracle_exposition::TextEncoder;
@@ -25,7 +25,7 @@ fn is_long_lived(target: &Target, attributes: &rbac::Attributes) -> bool {
 }
 
 /// Whether a kubelet, a pod or the admin API answers the request.
-fn is_forwarded(target: &Target) -> bool {
+pub fn is_forwarded(target: &Target) -> bool {
     match target {
         Target::Resource(path) => is_pod_connection(path),
         Target::Admin => true,
@@ -133,6 +133,13 @@ impl Api {
         }
         let sender = user;
         let impersonated = self.impersonate(user, request.headers())?;
+        if let Some(site) = sites::site_of(&target) {
+            let uri = request.uri().clone();
+            let answer =
+                Box::pin(self.forward_to_site(site, sender, impersonated.as_ref(), request)).await;
+            return answer.map_err(|error| sites::with_warning(uri.path(), error));
+        }
+
         let user = impersonated.as_ref().or(user);
         let attributes = authorize::attributes(request.method(), &target, request.uri());
         let _seat = match classification {

@@ -1,8 +1,9 @@
 //! All roles and bindings, and the decisions they lead to.
 
+use super::built_in::hub_viewers;
 use super::rules::{Attributes, Rule};
 use super::{ADMINISTRATORS, GROUP};
-use crate::User;
+use crate::{User, sites};
 use coracle_object::json_fields::{list, text};
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
@@ -144,6 +145,15 @@ impl Policy {
     }
 
     pub fn decide(&self, user: &User, attributes: &Attributes) -> Decision {
+        if sites::is_viewer(user) {
+            let allowed = hub_viewers::allow(attributes);
+            let reason = if allowed { "" } else { hub_viewers::REFUSAL };
+            return Decision {
+                allowed,
+                reason: reason.to_owned(),
+            };
+        }
+
         if user.groups.iter().any(|group| group == ADMINISTRATORS) {
             return Decision {
                 allowed: true,
@@ -176,6 +186,10 @@ impl Policy {
 
     /// All rules that apply to `user` in `namespace` (empty: at the cluster scope), and errors for missing roles.
     pub fn rules_of(&self, user: &User, namespace: &str) -> (Vec<Rule>, Vec<String>) {
+        if sites::is_viewer(user) {
+            return (hub_viewers::RULES.clone(), Vec::new());
+        }
+
         let (mut all, mut missing) = (Vec::new(), Vec::new());
         if user.groups.iter().any(|group| group == ADMINISTRATORS) {
             all.extend(super::built_in::administrator_rules());

@@ -4,6 +4,7 @@
 
 mod components;
 mod general;
+pub(crate) mod hub_viewers;
 #[cfg(test)]
 mod tests;
 mod users;
