@@ -1,5 +1,5 @@
 //! Audit events at upstream's Metadata level, for rejected requests, for changes of permissions, for pods that violate an
-//! audited standard, and for what admission policies and webhooks note.
+//! audited standard, for requests through a hub, and for what admission policies and webhooks note.
 //! <https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/>
 //!
 //! Requests from outside this process are recorded. Administrators read the newest events at `/coracle/audit`; on
@@ -13,11 +13,13 @@ mod ring;
 use super::User;
 use super::authz::authorize::attributes;
 use super::authz::node_limits::node_of;
+use super::authz::rbac::built_in::hub_viewers;
 use super::authz::rbac::{Attributes, GROUP};
 use super::kinds::Kind;
 use super::request::Target;
 use super::status::{ApiError, json_response};
 use crate::authn::impersonate;
+use crate::sites;
 use axum::body::Body;
 use http::{HeaderValue, Method, Request, Response, Uri, header};
 use jiff::Timestamp;
@@ -27,8 +29,8 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Prefixes of the Secrets in `kube-system` that let nodes join: Coracle's and kubeadm's.
-const JOIN_TOKEN_PREFIXES: &[&str] = &["join-token-", "bootstrap-token-"];
+/// Prefixes of the Secrets in `kube-system` that let nodes or sites join: Coracle's and kubeadm's.
+const JOIN_TOKEN_PREFIXES: &[&str] = &["join-token-", "bootstrap-token-", "coracle-hub-token-"];
 
 /// The client's address, as an extension of the request.
 #[derive(Debug, Clone, Copy)]
@@ -96,10 +98,15 @@ pub struct Audit {
     changes: Mutex<Ring>,
     /// Annotations from admission policies and webhooks.
     policies: Mutex<Ring>,
+    /// Requests through a hub that a viewer could make.
+    hub_reads: Mutex<Ring>,
+    /// Requests through a hub that only an administrator can make. Reads do not displace them.
+    hub_actions: Mutex<Ring>,
 }
 
 impl Audit {
-    /// Records a response if it is a rejection, a change of permissions or a violation of an audited standard.
+    /// Records a response if it is a rejection, a change of permissions, a violation of an audited standard, or for a
+    /// hub's user.
     pub fn record(
         &self,
         user: Option<&User>,
@@ -107,8 +114,13 @@ impl Audit {
         answer: Result<&Response<Body>, &ApiError>,
     ) {
         let violation = answer.ok().and_then(|response| response.extensions().get());
+        let is_from_hub = user.is_some_and(sites::is_from_hub);
         let ring = match answer {
             Err(error) if matches!(error.code, 401 | 403) => &self.refusals,
+            _ if is_from_hub => match self.hub_ring(info) {
+                Some(ring) => ring,
+                None => return,
+            },
             // Everybody who may create pods can cause these too.
             Ok(_) if violation.is_some() => &self.refusals,
             Ok(response) if response.status().is_success() && info.method != Method::GET => {
@@ -126,7 +138,10 @@ impl Audit {
                 resource.name.clone_from(name);
             }
             let by_node = user.and_then(node_of).is_some();
-            if violation.is_none() && !changes_permissions(&attributes, &target, by_node) {
+            if !is_from_hub
+                && violation.is_none()
+                && !changes_permissions(&attributes, &target, by_node)
+            {
                 return;
             }
         }
@@ -135,6 +150,15 @@ impl Audit {
         file::write(&event);
         let mut ring = ring.lock();
         ring.push(info.received, event);
+    }
+
+    /// The buffer for a request through a hub. Discovery, which comes with every command, is not recorded.
+    fn hub_ring(&self, info: &RequestInfo) -> Option<&Mutex<Ring>> {
+        let target = Target::parse(info.uri.path());
+        if !hub_viewers::allow(&attributes(&info.method, &target, &info.uri)) {
+            return Some(&self.hub_actions);
+        }
+        matches!(target, Target::Resource(_) | Target::Admin).then_some(&self.hub_reads)
     }
 
     /// Records the annotations of admission policies or of a webhook.
@@ -152,7 +176,13 @@ impl Audit {
     /// All events in memory, the oldest first.
     pub fn list(&self) -> Response<Body> {
         let mut all = Vec::new();
-        for ring in [&self.refusals, &self.changes, &self.policies] {
+        for ring in [
+            &self.refusals,
+            &self.changes,
+            &self.policies,
+            &self.hub_reads,
+            &self.hub_actions,
+        ] {
             let ring = ring.lock();
             all.extend(ring.events().cloned());
         }
@@ -171,8 +201,10 @@ impl Audit {
 }
 
 /// Whether events need the name of a new object of this kind.
-pub fn needs_name(kind: &Kind) -> bool {
-    kind.group == GROUP || kind.group.is_empty() && matches!(kind.plural, "nodes" | "secrets")
+pub fn needs_name(kind: &Kind, user: Option<&User>) -> bool {
+    user.is_some_and(sites::is_from_hub)
+        || kind.group == GROUP
+        || kind.group.is_empty() && matches!(kind.plural, "nodes" | "secrets")
 }
 
 /// Whether a successful request changes permissions or the cluster's members.
@@ -185,7 +217,7 @@ fn changes_permissions(attributes: &Attributes, target: &Target, by_node: bool) 
     is_write
         && match (&*resource.group, &*resource.resource) {
             (GROUP, _) => true,
-            ("", "nodes") => part.is_empty(),
+            ("", "nodes") | (sites::GROUP, sites::PLURAL) => part.is_empty(),
             ("", "secrets") => {
                 let begins = |start: &&str| resource.name.starts_with(start);
                 resource.namespace == "kube-system"

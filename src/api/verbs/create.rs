@@ -153,7 +153,7 @@ impl Api {
         }
         let json = self.insert(call, object, generated, dry_run).await?;
         let mut response = self.object_response(call, 201, json).await?;
-        if audit::needs_name(kind) || call.violation.is_found() {
+        if audit::needs_name(kind, call.user) || call.violation.is_found() {
             response.extensions_mut().insert(CreatedName(name));
         }
         Ok(response)
