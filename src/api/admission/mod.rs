@@ -14,9 +14,9 @@ mod node_restriction;
 mod pod_security;
 mod policies;
 mod priority;
+mod protected_state;
 mod quota;
 mod references;
-mod release_state;
 mod request;
 mod runtime_class;
 mod service_account;
@@ -25,7 +25,7 @@ mod webhooks;
 
 pub(super) use node_restriction::ForbiddenChanges;
 pub(super) use policies::Policies;
-pub(super) use release_state::SECRET_PREFIX as RELEASE_STATE_PREFIX;
+pub(super) use protected_state::is_protected_secret;
 pub(super) use request::AdmissionRequest;
 pub(super) use webhooks::Webhooks;
 
@@ -60,7 +60,7 @@ impl Api {
                 references::admin_access(&self.inner.store, object)
             }
             ("", "pods") => self.admit_pod(kind, object),
-            ("", "secrets") => Ok(release_state::check(call, &Value::Null, object)),
+            ("", "secrets") => Ok(protected_state::check(call, &Value::Null, object)),
             ("", "services") => Ok(check_balancer_class(&Value::Null, object)),
             ("certificates.k8s.io", "certificatesigningrequests") => {
                 Ok(certificate_requests::set_requester(call.user, object))
@@ -114,7 +114,7 @@ impl Api {
             .map_err(|why| forbidden(kind, object, &why))?;
 
         let verdict = match (kind.group, kind.plural, part) {
-            ("", "secrets", None) => Ok(release_state::check(call, before, object)),
+            ("", "secrets", None) => Ok(protected_state::check(call, before, object)),
             ("", "services", None) => Ok(check_balancer_class(before, object)),
             ("", "pods", Some(Subresource::Resize)) => self.check_limits(kind, object),
             ("", "persistentvolumeclaims", None) => {

@@ -164,6 +164,10 @@ impl Api {
         deletion: &Deletion<'_>,
         also: &mut (dyn FnMut(&mut Value) -> ApiResult<Vec<Op>> + Send),
     ) -> ApiResult<DeleteOutcome> {
+        if let Some(request) = deletion.admission {
+            request.check_deletion(name)?;
+        }
+
         let options = deletion.options;
         for _ in 0..ATTEMPTS_MAX {
             let old = self.read_current(kind, key, name)?;

@@ -30,7 +30,7 @@ impl Api {
         reinvocation: &mut Reinvocation,
     ) -> ApiResult<Vec<String>> {
         let hooks = self.inner.admission_policies.mutating.current()?;
-        if hooks.is_empty() || request.is_release_record() {
+        if hooks.is_empty() || request.is_own_record() {
             return Ok(Vec::new());
         }
         let cluster = self.policy_cluster(request);
@@ -66,7 +66,7 @@ impl Api {
         old: Option<&Value>,
     ) -> ApiResult<()> {
         let hooks = self.inner.admission_policies.validating.current()?;
-        if hooks.is_empty() || request.is_release_record() {
+        if hooks.is_empty() || request.is_own_record() {
             return Ok(());
         }
         let cluster = self.policy_cluster(request);

@@ -239,7 +239,7 @@ impl Api {
     /// The versions that webhooks can ask for. None if there are no webhooks, or the object configures admission itself.
     fn versions_for(&self, webhooks: &[Arc<Webhook>], request: &AdmissionRequest<'_>) -> Versions {
         let requested = resource_version(request.requested, request.part);
-        if webhooks.is_empty() || is_exempt(&requested.kind) || request.is_release_record() {
+        if webhooks.is_empty() || is_exempt(&requested.kind) || request.is_own_record() {
             return Versions::default();
         }
         let kinds = self.versions_of(request.requested);

@@ -14,7 +14,7 @@ pub(crate) use references::{first_reference, referenced_objects};
 
 use super::rbac::rules::{Attributes, Resource};
 use crate::User;
-use crate::admission::RELEASE_STATE_PREFIX;
+use crate::admission::is_protected_secret;
 use crate::status::ApiResult;
 use coracle_object::json_fields::{Fields, list, text};
 use coracle_object::json_text;
@@ -193,7 +193,7 @@ fn is_cluster_secret(store: &Store, secret: &Resource) -> ApiResult<bool> {
         return Ok(false);
     }
     if CLUSTER_SECRETS.contains(&secret.name.as_str())
-        || secret.name.starts_with(RELEASE_STATE_PREFIX)
+        || is_protected_secret(&secret.namespace, &secret.name)
     {
         return Ok(true);
     }
