@@ -1,16 +1,19 @@
-//! The cluster's status on a server: for `/coracle/status`, `/readyz/cluster`, `/metrics` and alerts. It is only collected when
-//! one of them asks.
+//! The cluster's status on a server: for `/coracle/status`, `/readyz/cluster`, `/metrics`, alerts and the reports to a
+//! hub. It is only collected when one of them asks.
 
-use crate::cluster::{Checks, ClusterStatus, RemoteAgents, Severity, VolumeState, collect};
+use crate::cluster::{
+    Checks, ClusterStatus, Problem, RemoteAgents, Severity, VolumeState, collect,
+};
 use coracle_client::{Client, ClientError};
 use coracle_containment::Work;
 use coracle_exposition::MetricType::Gauge;
 use coracle_exposition::TextEncoder;
+use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -29,12 +32,22 @@ pub const PROBING: Checks = Checks {
     uptime_seconds: None,
 };
 
+/// A part of the server that adds to its status and metrics. The trials of releases do not ask it.
+pub trait Source: Send + Sync {
+    fn problems(&self) -> BoxFuture<'_, Vec<Problem>>;
+
+    fn write_metrics(&self, _page: &mut TextEncoder) {}
+}
+
 pub struct Health {
     client: Client,
     permits: Semaphore,
     newest: Mutex<Summary>,
     remote: RemoteAgents,
     started: Instant,
+    sources: Mutex<Vec<Arc<dyn Source>>>,
+    published: watch::Sender<ClusterStatus>,
+    check_requests: Notify,
 }
 
 #[derive(Default)]
@@ -43,6 +56,7 @@ struct Summary {
     began: Option<Instant>,
     /// Unix seconds, and whether the cluster was well.
     verdict: Option<(i64, bool)>,
+    is_itself_unwell: bool,
     /// The number of problems by code, severity, kind, namespace and name.
     counts: BTreeMap<[String; 5], usize>,
     volumes: Vec<VolumeState>,
@@ -56,7 +70,41 @@ impl Health {
             newest: Mutex::default(),
             remote,
             started: Instant::now(),
+            sources: Mutex::default(),
+            published: watch::Sender::default(),
+            check_requests: Notify::new(),
         })
+    }
+
+    pub fn add_source(&self, source: Arc<dyn Source>) {
+        self.sources.lock().push(source);
+    }
+
+    /// While the receiver exists, the loop of the alerts checks the cluster from this server. Each check is a change.
+    pub fn subscribe(&self) -> watch::Receiver<ClusterStatus> {
+        let receiver = self.published.subscribe();
+        self.request_check();
+        receiver
+    }
+
+    pub fn has_subscribers(&self) -> bool {
+        !self.published.is_closed()
+    }
+
+    /// Shortens the pause before the subscribers' next check.
+    pub fn request_check(&self) {
+        self.check_requests.notify_one();
+    }
+
+    /// Only one task may wait here.
+    pub async fn check_requested(&self) {
+        self.check_requests.notified().await;
+    }
+
+    pub fn publish(&self, status: &ClusterStatus) {
+        if self.has_subscribers() {
+            self.published.send_replace(status.clone());
+        }
     }
 
     /// A status that cannot be collected is not well.
@@ -68,7 +116,14 @@ impl Health {
 
         let collecting = async {
             let _permit = self.permits.acquire().await;
-            Box::pin(collect(&self.client, checks, &self.remote)).await
+            let sources = if checks.is_itemized {
+                Vec::new()
+            } else {
+                self.sources.lock().clone()
+            };
+            let added = join_all(sources.iter().map(|source| source.problems())).await;
+            let added = added.into_iter().flatten().collect();
+            Box::pin(collect(&self.client, checks, &self.remote, added)).await
         };
         let late = |_| {
             Err(ClientError::Decode(format!(
@@ -84,6 +139,7 @@ impl Health {
 
         let mut newest = self.newest.lock();
         newest.verdict = Some((coracle_object::clock::now().as_second(), status.well));
+        newest.is_itself_unwell = !status.is_itself_well();
         newest.volumes.clone_from(&status.volumes);
         newest.counts.clear();
         for problem in &status.problems {
@@ -111,16 +167,18 @@ impl Health {
         status
     }
 
-    /// Whether the last check, for whomever, has found an urgent problem.
+    /// Whether the last check, for whomever, has found an urgent problem in this cluster.
     pub fn was_unwell(&self) -> bool {
-        self.newest
-            .lock()
-            .verdict
-            .is_some_and(|(_, is_well)| !is_well)
+        self.newest.lock().is_itself_unwell
     }
 
     /// Writes the result of the last check, because a scrape must not wait for nodes, and starts the next one.
     pub fn write_metrics(self: &Arc<Health>, page: &mut TextEncoder) {
+        let sources = self.sources.lock().clone();
+        for source in sources {
+            source.write_metrics(page);
+        }
+
         let mut newest = self.newest.lock();
         if newest
             .began

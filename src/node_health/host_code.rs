@@ -18,6 +18,13 @@ crate::codes! {
     ForwardPolicy,
     HeartbeatUndelivered,
     HostFileMissing,
+    HubApprovalPending,
+    HubEnrolmentFull,
+    HubFailed,
+    HubRefused,
+    HubRestored,
+    HubSiteCloned,
+    HubUnreachable,
     KernelTableFull,
     LocalVolumeMissing,
     LocalVolumeOrphaned,
@@ -47,4 +54,18 @@ crate::codes! {
     VolumeRecordRefused,
     VolumeStalled,
     VolumeWaits,
+}
+
+impl HostCode {
+    /// The problems of a site's link to its hub. The site works without that link.
+    pub const HUB_LINK: [HostCode; 4] = [
+        HostCode::HubApprovalPending,
+        HostCode::HubRefused,
+        HostCode::HubSiteCloned,
+        HostCode::HubUnreachable,
+    ];
+
+    pub fn is_about_hub_link(code: &str) -> bool {
+        HostCode::HUB_LINK.iter().any(|own| own.as_str() == code)
+    }
 }

@@ -11,7 +11,7 @@ use super::servers::{
 };
 use super::{
     ClusterStatus, Code, Problem, Progress, RemoteAgents, Severity, accounts, consequences,
-    release, silences,
+    release, silences, sites,
 };
 use crate::cause::Cause;
 use crate::gather::fetch;
@@ -48,7 +48,8 @@ pub struct Checks {
     pub history: bool,
     /// No person has asked, so remote agents are spared.
     pub is_routine: bool,
-    /// Every problem stands on its own: none is folded into its cause, silenced or left out.
+    /// Every problem stands on its own: none is folded into its cause or silenced. Only those of other clusters are
+    /// left out.
     pub is_itemized: bool,
     /// For how long the server has been running.
     pub uptime_seconds: Option<i64>,
@@ -69,6 +70,7 @@ pub async fn ask(client: &Client, write: bool) -> Result<ClusterStatus, ClientEr
                         ..Checks::default()
                     },
                     &RemoteAgents::new(|_| true),
+                    Vec::new(),
                 )
                 .await
             }
@@ -97,11 +99,12 @@ pub(super) fn time(now: Timestamp) -> String {
     now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// Reads the state of the whole cluster. The nodes must be readable.
+/// Reads the state of the whole cluster. The nodes must be readable. `added` has the problems that others have found.
 pub async fn collect(
     client: &Client,
     checks: Checks,
     remote: &RemoteAgents,
+    added: Vec<Problem>,
 ) -> Result<ClusterStatus, ClientError> {
     let (now, began, client) = (
         coracle_object::clock::now(),
@@ -244,8 +247,16 @@ pub async fn collect(
     }
 
     let release = release::read(client, &mut problems, now.as_second()).await;
-    let (problems, in_progress) = present(client, problems, checks, now.as_second()).await;
+    let knows_sites = has_quorum && !added.iter().any(|problem| problem.code == Code::Unknown);
+    problems.extend(added);
+
+    let Presented {
+        problems,
+        site_problems,
+        in_progress,
+    } = present(client, problems, checks, now.as_second()).await;
     Ok(ClusterStatus {
+        site_problems: knows_sites.then_some(site_problems),
         release,
         in_progress,
         time: time(now),
@@ -263,15 +274,18 @@ pub async fn collect(
     })
 }
 
+struct Presented {
+    problems: Vec<Problem>,
+    site_problems: Vec<Problem>,
+    in_progress: Vec<Progress>,
+}
+
 /// Separates problems from progress, and makes both fit for people.
-async fn present(
-    client: &Client,
-    mut found: Vec<Problem>,
-    checks: Checks,
-    now: i64,
-) -> (Vec<Problem>, Vec<Progress>) {
+async fn present(client: &Client, mut found: Vec<Problem>, checks: Checks, now: i64) -> Presented {
     consequences::drop_repetitions(&mut found);
-    if !checks.is_itemized {
+    if checks.is_itemized {
+        found.retain(|problem| !sites::is_fleet_code(&problem.code));
+    } else {
         for problem in found.iter_mut().filter(|problem| problem.may_be_standby) {
             problem.severity = Severity::Watch;
         }
@@ -295,10 +309,19 @@ async fn present(
         .filter(|progress| checks.is_itemized || !failed.contains(&progress.object))
         .collect();
     if checks.is_itemized {
-        return (problems, in_progress);
+        return Presented {
+            problems,
+            site_problems: Vec::new(),
+            in_progress,
+        };
     }
 
     silences::apply(client, &mut problems, now).await;
+    let site_problems: Vec<Problem> = problems
+        .extract_if(.., |problem| sites::is_site_code(&problem.code))
+        .collect();
+    problems.extend(sites::listed(&site_problems));
+
     problems.sort_by_key(|problem| problem.severity);
     let more = if let Some(next) = problems.get(PROBLEMS_MAX) {
         let cause = Cause::new(format!(
@@ -316,5 +339,9 @@ async fn present(
     problems.extend(
         more.map(|(severity, cause)| Problem::without_object(Code::MoreProblems, severity, cause)),
     );
-    (problems, in_progress)
+    Presented {
+        problems,
+        site_problems,
+        in_progress,
+    }
 }

@@ -24,6 +24,7 @@ mod resources;
 mod routing;
 mod servers;
 pub mod silences;
+pub mod sites;
 mod storage;
 mod unhealthy_pods;
 mod volumes;
@@ -50,6 +51,9 @@ pub struct ClusterStatus {
     pub well: bool,
     /// The most urgent first.
     pub problems: Vec<Problem>,
+    /// Each problem of a hub's sites, which `problems` may only summarize. `None` if they could not be checked.
+    #[serde(skip)]
+    pub site_problems: Option<Vec<Problem>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub in_progress: Vec<Progress>,
     pub nodes: Vec<NodeState>,
@@ -84,6 +88,12 @@ impl ClusterStatus {
         self.problems
             .iter()
             .filter(|problem| problem.severity == Severity::Act)
+    }
+
+    /// Whether the cluster is well, whatever its sites or its hub do.
+    pub fn is_itself_well(&self) -> bool {
+        self.urgent()
+            .all(|problem| sites::is_fleet_code(&problem.code))
     }
 
     /// The status of a cluster about which nothing is known.

@@ -141,7 +141,7 @@ impl Problem {
     }
 
     /// A check that could not be made. Somebody without the right to it still learns the rest.
-    pub(crate) fn unknown(what: &str, error: &ClientError) -> Problem {
+    pub fn unknown(what: &str, error: &ClientError) -> Problem {
         let cause = Cause::new(format!("cannot check {what}")).said(&error.to_string());
         match error.code() {
             Some(403) => Problem::without_object(

@@ -38,6 +38,22 @@ pub struct ReleaseStatus {
     pub namespaces: BTreeSet<String>,
     pub undone: Option<Undone>,
     pub delay: Option<Delay>,
+    /// Set if the site gets its releases from a hub.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hub: Option<HubProgress>,
+}
+
+/// The details that a hub needs to judge a rollout. A serial of 0 means none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HubProgress {
+    pub running_serial: u64,
+    pub trying_serial: u64,
+    pub undone_serial: u64,
+    /// The nodes do not have the binary of the running release yet.
+    pub is_upgrading: bool,
+    /// The number of a newer release that the hub does not allow yet.
+    pub withheld: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,6 +17,8 @@ pub const NAME: &str = "coracle-silences";
 pub const SILENCES_MAX: usize = 100;
 /// A forgotten silence must end.
 pub const DAYS_MAX: i64 = 90;
+/// A site may be closed for a season.
+pub const SITE_DAYS_MAX: i64 = 365;
 pub const DAY_SECONDS: i64 = 24 * 3600;
 const REASON_CHARS_MAX: usize = 200;
 
@@ -40,7 +42,9 @@ pub enum SilenceError {
     Syntax(#[from] serde_json::Error),
     #[error("a silence needs a problem code or an object")]
     NoMatcher,
-    #[error("a silence needs an end, at most {DAYS_MAX} days from now")]
+    #[error(
+        "a silence needs an end, at most {DAYS_MAX} days from now, or {SITE_DAYS_MAX} for a site"
+    )]
     End,
     #[error("the reason must be one line of at most {REASON_CHARS_MAX} characters")]
     Reason,
@@ -58,7 +62,9 @@ impl Silence {
             return Err(SilenceError::NoMatcher);
         }
         // The additional day allows for a correction of the cluster time.
-        if unix_seconds(&self.until).is_none_or(|end| end - now > (DAYS_MAX + 1) * DAY_SECONDS) {
+        if unix_seconds(&self.until)
+            .is_none_or(|end| end - now > (days_max(self.object.as_ref()) + 1) * DAY_SECONDS)
+        {
             return Err(SilenceError::End);
         }
         if self.reason.chars().count() > REASON_CHARS_MAX || self.reason.contains(char::is_control)
@@ -75,6 +81,13 @@ impl Silence {
     pub fn matches(&self, problem: &Problem) -> bool {
         self.code.as_ref().is_none_or(|code| *code == problem.code)
             && (self.object.is_none() || self.object == problem.object)
+    }
+}
+
+pub fn days_max(object: Option<&ObjectName>) -> i64 {
+    match object {
+        Some(object) if object.kind == super::sites::KIND => SITE_DAYS_MAX,
+        _ => DAYS_MAX,
     }
 }
 
@@ -180,6 +193,11 @@ mod tests {
             (json!({"code": "NodeHot"}), 60, "!!!"),
             (json!({"object": node}), 0, "s!s"),
             (json!({"code": "NodeHot", "object": node}), 0, "s!!"),
+            (
+                json!({"object": {"kind": "Site", "name": "a"}}),
+                -200 * DAY_SECONDS,
+                "!!!",
+            ),
             (json!({}), 0, "!!!?"),
             (json!({"code": "NodeHot", "objcet": node}), 0, "!!!?"),
             (json!({"code": "NodeHot"}), -100 * DAY_SECONDS, "!!!?"),
