@@ -5,6 +5,8 @@
 
 use super::alert::{Alert, id, object_key};
 use super::ledger::{ALERTS_MAX, Ledger, Notification, State};
+use super::site_groups::SiteGrouper;
+use coracle_diagnosis::cluster::sites::is_site_code;
 use coracle_diagnosis::cluster::{ClusterStatus, Code, Problem, Progress, Severity};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -59,6 +61,7 @@ pub struct Alarm {
     last_sent: Option<Instant>,
     previous: Option<PastAlarm>,
     flaps: u32,
+    sites: SiteGrouper,
 }
 
 /// Whether a problem that the status does not list is gone.
@@ -147,12 +150,15 @@ impl Alarm {
             last_sent: None,
             previous: None,
             flaps: 0,
+            sites: SiteGrouper::new(policy.hold),
         }
     }
 
     /// Whether a problem or a recovery is waiting for its hold time.
     pub fn is_undecided(&self, ledger: &Ledger) -> bool {
-        if ledger.firing.is_some() {
+        if self.sites.has_waiting() {
+            true
+        } else if ledger.firing.is_some() {
             self.well_since.is_some()
         } else {
             !self.seen.is_empty()
@@ -181,7 +187,10 @@ impl Alarm {
             .retain(|_, seen| seen.last == now || now - seen.last < gap_max);
     }
 
-    pub fn observe(&mut self, ledger: &mut Ledger, status: &ClusterStatus, now: Instant) {
+    pub fn observe(&mut self, ledger: &mut Ledger, mut status: ClusterStatus, now: Instant) {
+        self.sites.apply(&mut ledger.site_groups, &mut status, now);
+        let status = &status;
+
         self.note(status, now);
         ledger.adopt_alarm();
         follow_causes(&mut ledger.open, status);
@@ -239,6 +248,7 @@ impl Alarm {
 
         let is_well = is_complete
             && unreported.is_empty()
+            && !self.sites.has_waiting()
             && ledger
                 .open
                 .iter()
@@ -308,6 +318,10 @@ impl Alarm {
         if let Some(alert) = ledger.open.iter().find(|alert| alert.covers(problem)) {
             return alert.is_silenced;
         }
+        // A group of sites has waited before it was formed.
+        if is_site_code(&problem.code) {
+            return true;
+        }
 
         let is_recovering = ledger
             .open
@@ -341,6 +355,7 @@ impl Alarm {
         let is_pressing = |problem: &&Problem| {
             problem.code == Code::ReleaseUndone
                 || problem.code == Code::NoQuorum
+                || problem.code == Code::SiteRolloutStopped
                 || ledger
                     .open
                     .iter()

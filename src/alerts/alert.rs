@@ -2,6 +2,7 @@
 
 use super::formats::{cut, details};
 use super::ledger::Notification;
+use coracle_diagnosis::cluster::sites::is_site_code;
 use coracle_diagnosis::cluster::{ClusterStatus, Code, ObjectName, Problem};
 use coracle_object::time::unix_seconds;
 use serde::{Deserialize, Serialize};
@@ -125,6 +126,10 @@ impl Alert {
         }
     }
 
+    pub fn code(&self) -> &str {
+        self.labels.get("code").map_or("", String::as_str)
+    }
+
     pub fn covers(&self, problem: &Problem) -> bool {
         self.ids.contains(&id(problem)) || self.ids.contains(&object_key(problem))
     }
@@ -134,7 +139,10 @@ impl Alert {
         let Some(object) = &self.object else {
             return false;
         };
-        if problem.code == Code::ReleaseUndone || self.ids.len() >= IDS_MAX {
+        if problem.code == Code::ReleaseUndone
+            || is_site_code(&problem.code)
+            || self.ids.len() >= IDS_MAX
+        {
             return false;
         }
 
@@ -159,6 +167,10 @@ impl Alert {
 
     /// Whether the status would not list its problem even if it lasted.
     pub fn is_hidden_in(&self, status: &ClusterStatus) -> bool {
+        if is_site_code(self.code()) {
+            return status.site_problems.is_none();
+        }
+
         self.object.as_ref().is_some_and(|object| {
             status
                 .problems

@@ -3,6 +3,7 @@
 //! Servers of earlier versions read and write the same JSON, and drop the fields that they do not know.
 
 use super::alert::Alert;
+use super::site_groups::SiteGroup;
 use coracle_diagnosis::cluster::{Code, Problem};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
@@ -86,6 +87,8 @@ pub struct Ledger {
     /// Alertmanager has yet to learn of their end.
     pub ended: Vec<Alert>,
     pub loss: Option<Loss>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub site_groups: Vec<SiteGroup>,
     /// Alerts that a merge has dropped. Only this server can still resolve them.
     #[serde(skip)]
     pub orphans: Vec<Alert>,
@@ -169,6 +172,7 @@ impl Ledger {
             let new_parts = messages.count()
                 + ledger.open.len()
                 + ledger.ended.len()
+                + ledger.site_groups.len()
                 + usize::from(ledger.loss.is_some());
             (
                 ledger.version,

@@ -1,5 +1,5 @@
 //! Calls the user's webhook when somebody must act and when that ends, and sends a heartbeat. Runs on every server; without
-//! settings it costs one watch.
+//! settings it costs one watch. Its checks also go to the subscribers of [`Health`], with or without a webhook.
 //!
 //! `alarm` decides when, `sender` who, and `formats` and `alertmanager` in which words. A message is sent until the webhook
 //! has taken or refused it, so a lost answer repeats it.
@@ -14,6 +14,7 @@ mod ledger;
 mod outbox;
 mod sender;
 mod settings;
+mod site_groups;
 #[cfg(test)]
 mod tests;
 mod webhook;
@@ -26,6 +27,7 @@ use alarm::{Alarm, Policy};
 use coracle_client::Client;
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_containment::storage;
+use coracle_diagnosis::cluster::sites::is_fleet_code;
 use coracle_diagnosis::cluster::{Checks, Code};
 use coracle_diagnosis::health::{Health, PROBING};
 use coracle_mesh::Mesh;
@@ -35,13 +37,13 @@ use coracle_node_health::host_problems::{self, HostProblem};
 use coracle_raft::{MembershipControl, Raft, Writer};
 use coracle_store::Store;
 use futures::StreamExt;
+use futures::future::join;
 use isolation::Isolation;
 use k8s_openapi::api::core::v1::Secret;
 use ledger::Ledger;
 use parking_lot::Mutex;
 use sender::{Election, SharedLedger};
 use std::collections::BTreeMap;
-use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -138,7 +140,7 @@ impl Alerts {
                 let working = async {
                     match &settings {
                         Some(settings) => Box::pin(self.work(settings, &client)).await,
-                        None => pending().await,
+                        None => self.watch_cluster(None).await,
                     }
                 };
                 tokio::select! {
@@ -162,10 +164,12 @@ impl Alerts {
             if let Some(url) = &settings.url {
                 let webhook = Webhook { url, settings };
                 tokio::join!(
-                    self.watch_cluster(webhook),
+                    self.watch_cluster(Some(webhook)),
                     self.deliver(webhook, client),
                     self.resolve_orphans(webhook)
                 );
+            } else {
+                self.watch_cluster(None).await;
             }
         };
         let beating = async {
@@ -221,6 +225,7 @@ impl Alerts {
         (
             self.store.revision(),
             self.writer.has_leader(),
+            *self.is_sender.borrow(),
             silent,
             connections,
             storage::report(),
@@ -228,25 +233,39 @@ impl Alerts {
         )
     }
 
-    async fn watch_cluster(&self, webhook: Webhook<'_>) {
-        let hold = Duration::from_secs(webhook.settings.after_seconds);
+    async fn watch_cluster(&self, webhook: Option<Webhook<'_>>) {
+        let hold = webhook.map_or(BUSY_INTERVAL * 2, |webhook| {
+            Duration::from_secs(webhook.settings.after_seconds)
+        });
         let policy = Policy {
             hold,
-            is_per_alert: webhook.settings.format == Format::Alertmanager,
+            is_per_alert: webhook
+                .is_some_and(|webhook| webhook.settings.format == Format::Alertmanager),
         };
         let mut alarm = Alarm::new(policy);
         let mut probed: Option<Instant> = None;
         loop {
-            if !*self.is_sender.borrow() {
+            let own_webhook = webhook.filter(|_| *self.is_sender.borrow());
+            if own_webhook.is_none() {
                 alarm = Alarm::new(policy);
-                self.await_turn().await;
+                if !self.health.has_subscribers() {
+                    tokio::select! {
+                        () = self.await_turn(), if webhook.is_some() => {}
+                        () = self.health.check_requested() => {}
+                    }
+                    continue;
+                }
             }
+
             let is_calm = |alarm: &Alarm| {
                 let ledger = self.ledger.borrow();
-                // A silenced alarm may last for weeks.
-                let is_silenced =
-                    !ledger.open.is_empty() && ledger.open.iter().all(|alert| alert.is_silenced);
-                (ledger.firing.is_none() || is_silenced)
+                // These may last for weeks.
+                let is_lasting = !ledger.open.is_empty()
+                    && ledger
+                        .open
+                        .iter()
+                        .all(|alert| alert.is_silenced || is_fleet_code(alert.code()));
+                (ledger.firing.is_none() || is_lasting)
                     && !alarm.is_undecided(&ledger)
                     && !self.health.was_unwell()
             };
@@ -257,18 +276,24 @@ impl Alerts {
             let network = !is_calm(&alarm) || is_probe_due(probed);
             probed = network.then(Instant::now).or(probed);
             let signs = self.signs();
-            self.check(&mut alarm, Checks { network, ..PROBING }, webhook)
-                .await;
+            Box::pin(self.check(&mut alarm, Checks { network, ..PROBING }, own_webhook)).await;
 
             let is_undecided = alarm.is_undecided(&self.ledger.borrow());
-            sleep(if is_undecided { hold / 4 } else { hold / 2 }.clamp(TICK, BUSY_INTERVAL)).await;
-            while is_calm(&alarm) && !is_probe_due(probed) && signs == self.signs() {
-                sleep(TICK).await;
+            let pause = if is_undecided { hold / 4 } else { hold / 2 };
+            let idling = async {
+                sleep(pause.clamp(TICK, BUSY_INTERVAL)).await;
+                while is_calm(&alarm) && !is_probe_due(probed) && signs == self.signs() {
+                    sleep(TICK).await;
+                }
+            };
+            tokio::select! {
+                () = idling => {}
+                _ = join(sleep(TICK), self.health.check_requested()) => {}
             }
         }
     }
 
-    async fn check(&self, alarm: &mut Alarm, checks: Checks, webhook: Webhook<'_>) {
+    async fn check(&self, alarm: &mut Alarm, checks: Checks, webhook: Option<Webhook<'_>>) {
         let began = Instant::now();
         let mut status = self.health.status(checks).await;
         alarm::defer_early_failures(&mut status);
@@ -279,9 +304,16 @@ impl Alerts {
                 .iter()
                 .any(|problem| problem.code == Code::NoQuorum);
         let may_be_cut_off = has_peers && lacks_quorum;
-
         if may_be_cut_off {
             isolation::keep_first_hand(&mut status);
+        }
+
+        self.health.publish(&status);
+        let Some(webhook) = webhook else {
+            return;
+        };
+
+        if may_be_cut_off {
             // Once it is reported, probes would only cost traffic.
             let is_reported = {
                 let ledger = self.ledger.borrow();
@@ -309,7 +341,7 @@ impl Alerts {
                 if has_peers && !lacks_quorum {
                     ledger.withdraw_no_quorum();
                 }
-                alarm.observe(ledger, &status, Instant::now());
+                alarm.observe(ledger, status, Instant::now());
             });
         }
     }

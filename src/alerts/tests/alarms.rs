@@ -56,7 +56,7 @@ fn observe(ledger: &mut Ledger, checks: &str, is_per_alert: bool) -> String {
 
         let before = ledger.outbox.len();
         ledger.edit(letter != 'Q', |ledger| {
-            alarm.observe(ledger, &status, start + elapsed);
+            alarm.observe(ledger, status, start + elapsed);
         });
         match ledger.outbox.get(before).map(|message| message.state) {
             None => '.',
