@@ -6,8 +6,10 @@
 # The board has Debian's kernel, pure cgroup v2, an ext4 disk, two processors, a watchdog, no network device, and no modules loaded.
 # BINARY is installed as /usr/local/bin/coracle. SCRIPT runs as root in busybox sh and can use the functions of words.sh. The output is
 # the board's serial console. The exit code is SCRIPT's; 125 if SCRIPT did not finish; 124 after BOARD_SECONDS_MAX (default 900).
+# A Debian package in place of BINARY is copied to /root/coracle.deb, for SCRIPT to install.
 #
 #   BOARD_ARCH       aarch64 (default: Cortex-A53), armv7 (Cortex-A7), or x86_64, to try a binary of this machine's own
+#   BOARD_MODEL      raspi3b: a Raspberry Pi 3 B, whose disk is its SD card; needs aarch64, and MEMORY 1G
 #   BOARD_CORES      default 2
 #   BOARD_DISK       disk image; created if it does not exist
 #   BOARD_DISK_SIZE  of a new disk; default 1G
@@ -32,6 +34,20 @@ work=$(cd "$here/../.." && pwd)/target/emulated-board
 "$here/fetch.sh" "$arch" "$work"
 parts=$work/$arch
 release=$(basename "$parts"/lib/modules/*)
+
+case ${BOARD_MODEL:-} in
+  '')
+    machine+=(-smp "${BOARD_CORES:-2}" -device i6300esb)
+    bus=virtio root_device=/dev/vda
+    disk_modules=(virtio_pci virtio_blk) device_modules=(virtio_net i6300esb) ;;
+  raspi3b)
+    # The first serial port belongs to Bluetooth. qemu does not run the Pi's firmware, so it is given the device tree.
+    machine=(qemu-system-aarch64 -M raspi3b -dtb "$parts/usr/lib/linux-image-$release/broadcom/bcm2837-rpi-3-b.dtb"
+      -serial null -serial mon:stdio)
+    bus=sd root_device='/dev/mmcblk?' console=ttyS1
+    disk_modules=(bcm2835) device_modules=(phy-generic dwc2 cdc_ether bcm2835_thermal bcm2835_wdt bcm2835-rng) ;;
+  *) echo "BOARD_MODEL=$BOARD_MODEL is not supported: use raspi3b" >&2; exit 2 ;;
+esac
 
 # Missing tools were unpacked by fetch.sh. The machine's own come first.
 PATH=$PATH:/usr/sbin:/sbin:$work/tools/usr/bin:$work/tools/usr/sbin:$work/tools/sbin
@@ -70,15 +86,15 @@ make_disk() {
   find "$parts/lib" -maxdepth 1 -name 'ld-linux*' -exec cp -a {} "$disk/lib/" \;
   cp -a "$parts"/usr/lib/*-linux-gnu* "$disk/usr/lib/"
   [ ! -d "$parts/lib64" ] || cp -a "$parts/lib64" "$disk/"
-  cp "$binary" "$disk/usr/local/bin/coracle"
+  if [[ $binary = *.deb ]]; then cp "$binary" "$disk/root/coracle.deb"; else cp "$binary" "$disk/usr/local/bin/coracle"; fi
   install -m 755 "$here/init" "$disk/sbin/init"
   cat "$here/words.sh" "$script" > "$disk/root/check"
   chmod 755 "$disk/root/check"
   echo board > "$disk/etc/hostname"
   echo 'root:x:0:0:root:/root:/bin/sh' > "$disk/etc/passwd"
   [ -z "${BOARD_FILES:-}" ] || cp -r "$BOARD_FILES/." "$disk/"
-  copy_modules "$disk" virtio_net overlay veth bridge tun vxlan sch_ingress cls_bpf net/netfilter net/ipv4 net/ipv6 crc32c_generic i6300esb \
-    fs/nfs fs/nfsd fuse loop
+  copy_modules "$disk" "${device_modules[@]}" overlay veth bridge tun vxlan sch_ingress cls_bpf net/netfilter net/ipv4 net/ipv6 \
+    crc32c_generic fs/nfs fs/nfsd fuse loop
   # A sparse file: only written blocks take space.
   truncate --size "${BOARD_DISK_SIZE:-1G}" "$image"
   with_tools mkfs.ext4 -q -L board -E root_owner=0:0 -d "$disk" "$image"
@@ -89,13 +105,14 @@ make_disk() {
 early=$run/early
 mkdir -p "$early"/{bin,dev,proc,root,sys}
 cp "$parts/bin/busybox" "$early/bin/"
-copy_modules "$early" virtio_pci virtio_blk ext4 crc32c_generic
-cat > "$early/init" <<'INIT'
+copy_modules "$early" "${disk_modules[@]}" ext4 crc32c_generic
+cat > "$early/init" <<INIT
 #!/bin/busybox sh
 /bin/busybox --install -s /bin
 mount -t devtmpfs dev /dev && mount -t proc proc /proc && mount -t sysfs sys /sys
-for module in virtio_pci virtio_blk crc32c_generic ext4; do modprobe "$module"; done
-mount -t ext4 /dev/vda /root && umount /proc /sys /dev && exec switch_root /root /sbin/init
+for module in ${disk_modules[*]} crc32c_generic ext4; do modprobe \$module; done
+until [ -b $root_device ]; do sleep 1; done
+mount -t ext4 $root_device /root && umount /proc /sys /dev && exec switch_root /root /sbin/init
 INIT
 chmod 755 "$early/init"
 (cd "$early" && find . | cpio --quiet -o -H newc) | gzip -1 > "$run/initramfs.gz"
@@ -103,9 +120,10 @@ chmod 755 "$early/init"
 read -ra devices <<< "${BOARD_DEVICES:--nic none}"
 # `timeout` ends a board that hangs; `panic=1` with -no-reboot ends one whose kernel has crashed.
 with_tools timeout "${BOARD_SECONDS_MAX:-900}" "${machine[@]}" ${BOARD_PID_FILE:+-pidfile "$BOARD_PID_FILE"} \
-  -smp "${BOARD_CORES:-2}" -m "$memory" "${devices[@]}" -device i6300esb -nographic -no-reboot \
-  -kernel "$parts/boot/vmlinuz-$release" -initrd "$run/initramfs.gz" -append "console=$console quiet panic=1 board.word=${BOARD_WORD:-none}" \
-  -drive "file=$image,format=raw,if=virtio" < /dev/null | sed -u 's|\r||g' | tee "$run/serial" ||
+  -m "$memory" "${devices[@]}" -nographic -no-reboot \
+  -kernel "$parts/boot/vmlinuz-$release" -initrd "$run/initramfs.gz" \
+  -append "console=$console maxcpus=${BOARD_CORES:-2} quiet panic=1 board.word=${BOARD_WORD:-none}" \
+  -drive "file=$image,format=raw,if=$bus" < /dev/null | sed -u 's|\r||g' | tee "$run/serial" ||
   { code=${PIPESTATUS[0]}; [ "$code" = 124 ] && exit 124; }
 code=$(sed -n 's/^board: the script ended with \([0-9]*\)$/\1/p' "$run/serial" | tail -n 1)
 exit "${code:-125}"
