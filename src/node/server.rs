@@ -333,6 +333,7 @@ impl Node {
             client: client("system:coracle:releases", &["system:masters"]),
             health,
             upgrader,
+            hub: None,
             archives: self.start_kubelet(config, runtime, role).await?,
         };
         self.run_until_stop("releases", site.run());

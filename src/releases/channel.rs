@@ -5,6 +5,7 @@ use crate::values::Declaration;
 use coracle_upgrade::Version;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// In a channel's directory, which is also an OCI image layout.
 pub const INDEX: &str = "channel.json";
@@ -37,6 +38,9 @@ pub struct Channel {
     /// The releases that newer ones have pushed off the list. Only the publisher reads it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unlisted: Option<Blob>,
+    /// The serials of the releases that the site's hub does not allow. The site fills it in after the verification.
+    #[serde(skip)]
+    pub withheld: BTreeSet<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -252,6 +256,17 @@ impl Channel {
     pub fn binaries_for(&self, place: u8) -> Vec<&File> {
         let mut binaries = self.offered_to(place).map(Release::binaries);
         binaries.find(|files| !files.is_empty()).unwrap_or_default()
+    }
+
+    /// The newest binaries that a site may install in order to apply `wanted`.
+    pub fn binaries_to_apply(&self, wanted: &Release, place: u8) -> Vec<&File> {
+        self.offered_to(place)
+            .filter(|release| {
+                release.serial <= wanted.serial || !self.withheld.contains(&release.serial)
+            })
+            .map(Release::binaries)
+            .find(|files| !files.is_empty())
+            .unwrap_or_default()
     }
 
     /// Also recognises a copy from the legacy view, which has a higher serial.

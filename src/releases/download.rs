@@ -84,7 +84,7 @@ fn needed_bytes(encoded: u64, content: u64) -> u64 {
 }
 
 pub struct Download<'a> {
-    pub visit: &'a Visit<'a>,
+    pub visit: &'a Visit,
     pub directory: &'a Path,
     pub bytes_per_second: Option<u64>,
     pub window: Option<Window>,
@@ -269,7 +269,7 @@ mod tests {
 
         // At this rate, each download takes one second of the paused clock.
         let download = Download {
-            visit: &Visit::Directory(&root),
+            visit: &Visit::Directory(root.clone()),
             directory: site.path(),
             bytes_per_second: Some(100_000),
             window: None,
@@ -319,7 +319,7 @@ mod tests {
             },
         );
         let download = Download {
-            visit: &Visit::Directory(&root),
+            visit: &Visit::Directory(root.clone()),
             directory: site.path(),
             bytes_per_second: Some(50_000),
             window: None,

@@ -12,6 +12,7 @@ mod channel;
 mod damage;
 mod download;
 mod files;
+pub mod hub;
 pub mod index;
 mod keys;
 pub mod publish;
@@ -21,7 +22,8 @@ pub mod site;
 mod source;
 pub mod values;
 
+pub use channel::{Blob, INDEX_BYTES_MAX};
 pub use download::Window;
 pub use keys::{PublicKey, SigningKey};
 pub use sealing::SitePublicKey;
-pub use source::Source;
+pub use source::{Chunks, Source};

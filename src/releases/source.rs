@@ -1,6 +1,7 @@
-//! Where a channel is: in a directory, on a web server or in a registry.
+//! Where a channel is: in a directory, on a web server, in a registry or on the site's hub.
 
 use crate::channel::{BLOBS, Blob, INDEX, INDEX_BYTES_MAX};
+use crate::hub::HubChannel;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use coracle_client::outside::{self, Client, Options, OutsideError, Response, Trust, Url};
@@ -9,15 +10,18 @@ use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use std::io::{self, Seek};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 const SILENCE_MAX: Duration = Duration::from_secs(20);
+pub const HUB: &str = "hub";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     Directory(PathBuf),
     Web(Url),
     Registry(String),
+    Hub,
 }
 
 impl std::str::FromStr for Source {
@@ -33,7 +37,8 @@ impl std::str::FromStr for Source {
                 .map(|_| Source::Registry(name.to_owned()))
                 .map_err(|error| error.to_string()),
             None if text.starts_with('/') => Ok(Source::Directory(text.into())),
-            _ => Err("it must begin with https://, http://, oci:// or /".to_owned()),
+            None if text == HUB => Ok(Source::Hub),
+            _ => Err("it must begin with https://, http://, oci:// or /, or be `hub`".to_owned()),
         }
     }
 }
@@ -41,30 +46,36 @@ impl std::str::FromStr for Source {
 pub type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
 /// A channel during one visit.
-pub enum Visit<'a> {
-    Directory(&'a PathBuf),
-    Web(Client, &'a Url),
+pub enum Visit {
+    Directory(PathBuf),
+    Web(Client, Url),
     Registry(Artifact),
+    Hub(Arc<dyn HubChannel>),
 }
 
 impl Source {
     /// With the signed list. `None`: the directory has none, as when its stick is not plugged in.
+    /// Only a registry needs `images`.
     pub async fn visit(
         &self,
-        images: &Images,
+        images: Option<&Images>,
         trust: &Trust,
-    ) -> Result<Option<(Visit<'_>, Vec<u8>)>, anyhow::Error> {
+    ) -> Result<Option<(Visit, Vec<u8>)>, anyhow::Error> {
         let visit = match self {
             Source::Directory(path) if !path.join(INDEX).try_exists()? => return Ok(None),
-            Source::Directory(path) => Visit::Directory(path),
+            Source::Directory(path) => Visit::Directory(path.clone()),
             Source::Web(url) => {
                 let options = Options {
                     read_timeout: Some(SILENCE_MAX),
                     ..Options::new(trust.clone(), SILENCE_MAX)
                 };
-                Visit::Web(options.client()?, url)
+                Visit::Web(options.client()?, url.clone())
             }
-            Source::Registry(name) => Visit::Registry(images.artifact(name).await?),
+            Source::Registry(name) => {
+                let images = images.context("this node cannot read registries")?;
+                Visit::Registry(images.artifact(name).await?)
+            }
+            Source::Hub => anyhow::bail!("there is no link to a hub; set --hub-address"),
         };
         let mut chunks = match &visit {
             Visit::Registry(artifact) => artifact.configuration()?.boxed(),
@@ -86,7 +97,7 @@ fn file_url(channel: &Url, name: &str) -> Url {
     url
 }
 
-impl Visit<'_> {
+impl Visit {
     /// The bytes from `from` on, or from 0 if the server cannot do that; the result says which.
     pub async fn blob(&self, blob: &Blob, from: u64) -> Result<(u64, Chunks), anyhow::Error> {
         match self {
@@ -96,6 +107,7 @@ impl Visit<'_> {
                     .blob(&format!("sha256:{}", blob.name()), blob.bytes, from)?
                     .boxed(),
             )),
+            Visit::Hub(hub) => Ok((from, hub.read(blob, from).await?)),
             _ => self.read(&format!("{BLOBS}/{}", blob.name()), from).await,
         }
     }
@@ -121,6 +133,7 @@ impl Visit<'_> {
             }
             // A registry's validator is the digest, which does not change.
             Visit::Registry(_) => Ok(String::new()),
+            Visit::Hub(hub) => hub.validator(blob).await,
         }
     }
 
@@ -161,7 +174,7 @@ impl Visit<'_> {
                     });
                 Ok((from, chunks.boxed()))
             }
-            Visit::Registry(_) => anyhow::bail!("a registry has only blobs"),
+            Visit::Registry(_) | Visit::Hub(_) => anyhow::bail!("this source has only blobs"),
         }
     }
 }

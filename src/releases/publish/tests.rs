@@ -66,7 +66,7 @@ impl Fixture {
         let site = tempfile::tempdir().unwrap();
         let root = self.root();
         let download = Download {
-            visit: &Visit::Directory(&root),
+            visit: &Visit::Directory(root.clone()),
             directory: site.path(),
             bytes_per_second: None,
             window: None,

@@ -82,6 +82,26 @@ impl State {
         })
     }
 
+    /// A hub only delays. It can neither end a trial nor block the way back from a withdrawn release.
+    fn is_withheld(&self, release: &Release, situation: &Situation) -> bool {
+        let is_on_trial = self
+            .trial
+            .as_ref()
+            .is_some_and(|trial| trial.attempt.release.serial == release.serial);
+        let ran_before = self.is_way_back(release) && self.kept.contains(&release.serial);
+        let channel = situation.channel.as_ref();
+        !is_on_trial
+            && !ran_before
+            && channel.is_some_and(|channel| channel.withheld.contains(&release.serial))
+    }
+
+    /// The number of the site's newest release, if the hub does not allow it yet.
+    pub fn withheld(&self, channel: &Channel) -> Option<u64> {
+        let newest = channel.release_for(self.wave().saturating_sub(1))?;
+        (channel.withheld.contains(&newest.serial) && !self.is_way_back(newest))
+            .then_some(newest.number)
+    }
+
     /// The other releases that the site may go to, the newest first.
     fn candidates<'a>(&self, situation: &'a Situation) -> impl Iterator<Item = &'a Release> {
         let is_withdrawn = self.withdrawn(situation).is_some();
@@ -92,7 +112,9 @@ impl State {
             .filter(move |release| match situation.requests.pin {
                 Some(number) => release.number == number && release.serial != self.running_serial(),
                 None => {
-                    self.wave() <= release.share && (is_withdrawn || !self.is_way_back(release))
+                    self.wave() <= release.share
+                        && (is_withdrawn || !self.is_way_back(release))
+                        && !self.is_withheld(release, situation)
                 }
             })
     }

@@ -8,6 +8,7 @@ use super::requests::{self, Requests};
 use super::settings::Settings;
 use super::state::{Attempt, Nodes, State, Verdict};
 use super::store::{CONFIG_MAPS, Stored, named};
+use super::upgrade::Binaries;
 use super::{Site, holds, inventory, migration, nodes, trial, upgrade};
 use crate::index::{self, IndexError, Verified};
 use coracle_client::informer::{self, Event};
@@ -16,9 +17,9 @@ use coracle_node_health::HostCode;
 use coracle_node_health::duties::Duty;
 use coracle_object::clock;
 use futures::StreamExt;
+use futures::future::OptionFuture;
 use serde_json::Value;
 use std::borrow::Cow;
-use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -45,7 +46,9 @@ pub fn channel_duty(settings: &Settings) -> Duty {
 struct Follower<'a> {
     site: &'a Site,
     settings: &'a Settings,
-    binaries: watch::Sender<Vec<PathBuf>>,
+    binaries: watch::Sender<Binaries>,
+    /// The serial of the release whose binaries the nodes have.
+    upgraded: watch::Receiver<Option<u64>>,
     /// A trial that this follower finds at its start was interrupted.
     is_new: bool,
     /// The running release's serial and the nodes, when they last had its images and binaries.
@@ -56,11 +59,13 @@ struct Follower<'a> {
 
 /// Never returns.
 pub async fn follow(site: &Site, settings: &Settings) {
-    let (binaries, to_install) = watch::channel(Vec::new());
+    let (binaries, to_install) = watch::channel(Binaries::default());
+    let (on_upgrade, upgraded) = watch::channel(None);
     let mut follower = Follower {
         site,
         settings,
         binaries,
+        upgraded,
         is_new: true,
         supplied: None,
         has_supply_failed: false,
@@ -76,7 +81,11 @@ pub async fn follow(site: &Site, settings: &Settings) {
     };
     tokio::join!(
         following,
-        Box::pin(upgrade::upgrade_nodes(&site.upgrader, to_install))
+        Box::pin(upgrade::upgrade_nodes(
+            &site.upgrader,
+            to_install,
+            on_upgrade
+        ))
     );
 }
 
@@ -89,8 +98,12 @@ impl Follower<'_> {
         }
 
         let mut situation = self.situation().await?;
+        let upgraded = *self.upgraded.borrow_and_update();
         report::update(client, |status| {
             report::describe(status, stored.state(), &situation.requests);
+            if let Some(hub) = &mut status.hub {
+                hub.is_upgrading &= upgraded != Some(hub.running_serial);
+            }
         })
         .await?;
         migration::await_older_follower(self.site, &mut stored, &situation.nodes).await?;
@@ -163,9 +176,18 @@ impl Follower<'_> {
     async fn read_channel(&self, state: &State) -> Result<Option<Verified>, SiteError> {
         let reading = async {
             let access = self.settings.access()?;
+            if let Some(hub) = self.site.hub(self.settings) {
+                let offer = hub.offer().await.map_err(SiteError::Source)?;
+                let mut verified = index::verify(&offer.index, &access.keys, &state.seen)?;
+                offer
+                    .allowance
+                    .restrict(&mut verified.channel, state.wave());
+                return Ok(Some(verified));
+            }
+
             match access
                 .source
-                .visit(self.site.archives.images(), &access.trust)
+                .visit(Some(self.site.archives.images()), &access.trust)
                 .await
                 .map_err(SiteError::Source)?
             {
@@ -202,6 +224,9 @@ impl Follower<'_> {
         report::update(&self.site.client, |status| {
             report::describe(status, stored.state(), requests);
             status.trusted_keys = verified.keys.iter().map(ToString::to_string).collect();
+            if let Some(hub) = &mut status.hub {
+                hub.withheld = stored.state().withheld(&verified.channel);
+            }
         })
         .await?;
         Ok(())
@@ -263,6 +288,8 @@ impl Follower<'_> {
                 stored
                     .update(|state| state.refuse(&attempt, &error.to_string()))
                     .await?;
+                self.site.health.request_check();
+
                 let kept = stored
                     .state()
                     .running
@@ -364,11 +391,16 @@ impl Follower<'_> {
                 }
             }
         }
-        self.pause(pause, situation).await;
+
+        let mut upgraded = self.upgraded.clone();
+        tokio::select! {
+            () = self.pause(pause, situation) => {}
+            Ok(()) = upgraded.changed() => {}
+        }
         Ok(())
     }
 
-    /// Ends early for a request, and when a node comes or goes.
+    /// Ends early for a request, when a node comes or goes, and when the hub changes its offer.
     async fn pause(&self, duration: Duration, situation: &Situation) {
         let client = &self.site.client;
         let requested = async {
@@ -382,9 +414,11 @@ impl Follower<'_> {
             {
             }
         };
+        let offered = OptionFuture::from(self.site.hub(self.settings).map(|hub| hub.changed()));
 
         tokio::select! {
             () = sleep(duration) => {}
+            Some(()) = offered => {}
             () = requested => {}
             () = nodes::changed(client, &situation.nodes) => {}
         }

@@ -43,6 +43,7 @@ pub use settings::{InvalidSetting, Settings};
 pub(crate) use stopped_rollouts::untried_changes;
 
 use crate::channel::File;
+use crate::hub::HubChannel;
 use crate::sealing::SiteKey;
 use coracle_client::Client;
 use coracle_client::back_off::BackOff;
@@ -76,6 +77,8 @@ pub struct Site {
     pub health: Arc<Health>,
     pub archives: Arc<ImageArchives>,
     pub upgrader: Arc<Upgrader>,
+    /// For `--release-channel hub`.
+    pub hub: Option<Arc<dyn HubChannel>>,
 }
 
 /// The directory of the downloaded files.
@@ -112,6 +115,10 @@ impl Site {
 
     fn path(&self, file: &File) -> PathBuf {
         files_dir(&self.data_dir).join(file.content.name())
+    }
+
+    fn hub(&self, settings: &Settings) -> Option<&Arc<dyn HubChannel>> {
+        self.hub.as_ref().filter(|_| settings.follows_hub())
     }
 
     /// Follows or stands by, until that may have to change.

@@ -8,11 +8,13 @@ use super::plan::Plan;
 use super::report::{self, Hindrance};
 use super::settings::Settings;
 use super::state::State;
+use super::upgrade::Binaries;
 use super::{Site, dry_run, files_dir, inventory, nodes, observe, pod_specs};
 use crate::channel::{File, Release, Role};
 use crate::download::Download;
 use crate::render;
 use crate::sealing::SiteKey;
+use crate::source::Visit;
 use coracle_containment::spawn_blocking;
 use coracle_diagnosis::cluster::release::HoldLeases;
 use coracle_image::{ImageError, Keyring};
@@ -21,7 +23,6 @@ use coracle_object::clock;
 use coracle_upgrade::Binary;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -37,7 +38,7 @@ pub struct Preparation<'a> {
     pub situation: &'a Situation,
     pub values: &'a BTreeMap<String, String>,
     /// Those to which the nodes are upgraded.
-    pub binaries: &'a watch::Sender<Vec<PathBuf>>,
+    pub binaries: &'a watch::Sender<Binaries>,
 }
 
 pub struct Prepared {
@@ -127,7 +128,8 @@ impl Preparation<'_> {
     async fn fetch(&self, release: &mut Release) -> Result<Vec<Value>, SiteError> {
         if !release.is_supported() {
             if let Some(channel) = &self.situation.channel {
-                self.install(&channel.binaries_for(self.state.wave().saturating_sub(1)))
+                let place = self.state.wave().saturating_sub(1);
+                self.install(&channel.binaries_to_apply(release, place), None)
                     .await?;
             }
             return Err(SiteError::Unsupported(
@@ -205,12 +207,18 @@ impl Preparation<'_> {
         }
 
         let access = self.settings.access()?;
-        let visit = access
-            .source
-            .visit(self.site.archives.images(), &access.trust)
-            .await
-            .map_err(SiteError::Source)?;
-        let (visit, _) = visit.ok_or_else(|| SiteError::NoChannel(self.site.node.clone()))?;
+        let visit = if let Some(hub) = self.site.hub(self.settings) {
+            Visit::Hub(hub.clone())
+        } else {
+            let found = access
+                .source
+                .visit(Some(self.site.archives.images()), &access.trust)
+                .await
+                .map_err(SiteError::Source)?;
+            found
+                .ok_or_else(|| SiteError::NoChannel(self.site.node.clone()))?
+                .0
+        };
         let download = Download {
             visit: &visit,
             directory: &directory,
@@ -332,18 +340,22 @@ impl Preparation<'_> {
         }
     }
 
-    async fn install(&self, binaries: &[&File]) -> Result<(), SiteError> {
+    async fn install(&self, binaries: &[&File], awaited_for: Option<u64>) -> Result<(), SiteError> {
         let binaries = self.for_nodes(binaries.to_vec()).await?;
         self.download(&binaries).await?;
-        let paths: Vec<PathBuf> = binaries.iter().map(|file| self.site.path(file)).collect();
+
+        let paths = binaries.iter().map(|file| self.site.path(file)).collect();
+        let wanted = Binaries { paths, awaited_for };
         self.binaries
-            .send_if_modified(|known| std::mem::replace(known, paths.clone()) != paths);
+            .send_if_modified(|known| std::mem::replace(known, wanted.clone()) != wanted);
         Ok(())
     }
 
     /// Brings the running release's binaries and images to nodes that were off, are new or have a new card.
     pub async fn supply(&self, release: &Release) -> Result<(), SiteError> {
-        self.install(&files_of(release, |role| matches!(role, Role::Binary(_))))
+        let binaries = release.binaries();
+        let is_awaited = self.settings.follows_hub() && !binaries.is_empty();
+        self.install(&binaries, is_awaited.then_some(release.serial))
             .await?;
 
         let all = nodes::list(&self.site.client).await?;

@@ -129,6 +129,21 @@ pub fn describe(status: &mut ReleaseStatus, state: &State, requests: &Requests) 
         is_refused: failure.is_refused,
         reason: failure.reason.clone(),
     });
+
+    if !state.settings.as_ref().is_some_and(Settings::follows_hub) {
+        status.hub = None;
+        return;
+    }
+    let hub = status.hub.get_or_insert_default();
+    if hub.running_serial != state.running_serial() {
+        hub.running_serial = state.running_serial();
+        hub.is_upgrading = state
+            .running
+            .as_ref()
+            .is_some_and(|running| !running.release.binaries().is_empty());
+    }
+    hub.trying_serial = trial.map_or(0, |trial| trial.attempt.release.serial);
+    hub.undone_serial = failure.map_or(0, |failure| failure.serial);
 }
 
 pub async fn update(

@@ -2,7 +2,7 @@
 
 use crate::download::Window;
 use crate::keys::PublicKey;
-use crate::source::Source;
+use crate::source::{HUB, Source};
 use coracle_client::outside::Trust;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -72,6 +72,10 @@ impl Settings {
                 .transpose()
                 .map_err(invalid("window"))?,
         })
+    }
+
+    pub fn follows_hub(&self) -> bool {
+        self.channel == HUB
     }
 
     pub(super) fn interval(&self) -> Duration {

@@ -89,6 +89,7 @@ pub async fn run(
         status.delay = None;
     })
     .await?;
+    site.health.request_check();
     if verdict == Verdict::Keep {
         tracing::info!("release {number} is ready");
     }
@@ -127,6 +128,7 @@ impl Runner<'_> {
     ) -> Result<Verdict, SiteError> {
         let working = Hindrance::working(format!("is still trying release {}", release.number));
         report::update(&self.site.client, |status| working.record(status)).await?;
+        self.site.health.request_check();
 
         for overlap in Overlap::stages(self.plan) {
             let stage = Stage::new(self.site, release, self.plan, overlap);

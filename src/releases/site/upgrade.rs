@@ -6,11 +6,26 @@ use coracle_upgrade::cluster::{RETRY, UnattendedError, Upgrader};
 use std::path::PathBuf;
 use tokio::sync::watch;
 
-/// Runs as long as the sender of `binaries` exists.
-pub async fn upgrade_nodes(upgrader: &Upgrader, mut binaries: watch::Receiver<Vec<PathBuf>>) {
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Binaries {
+    pub paths: Vec<PathBuf>,
+    /// The serial of the running release, if a hub waits for this upgrade.
+    pub awaited_for: Option<u64>,
+}
+
+/// Runs as long as the sender of `binaries` exists. Sends `awaited_for` to `upgraded` when all nodes are done.
+pub async fn upgrade_nodes(
+    upgrader: &Upgrader,
+    mut binaries: watch::Receiver<Binaries>,
+    upgraded: watch::Sender<Option<u64>>,
+) {
     loop {
-        let paths = binaries.borrow_and_update().clone();
+        let Binaries { paths, awaited_for } = binaries.borrow_and_update().clone();
         let result = upgrader.upgrade_to(&paths).await;
+        if result.is_ok() && awaited_for.is_some() {
+            upgraded.send_replace(awaited_for);
+        }
+
         match &result {
             Ok(()) | Err(UnattendedError::NodesWait) => {
                 host_problems::clear(HostCode::ReleaseUpgradeFailed);
