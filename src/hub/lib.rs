@@ -1,6 +1,41 @@
-//! One view of many sites.
+//! One view of many sites. A site is a cluster of its own, which dials a hub and never depends on it.
+//!
+//! - [`Agent`] is a site's end of the link, and [`Hub`] the other. Every server has both. They do nothing until
+//!   [`supervisor`] finds options for them in the cluster.
+//! - Trust goes by keys, never by clocks. A token pins the hub's key, and only lets a site ask for approval.
+//! - Whatever a site sends is data, and is bounded before it is read.
+//! - Presence stays in memory. An idle hub writes nothing, also when all sites reconnect.
 
+mod agent;
+pub mod definition;
+mod options;
+mod problems;
 pub mod protocol;
 pub mod report;
 pub mod rollout;
+pub mod secrets;
+mod server;
+pub mod servers;
 pub mod site;
+pub mod supervisor;
+pub mod token;
+
+pub use agent::{Agent, LinkState};
+pub use options::{HubSettings, Options, SiteSettings};
+pub use protocol::{Key, OpenError, Refusal, Stream, StreamKind};
+pub use server::{Hub, Presence, manifest, site_name};
+pub use site::{Access, Approval, Site, Sites};
+
+/// Cleans up at the end of a scope, also when its future is dropped.
+struct OnDrop<F: FnMut()>(F);
+
+impl<F: FnMut()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        (self.0)();
+    }
+}
+
+/// Wakes the receivers only if the value differs.
+fn update<T: PartialEq>(sender: &tokio::sync::watch::Sender<T>, value: T) {
+    sender.send_if_modified(|current| std::mem::replace(current, value) != *current);
+}

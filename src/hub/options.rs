@@ -1,0 +1,165 @@
+//! The `--hub` options of servers. They are stored in the cluster, so that they outlive the server that has them.
+
+use crate::protocol::{KEEP_ALIVE_SECONDS, PORT};
+use crate::site::Access;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{Ipv6Addr, SocketAddr};
+
+/// Enough for a board to reboot.
+const SILENT_AFTER_SECONDS: u64 = 120;
+
+/// The options that make a cluster a hub.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct HubSettings {
+    pub listen: SocketAddr,
+    pub channel: Option<String>,
+    pub silent_after_seconds: u64,
+}
+
+impl Default for HubSettings {
+    fn default() -> HubSettings {
+        HubSettings {
+            listen: (Ipv6Addr::UNSPECIFIED, PORT).into(),
+            channel: None,
+            silent_after_seconds: SILENT_AFTER_SECONDS,
+        }
+    }
+}
+
+impl HubSettings {
+    /// The cluster's settings with the address for one server. Another server's IP address is of no use to it.
+    pub(crate) fn for_server(mut self, own: Option<&HubSettings>) -> HubSettings {
+        let ip = self.listen.ip();
+        match own {
+            Some(own) => self.listen = own.listen,
+            None if ip.is_loopback() || ip.is_unspecified() => {}
+            None => self.listen.set_ip(Ipv6Addr::UNSPECIFIED.into()),
+        }
+        self
+    }
+}
+
+/// The options that make a cluster a site of a hub.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SiteSettings {
+    pub addresses: Vec<String>,
+    /// In a server's own options it may be empty. The cluster then keeps the token that it has.
+    pub token: String,
+    pub name: String,
+    pub access: Access,
+    pub keep_alive_seconds: u64,
+}
+
+impl SiteSettings {
+    pub fn new(addresses: Vec<String>, token: String, name: String) -> SiteSettings {
+        SiteSettings {
+            addresses,
+            token,
+            name,
+            access: Access::None,
+            keep_alive_seconds: KEEP_ALIVE_SECONDS,
+        }
+    }
+
+    pub(crate) fn or_token_of(mut self, stored: Option<&SiteSettings>) -> SiteSettings {
+        if let Some(stored) = stored.filter(|_| self.token.is_empty()) {
+            self.token.clone_from(&stored.token);
+        }
+        self
+    }
+}
+
+/// Leaves the token out.
+impl fmt::Debug for SiteSettings {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "site {} of {:?}", self.name, self.addresses)
+    }
+}
+
+/// One server's own options.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Options {
+    pub hub: Option<HubSettings>,
+    pub site: Option<SiteSettings>,
+}
+
+/// The options of all servers. Servers of other versions read it, so fields may only be added.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ClusterOptions {
+    pub hub: Shared<HubSettings>,
+    pub site: Shared<SiteSettings>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Shared<T> {
+    /// Those that a server has changed last.
+    pub current: Option<T>,
+    servers: BTreeMap<String, T>,
+}
+
+impl<T> Default for Shared<T> {
+    fn default() -> Shared<T> {
+        Shared {
+            current: None,
+            servers: BTreeMap::new(),
+        }
+    }
+}
+
+impl<T: Clone + PartialEq> Shared<T> {
+    /// The server's own options, or else the cluster's.
+    pub fn of(&self, server: &str) -> Option<&T> {
+        self.servers.get(server).or(self.current.as_ref())
+    }
+
+    /// Records a server's options, or their removal. `others` are the names of the cluster's other servers.
+    pub fn set(&mut self, server: &str, options: Option<&T>, others: &[String]) {
+        if self.servers.get(server) == options {
+            return;
+        }
+
+        if let Some(options) = options {
+            self.servers.insert(server.to_owned(), options.clone());
+            self.current = Some(options.clone());
+            return;
+        }
+
+        self.servers.retain(|name, _| others.contains(name));
+        if !self
+            .servers
+            .values()
+            .any(|kept| Some(kept) == self.current.as_ref())
+        {
+            self.current = self.servers.values().next().cloned();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_change_counts_until_no_server_has_options() {
+        let mut shared = Shared::default();
+        for (server, options, other, expected) in [
+            ("a", Some(1), "b", Some(1)),
+            ("b", None, "a", Some(1)),
+            ("b", Some(2), "a", Some(2)),
+            ("a", Some(1), "b", Some(2)),
+            ("b", None, "a", Some(1)),
+            // Server a has left the cluster.
+            ("b", None, "c", Some(1)),
+            ("b", Some(3), "c", Some(3)),
+            ("b", None, "c", None),
+        ] {
+            shared.set(server, options.as_ref(), &[other.to_owned()]);
+            assert_eq!(shared.current, expected, "{server} {options:?}");
+        }
+    }
+}

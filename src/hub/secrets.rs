@@ -1,0 +1,88 @@
+//! The Secrets with a cluster's options and keys. The API lets only the servers write them, and snapshots have them.
+
+use crate::protocol::{Key, KeyError};
+use coracle_client::{Client, ClientError};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+
+pub const NAMESPACE: &str = "kube-system";
+pub(crate) const STATE_TYPE: &str = "coracle.dev/hub-state";
+pub(crate) const OPTIONS: &str = "coracle-hub-state-options";
+pub const HUB_KEY: &str = "coracle-hub-state-hub";
+/// The servers make a new key when it is deleted.
+pub const SITE_KEY: &str = "coracle-hub-state-site";
+
+pub(crate) const CONTENT: &str = "content";
+pub(crate) const RECEIPT: &str = "receipt";
+
+#[derive(Debug, thiserror::Error)]
+pub enum StateError {
+    #[error(transparent)]
+    Api(#[from] ClientError),
+    #[error("the Secret {NAMESPACE}/{0} is damaged")]
+    Damaged(String),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error(transparent)]
+    Encode(#[from] serde_json::Error),
+    #[error("the data directory: {0}")]
+    Disk(#[from] std::io::Error),
+    #[error("this cluster is not a hub; start one of its servers with --hub")]
+    NoHub,
+}
+
+pub(crate) fn new(name: &str, kind: &str, content: &[u8]) -> Secret {
+    let mut secret = Secret::default();
+    secret.metadata.name = Some(name.to_owned());
+    secret.type_ = Some(kind.to_owned());
+    set(&mut secret, CONTENT, content);
+    secret
+}
+
+pub(crate) fn name(secret: &Secret) -> &str {
+    secret.metadata.name.as_deref().unwrap_or_default()
+}
+
+pub(crate) fn field<'a>(secret: &'a Secret, field: &str) -> Option<&'a [u8]> {
+    Some(&secret.data.as_ref()?.get(field)?.0)
+}
+
+pub(crate) fn set(secret: &mut Secret, field: &str, value: &[u8]) {
+    secret
+        .data
+        .get_or_insert_default()
+        .insert(field.to_owned(), ByteString(value.to_vec()));
+}
+
+pub(crate) fn json<T: serde::de::DeserializeOwned>(secret: &Secret) -> Result<T, StateError> {
+    let content = field(secret, CONTENT).unwrap_or_default();
+    serde_json::from_slice(content).map_err(|_| StateError::Damaged(name(secret).to_owned()))
+}
+
+pub(crate) fn key(secret: &Secret) -> Result<Key, StateError> {
+    let content = field(secret, CONTENT).unwrap_or_default();
+    Key::from_pkcs8(content).map_err(|_| StateError::Damaged(name(secret).to_owned()))
+}
+
+pub(crate) async fn get(client: &Client, name: &str) -> Result<Option<Secret>, ClientError> {
+    match client.get(Some(NAMESPACE), name).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+/// Creates the Secret, or replaces the version that was read.
+pub(crate) async fn write(client: &Client, secret: &Secret) -> Result<(), ClientError> {
+    match secret.metadata.resource_version {
+        Some(_) => client
+            .replace(Some(NAMESPACE), name(secret), secret)
+            .await
+            .map(drop),
+        None => client.create(Some(NAMESPACE), secret).await.map(drop),
+    }
+}
+
+/// Reads [`HUB_KEY`] or [`SITE_KEY`].
+pub async fn read_key(client: &Client, name: &str) -> Result<Option<Key>, StateError> {
+    get(client, name).await?.as_ref().map(key).transpose()
+}
