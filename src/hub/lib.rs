@@ -11,6 +11,7 @@ pub mod definition;
 mod options;
 mod problems;
 pub mod protocol;
+pub mod proxy;
 pub mod report;
 pub mod rollout;
 pub mod secrets;
