@@ -7,6 +7,7 @@
 //! - Presence stays in memory. An idle hub writes nothing, also when all sites reconnect.
 
 mod agent;
+pub mod channel;
 pub mod definition;
 mod options;
 mod problems;

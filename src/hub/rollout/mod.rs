@@ -1,5 +1,25 @@
 //! Rolls releases out to the sites in waves.
+//!
+//! `state` is stored in one ConfigMap. `observed` and `waves` decide, and `controller` is the leader's loop around
+//! them. A site is allowed a release only after it was admitted to its rollout, or when that is complete.
 
+mod commands;
+mod controller;
+mod observed;
+mod problems;
 mod report;
+mod state;
+mod status;
+mod store;
+#[cfg(test)]
+mod tests;
+mod waves;
 
+pub use commands::CommandError;
+pub use controller::{RolloutProblems, run};
+pub use observed::WAVE_LABEL;
 pub use report::{ReleaseId, ReleaseReport};
+pub use state::{RolloutState, Timing};
+pub use status::{Phase, ReleaseProgress, RolloutStatus, SiteProgress};
+pub use store::StateError;
+pub(crate) use store::Stored;

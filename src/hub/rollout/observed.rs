@@ -1,0 +1,298 @@
+//! A site as a rollout sees it: its wave, its link, and how it stands with one release. No I/O.
+
+use super::report::{ReleaseId, ReleaseReport};
+use super::state::Rollout;
+use crate::report::{Report, ReportedProblem, Verdict};
+use crate::site::{CLONED, SILENT, Site};
+use coracle_diagnosis::cluster::release::DelayKind;
+use coracle_diagnosis::cluster::silences::known_code;
+use coracle_node_health::HostCode;
+use coracle_releases::Blob;
+use coracle_releases::hub::Summary;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// On a Site: a number. Lower waves get a release first.
+pub const WAVE_LABEL: &str = "coracle.dev/wave";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Wave {
+    Number(u32),
+    /// The sites without a valid label.
+    Last,
+}
+
+impl fmt::Display for Wave {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Wave::Number(number) => number.fmt(formatter),
+            Wave::Last => formatter.write_str("last"),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Contact {
+    /// It is connected, and its stored report is its newest.
+    Current,
+    /// It is connected, but a newer report may be on its way.
+    Lagging,
+    /// It is not known to be connected, and not yet silent.
+    Unknown,
+    Silent,
+    Cloned,
+}
+
+/// The urgent problems that a site had before its turn.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Baseline {
+    /// Checksums, which keep the state of a thousand sites small.
+    listed: Vec<u32>,
+    unlisted: u32,
+}
+
+fn urgent(report: &Report) -> impl Iterator<Item = &ReportedProblem> {
+    report.problems.iter().filter(|problem| problem.urgent)
+}
+
+fn checksum(problem: &ReportedProblem) -> u32 {
+    let hash = Blob::of(format!("{} {}", problem.code, problem.object).as_bytes()).sha256;
+    u32::from_le_bytes([hash[0], hash[1], hash[2], hash[3]])
+}
+
+impl Baseline {
+    pub fn of(report: &Report) -> Baseline {
+        let listed: Vec<u32> = urgent(report).map(checksum).collect();
+        Baseline {
+            unlisted: report.urgent_count.saturating_sub(listed.len() as u32),
+            listed,
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        *self == Baseline::default()
+    }
+
+    /// Returns its code, but no text that the site has chosen. Problems beyond the report's list count by number.
+    fn new_problem<'a>(&self, report: &'a Report) -> Option<&'a str> {
+        // A hub that was down causes that problem, and no release does.
+        let mut unknown = urgent(report)
+            .filter(|problem| problem.code != HostCode::ChannelUnreadable.as_str())
+            .filter(|problem| !self.listed.contains(&checksum(problem)));
+        if let Some(problem) = unknown.nth(self.unlisted as usize) {
+            let is_known = known_code(&problem.code).is_some();
+            return Some(if is_known {
+                &problem.code
+            } else {
+                "unknown code"
+            });
+        }
+
+        if Baseline::of(report).unlisted > self.unlisted {
+            Some("more than its report lists")
+        } else {
+            (report.verdict == Verdict::Unknown).then_some("it cannot check itself")
+        }
+    }
+}
+
+/// Why a site takes no part in a rollout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Exclusion {
+    Skipped,
+    OwnChannel,
+    OutsideShare,
+    NewerRelease,
+    /// The rollout to its share is complete.
+    Allowed,
+    Pinned,
+}
+
+/// How a site stands with a release. From `Offered` on, its turn has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing<'a> {
+    Excluded(Exclusion),
+    Absent,
+    Waiting,
+    Offered(Option<DelayKind>),
+    Trying,
+    Upgrading,
+    Running,
+    Unwell(&'a str),
+    Undone,
+    Silent,
+}
+
+impl Standing<'_> {
+    pub fn is_member(self) -> bool {
+        !matches!(self, Standing::Excluded(_))
+    }
+
+    pub fn is_admitted(self) -> bool {
+        self.is_member() && !matches!(self, Standing::Absent | Standing::Waiting)
+    }
+
+    pub fn is_failure(self) -> bool {
+        matches!(
+            self,
+            Standing::Unwell(_) | Standing::Undone | Standing::Silent
+        )
+    }
+}
+
+/// Continues the site's name.
+impl fmt::Display for Standing<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Standing::Excluded(Exclusion::Skipped) => "is skipped",
+            Standing::Excluded(Exclusion::OwnChannel) => "does not follow the hub's channel",
+            Standing::Excluded(Exclusion::OutsideShare) => "is outside the signed share",
+            Standing::Excluded(Exclusion::NewerRelease) => "gets a newer release",
+            Standing::Excluded(Exclusion::Allowed) => "may take it",
+            Standing::Excluded(Exclusion::Pinned) => "is pinned",
+            Standing::Absent => "is silent or cloned",
+            Standing::Waiting => "waits for its turn",
+            Standing::Offered(None) => "has not begun its trial",
+            Standing::Offered(Some(DelayKind::Held)) => "holds it back with a Lease",
+            Standing::Offered(Some(_)) => "cannot take it",
+            Standing::Trying => "has it on trial",
+            Standing::Upgrading => "upgrades its nodes",
+            Standing::Running => "runs it",
+            Standing::Unwell(code) => return write!(formatter, "has a new problem ({code})"),
+            Standing::Undone => "has undone or refused it",
+            Standing::Silent => "has fallen silent",
+        })
+    }
+}
+
+/// An approved site that has sent a report.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Observed<'a> {
+    pub name: &'a str,
+    pub wave: Wave,
+    pub contact: Contact,
+    pub report: &'a Report,
+}
+
+pub(super) fn wave_label(site: &Site) -> Option<&str> {
+    site.metadata
+        .labels
+        .as_ref()?
+        .get(WAVE_LABEL)
+        .map(String::as_str)
+}
+
+impl<'a> Observed<'a> {
+    /// Only the hub's servers know who is connected, so `contact` is at best unknown.
+    pub fn of(site: &'a Site) -> Option<Observed<'a>> {
+        let contact = if site.condition(CLONED).is_some() {
+            Contact::Cloned
+        } else if site.condition(SILENT).is_some() {
+            Contact::Silent
+        } else {
+            Contact::Unknown
+        };
+        Some(Observed {
+            name: site.name(),
+            wave: wave_label(site)
+                .and_then(|text| text.parse().ok())
+                .map_or(Wave::Last, Wave::Number),
+            contact,
+            report: site.status.report.as_ref().filter(|_| site.is_approved())?,
+        })
+    }
+
+    pub fn release(&self) -> Option<&'a ReleaseReport> {
+        self.report
+            .release
+            .as_ref()
+            .filter(|release| release.follows_hub)
+    }
+
+    fn reports(&self, field: fn(&ReleaseReport) -> Option<ReleaseId>, serial: u64) -> bool {
+        self.release()
+            .and_then(field)
+            .is_some_and(|id| id.serial == serial)
+    }
+
+    pub fn runs(&self, serial: u64) -> bool {
+        self.reports(|release| release.running, serial)
+    }
+
+    pub fn tries(&self, serial: u64) -> bool {
+        self.reports(|release| release.trying, serial)
+    }
+
+    /// A failed change of the site's own values is no rollback of the release.
+    pub fn has_undone(&self, serial: u64) -> bool {
+        self.reports(|release| release.undone, serial) && !self.runs(serial)
+    }
+
+    fn exclusion(&self, rollout: &Rollout, channel: &Summary) -> Option<Exclusion> {
+        let serial = rollout.serial;
+        let is_admitted = rollout.admitted.contains_key(self.name);
+        if rollout.skipped.contains(self.name) {
+            return Some(Exclusion::Skipped);
+        }
+        let Some(release) = self.release() else {
+            // A site that the release has broken may be unable to tell what it runs.
+            let may_be_broken =
+                is_admitted && self.report.release.is_none() && !self.report.is_well();
+            return (!may_be_broken).then_some(Exclusion::OwnChannel);
+        };
+
+        let min_share = release.min_share.max(1);
+        let target = channel
+            .releases
+            .iter()
+            .find(|listed| min_share <= listed.share)
+            .map_or(0, |listed| listed.serial);
+        let is_ahead = release
+            .running
+            .is_some_and(|id| id.serial > serial && !channel.withdrawn.contains(&id.serial));
+        let has_taken =
+            is_admitted && (self.runs(serial) || self.tries(serial) || self.has_undone(serial));
+
+        if target > serial || is_ahead {
+            Some(Exclusion::NewerRelease)
+        } else if has_taken {
+            None
+        } else if target < serial {
+            Some(Exclusion::OutsideShare)
+        } else if release.pinned.is_some() {
+            Some(Exclusion::Pinned)
+        } else {
+            (min_share <= rollout.completed_share).then_some(Exclusion::Allowed)
+        }
+    }
+
+    pub fn standing(&self, rollout: &Rollout, channel: &Summary) -> Standing<'a> {
+        if let Some(exclusion) = self.exclusion(rollout, channel) {
+            return Standing::Excluded(exclusion);
+        }
+        let Some(admission) = rollout.admitted.get(self.name) else {
+            return match self.contact {
+                Contact::Silent | Contact::Cloned => Standing::Absent,
+                _ => Standing::Waiting,
+            };
+        };
+
+        let serial = rollout.serial;
+        let new_problem = admission
+            .baseline
+            .new_problem(self.report)
+            .map(Standing::Unwell);
+        match self.release() {
+            _ if self.has_undone(serial) => Standing::Undone,
+            _ if self.contact == Contact::Silent => Standing::Silent,
+            // The site judges its trial itself.
+            _ if self.tries(serial) => Standing::Trying,
+            None => new_problem.unwrap_or(Standing::Offered(None)),
+            Some(release) if !self.runs(serial) => Standing::Offered(release.delay),
+            Some(release) if release.is_upgrading => new_problem.unwrap_or(Standing::Upgrading),
+            Some(_) => new_problem.unwrap_or(Standing::Running),
+        }
+    }
+}

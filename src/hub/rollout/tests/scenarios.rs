@@ -1,0 +1,273 @@
+//! One test for each rule of the rollout.
+
+use super::*;
+use crate::rollout::CommandError;
+use crate::rollout::waves::PROBLEM_GRACE;
+use coracle_diagnosis::cluster::release::DelayKind;
+
+type Change = fn(&mut Fleet);
+
+#[test]
+fn waves_follow_their_numbers_and_the_soak_time() {
+    let mut fleet = Fleet::new(&["", "10", "2", "2", "soon"]);
+    fleet.publish(1, 100);
+    fleet.release(2).running = Some(id(1));
+    fleet.wait(SOAK);
+    fleet.release(3).running = Some(id(1));
+    fleet.wait(SOAK - 1);
+    assert_eq!(fleet.allowed(1), [2, 3]);
+
+    fleet.wait(1);
+    assert_eq!(fleet.allowed(1), [1, 2, 3]);
+    fleet.pass_wave(1);
+    fleet.pass_wave(1);
+    assert_eq!(fleet.phase(), Phase::Complete);
+    assert!(!fleet.timers.are_running());
+}
+
+#[test]
+fn a_thousand_unlabelled_sites_take_three_steps_and_four_writes() {
+    let mut fleet = Fleet::new(&[""; 1000]);
+    fleet.publish(1, 100);
+    for count in [1, 100, 1000] {
+        let allowed = fleet.allowed(1);
+        assert_eq!(allowed.len(), count);
+        for batch in allowed.chunks(50) {
+            for site in batch {
+                fleet.release(*site).running = Some(id(1));
+            }
+            fleet.wait(60);
+        }
+        fleet.wait(SOAK);
+    }
+    assert_eq!((fleet.phase(), fleet.writes), (Phase::Complete, 4));
+}
+
+#[test]
+fn a_failure_in_an_earlier_wave_stops_the_rollout_for_good() {
+    let failures: [(&str, Change); 5] = [
+        ("silent", |fleet| fleet.set_silent(0, true)),
+        ("(StorageFault)", |fleet| {
+            fleet.set_problems(0, &["StorageFault"])
+        }),
+        ("(unknown code)", |fleet| {
+            fleet.set_problems(0, &["CallThisNumber"])
+        }),
+        ("cannot check", |fleet| *fleet.report(0) = Report::default()),
+        ("gone back", |fleet| {
+            fleet.release(0).pinned = Some(1);
+            fleet.release(0).running = Some(id(1));
+        }),
+    ];
+    for (reason, fail) in failures {
+        let mut fleet = Fleet::new(&["1", "2", ""]);
+        fleet.publish(2, 100);
+        fleet.pass_wave(2);
+        let healthy = fleet.sites.clone();
+        fail(&mut fleet);
+        fleet.wait(PROBLEM_GRACE.as_secs());
+
+        fleet.sites = healthy;
+        fleet.wait(DAY);
+        let status = fleet.state.status(fleet.sites.iter());
+        assert!(status.releases[0].summary.contains(reason), "{status:?}");
+        assert_eq!(fleet.alarms(), ["SiteRolloutStopped"]);
+        assert!(fleet.allowed(2).is_empty());
+    }
+}
+
+#[test]
+fn old_problems_do_not_count_and_a_short_one_restarts_the_soak() {
+    let mut fleet = Fleet::new(&["1", ""]);
+    fleet.set_problems(0, &["Throttled"]);
+    fleet.publish(1, 100);
+    fleet.release(0).running = Some(id(1));
+    fleet.wait(SOAK - 1);
+
+    fleet.set_problems(0, &["Throttled", "StorageFault"]);
+    fleet.wait(5);
+    fleet.set_problems(0, &["Throttled"]);
+    fleet.wait(SOAK - 1);
+    assert_eq!(fleet.allowed(1), [0]);
+    fleet.wait(1);
+    assert_eq!(fleet.allowed(1), [0, 1]);
+}
+
+#[test]
+fn the_problem_of_a_stopped_release_does_not_excuse_the_next() {
+    let mut fleet = Fleet::new(&["1", ""]);
+    for serial in [1, 2] {
+        fleet.publish(serial, 100);
+        fleet.set_problems(0, &["StorageFault"]);
+        fleet.pass_wave(serial);
+        assert_eq!(fleet.phase(), Phase::Stopped);
+    }
+}
+
+#[test]
+fn one_canary_replaces_a_first_wave_that_takes_no_part() {
+    let exclusions: [Change; 4] = [
+        |fleet| fleet.release(0).pinned = Some(7),
+        |fleet| fleet.release(0).follows_hub = false,
+        |fleet| fleet.release(0).min_share = 90,
+        |fleet| fleet.release(0).running = Some(id(9)),
+    ];
+    for exclude in exclusions {
+        let mut fleet = Fleet::new(&["1", "2", "2", "2"]);
+        exclude(&mut fleet);
+        fleet.set_problems(1, &["Throttled"]);
+        fleet.publish(1, 60);
+        assert_eq!(fleet.allowed(1), [2]);
+        fleet.pass_wave(1);
+        assert_eq!(fleet.allowed(1), [1, 2, 3]);
+    }
+}
+
+#[test]
+fn a_wave_that_proves_nothing_raises_an_alarm_and_can_be_skipped() {
+    let obstacles: [Change; 3] = [
+        |fleet| fleet.set_silent(0, true),
+        |fleet| fleet.release(0).delay = Some(DelayKind::Held),
+        |fleet| {
+            fleet.release(0).running = Some(id(1));
+            fleet.release(0).is_upgrading = true;
+        },
+    ];
+    for obstruct in obstacles {
+        let mut fleet = Fleet::new(&["1", "", ""]);
+        obstruct(&mut fleet);
+        fleet.publish(1, 100);
+        fleet.wait(SOAK);
+        assert!(fleet.alarms().is_empty());
+        fleet.wait(fleet.state.timing.alarm_after_seconds);
+        assert_eq!(fleet.alarms(), ["SiteRolloutStalled"]);
+        assert!(!fleet.allowed(1).contains(&1));
+
+        fleet
+            .state
+            .skip(&[name(0)], &fleet.sites, fleet.seconds as i64)
+            .unwrap();
+        fleet.wait(0);
+        assert_eq!(fleet.allowed(1), [1]);
+        assert!(fleet.alarms().is_empty());
+    }
+}
+
+#[test]
+fn absent_sites_are_passed_over_unless_they_are_the_majority() {
+    let mut fleet = Fleet::new(&["1", "1", ""]);
+    fleet.set_silent(1, true);
+    fleet.set_silent(2, true);
+    fleet.publish(1, 100);
+    fleet.pass_wave(1);
+    assert_eq!(fleet.allowed(1), [0]);
+
+    fleet.set_silent(2, false);
+    fleet.wait(0);
+    fleet.pass_wave(1);
+    assert_eq!(fleet.allowed(1), [0, 1, 2]);
+}
+
+#[test]
+fn a_stopped_release_stays_closed_behind_a_newer_one() {
+    let mut fleet = Fleet::new(&["1", ""]);
+    fleet.publish(1, 100);
+    fleet.release(0).undone = Some(id(1));
+    fleet.wait(0);
+    assert_eq!((fleet.phase(), fleet.allowed(1)), (Phase::Stopped, vec![0]));
+    assert!(matches!(
+        fleet.state.resume(&fleet.sites, 0),
+        Err(CommandError::StillFailing { .. })
+    ));
+
+    fleet.publish(2, 100);
+    fleet.state.resume(&fleet.sites, 0).unwrap();
+    fleet.pass_wave(2);
+    fleet.pass_wave(2);
+    assert_eq!((fleet.allowed(1), fleet.allowed(2)), (vec![], vec![0, 1]));
+    assert!(fleet.alarms().is_empty());
+
+    fleet.withdraw_newest();
+    assert_eq!((fleet.phase(), fleet.allowed(1)), (Phase::Stopped, vec![]));
+}
+
+#[test]
+fn a_higher_share_and_a_rebuilt_channel_get_waves_again() {
+    let mut fleet = Fleet::new(&["", "", ""]);
+    fleet.release(0).min_share = 10;
+    fleet.publish(1, 10);
+    fleet.pass_wave(1);
+    assert_eq!(fleet.phase(), Phase::Complete);
+    fleet.change_channel(|channel| channel.releases[0].share = 100);
+    assert_eq!(fleet.allowed(1), [0, 1]);
+
+    fleet.change_channel(|channel| channel.releases[0].serial = 9);
+    fleet.wait(SOAK);
+    assert_eq!(fleet.allowed(9), [0]);
+}
+
+#[test]
+fn reports_count_only_from_a_sites_turn_on() {
+    let mut fleet = Fleet::new(&["1", "2", "3", "3"]);
+    fleet.release(1).running = Some(id(1));
+    fleet.release(2).undone = Some(id(1));
+    fleet.publish(1, 100);
+    fleet.wait(SOAK);
+    assert_eq!(
+        (fleet.phase(), fleet.allowed(1)),
+        (Phase::Progressing, vec![0])
+    );
+
+    // This is also what a restored hub finds. The last site must not slip through.
+    fleet.pass_wave(1);
+    fleet.pass_wave(1);
+    assert_eq!((fleet.phase(), fleet.allowed(1)), (Phase::Stopped, vec![2]));
+}
+
+#[test]
+fn a_new_leader_neither_stops_nor_advances_before_it_sees_the_sites() {
+    let mut fleet = Fleet::new(&["1", ""]);
+    fleet.publish(1, 100);
+    fleet.change_leader();
+    fleet.unseen.remove(&1);
+    fleet.pass_wave(1);
+    assert_eq!(fleet.allowed(1), [0]);
+
+    fleet.unseen.clear();
+    fleet.wait(0);
+    assert_eq!(fleet.allowed(1), [0, 1]);
+}
+
+#[test]
+fn a_pause_takes_allowances_back_and_is_not_forgotten() {
+    let mut fleet = Fleet::new(&["1", ""]);
+    fleet.publish(1, 100);
+    fleet.state.pause(0);
+    fleet.wait(DAY);
+    assert!(fleet.allowed(1).is_empty());
+    assert_eq!(fleet.alarms(), ["SiteRolloutWaits"]);
+
+    fleet.state.resume(&fleet.sites, DAY as i64).unwrap();
+    assert_eq!(fleet.allowed(1), [0]);
+    assert!(fleet.alarms().is_empty());
+}
+
+#[test]
+fn a_stale_copy_is_named_and_never_replaces_the_channel() {
+    let mut fleet = Fleet::default();
+    fleet.publish(1, 100);
+    let stale = fleet.state.channel.clone().unwrap();
+    fleet.withdraw_newest();
+    fleet.state.record_copy("b", Ok(&stale), 0);
+    fleet.wait(DAY);
+    assert_eq!(
+        Vec::from_iter(fleet.state.channel_errors().into_keys()),
+        ["b"]
+    );
+    assert!(fleet.alarms().is_empty());
+
+    fleet.state.record_copy("a", Err("gone"), 0);
+    fleet.state.record_copy("b", Ok(&stale), 0);
+    assert!(fleet.state.listed().is_empty());
+    assert_eq!(fleet.alarms(), ["HubChannelUnreadable"]);
+}
