@@ -10,6 +10,7 @@ mod agent;
 pub mod channel;
 pub mod definition;
 mod options;
+pub mod overview;
 mod problems;
 pub mod protocol;
 pub mod proxy;

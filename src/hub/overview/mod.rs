@@ -1,0 +1,176 @@
+//! Shows a hub's sites in its status, in its metrics and at [`PATH`].
+
+mod metrics;
+mod problems;
+mod summary;
+#[cfg(test)]
+mod tests;
+
+pub use summary::{SiteState, SiteSummary, worst_first};
+
+use crate::rollout::RolloutState;
+use crate::{Hub, Presence, Sites};
+use coracle_client::{Client, ClientError};
+use coracle_diagnosis::cause::Cause;
+use coracle_diagnosis::cluster::{Code, Problem, Severity, silences};
+use coracle_diagnosis::gather::fetch;
+use coracle_diagnosis::health::Source;
+use coracle_exposition::TextEncoder;
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+/// It answers with a [`LiveState`].
+pub const PATH: &str = "/coracle/sites";
+/// How long a request waits for a hub that is starting.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What the Site objects do not say. The maps are by the sites' names.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LiveState {
+    /// The approved sites that are not connected, with the time of the last contact if a server knows it.
+    pub offline: BTreeMap<String, Option<String>>,
+    /// The sites whose problems are all silenced at the hub.
+    pub silenced_until: BTreeMap<String, String>,
+    /// The progress of the releases that sites should run, without the lists of sites.
+    pub rollouts: Vec<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollout_error: Option<String>,
+}
+
+impl LiveState {
+    /// `None` if the user may not read it, or if the server is of an earlier version.
+    pub async fn fetch(client: &Client) -> Result<Option<LiveState>, ClientError> {
+        match fetch(client, PATH, &[]).await {
+            Err(error) if matches!(error.code(), Some(403 | 404)) => Ok(None),
+            answer => serde_json::from_value(answer?)
+                .map_err(|error| ClientError::Decode(error.to_string())),
+        }
+    }
+
+    fn of_presence(hub: &Hub, sites: &Sites) -> LiveState {
+        let approved = sites.values().filter(|site| site.is_approved());
+        let offline = approved.filter_map(|site| match hub.presence(site.name()) {
+            Presence::Absent { last_contact } => Some((
+                site.name().to_owned(),
+                last_contact.map(|time| format!("{time:.0}")),
+            )),
+            _ => None,
+        });
+        LiveState {
+            offline: offline.collect(),
+            ..LiveState::default()
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum OverviewError {
+    #[error("this cluster is no hub: start one of its servers with `coracle up --hub`")]
+    NoHub,
+    #[error("the hub has not started on this server")]
+    NotStarted,
+}
+
+pub struct Overview {
+    client: Client,
+    hub: OnceLock<Hub>,
+}
+
+impl Overview {
+    pub fn new(client: Client) -> Overview {
+        Overview {
+            client: client.with_cached_reads(),
+            hub: OnceLock::new(),
+        }
+    }
+
+    /// The API serves the overview before the hub exists.
+    pub fn attach(&self, hub: Hub) {
+        self.hub.get_or_init(|| hub);
+    }
+
+    async fn active_hub(&self) -> Result<&Hub, OverviewError> {
+        let hub = self
+            .hub
+            .get()
+            .filter(|hub| hub.settings().is_some())
+            .ok_or(OverviewError::NoHub)?;
+        let mut active = hub.active();
+        match tokio::time::timeout(START_TIMEOUT, active.wait_for(|is_active| *is_active)).await {
+            Ok(Ok(_)) => Ok(hub),
+            _ => Err(OverviewError::NotStarted),
+        }
+    }
+
+    pub async fn live_state(&self) -> Result<LiveState, OverviewError> {
+        let hub = self.active_hub().await?;
+        let sites = hub.sites().borrow().clone();
+        let mut live = LiveState::of_presence(hub, &sites);
+
+        let mut problems = problems::of_sites(&sites);
+        silences::apply(
+            &self.client,
+            &mut problems,
+            coracle_object::clock::now().as_second(),
+        )
+        .await;
+        live.silenced_until = problems::silenced_sites(&problems);
+
+        match RolloutState::fetch(&self.client).await {
+            Ok(state) => live
+                .rollouts
+                .extend(state.iter().flat_map(|state| rollouts(state, &sites))),
+            Err(error) => live.rollout_error = Some(error.to_string()),
+        }
+        Ok(live)
+    }
+}
+
+fn rollouts(state: &RolloutState, sites: &Sites) -> Vec<Value> {
+    let releases = state.status(sites.values().map(AsRef::as_ref)).releases;
+    releases
+        .iter()
+        .filter(|release| !release.sites.is_empty())
+        .map(|release| {
+            json!({
+                "number": release.number, "phase": release.phase, "summary": release.summary,
+                "stoppedBy": release.stopped_by, "running": release.running, "total": release.total,
+            })
+        })
+        .collect()
+}
+
+impl Source for Overview {
+    fn problems(&self) -> BoxFuture<'_, Vec<Problem>> {
+        Box::pin(async {
+            match self.active_hub().await {
+                Ok(hub) => problems::of_sites(&hub.sites().borrow()),
+                Err(OverviewError::NoHub) => Vec::new(),
+                Err(error @ OverviewError::NotStarted) => {
+                    let cause = Cause::new("cannot check the hub's sites")
+                        .because(error.to_string())
+                        .mend("try again; if it stays so, look at the server's log");
+                    vec![Problem::without_object(Code::Unknown, Severity::Act, cause)]
+                }
+            }
+        })
+    }
+
+    fn write_metrics(&self, page: &mut TextEncoder) {
+        let Some(hub) = self.hub.get().filter(|hub| *hub.active().borrow()) else {
+            return;
+        };
+
+        let sites = hub.sites().borrow().clone();
+        let live = LiveState::of_presence(hub, &sites);
+        metrics::write(
+            page,
+            &worst_first(sites.values().map(AsRef::as_ref), Some(&live)),
+        );
+    }
+}
