@@ -12,6 +12,7 @@ use coracle_backup::Source;
 use coracle_diagnosis::cluster::Checks;
 use coracle_diagnosis::health::{Health, PROBING};
 use coracle_exposition::TextEncoder;
+use coracle_hub::overview::{self, Overview};
 use coracle_mesh::PeerId;
 use coracle_raft::{EncryptionAtRest, MembershipControl};
 use coracle_store::engine::EngineError;
@@ -38,6 +39,7 @@ pub struct ServerAdminApi {
     members: Members,
     report: CertificatesApi,
     health: Arc<Health>,
+    overview: Arc<Overview>,
     operation_permits: Arc<Semaphore>,
 }
 
@@ -49,6 +51,7 @@ impl ServerAdminApi {
         report: CertificatesApi,
         (removal, status): (NodeRemover, AnnouncementStatus),
         health: Arc<Health>,
+        overview: Arc<Overview>,
     ) -> ServerAdminApi {
         let members = Members {
             control,
@@ -63,6 +66,7 @@ impl ServerAdminApi {
             members,
             report,
             health,
+            overview,
             operation_permits: Arc::new(Semaphore::new(OPERATIONS_MAX)),
         }
     }
@@ -70,7 +74,7 @@ impl ServerAdminApi {
 
 impl AdminApi for ServerAdminApi {
     fn is_cluster_well(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async { self.health.status(PROBING).await.well })
+        Box::pin(async { self.health.status(PROBING).await.is_itself_well() })
     }
 
     fn write_metrics(&self, page: &mut TextEncoder) {
@@ -83,6 +87,7 @@ impl AdminApi for ServerAdminApi {
         let permits = Arc::clone(&self.operation_permits);
         let (members, report) = (self.members.clone(), self.report.clone());
         let (directory, health) = (self.snapshots.clone(), self.health.clone());
+        let overview = self.overview.clone();
         Box::pin(async move {
             let busy = || {
                 ApiError::too_many_requests(
@@ -129,6 +134,10 @@ impl AdminApi for ServerAdminApi {
                         ..PROBING
                     })
                     .await)),
+                overview::PATH if method == Method::GET => match overview.live_state().await {
+                    Ok(live) => answer(Ok(live)),
+                    Err(error) => ApiError::unavailable(error.to_string()).into_response(),
+                },
                 "/coracle/alerts/test" if method == Method::POST => {
                     match coracle_alerts::send_test(&report.client).await {
                         Ok(()) => json_response(200, json!({"status": "Success"}).to_string()),

@@ -8,6 +8,8 @@ mod agent;
 mod clock;
 pub mod data_dir;
 mod failover;
+mod hub;
+mod hub_rollouts;
 mod leadership;
 pub mod membership;
 pub mod network;
@@ -107,6 +109,8 @@ pub struct NodeConfig {
     pub failover: FailoverSettings,
     /// This server's options for the site's release channel.
     pub releases: Option<coracle_releases::site::Settings>,
+    /// This server's options that make its cluster a hub, or a site of one.
+    pub hub: coracle_hub::Options,
     /// The time between an agent's heartbeats, if it pays for its bytes.
     pub metered: Option<Duration>,
     /// The providers through which people sign in.

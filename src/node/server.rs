@@ -27,6 +27,7 @@ use coracle_api::{Api, User};
 use coracle_client::Client;
 use coracle_diagnosis::cluster::RemoteAgents;
 use coracle_diagnosis::health::Health;
+use coracle_hub::overview::Overview;
 use coracle_mesh::identity::pki_dir;
 use coracle_mesh::identity::{Authority, NodeSubject, ServerNames};
 use coracle_mesh::join::MemberAddresses;
@@ -147,10 +148,12 @@ impl Node {
         let announcements = self.start_removal(removal.clone(), &membership.mesh);
         let remote_agents = RemoteAgents::new(coracle_network::reachability::is_on_lan);
         let health = Health::new(masters.clone(), remote_agents);
+        let overview = Arc::new(Overview::new(masters.clone()));
         self.start_maintenance(
             &config,
             &raft,
             (&api, health.clone()),
+            overview.clone(),
             (report, removal.clone(), announcements.clone()),
         );
         let stop = self.stop.child_token();
@@ -305,6 +308,14 @@ impl Node {
             &masters,
             control.clone(),
         );
+        let (hub, agent) = self.start_hub(super::hub::HubParts {
+            config: &config,
+            api: &api,
+            health: &health,
+            overview,
+            control: control.clone(),
+            client: &client,
+        });
         let grace = config.node_monitor_grace_period;
         let leads = self.start_leader_tasks(control, &api, &client, (authority, grace));
         self.start_ingress_certificates(&config, &leads, &client);
@@ -333,9 +344,10 @@ impl Node {
             client: client("system:coracle:releases", &["system:masters"]),
             health,
             upgrader,
-            hub: None,
+            hub: Some(Arc::new(coracle_hub::channel::ChannelClient::new(agent))),
             archives: self.start_kubelet(config, runtime, role).await?,
         };
+        self.start_rollouts(hub, &site, &client);
         self.run_until_stop("releases", site.run());
         Ok(())
     }
@@ -408,6 +420,7 @@ impl Node {
         config: &NodeConfig,
         raft: &Raft,
         (api, health): (&Api, Arc<Health>),
+        overview: Arc<Overview>,
         (report, removal, announcements): (CertificatesApi, NodeRemover, AnnouncementStatus),
     ) {
         let source = coracle_backup::Source {
@@ -423,6 +436,7 @@ impl Node {
             report,
             (removal, announcements),
             health,
+            overview,
         )));
         let (control, name) = (raft.control(), config.node_name.clone());
         let other_servers = move || {

@@ -34,7 +34,7 @@ pub fn run(args: ReleaseArgs, client: ClientArgs) -> Outcome {
     reason = "they are the names of the options"
 )]
 pub struct FollowArgs {
-    /// On a server: the channel whose releases this site follows. https://…, http://…, oci://REGISTRY/NAME:TAG, or a directory.
+    /// On a server: the channel whose releases this site follows. https://…, http://…, oci://REGISTRY/NAME:TAG, a directory, or `hub`.
     #[arg(long, value_name = "URL", requires = "release_key", value_parser = checked::<Source>)]
     release_channel: Option<String>,
     /// What `coracle release keygen` has printed. May be repeated.
@@ -90,7 +90,7 @@ impl FollowArgs {
 }
 
 /// Keeps an option as text, which is how the cluster stores it.
-fn checked<T: std::str::FromStr>(text: &str) -> Result<String, T::Err> {
+pub(super) fn checked<T: std::str::FromStr>(text: &str) -> Result<String, T::Err> {
     text.parse::<T>().map(|_| text.to_owned())
 }
 

@@ -68,6 +68,7 @@ pub fn run(args: &DemoArgs) -> Outcome {
         kubelet_listen: None,
         metered: None,
         releases: None,
+        hub: coracle_hub::Options::default(),
         advertise: Some(node.listen.ip()),
         tls_names: Vec::new(),
         bridge: node.record.network.bridge.clone(),

@@ -4,6 +4,7 @@ pub mod config_file;
 pub(crate) mod failover_args;
 mod folders;
 mod host_names;
+pub(crate) mod hub_args;
 pub mod ingress_args;
 pub(crate) mod log_limit;
 pub mod member_args;
@@ -174,6 +175,7 @@ fn start(
         "--seed creates a cluster, and this node joins one: leave it out, and keep the seed off this node"
     );
     let config = NodeConfig {
+        hub: args.hub.options(is_agent, &node_name, &data_dir)?,
         data_dir,
         run_dir: names.run_dir,
         node_name,

@@ -132,4 +132,6 @@ pub struct NodeFlags {
     pub sign_in: sign_in_args::SignInArgs,
     #[command(flatten)]
     pub releases: crate::admin::release::FollowArgs,
+    #[command(flatten)]
+    pub hub: super::hub_args::HubArgs,
 }
