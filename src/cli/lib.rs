@@ -20,8 +20,8 @@ pub use coracle_node::process::allocator::CountingAllocator;
 use admin::up::{self, config_file};
 use admin::{
     alerts, audit, certs, console, demo, doctor, encryption, hello, image, kubeconfig, net, node,
-    profile, ps, recover, release, reset, secrets_key, snapshot, status, tls, token, ui, upgrade,
-    volume, why, witness,
+    profile, ps, recover, release, reset, secrets_key, site, snapshot, status, tls, token,
+    ui, upgrade, volume, why, witness,
 };
 use clap::{Parser, Subcommand};
 use coracle_kubectl::print::object_format::FormatError;
@@ -148,6 +148,8 @@ enum Verb {
     Volume(volume::VolumeArgs),
     /// Build signed releases, which sites follow in waves and undo by themselves.
     Release(release::ReleaseArgs),
+    /// On a hub: list, approve and reach its sites, and roll releases out to them.
+    Site(site::SiteArgs),
     /// Show the pod network's routes to other nodes, and trace packets between pods.
     Net(net::NetArgs),
     /// Manage the tokens that nodes join the cluster with.
@@ -360,6 +362,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
         Verb::Doctor(args) if args.verify => doctor::verify::run(&client.data_dir),
         Verb::Doctor(args) => Ok(doctor::run(args.fix, &client.data_dir)),
         Verb::Release(args) => release::run(args, client),
+        Verb::Site(args) => client_verb(site::run(args, client)),
         Verb::Profile(args) => profile::run(args),
         Verb::Explain(args) => client_verb(explain::run(args, client)),
         Verb::ApiResources(args) => client_verb(api_resources::run(args, client)),

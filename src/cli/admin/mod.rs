@@ -23,6 +23,7 @@ pub mod reset;
 pub mod secrets_key;
 pub mod service_file;
 pub mod silences;
+pub mod site;
 pub mod snapshot;
 pub mod status;
 pub mod tls;

@@ -62,7 +62,7 @@ pub async fn run(args: StatusArgs, client: ClientArgs) -> Outcome {
     }
 }
 
-fn headline(status: &ClusterStatus) -> String {
+pub fn headline(status: &ClusterStatus) -> String {
     let problems = &status.problems;
     let line = match status.urgent().count() {
         0 if problems.is_empty() && status.in_progress.is_empty() => "Everything is well.",
@@ -256,7 +256,7 @@ fn percent(part: Option<u64>, all: Option<u64>) -> Option<String> {
     Some(format!("{}%", part.saturating_mul(100).checked_div(all)?))
 }
 
-fn rows(nodes: &[NodeState], headers: bool) -> Vec<Vec<String>> {
+pub fn rows(nodes: &[NodeState], headers: bool) -> Vec<Vec<String>> {
     let known = |(_, cell): &&Column| nodes.iter().any(|node| cell(node).is_some());
     let columns: Vec<&Column> = COLUMNS.iter().filter(known).collect();
     let head = headers.then(|| columns.iter().map(|(name, _)| (*name).to_owned()).collect());

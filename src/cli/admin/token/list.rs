@@ -39,12 +39,15 @@ fn table(tokens: &[JoinToken], now: Timestamp, header: bool) -> String {
     render(&lines, &mut Vec::new())
 }
 
-fn row(token: &JoinToken, now: Timestamp) -> Vec<String> {
-    let expires = match token.expires {
+pub fn expiry(expires: Option<Timestamp>, now: Timestamp) -> String {
+    match expires {
         None => "never".to_owned(),
         Some(at) if at <= now => "expired".to_owned(),
         Some(at) => format!("in {}", human_duration(at.as_second() - now.as_second())),
-    };
+    }
+}
+
+fn row(token: &JoinToken, now: Timestamp) -> Vec<String> {
     let used = match token.uses_max {
         None => token.admitted.len().to_string(),
         Some(uses) => format!("{} of {uses}", token.admitted.len()),
@@ -52,7 +55,7 @@ fn row(token: &JoinToken, now: Timestamp) -> Vec<String> {
     vec![
         token.id.clone(),
         token.role.clone(),
-        expires,
+        expiry(token.expires, now),
         used,
         token.description.clone(),
     ]

@@ -4,6 +4,8 @@ mod create;
 mod list;
 mod revoke;
 
+pub(super) use list::expiry;
+
 use coracle_client::{Client, ClientError, ListParams};
 use coracle_join_token::{JoinToken, NAMESPACE, TYPE};
 use coracle_kubectl::Outcome;

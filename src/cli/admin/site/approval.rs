@@ -1,0 +1,263 @@
+//! `coracle site approve`, `revoke` and `remove` on a hub, and `identity` at a site.
+
+use crate::admin::up::hub_args::parse_site_name;
+use anyhow::{Context, ensure};
+use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType};
+use coracle_hub::secrets::{self, NAMESPACE, SITE_KEY, StateError};
+use coracle_hub::site::{CLONED, REENROL_ANNOTATION, RESTORED_ANNOTATION, SITES};
+use coracle_hub::{Approval, Site};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
+use k8s_openapi::api::core::v1::Secret;
+use serde_json::json;
+use std::process::ExitCode;
+
+/// 80 bits: nobody can make a key whose fingerprint begins with the same characters.
+const FINGERPRINT_CHARS_MIN: usize = 16;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Let sites in that wait for approval.
+    Approve(ApproveArgs),
+    /// Disconnect sites and keep their keys out.
+    Revoke {
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+        /// Tell every cluster with such a key to make a new one and ask for approval. This separates clones.
+        #[arg(long)]
+        reenrol: bool,
+    },
+    /// Forget sites. One that still runs asks for approval again; `revoke` keeps it out.
+    #[command(visible_aliases = ["rm", "delete"])]
+    Remove {
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+        /// Also forget a revocation.
+        #[arg(long)]
+        force: bool,
+    },
+    /// At a site: print the fingerprint of its key.
+    Identity {
+        /// Replace the key, which makes this cluster a new site. It needs a valid token and a new approval.
+        #[arg(long)]
+        reset: bool,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct ApproveArgs {
+    #[arg(value_name = "NAME", required_unless_present_any = ["all", "restored"], conflicts_with_all = ["all", "restored"])]
+    names: Vec<String>,
+    /// Approve all sites that wait, whoever they are.
+    #[arg(long)]
+    all: bool,
+    /// Confirm the approvals that have come from a snapshot of the hub.
+    #[arg(long)]
+    restored: bool,
+    /// Only if the site's key has this fingerprint. Its first 16 characters are enough.
+    #[arg(long, value_name = "TEXT")]
+    fingerprint: Option<String>,
+    /// Give the site this name. A site that waits under that name gives way.
+    #[arg(long, value_name = "NAME", value_parser = parse_site_name)]
+    rename: Option<String>,
+    /// Also approve a site that is revoked or cloned.
+    #[arg(long)]
+    force: bool,
+}
+
+pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
+    let client = client.connect()?.client;
+    match verb {
+        Verb::Approve(args) => approve(&client, &args).await?,
+        Verb::Revoke { names, reenrol } => {
+            for site in named(&all_sites(&client).await?, &names)? {
+                set_approval(&client, site, Approval::Revoked, reenrol).await?;
+                println!("site {} revoked", site.name());
+            }
+        }
+        Verb::Remove { names, force } => remove(&client, &names, force).await?,
+        Verb::Identity { reset } => identity(&client, reset).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn all_sites(client: &Client) -> Result<Vec<Site>, StateError> {
+    match client.list(None, &ListParams::default()).await {
+        Err(error) if error.is_not_found() => Err(StateError::NoHub),
+        listed => Ok(listed?.0),
+    }
+}
+
+fn named<'a>(sites: &'a [Site], names: &[String]) -> Result<Vec<&'a Site>, anyhow::Error> {
+    let find = |name: &String| {
+        let site = sites.iter().find(|site| site.name() == name);
+        site.with_context(|| {
+            format!("no site {name}, so nothing was changed; `coracle site ls` lists them")
+        })
+    };
+    names.iter().map(find).collect()
+}
+
+impl ApproveArgs {
+    fn select<'a>(&self, sites: &'a [Site]) -> Result<Vec<&'a Site>, anyhow::Error> {
+        ensure!(
+            self.names.len() == 1 || self.fingerprint.is_none() && self.rename.is_none(),
+            "--fingerprint and --rename need the name of one site"
+        );
+
+        let mut chosen = named(sites, &self.names)?;
+        chosen.extend(sites.iter().filter(|site| match site.spec.approval {
+            Approval::Pending => self.all,
+            Approval::Approved => self.restored && site.annotation(RESTORED_ANNOTATION).is_some(),
+            Approval::Revoked => false,
+        }));
+        chosen.iter().try_for_each(|site| self.check(site))?;
+        Ok(chosen)
+    }
+
+    fn check(&self, site: &Site) -> Result<(), anyhow::Error> {
+        let name = site.name();
+        if let Some(fingerprint) = &self.fingerprint {
+            ensure!(
+                fingerprint.len() >= FINGERPRINT_CHARS_MIN,
+                "--fingerprint needs at least {FINGERPRINT_CHARS_MIN} characters"
+            );
+            ensure!(
+                site.spec.key.starts_with(&fingerprint.to_ascii_lowercase()),
+                "the site {name} has another key, so it is not the cluster that you mean; `coracle status` there shows its name"
+            );
+        }
+        if self.force || site.is_approved() {
+            return Ok(());
+        }
+
+        ensure!(
+            site.spec.approval != Approval::Revoked,
+            "the site {name} is revoked; --force lets everybody in who has its key"
+        );
+        ensure!(
+            site.condition(CLONED).is_none(),
+            "several clusters have the key of {name}; separate them with `coracle site revoke --reenrol {name}`"
+        );
+        Ok(())
+    }
+}
+
+async fn approve(client: &Client, args: &ApproveArgs) -> Result<(), anyhow::Error> {
+    let sites = all_sites(client).await?;
+    let chosen = args.select(&sites)?;
+    if chosen.is_empty() {
+        eprintln!("No site waits for approval");
+    }
+
+    for site in chosen {
+        let name = args.rename.as_deref().unwrap_or(site.name());
+        if name == site.name() {
+            set_approval(client, site, Approval::Approved, false).await?;
+        } else {
+            approve_as(client, site, name, &sites).await?;
+        }
+        println!("site {name} approved, with the key {}", site.spec.key);
+    }
+    Ok(())
+}
+
+/// The new Site comes first, so that the key is always known. Repeating the command finishes an interrupted one.
+async fn approve_as(
+    client: &Client,
+    site: &Site,
+    name: &str,
+    sites: &[Site],
+) -> Result<(), anyhow::Error> {
+    if let Some(holder) = sites.iter().find(|other| other.name() == name) {
+        ensure!(
+            holder.spec.approval == Approval::Pending
+                || holder.is_approved() && holder.spec.key == site.spec.key,
+            "the name {name} belongs to another site; `coracle site rm {name}` frees it"
+        );
+        delete(client, holder).await?;
+    }
+
+    let mut renamed = site.clone();
+    renamed.spec.approval = Approval::Approved;
+    let annotations = renamed.metadata.annotations.get_or_insert_default();
+    annotations.retain(|key, _| key != REENROL_ANNOTATION && key != RESTORED_ANNOTATION);
+
+    let body = coracle_hub::manifest(name, &renamed);
+    client
+        .send_value(http::Method::POST, SITES, Some(("application/json", &body)))
+        .await?;
+    Ok(delete(client, site).await?)
+}
+
+/// The key is immutable, so the patch fails if another site has taken the name meanwhile.
+async fn set_approval(
+    client: &Client,
+    site: &Site,
+    approval: Approval,
+    reenrol: bool,
+) -> Result<(), ClientError> {
+    let patch = json!({
+        "metadata": {"annotations": {REENROL_ANNOTATION: reenrol.then_some("true"), RESTORED_ANNOTATION: null}},
+        "spec": {"key": site.spec.key, "approval": approval},
+    });
+    client
+        .patch::<Site>(None, site.name(), None, PatchType::Merge, &patch)
+        .await
+        .map(drop)
+}
+
+pub(super) async fn delete(client: &Client, site: &Site) -> Result<(), ClientError> {
+    let params = DeleteParams {
+        precondition_uid: site.metadata.uid.clone(),
+        ..DeleteParams::default()
+    };
+    client.delete::<Site>(None, site.name(), &params).await
+}
+
+async fn remove(client: &Client, names: &[String], force: bool) -> Result<(), anyhow::Error> {
+    let sites = all_sites(client).await?;
+    let chosen = named(&sites, names)?;
+    for site in &chosen {
+        ensure!(
+            force || site.spec.approval != Approval::Revoked,
+            "the site {} is revoked, and this record keeps its key out; with --force it may ask for approval again",
+            site.name()
+        );
+    }
+
+    for site in chosen {
+        delete(client, site).await?;
+        println!("site {} removed", site.name());
+    }
+    eprintln!(
+        "A site that still runs asks for approval again; `coracle site revoke` keeps it out."
+    );
+    Ok(())
+}
+
+async fn identity(client: &Client, reset: bool) -> Result<(), anyhow::Error> {
+    const NO_SITE: &str = "this cluster is not a site; start one of its servers with --hub-address";
+    if !reset {
+        println!(
+            "{}",
+            secrets::read_key(client, SITE_KEY)
+                .await?
+                .context(NO_SITE)?
+                .fingerprint()
+        );
+        return Ok(());
+    }
+
+    match client
+        .delete::<Secret>(Some(NAMESPACE), SITE_KEY, &DeleteParams::default())
+        .await
+    {
+        Err(error) if error.is_not_found() => anyhow::bail!(NO_SITE),
+        deleted => deleted?,
+    }
+    println!(
+        "This cluster gets a new key and asks for approval; `coracle status` shows under which name."
+    );
+    Ok(())
+}
