@@ -106,6 +106,13 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         let list = access_list(&access, Timestamp::now());
         print!("{WARNING}{list}{REMEDY}");
     }
+    if !access.sites.is_empty() {
+        println!(
+            "Warning: this hub accepts these sites, even if they were revoked since: {}. After the start, revoke those \
+             again, and confirm the others with `coracle site approve --restored`.",
+            access.sites.join(", ")
+        );
+    }
     println!(
         "Start the node with `coracle up`. Other servers must join again with empty data directories."
     );

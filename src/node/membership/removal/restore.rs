@@ -9,6 +9,7 @@ use crate::pki::{AUTHORITY, TOKEN_KEYS};
 use crate::{ClusterConfig, KEY_ANNOTATION};
 use anyhow::Context;
 use coracle_backup::Amendments;
+use coracle_hub::site::RESTORED_ANNOTATION;
 use coracle_join_token::JoinToken;
 use coracle_mesh::identity::{Authority, NodeIdentity, NodeSubject};
 use coracle_mesh::join::Role;
@@ -40,13 +41,15 @@ pub struct SnapshotAccess {
     pub tokens: BTreeMap<String, JoinToken>,
     /// Whether the authority and the signing key for service account tokens are replaced.
     pub has_new_authority: bool,
+    /// The names of the approved sites, if the cluster is a hub.
+    pub sites: Vec<String>,
     removed: RemovedNodes,
     /// Store keys of the Secrets with the cluster's keys.
     key_secrets: Vec<String>,
     /// Store keys of the objects to leave out.
     omitted: BTreeSet<String>,
-    /// Replicated volumes by store key, amended so that their copies can bring newer records.
-    volumes: BTreeMap<String, Vec<u8>>,
+    /// By store key: replicated volumes, amended so that their copies can bring newer records, and marked Sites.
+    amended: BTreeMap<String, Vec<u8>>,
 }
 
 impl SnapshotAccess {
@@ -80,8 +83,17 @@ impl SnapshotAccess {
                     ["metadata", "annotations", coracle_replication::RESTORED_FOR],
                     nodes,
                 );
-                self.volumes
+                self.amended
                     .insert(key.to_owned(), serde_json::to_vec(&volume)?);
+            }
+        } else if let Some(name) = key.strip_prefix("sites.coracle.dev/") {
+            let mut site = object()?;
+            if site.field(["spec", "approval"]) == "Approved" {
+                // It may have been revoked since. `coracle status` says so until a person has checked.
+                site.set(["metadata", "annotations", RESTORED_ANNOTATION], "true");
+                self.amended
+                    .insert(key.to_owned(), serde_json::to_vec(&site)?);
+                self.sites.push(name.to_owned());
             }
         } else if key.starts_with("pods/") && !stolen.is_empty() {
             // Their service account tokens end with them.
@@ -176,7 +188,7 @@ impl SnapshotAccess {
         };
         Ok(Amendments {
             omitted: std::mem::take(&mut self.omitted),
-            replaced: std::mem::take(&mut self.volumes),
+            replaced: std::mem::take(&mut self.amended),
             prepare: Some(Box::new(move |pki: &Path| {
                 prepare(pki).map_err(|cause| format!("{cause:#}"))
             })),
