@@ -1,5 +1,6 @@
 //! State shared by the parts of a member: openraft's handle, the client for other members, and queries on both.
 
+use super::NodeId;
 use super::election::leader_lease::LeaderLease;
 use super::election::pre_vote::is_quorum;
 use super::log::abstention;
@@ -9,9 +10,9 @@ use super::repair::standing::Standing;
 use super::snapshot::stream::SnapshotStream;
 use super::transport::peer_client::PeerClient;
 use super::transport::wire::Position;
-use super::{NodeId, Types};
+use crate::types::{Consensus, LogId, Snapshot, SnapshotMeta, Vote};
 use coracle_store::Store;
-use openraft::{LogId, ServerState, Snapshot, SnapshotMeta, Vote};
+use openraft::ServerState;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub type Metrics = openraft::RaftMetrics<NodeId, super::Member>;
 pub type ServerMetrics = openraft::metrics::RaftServerMetrics<NodeId, super::Member>;
 
 pub struct Core {
-    pub raft: openraft::Raft<Types>,
+    pub raft: Consensus,
     pub peers: PeerClient,
     pub disk_space: DiskSpace,
     pub lease: LeaderLease,
@@ -70,8 +71,8 @@ pub enum Route {
 /// A consistent snapshot of this member's raft state, taken inside openraft.
 #[derive(Debug, Clone)]
 pub struct RaftState {
-    pub vote: Vote<NodeId>,
-    pub committed: Option<LogId<NodeId>>,
+    pub vote: Vote,
+    pub committed: Option<LogId>,
     pub leading: bool,
     pub configs: Vec<BTreeSet<NodeId>>,
 }
@@ -79,7 +80,7 @@ pub struct RaftState {
 impl Core {
     /// `found` is the index of the newest log entry when the log was opened.
     pub fn new(
-        raft: openraft::Raft<Types>,
+        raft: Consensus,
         peers: PeerClient,
         disk_space: DiskSpace,
         standing: Standing,
@@ -275,7 +276,7 @@ impl Core {
         Some(Position { term, last })
     }
 
-    pub fn last_log(&self) -> Option<LogId<NodeId>> {
+    pub fn last_log(&self) -> Option<LogId> {
         self.raft.data_metrics().borrow().last_log
     }
 
@@ -286,7 +287,7 @@ impl Core {
     }
 
     /// Makes openraft store a newer vote without any other effect. False: it has stopped.
-    pub async fn adopt_vote(&self, vote: Vote<NodeId>) -> bool {
+    pub async fn adopt_vote(&self, vote: Vote) -> bool {
         let nothing = Snapshot {
             meta: SnapshotMeta::default(),
             snapshot: Box::new(SnapshotStream::outgoing(self.store.clone(), Vec::new())),

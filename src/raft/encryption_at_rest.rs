@@ -1,12 +1,12 @@
 //! Encryption of a running member's Secrets: reports the keys in use and rotates them without interruption.
 
-use super::Types;
 use super::log::compaction;
 use super::log::purged_index;
 use super::log::segments::Segments;
 use super::open::Raft;
 use super::snapshot::local::LocalSnapshot;
 use super::snapshot::stream;
+use crate::types::Consensus;
 use coracle_store::Applier;
 use coracle_store::disk::{Disk, blocking};
 use coracle_store::encrypted_engine::EncryptedEngine;
@@ -35,7 +35,7 @@ pub struct EncryptionAtRest {
     applier: Arc<Applier>,
     segments: Arc<Mutex<Segments>>,
     local_snapshot: Arc<LocalSnapshot>,
-    member: openraft::Raft<Types>,
+    member: Consensus,
 }
 
 /// The encryption keys and their use.

@@ -48,6 +48,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod types;
 
 use coracle_store::{Txn, TxnOutcome};
 use serde::{Deserialize, Serialize};

@@ -11,14 +11,15 @@ use super::repair::set_aside::{LOG, REJOIN};
 use super::repair::{Outcome, Parts, Repair};
 use super::snapshot::stream::OutgoingSnapshot;
 use super::state_machine::{InterruptedSnapshot, Progress, StateMachine};
-use super::{Member, NodeId, OpenError, Types};
+use super::{Member, NodeId, OpenError};
+use crate::types::{Entry, LogId, Membership, StoredMembership, Vote};
 use coracle_profile::StoreProfile;
 use coracle_store::digest_engine::Trust;
 use coracle_store::disk::{Disk, Lock, blocking};
 use coracle_store::engine::EngineError;
 use coracle_store::{Revision, Row, StdDisk, Store};
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
-use openraft::{CommittedLeaderId, LogId, Membership, RaftLogReader, StoredMembership, Vote};
+use openraft::{CommittedLeaderId, RaftLogReader};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::Path;
@@ -106,7 +107,7 @@ fn without_waiting() -> Arc<DiskStall> {
 }
 
 /// The progress of a member that is the only voter from `end` on.
-fn single_voter_at(end: LogId<NodeId>) -> Progress {
+fn single_voter_at(end: LogId) -> Progress {
     let membership = Membership::new(
         vec![BTreeSet::from([LEGACY_MEMBER])],
         BTreeMap::from([(LEGACY_MEMBER, Member::default())]),
@@ -118,10 +119,7 @@ fn single_voter_at(end: LogId<NodeId>) -> Progress {
 }
 
 /// Ends the old log, so that it continues at `end`. The applied state is flushed with it.
-async fn end_old_log(
-    log: &mut Log,
-    end: LogId<NodeId>,
-) -> Result<(), openraft::StorageError<NodeId>> {
+async fn end_old_log(log: &mut Log, end: LogId) -> Result<(), openraft::StorageError<NodeId>> {
     let vote = Vote::new(end.leader_id.term, LEGACY_MEMBER);
     log.save_vote(&vote).await?;
     log.purge(end).await
@@ -235,7 +233,7 @@ async fn apply_all(
     let first = machine.last_applied().map_or(0, |id| id.index + 1) + missing;
     loop {
         let from = first + count;
-        let entries: Vec<openraft::Entry<Types>> = log
+        let entries: Vec<Entry> = log
             .try_get_log_entries(from..from.saturating_add(ENTRIES_PER_STEP))
             .await?;
         if entries.is_empty() {

@@ -3,14 +3,14 @@
 use super::log::encode;
 use super::repair::State;
 use super::snapshot::stream::{self, SnapshotStream};
-use super::{Member, NodeId, Outcomes, Proposal, Types};
+use super::{NodeId, Outcomes, Proposal, Types};
+use crate::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership};
 use coracle_store::Applier;
 use coracle_store::disk::{Disk, DiskPool, blocking};
 use coracle_store::engine::EngineError;
-use openraft::storage::{RaftStateMachine, Snapshot};
+use openraft::storage::RaftStateMachine;
 use openraft::{
-    AnyError, Entry, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, SnapshotMeta,
-    StorageError, StorageIOError, StoredMembership,
+    AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageError, StorageIOError,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -21,12 +21,12 @@ use tokio::sync::{mpsc, watch};
 /// The position of the state, written in the same atomic batch as the state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    pub applied: Option<LogId<NodeId>>,
-    pub membership: StoredMembership<NodeId, Member>,
+    pub applied: Option<LogId>,
+    pub membership: StoredMembership,
 }
 
 /// A snapshot whose transfer was interrupted.
-pub type InterruptedSnapshot = Arc<Mutex<Option<Snapshot<Types>>>>;
+pub type InterruptedSnapshot = Arc<Mutex<Option<Snapshot>>>;
 
 /// openraft's state machine.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub struct StateMachine {
     /// A snapshot whose transfer was interrupted, to be continued.
     unsent: InterruptedSnapshot,
     /// The position last reported to openraft as a snapshot.
-    built: Option<LogId<NodeId>>,
+    built: Option<LogId>,
     /// Index of the newest applied entry.
     applied: watch::Sender<u64>,
     _lease: mpsc::Sender<()>,
@@ -72,7 +72,7 @@ impl StateMachine {
         machine
     }
 
-    pub fn last_applied(&self) -> Option<LogId<NodeId>> {
+    pub fn last_applied(&self) -> Option<LogId> {
         self.progress.applied
     }
 
@@ -87,7 +87,7 @@ impl StateMachine {
     }
 
     /// Describes the current state as a snapshot; its rows are read only during the transfer.
-    fn snapshot(&self) -> Result<Option<Snapshot<Types>>, EngineError> {
+    fn snapshot(&self) -> Result<Option<Snapshot>, EngineError> {
         let Some(applied) = self.progress.applied else {
             return Ok(None);
         };
@@ -108,8 +108,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn applied_state(
         &mut self,
-    ) -> Result<(Option<LogId<NodeId>>, StoredMembership<NodeId, Member>), StorageError<NodeId>>
-    {
+    ) -> Result<(Option<LogId>, StoredMembership), StorageError<NodeId>> {
         let Progress {
             applied,
             membership,
@@ -119,7 +118,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcomes>, StorageError<NodeId>>
     where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let mut progress = self.progress.clone();
@@ -188,7 +187,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta<NodeId, Member>,
+        meta: &SnapshotMeta,
         snapshot: Box<SnapshotStream>,
     ) -> Result<(), StorageError<NodeId>> {
         self.built = meta.last_log_id;
@@ -235,9 +234,7 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> Result<Option<Snapshot<Types>>, StorageError<NodeId>> {
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError<NodeId>> {
         let unsent = {
             let mut unsent = self.unsent.lock();
             unsent.take()
@@ -254,11 +251,11 @@ impl RaftStateMachine<Types> for StateMachine {
 /// A snapshot is the state on disk and needs no building. Purging the log flushes that state first.
 #[derive(Debug)]
 pub struct SnapshotBuilder {
-    snapshot: Result<Option<Snapshot<Types>>, EngineError>,
+    snapshot: Result<Option<Snapshot>, EngineError>,
 }
 
 impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError<NodeId>> {
+    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError<NodeId>> {
         let result = std::mem::replace(&mut self.snapshot, Ok(None));
         match result {
             Ok(Some(snapshot)) => Ok(snapshot),

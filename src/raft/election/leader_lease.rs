@@ -7,7 +7,7 @@
 use super::pre_vote::SILENCE_MIN;
 use crate::NodeId;
 use crate::core::RaftState;
-use openraft::Vote;
+use crate::types::Vote;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,12 +23,12 @@ pub struct LeaderLease(Mutex<State>);
 struct State {
     granted: Option<Grant>,
     /// The leadership that gets no more leases.
-    revoked: Option<Vote<NodeId>>,
+    revoked: Option<Vote>,
 }
 
 #[derive(Debug)]
 struct Grant {
-    vote: Vote<NodeId>,
+    vote: Vote,
     /// The voters of whom a quorum has promised.
     configs: Vec<BTreeSet<NodeId>>,
     until: Instant,
@@ -49,7 +49,7 @@ impl LeaderLease {
     }
 
     /// Call this before another member is asked to take over. The request may arrive at any later time.
-    pub fn revoke(&self, vote: Vote<NodeId>) {
+    pub fn revoke(&self, vote: Vote) {
         self.state().revoked = Some(vote);
     }
 

@@ -5,7 +5,7 @@
 //! they would vote for it. They refuse while they hear a leader, or if their log is ahead.
 
 use crate::NodeId;
-use openraft::LogId;
+use crate::types::LogId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -109,10 +109,10 @@ pub struct VoterState {
     /// Whether it is the leader, recently confirmed by a quorum.
     pub leading: bool,
     pub silence: Duration,
-    pub last: Option<LogId<NodeId>>,
+    pub last: Option<LogId>,
 }
 
-pub fn answer(state: &VoterState, asker_last: Option<LogId<NodeId>>) -> Verdict {
+pub fn answer(state: &VoterState, asker_last: Option<LogId>) -> Verdict {
     if !state.asker_votes {
         Verdict::NotVoter
     } else if state.leading || state.silence < SILENCE_MIN {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[allow(clippy::unnecessary_wraps)] // as votes have it
-    fn log(term: u64, index: u64) -> Option<LogId<NodeId>> {
+    fn log(term: u64, index: u64) -> Option<LogId> {
         Some(LogId::new(CommittedLeaderId::new(term, 1), index))
     }
 

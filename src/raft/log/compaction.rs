@@ -6,10 +6,10 @@
 //! snapshot needs another snapshot, and on a slow link one after the other.
 
 use super::Log;
-use crate::Types;
 use crate::core::Core;
 use crate::membership::voter_selection::PRESENT_SILENCE_MAX;
 use crate::snapshot::local::LocalSnapshot;
+use crate::types::Consensus;
 use openraft::ServerState;
 use std::sync::Arc;
 use std::time::Duration;
@@ -160,7 +160,7 @@ async fn compact(core: &Core, log: &Log, snapshot: &LocalSnapshot, bounds: Bound
 }
 
 /// Makes openraft record the state's position and purge the log up to `upto`; false: not possible now.
-pub async fn purge_upto(raft: &openraft::Raft<Types>, upto: u64) -> bool {
+pub async fn purge_upto(raft: &Consensus, upto: u64) -> bool {
     if raft.trigger().snapshot().await.is_err() {
         return false;
     }

@@ -12,6 +12,7 @@ pub(crate) mod watermark;
 use super::repair::State;
 use super::replication::progress::ReplicationProgress;
 use super::{NodeId, Types};
+use crate::types::{Entry, LogId, Vote};
 use compaction::LogExtent;
 use coracle_host::UrgentIo;
 use coracle_store::disk::{Disk, blocking};
@@ -21,8 +22,8 @@ use coracle_store::{Applier, OWNER};
 use disk_stall::DiskStall;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{
-    AnyError, Entry, EntryPayload, LogId, LogState, OptionalSend, RaftLogId, RaftLogReader,
-    StorageError, StorageIOError, Vote,
+    AnyError, EntryPayload, LogState, OptionalSend, RaftLogId, RaftLogReader, StorageError,
+    StorageIOError,
 };
 use parking_lot::Mutex;
 use segments::{AppendOutcome, Segments};
@@ -71,9 +72,9 @@ pub struct Log {
 /// The end of the log, and the entries of the newest append, which are soon read again to be applied.
 #[derive(Debug, Default)]
 struct Tail {
-    last: Option<LogId<NodeId>>,
-    purged: Option<LogId<NodeId>>,
-    newest: Vec<Entry<Types>>,
+    last: Option<LogId>,
+    purged: Option<LogId>,
+    newest: Vec<Entry>,
     /// Size of all entries in the files.
     bytes: u64,
 }
@@ -82,7 +83,7 @@ impl Tail {
     fn read(
         files: &Segments,
         keys: &EncryptionKeys,
-        purged: Option<LogId<NodeId>>,
+        purged: Option<LogId>,
     ) -> Result<Tail, EngineError> {
         let first = next_index(purged);
         let newest = match files.last() {
@@ -130,7 +131,7 @@ impl Log {
 
     /// Checks that the log continues the state at `applied`, and completes an interrupted purge. Returns the number of
     /// entries that neither of them has.
-    pub fn check_against_state(&self, applied: Option<LogId<NodeId>>) -> Result<u64, EngineError> {
+    pub fn check_against_state(&self, applied: Option<LogId>) -> Result<u64, EngineError> {
         let mut files = self.segments.lock();
         let mut tail = self.tail();
         let (needed, kept) = (next_index(applied), next_index(tail.purged));
@@ -155,7 +156,7 @@ impl Log {
     /// Replaces a lost vote by an abstention in the newest term that this member is known to have seen.
     pub async fn restore_vote(
         &mut self,
-        applied: Option<LogId<NodeId>>,
+        applied: Option<LogId>,
     ) -> Result<(), StorageError<NodeId>> {
         let last = self
             .tail()
@@ -200,7 +201,7 @@ impl Log {
     }
 
     /// Appends entries and returns once they are on stable storage.
-    pub async fn append_flushed(&self, entries: Vec<Entry<Types>>) -> Result<(), EngineError> {
+    pub async fn append_flushed(&self, entries: Vec<Entry>) -> Result<(), EngineError> {
         let mut records = Vec::with_capacity(entries.len());
         for entry in &entries {
             match &entry.payload {
@@ -312,7 +313,7 @@ impl RaftLogReader<Types> for Log {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> Result<Vec<Entry<Types>>, StorageError<NodeId>> {
+    ) -> Result<Vec<Entry>, StorageError<NodeId>> {
         let from = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index.saturating_add(1),
@@ -352,7 +353,7 @@ impl RaftLogReader<Types> for Log {
         &mut self,
         start: u64,
         end: u64,
-    ) -> Result<Vec<Entry<Types>>, StorageError<NodeId>> {
+    ) -> Result<Vec<Entry>, StorageError<NodeId>> {
         if end == start + 1 {
             // The usual case needs no wait for the files, which are locked during each append.
             return self.try_get_log_entries(start..end).await;
@@ -380,7 +381,7 @@ impl RaftLogStorage<Types> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<NodeId>) -> Result<(), StorageError<NodeId>> {
+    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError<NodeId>> {
         {
             let mut view = self.view.lock();
             (view.vote, view.membership) = (Some(*vote), None);
@@ -403,7 +404,7 @@ impl RaftLogStorage<Types> for Log {
         done.map_err(|e| StorageIOError::write_vote(AnyError::new(&e)).into())
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote<NodeId>>, StorageError<NodeId>> {
+    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError<NodeId>> {
         let vote =
             stored_vote(&*self.engine).map_err(|e| StorageIOError::read_vote(AnyError::new(&e)))?;
         self.view.lock().vote = vote;
@@ -419,7 +420,7 @@ impl RaftLogStorage<Types> for Log {
     /// Kept in memory only: the committed position is determined again after a start.
     async fn save_committed(
         &mut self,
-        committed: Option<LogId<NodeId>>,
+        committed: Option<LogId>,
     ) -> Result<(), StorageError<NodeId>> {
         self.view.lock().committed = committed;
         Ok(())
@@ -433,7 +434,7 @@ impl RaftLogStorage<Types> for Log {
         callback: LogFlushed<Types>,
     ) -> Result<(), StorageError<NodeId>>
     where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let done = self.append_flushed(entries.into_iter().collect()).await;
@@ -441,7 +442,7 @@ impl RaftLogStorage<Types> for Log {
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId<NodeId>) -> Result<(), StorageError<NodeId>> {
+    async fn truncate(&mut self, from: LogId) -> Result<(), StorageError<NodeId>> {
         let keys = Arc::clone(&self.keys);
         let (first, watermark) = (self.extent().first, Arc::clone(&self.watermark));
         let _flushing = self.stall.begin();
@@ -466,7 +467,7 @@ impl RaftLogStorage<Types> for Log {
         Ok(())
     }
 
-    async fn purge(&mut self, upto: LogId<NodeId>) -> Result<(), StorageError<NodeId>> {
+    async fn purge(&mut self, upto: LogId) -> Result<(), StorageError<NodeId>> {
         // openraft purges while it installs a snapshot. Until that is durable, the state needs the old log.
         if let Some(applied) = &mut self.applied
             && applied
@@ -511,20 +512,20 @@ impl RaftLogStorage<Types> for Log {
 }
 
 /// A vote for nobody: it refuses all candidates of its term, and follows that term's leader.
-pub fn abstention(term: u64) -> Vote<NodeId> {
+pub fn abstention(term: u64) -> Vote {
     Vote::new(term, 0)
 }
 
-pub fn stored_vote(engine: &dyn Engine) -> Result<Option<Vote<NodeId>>, EngineError> {
+pub fn stored_vote(engine: &dyn Engine) -> Result<Option<Vote>, EngineError> {
     read(engine, VOTE)
 }
 
-pub fn next_index(id: Option<LogId<NodeId>>) -> u64 {
+pub fn next_index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index + 1)
 }
 
 /// The row that records `upto` as the last purged entry.
-fn purge_position(upto: Option<LogId<NodeId>>) -> Result<Batch, EngineError> {
+fn purge_position(upto: Option<LogId>) -> Result<Batch, EngineError> {
     let mut batch = Batch::default();
     batch.put(PURGED.to_vec(), encode(&upto)?);
     Ok(batch)
@@ -535,7 +536,7 @@ trait LogIndex {
     fn get_log_index(&self) -> Option<u64>;
 }
 
-impl LogIndex for Option<LogId<NodeId>> {
+impl LogIndex for Option<LogId> {
     fn get_log_index(&self) -> Option<u64> {
         self.as_ref().map(|id| id.get_log_id().index)
     }
@@ -543,7 +544,7 @@ impl LogIndex for Option<LogId<NodeId>> {
 
 /// The index up to which the log was purged.
 pub fn purged_index(engine: &dyn Engine) -> Result<Option<u64>, EngineError> {
-    let purged: Option<LogId<NodeId>> = read(engine, PURGED)?;
+    let purged: Option<LogId> = read(engine, PURGED)?;
     Ok(purged.map(|id| id.index))
 }
 

@@ -2,17 +2,17 @@
 //!
 //! That is safe because openraft passes a vote to the log before anybody learns of it, and a commit before it is applied.
 
-use crate::NodeId;
 use crate::core::{RaftState, ServerMetrics};
-use openraft::{LogId, ServerState, Vote};
+use crate::types::{LogId, Vote};
+use openraft::ServerState;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LogView {
     /// Set before it is written.
-    pub vote: Option<Vote<NodeId>>,
-    pub committed: Option<LogId<NodeId>>,
+    pub vote: Option<Vote>,
+    pub committed: Option<LogId>,
     /// The last change of the membership that was appended under this vote.
-    pub membership: Option<LogId<NodeId>>,
+    pub membership: Option<LogId>,
 }
 
 impl LogView {

@@ -1,7 +1,7 @@
 //! This member's knowledge of the others, from their messages: who is alive, who leads, and who asked it to lead.
 
 use crate::NodeId;
-use openraft::Vote;
+use crate::types::Vote;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,8 +25,8 @@ struct State {
     heard: BTreeMap<NodeId, Instant>,
     /// When members last forwarded a write or a read.
     forwarded: BTreeMap<NodeId, Instant>,
-    leader: Option<(Vote<NodeId>, Instant)>,
-    handed_over: Option<Vote<NodeId>>,
+    leader: Option<(Vote, Instant)>,
+    handed_over: Option<Vote>,
     /// Votes and candidacies that are being decided.
     voting: usize,
     /// The candidate with this member's vote has until then to send its first heartbeat.
@@ -36,7 +36,7 @@ struct State {
     /// For each member, the last entry covered by the newest snapshot sent to it.
     given: BTreeMap<NodeId, u64>,
     /// The last entry that all replicas have, according to the newest leader.
-    held: Option<(Vote<NodeId>, u64)>,
+    held: Option<(Vote, u64)>,
 }
 
 /// While it exists, this member promises no leader anything.
@@ -91,7 +91,7 @@ impl MemberActivity {
     }
 
     /// Records a heartbeat of the leader with `vote`.
-    pub fn record_leader(&self, vote: Vote<NodeId>) {
+    pub fn record_leader(&self, vote: Vote) {
         let mut state = self.state();
         if state.leader.is_none_or(|(current, _)| current <= vote) {
             if state.leader.is_none_or(|(current, _)| current < vote) {
@@ -122,7 +122,7 @@ impl MemberActivity {
     }
 
     /// Records a heartbeat, and returns whether all votes from now on will respect it.
-    pub fn promise(&self, vote: Vote<NodeId>) -> bool {
+    pub fn promise(&self, vote: Vote) -> bool {
         self.record_leader(vote);
         let state = self.state();
         state.voting == 0 && state.leader.is_some_and(|(leader, _)| leader == vote)
@@ -140,7 +140,7 @@ impl MemberActivity {
     }
 
     /// The vote of the newest known leader.
-    pub fn leader(&self) -> Option<Vote<NodeId>> {
+    pub fn leader(&self) -> Option<Vote> {
         self.state().leader.map(|(vote, _)| vote)
     }
 
@@ -151,13 +151,13 @@ impl MemberActivity {
     }
 
     /// Records that the leader with `vote` asked this member to take over.
-    pub fn record_transfer_request(&self, vote: Vote<NodeId>) {
+    pub fn record_transfer_request(&self, vote: Vote) {
         self.state().handed_over = Some(vote);
         self.wake_elections.notify_one();
     }
 
     /// The vote of the leader that allows this member to start an election at once.
-    pub fn transfer_request(&self) -> Option<Vote<NodeId>> {
+    pub fn transfer_request(&self) -> Option<Vote> {
         self.state().handed_over
     }
 
@@ -185,7 +185,7 @@ impl MemberActivity {
     }
 
     /// Records that all replicas have the entries up to `upto`, according to the leader with `vote`.
-    pub fn record_replicated(&self, vote: Vote<NodeId>, upto: u64) {
+    pub fn record_replicated(&self, vote: Vote, upto: u64) {
         let mut state = self.state();
         if state.held.is_none_or(|(current, _)| current <= vote) {
             state.held = Some((vote, upto));

@@ -6,10 +6,11 @@
 
 use crate::log::Log;
 use crate::state_machine::StateMachine;
+use crate::types::{Entry, LogId, Membership, Vote};
 use crate::{LocalMember, NodeId};
 use coracle_store::engine::EngineError;
 use openraft::storage::{RaftLogStorage, StorageHelper};
-use openraft::{CommittedLeaderId, Entry, EntryPayload, LogId, Membership, Vote};
+use openraft::{CommittedLeaderId, EntryPayload};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 

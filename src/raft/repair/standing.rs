@@ -2,9 +2,9 @@
 
 use super::set_aside::{DISCARD, Marker, REJOIN};
 use crate::NodeId;
+use crate::types::LogId;
 use coracle_store::disk::{Disk, blocking};
 use coracle_store::engine::EngineError;
-use openraft::LogId;
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -15,7 +15,7 @@ pub struct Limits {
     /// It accepts no entries and gives no votes.
     pub is_mute: bool,
     /// It may have acknowledged entries up to this one. It elects nobody who lacks them, also not itself.
-    pub log_floor: Option<LogId<NodeId>>,
+    pub log_floor: Option<LogId>,
     /// It has lost something for certain, and has not caught up since.
     pub is_rejoining: bool,
 }

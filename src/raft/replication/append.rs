@@ -3,9 +3,9 @@
 use crate::transport::PeerError;
 use crate::transport::peer_client::PeerClient;
 use crate::transport::wire::{Answer, Request};
+use crate::types::{LogId, Vote};
 use crate::{NodeId, Types};
 use openraft::raft::AppendEntriesRequest;
-use openraft::{LogId, Vote};
 use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -16,10 +16,10 @@ pub const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct PendingAppend {
-    pub vote: Vote<NodeId>,
-    pub prev: Option<LogId<NodeId>>,
+    pub vote: Vote,
+    pub prev: Option<LogId>,
     /// The last entry of the message; for a heartbeat, the committed position in it.
-    pub last: Option<LogId<NodeId>>,
+    pub last: Option<LogId>,
     pub task: AbortOnDropHandle<Result<Answer, PeerError>>,
 }
 

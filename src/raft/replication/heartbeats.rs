@@ -8,7 +8,8 @@ use crate::NodeId;
 use crate::core::Core;
 use crate::transport::peer_client::HEARTBEAT_INTERVAL;
 use crate::transport::wire::Request;
-use openraft::{LogId, ServerState, Vote};
+use crate::types::{LogId, Vote};
+use openraft::ServerState;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::task::JoinSet;
@@ -21,8 +22,8 @@ const FULL_ROUNDS: u64 = 5;
 /// A leader whose followers have all entries and have answered the last heartbeat.
 #[derive(PartialEq, Eq)]
 struct IdleLeader {
-    vote: Vote<NodeId>,
-    last: LogId<NodeId>,
+    vote: Vote,
+    last: LogId,
     followers: Vec<NodeId>,
 }
 
@@ -71,7 +72,7 @@ async fn next_round(core: &Core) -> Option<()> {
 }
 
 /// A failure shows in the next round, as silence.
-fn send_beat(core: &Core, calls: &mut JoinSet<()>, to: NodeId, vote: Vote<NodeId>) {
+fn send_beat(core: &Core, calls: &mut JoinSet<()>, to: NodeId, vote: Vote) {
     let peers = core.peers.clone();
     calls.spawn(async move {
         drop(

@@ -9,10 +9,10 @@
 //! it never resumes an earlier leadership ([`Log::step_down`](crate::log::Log::step_down)).
 
 use super::append::PendingAppend;
+use crate::NodeId;
 use crate::transport::peer_client::PeerClient;
-use crate::{NodeId, Types};
+use crate::types::{Entry, LogId, Vote};
 use openraft::raft::AppendEntriesRequest;
-use openraft::{Entry, LogId, Vote};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
@@ -28,8 +28,8 @@ pub struct ReplicationProgress {
 struct FollowerProgress {
     links: PeerClient,
     /// The vote of this member as the leader.
-    vote: Vote<NodeId>,
-    last: LogId<NodeId>,
+    vote: Vote,
+    last: LogId,
     /// A message sent before openraft requested it.
     sent: Option<PendingAppend>,
 }
@@ -41,13 +41,7 @@ impl ReplicationProgress {
     }
 
     /// Records that `member` has everything up to `last`, as it told the leader with `vote`.
-    pub fn record_up_to_date(
-        &self,
-        links: &PeerClient,
-        member: NodeId,
-        vote: Vote<NodeId>,
-        last: LogId<NodeId>,
-    ) {
+    pub fn record_up_to_date(&self, links: &PeerClient, member: NodeId, vote: Vote, last: LogId) {
         let one = FollowerProgress {
             links: links.clone(),
             vote,
@@ -63,12 +57,7 @@ impl ReplicationProgress {
     }
 
     /// Sends `entries`, which follow `prev`, to all followers that have everything before them.
-    pub fn send(
-        &self,
-        prev: Option<LogId<NodeId>>,
-        committed: Option<LogId<NodeId>>,
-        entries: &[Entry<Types>],
-    ) {
+    pub fn send(&self, prev: Option<LogId>, committed: Option<LogId>, entries: &[Entry]) {
         let Some(first) = entries.first() else {
             return;
         };
@@ -90,12 +79,7 @@ impl ReplicationProgress {
     }
 
     /// Resolves when entries are under way to `member`, which has confirmed everything up to `prev` before them.
-    pub async fn sent_after(
-        &self,
-        member: NodeId,
-        vote: Vote<NodeId>,
-        prev: Option<LogId<NodeId>>,
-    ) {
+    pub async fn sent_after(&self, member: NodeId, vote: Vote, prev: Option<LogId>) {
         let is_it = |sent: &PendingAppend| (sent.vote, sent.prev) == (vote, prev);
         loop {
             let next = self.has_sent.notified();
@@ -114,8 +98,8 @@ impl ReplicationProgress {
     pub fn take_sent(
         &self,
         member: NodeId,
-        vote: Vote<NodeId>,
-        prev: Option<LogId<NodeId>>,
+        vote: Vote,
+        prev: Option<LogId>,
     ) -> Option<PendingAppend> {
         let mut members = self.members();
         let sent = members.get_mut(&member)?.sent.take();

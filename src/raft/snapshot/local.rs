@@ -5,10 +5,11 @@
 
 use super::frames;
 use super::stream::{self, SnapshotStream};
+use crate::FREE_BYTES_MIN;
 use crate::log::compaction::LogExtent;
 use crate::repair::set_aside::remove_if_present;
 use crate::state_machine::Progress;
-use crate::{FREE_BYTES_MIN, Types};
+use crate::types::Consensus;
 use coracle_store::disk::{Disk, blocking};
 use coracle_store::engine::EngineError;
 use std::path::{Path, PathBuf};
@@ -64,7 +65,7 @@ pub fn verify(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<u64>, EngineErr
     Ok(index)
 }
 
-fn is_only_voter(raft: &openraft::Raft<Types>) -> bool {
+fn is_only_voter(raft: &Consensus) -> bool {
     let metrics = raft.server_metrics().borrow().clone();
     metrics.membership_config.voter_ids().eq([metrics.id])
 }
@@ -94,7 +95,7 @@ impl LocalSnapshot {
     /// longer reaches the last one.
     pub async fn limit_purge(
         &self,
-        raft: &openraft::Raft<Types>,
+        raft: &Consensus,
         log: LogExtent,
         wanted: Option<u64>,
     ) -> Option<u64> {
@@ -123,7 +124,7 @@ impl LocalSnapshot {
     }
 
     /// Replaces the snapshot, because its key or its file must go.
-    pub async fn renew(&self, raft: &openraft::Raft<Types>) {
+    pub async fn renew(&self, raft: &Consensus) {
         let mut state = self.state.lock().await;
         if !(is_only_voter(raft) && self.has_space(&state) && self.take(raft, &mut state).await) {
             self.remove(&mut state).await;
@@ -163,7 +164,7 @@ impl LocalSnapshot {
     }
 
     /// Returns whether it has succeeded.
-    async fn take(&self, raft: &openraft::Raft<Types>, state: &mut State) -> bool {
+    async fn take(&self, raft: &Consensus, state: &mut State) -> bool {
         match self.write(raft).await {
             Ok(taken) => *state = taken,
             Err(error) => {
@@ -177,7 +178,7 @@ impl LocalSnapshot {
         state.failed.is_none()
     }
 
-    async fn write(&self, raft: &openraft::Raft<Types>) -> Result<State, EngineError> {
+    async fn write(&self, raft: &Consensus) -> Result<State, EngineError> {
         let snapshot = raft
             .get_snapshot()
             .await

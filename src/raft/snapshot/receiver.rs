@@ -2,13 +2,10 @@
 //! continue.
 
 use crate::transport::wire::{Answer, Refusal};
-use crate::{Member, NodeId, Types};
+use crate::types::{Consensus, Snapshot, SnapshotMeta, Vote};
 use bytes::Bytes;
-use openraft::{Snapshot, SnapshotMeta, Vote};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Mutex;
-
-type Meta = SnapshotMeta<NodeId, Member>;
 
 /// The snapshot being received; there is only one at a time.
 #[derive(Debug, Default)]
@@ -18,7 +15,7 @@ pub struct SnapshotReceiver {
 
 #[derive(Debug)]
 struct PartialSnapshot {
-    meta: Meta,
+    meta: SnapshotMeta,
     /// Received bytes.
     bytes: u64,
     data: Box<super::stream::SnapshotStream>,
@@ -30,7 +27,7 @@ fn unknown(cause: &dyn std::fmt::Display) -> Answer {
 
 impl SnapshotReceiver {
     /// Starts or continues a transfer; answers with the offset to send from.
-    pub async fn begin(&self, raft: &openraft::Raft<Types>, meta: Meta) -> Answer {
+    pub async fn begin(&self, raft: &Consensus, meta: SnapshotMeta) -> Answer {
         let mut part = self.part.lock().await;
         if let Some(part) = &*part
             && part.meta == meta
@@ -53,9 +50,9 @@ impl SnapshotReceiver {
 
     pub async fn chunk(
         &self,
-        raft: &openraft::Raft<Types>,
-        vote: Vote<NodeId>,
-        meta: Meta,
+        raft: &Consensus,
+        vote: Vote,
+        meta: SnapshotMeta,
         offset: u64,
         data: Bytes,
         done: bool,

@@ -3,11 +3,11 @@
 use crate::transport::PeerError;
 use crate::transport::peer_client::PeerClient;
 use crate::transport::wire::{Answer, Refusal, Request};
+use crate::types::{Snapshot, Vote};
 use crate::{NodeId, Types};
 use bytes::Bytes;
 use openraft::error::{Fatal, StreamingError, Unreachable};
 use openraft::raft::SnapshotResponse;
-use openraft::{Snapshot, Vote};
 use std::io::SeekFrom;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
@@ -54,8 +54,8 @@ pub async fn send(
     links: &PeerClient,
     to: NodeId,
     to_witness: bool,
-    vote: Vote<NodeId>,
-    snapshot: Snapshot<Types>,
+    vote: Vote,
+    snapshot: Snapshot,
 ) -> Sent {
     if links.local_member.member.witness {
         return Err(Failed::NoState.into());
@@ -85,7 +85,7 @@ pub async fn send(
 /// Keeps the snapshot for the next attempt, also when openraft drops this future.
 struct ResumeGuard<'a> {
     links: &'a PeerClient,
-    snapshot: Option<Snapshot<Types>>,
+    snapshot: Option<Snapshot>,
 }
 
 impl Drop for ResumeGuard<'_> {
@@ -99,8 +99,8 @@ async fn send_chunks(
     links: &PeerClient,
     to: NodeId,
     to_witness: bool,
-    vote: Vote<NodeId>,
-    snapshot: &mut Snapshot<Types>,
+    vote: Vote,
+    snapshot: &mut Snapshot,
 ) -> Result<SnapshotResponse<NodeId>, Failed> {
     let meta = snapshot.meta.clone();
     if let Some(last) = meta.last_log_id {

@@ -6,10 +6,10 @@ use crate::election::pre_vote::{self, VoterState};
 use crate::replication::proposer::ProposalQueue;
 use crate::replication::read_index::ReadIndexClient;
 use crate::snapshot::receiver::SnapshotReceiver;
+use crate::types::Vote;
 use crate::{NodeId, WriteError};
 use bytes::Bytes;
 use coracle_containment::storage::report_repair;
-use openraft::Vote;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -94,7 +94,7 @@ fn closed<E>(_: E) -> Answer {
 }
 
 /// Whether `from` is the candidate named in the vote.
-fn is_from_candidate(vote: &Vote<NodeId>, from: NodeId) -> bool {
+fn is_from_candidate(vote: &Vote, from: NodeId) -> bool {
     vote.leader_id.voted_for == Some(from)
 }
 
@@ -219,7 +219,7 @@ impl Inner {
 
     /// Whether this member leads a cluster of its own, although another one leads a later term. Then its disk is from
     /// before the others joined, and what it has written since conflicts with the cluster's log.
-    fn has_diverged(&self, leader: Vote<NodeId>) -> bool {
+    fn has_diverged(&self, leader: Vote) -> bool {
         let metrics = self.core.server_metrics();
         let members = metrics.membership_config.nodes().map(|(number, _)| *number);
         members.eq([self.core.number()])
@@ -228,7 +228,7 @@ impl Inner {
     }
 
     /// Whether this member still follows the leader with `vote`.
-    async fn confirm(&self, vote: Vote<NodeId>) -> Answer {
+    async fn confirm(&self, vote: Vote) -> Answer {
         match self.core.state_for_reads().await {
             Some(moment) if moment.vote == vote => {
                 self.core.peers.activity.record_leader(vote);
@@ -286,11 +286,7 @@ impl Inner {
     /// leader's last heartbeat; it would also reject the successor chosen by the leader itself, and delay every
     /// election after a leader's death. Adopting the candidate's vote ends a follower's lease without promising
     /// anything: the vote is then requested as usual, and granted only if the candidate's log is up to date.
-    async fn vote(
-        &self,
-        request: VoteRequest<NodeId>,
-        handed_over: Option<Vote<NodeId>>,
-    ) -> Answer {
+    async fn vote(&self, request: VoteRequest<NodeId>, handed_over: Option<Vote>) -> Answer {
         let core = &self.core;
         core.record_peer_message();
         let _voting = core.peers.activity.begin_voting();

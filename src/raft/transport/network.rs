@@ -11,6 +11,7 @@ use super::wire::{Answer, Refusal, Request};
 use crate::log::disk_stall::FLUSH_TIME_MAX;
 use crate::replication::append::{HEARTBEAT_DEADLINE, PendingAppend};
 use crate::replication::progress::ReplicationProgress;
+use crate::types::{LogId, Snapshot, Vote};
 use crate::{Member, NodeId, Types};
 use coracle_host::back_off;
 use openraft::error::{
@@ -22,7 +23,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{LogId, OptionalSend, RPCTypes, Snapshot, Vote};
+use openraft::{OptionalSend, RPCTypes};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,11 +55,11 @@ pub struct PeerNetwork {
     entries: Option<PendingAppend>,
     send_heartbeat: Option<PendingAppend>,
     /// The newest commit in any of openraft's requests.
-    committed: Option<LogId<NodeId>>,
+    committed: Option<LogId>,
     /// The request sent instead of appends while this leader has no quorum.
     reachability_check: Option<AbortOnDropHandle<Result<Answer, PeerError>>>,
     /// The last entry that the member has confirmed to this client.
-    confirmed: Option<LogId<NodeId>>,
+    confirmed: Option<LogId>,
     /// Tells the member that it has lost entries.
     revert_notice: Option<AbortOnDropHandle<()>>,
 }
@@ -114,7 +115,7 @@ impl PeerNetwork {
     }
 
     /// openraft cannot go back behind a confirmed entry, so the member has to rejoin.
-    fn report_revert(&mut self, vote: Vote<NodeId>) -> Failed {
+    fn report_revert(&mut self, vote: Vote) -> Failed {
         if self
             .revert_notice
             .as_ref()
@@ -240,7 +241,7 @@ impl PeerNetwork {
     async fn send(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
-    ) -> Result<(Answer, Option<LogId<NodeId>>), Failed> {
+    ) -> Result<(Answer, Option<LogId>), Failed> {
         let last = rpc.entries.last().map(|entry| entry.log_id);
         let same = self.entries.as_ref().is_some_and(|entries| {
             (entries.vote, entries.prev) == (rpc.vote, rpc.prev_log_id) && entries.last <= last
@@ -310,8 +311,8 @@ impl RaftNetwork<Types> for PeerNetwork {
 
     async fn full_snapshot(
         &mut self,
-        vote: Vote<NodeId>,
-        snapshot: Snapshot<Types>,
+        vote: Vote,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<NodeId>, StreamingError<Types, Fatal<NodeId>>> {

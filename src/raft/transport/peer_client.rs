@@ -7,8 +7,8 @@ use crate::election::pre_vote::is_quorum;
 use crate::log::disk_stall::DiskStall;
 use crate::membership::activity::MemberActivity;
 use crate::state_machine::InterruptedSnapshot;
+use crate::types::{LogId, Vote};
 use crate::{LocalMember, NodeId};
-use openraft::{LogId, Vote};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -88,7 +88,7 @@ impl PeerClient {
     }
 
     /// The last entry that a member has confirmed to this leader.
-    pub fn matched(&self, member: NodeId) -> Option<LogId<NodeId>> {
+    pub fn matched(&self, member: NodeId) -> Option<LogId> {
         let metrics = self.metrics.get()?.borrow();
         *metrics.replication.as_ref()?.get(&member)?
     }
@@ -123,7 +123,7 @@ impl PeerClient {
         &self,
         to: NodeId,
         request: &Request,
-        vote: Vote<NodeId>,
+        vote: Vote,
         deadline: Duration,
     ) -> Result<Answer, PeerError> {
         let mut call = std::pin::pin!(self.call(to, request, deadline));

@@ -1,11 +1,11 @@
 //! The messages between members: a version byte, then `postcard`.
 
+use crate::types::{LogId, SnapshotMeta, Vote};
 use crate::{Member, NodeId, Proposal, Types};
 use bytes::Bytes;
 use coracle_store::digest_engine::Digest;
 use coracle_store::{Revision, TxnOutcome};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use openraft::{LogId, SnapshotMeta, Vote};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -20,28 +20,25 @@ pub enum Request {
     /// A candidate requests a vote. `handed_over`: the vote of the leader that asked it to take over.
     Vote {
         request: VoteRequest<NodeId>,
-        handed_over: Option<Vote<NodeId>>,
+        handed_over: Option<Vote>,
     },
     /// Requests a pre-vote.
-    PreVote { last: Option<LogId<NodeId>> },
+    PreVote { last: Option<LogId> },
     /// A heartbeat of the leader with this vote, sent while entries take long to arrive.
-    Beat { vote: Vote<NodeId> },
+    Beat { vote: Vote },
     /// Asks whether the receiver still follows this vote; for linearizable reads.
-    Confirm { vote: Vote<NodeId> },
+    Confirm { vote: Vote },
     /// A group of transactions for the leader.
     Write(Proposal),
     /// Requests the read index from the leader.
     ReadPoint,
     /// The leader with this vote asks the receiver to take over leadership.
-    HandOver { vote: Vote<NodeId> },
+    HandOver { vote: Vote },
     /// Announces a snapshot; the answer has the offset to send from.
-    SnapshotBegin {
-        vote: Vote<NodeId>,
-        meta: SnapshotMeta<NodeId, Member>,
-    },
+    SnapshotBegin { vote: Vote, meta: SnapshotMeta },
     SnapshotChunk {
-        vote: Vote<NodeId>,
-        meta: SnapshotMeta<NodeId, Member>,
+        vote: Vote,
+        meta: SnapshotMeta,
         offset: u64,
         data: Bytes,
         done: bool,
@@ -51,15 +48,15 @@ pub enum Request {
     /// An operator's request to the leader.
     Change(Change),
     /// Tells a witness that all replicas have the entries up to this one.
-    Held { vote: Vote<NodeId>, upto: u64 },
+    Held { vote: Vote, upto: u64 },
     /// Like `Confirm`, and the receiver promises to elect nobody else for a while. Older versions do not understand it.
-    Promise { vote: Vote<NodeId> },
+    Promise { vote: Vote },
     /// Asks for the receiver's term and last entry.
     Position,
     /// The sender has lost data, and asks the leader to remove it and add it as a learner.
     Rejoin(Member),
     /// The leader with this vote has found that the receiver lacks entries that it had acknowledged.
-    Reverted { vote: Vote<NodeId> },
+    Reverted { vote: Vote },
     /// Asks for the digest of all objects at a revision.
     Digest(Revision),
     /// Asks how long the receiver's flushes take. Older versions do not understand it.
@@ -70,7 +67,7 @@ pub enum Request {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Position {
     pub term: u64,
-    pub last: Option<LogId<NodeId>>,
+    pub last: Option<LogId>,
 }
 
 impl Request {
@@ -130,7 +127,7 @@ pub enum Answer {
     },
     /// The chunk is stored; after the last one, the snapshot is installed. The returned vote may be higher.
     SnapshotKept {
-        vote: Vote<NodeId>,
+        vote: Vote,
     },
     Refused(Refusal),
     Position(Position),
