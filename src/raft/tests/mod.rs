@@ -1,6 +1,7 @@
 //! Tests of log files after crashes, and of snapshots between stores.
 mod cluster;
 mod damage;
+mod golden;
 mod net;
 mod purge;
 mod slow_disks;
