@@ -36,6 +36,7 @@
 mod core;
 mod election;
 mod encryption_at_rest;
+mod format;
 mod log;
 mod membership;
 mod offline;

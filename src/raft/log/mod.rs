@@ -12,6 +12,7 @@ pub(crate) mod watermark;
 use super::repair::State;
 use super::replication::progress::ReplicationProgress;
 use super::{NodeId, Types};
+use crate::format::{self, Frozen};
 use crate::types::{Entry, LogId, Vote};
 use compaction::LogExtent;
 use coracle_host::UrgentIo;
@@ -27,8 +28,6 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use segments::{AppendOutcome, Segments};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
@@ -389,7 +388,7 @@ impl RaftLogStorage<Types> for Log {
 
         let mut batch = Batch::default();
         let bytes =
-            encode(&Some(vote)).map_err(|e| StorageIOError::write_vote(AnyError::new(&e)))?;
+            encode(&Some(*vote)).map_err(|e| StorageIOError::write_vote(AnyError::new(&e)))?;
         batch.put(VOTE.to_vec(), bytes);
         let (engine, watermark) = (Arc::clone(&self.engine), Arc::clone(&self.watermark));
         let term = vote.leader_id.term;
@@ -548,16 +547,17 @@ pub fn purged_index(engine: &dyn Engine) -> Result<Option<u64>, EngineError> {
     Ok(purged.map(|id| id.index))
 }
 
-pub fn encode(value: &impl Serialize) -> Result<Vec<u8>, EngineError> {
-    postcard::to_allocvec(value)
+pub fn encode(value: &impl Frozen) -> Result<Vec<u8>, EngineError> {
+    postcard::to_allocvec(&value.to_layout())
         .map_err(|e| EngineError(format!("cannot encode a raft record: {e}")))
 }
 
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EngineError> {
-    postcard::from_bytes(bytes).map_err(|e| EngineError(format!("a raft record is damaged: {e}")))
+pub fn decode<T: Frozen>(bytes: &[u8]) -> Result<T, EngineError> {
+    format::deserialize(&mut postcard::Deserializer::from_bytes(bytes))
+        .map_err(|e| EngineError(format!("a raft record is damaged: {e}")))
 }
 
-fn read<T: DeserializeOwned>(engine: &dyn Engine, key: &[u8]) -> Result<Option<T>, EngineError> {
+fn read<T: Frozen>(engine: &dyn Engine, key: &[u8]) -> Result<Option<T>, EngineError> {
     let bytes = engine.get(key)?;
     let value: Option<Option<T>> = bytes.map(|bytes| decode::<Option<T>>(&bytes)).transpose()?;
     Ok(value.flatten())

@@ -1,6 +1,7 @@
 //! Reads the frames of a snapshot stream and verifies the checksum at its end.
 
 use crate::log::decode;
+use crate::state_machine::Progress;
 use bytes::Bytes;
 use coracle_store::engine::EngineError;
 use coracle_store::{Revision, Row};
@@ -153,6 +154,6 @@ impl<R: Read> Iterator for SnapshotReader<R> {
 }
 
 /// Decodes the tag.
-pub fn progress<T: serde::de::DeserializeOwned>(head: &SnapshotHeader) -> Result<T, EngineError> {
+pub fn progress(head: &SnapshotHeader) -> Result<Progress, EngineError> {
     decode(&head.tag)
 }

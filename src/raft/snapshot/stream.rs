@@ -251,7 +251,7 @@ pub fn open(
 /// Reads the whole stream in `path`: a damaged one must not destroy the state.
 pub fn verify(disk: &Arc<dyn Disk>, dir: &Path, path: &Path) -> Result<(), EngineError> {
     let (head, mut rows) = open(disk, dir, path)?;
-    frames::progress::<Progress>(&head)?;
+    frames::progress(&head)?;
     rows.try_for_each(|row| row.map(drop))
 }
 

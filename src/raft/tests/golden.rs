@@ -2,6 +2,7 @@
 //! `golden.txt`. Add a line for a new message, and never change one.
 
 use crate::election::pre_vote::Verdict;
+use crate::format::Frozen;
 use crate::log::{decode, encode};
 use crate::state_machine::Progress;
 use crate::transport::wire::{self, Answer, Change, Position, Refusal, Request};
@@ -37,7 +38,7 @@ fn check_message<T: Serialize + DeserializeOwned + Debug>(name: &str, message: &
     assert_eq!(format!("{decoded:?}"), format!("{message:?}"));
 }
 
-fn check_record<T: Serialize + DeserializeOwned + Debug + PartialEq>(name: &str, record: &T) {
+fn check_record<T: Frozen + Debug + PartialEq>(name: &str, record: &T) {
     let bytes = golden(name);
     assert_eq!(encode(record).unwrap(), bytes, "{name}");
     assert_eq!(&decode::<T>(&bytes).unwrap(), record);

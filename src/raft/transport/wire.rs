@@ -1,7 +1,7 @@
 //! The messages between members: a version byte, then `postcard`.
 
 use crate::types::{LogId, SnapshotMeta, Vote};
-use crate::{Member, NodeId, Proposal, Types};
+use crate::{Member, NodeId, Proposal, Types, format};
 use bytes::Bytes;
 use coracle_store::digest_engine::Digest;
 use coracle_store::{Revision, TxnOutcome};
@@ -16,28 +16,49 @@ const VERSION: u8 = 1;
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Entries; empty for a heartbeat.
-    Append(AppendEntriesRequest<Types>),
+    Append(#[serde(with = "format")] AppendEntriesRequest<Types>),
     /// A candidate requests a vote. `handed_over`: the vote of the leader that asked it to take over.
     Vote {
+        #[serde(with = "format")]
         request: VoteRequest<NodeId>,
+        #[serde(with = "format")]
         handed_over: Option<Vote>,
     },
     /// Requests a pre-vote.
-    PreVote { last: Option<LogId> },
+    PreVote {
+        #[serde(with = "format")]
+        last: Option<LogId>,
+    },
     /// A heartbeat of the leader with this vote, sent while entries take long to arrive.
-    Beat { vote: Vote },
+    Beat {
+        #[serde(with = "format")]
+        vote: Vote,
+    },
     /// Asks whether the receiver still follows this vote; for linearizable reads.
-    Confirm { vote: Vote },
+    Confirm {
+        #[serde(with = "format")]
+        vote: Vote,
+    },
     /// A group of transactions for the leader.
     Write(Proposal),
     /// Requests the read index from the leader.
     ReadPoint,
     /// The leader with this vote asks the receiver to take over leadership.
-    HandOver { vote: Vote },
-    /// Announces a snapshot; the answer has the offset to send from.
-    SnapshotBegin { vote: Vote, meta: SnapshotMeta },
-    SnapshotChunk {
+    HandOver {
+        #[serde(with = "format")]
         vote: Vote,
+    },
+    /// Announces a snapshot; the answer has the offset to send from.
+    SnapshotBegin {
+        #[serde(with = "format")]
+        vote: Vote,
+        #[serde(with = "format")]
+        meta: SnapshotMeta,
+    },
+    SnapshotChunk {
+        #[serde(with = "format")]
+        vote: Vote,
+        #[serde(with = "format")]
         meta: SnapshotMeta,
         offset: u64,
         data: Bytes,
@@ -48,15 +69,25 @@ pub enum Request {
     /// An operator's request to the leader.
     Change(Change),
     /// Tells a witness that all replicas have the entries up to this one.
-    Held { vote: Vote, upto: u64 },
+    Held {
+        #[serde(with = "format")]
+        vote: Vote,
+        upto: u64,
+    },
     /// Like `Confirm`, and the receiver promises to elect nobody else for a while. Older versions do not understand it.
-    Promise { vote: Vote },
+    Promise {
+        #[serde(with = "format")]
+        vote: Vote,
+    },
     /// Asks for the receiver's term and last entry.
     Position,
     /// The sender has lost data, and asks the leader to remove it and add it as a learner.
     Rejoin(Member),
     /// The leader with this vote has found that the receiver lacks entries that it had acknowledged.
-    Reverted { vote: Vote },
+    Reverted {
+        #[serde(with = "format")]
+        vote: Vote,
+    },
     /// Asks for the digest of all objects at a revision.
     Digest(Revision),
     /// Asks how long the receiver's flushes take. Older versions do not understand it.
@@ -67,6 +98,7 @@ pub enum Request {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Position {
     pub term: u64,
+    #[serde(with = "format")]
     pub last: Option<LogId>,
 }
 
@@ -107,8 +139,8 @@ pub enum Change {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Answer {
-    Append(AppendEntriesResponse<NodeId>),
-    Vote(VoteResponse<NodeId>),
+    Append(#[serde(with = "format")] AppendEntriesResponse<NodeId>),
+    Vote(#[serde(with = "format")] VoteResponse<NodeId>),
     PreVote(crate::election::pre_vote::Verdict),
     /// Confirms a message, or a `Confirm` request.
     Yes,
@@ -127,12 +159,24 @@ pub enum Answer {
     },
     /// The chunk is stored; after the last one, the snapshot is installed. The returned vote may be higher.
     SnapshotKept {
+        #[serde(with = "format")]
         vote: Vote,
     },
     Refused(Refusal),
     Position(Position),
     Digest(Option<Digest>),
     FlushTime(std::time::Duration),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum AppendAnswer {
+    /// All entries are on the member's disk.
+    Success,
+    /// No version sends it.
+    PartialSuccess(#[serde(with = "format")] Option<LogId>),
+    /// The member lacks the entry before them.
+    Conflict,
+    HigherVote(#[serde(with = "format")] Vote),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
