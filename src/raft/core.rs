@@ -5,17 +5,16 @@ use super::election::leader_lease::LeaderLease;
 use super::election::pre_vote::is_quorum;
 use super::log::abstention;
 use super::log::disk_space::DiskSpace;
-use super::log::view::LogView;
+use super::log::durable::DurableWatch;
 use super::repair::standing::Standing;
-use super::snapshot::stream::SnapshotStream;
 use super::transport::peer_client::PeerClient;
 use super::transport::wire::Position;
-use crate::types::{Consensus, LogId, Snapshot, SnapshotMeta, Vote};
+use crate::types::{Consensus, LogId, Vote, Watch};
 use coracle_store::Store;
 use openraft::ServerState;
-use parking_lot::Mutex;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::VoteRequest;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -31,9 +30,9 @@ const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// openraft's full metrics.
-pub type Metrics = openraft::RaftMetrics<NodeId, super::Member>;
+pub type Metrics = openraft::RaftMetrics<super::Types>;
 /// openraft's metrics on leader, vote and membership.
-pub type ServerMetrics = openraft::metrics::RaftServerMetrics<NodeId, super::Member>;
+pub type ServerMetrics = openraft::metrics::RaftServerMetrics<super::Types>;
 
 pub struct Core {
     pub raft: Consensus,
@@ -48,7 +47,8 @@ pub struct Core {
     peer_message_seen: AtomicBool,
     /// Leadership is being transferred: accept no new writes.
     pub transferring_leadership: AtomicBool,
-    log_view: Arc<Mutex<LogView>>,
+    pub log: DurableWatch,
+    role_changes: watch::Receiver<()>,
     /// Index of the newest log entry when the log was opened.
     initial_last_index: u64,
 }
@@ -78,7 +78,7 @@ pub struct RaftState {
 }
 
 impl Core {
-    /// `found` is the index of the newest log entry when the log was opened.
+    /// openraft must have reported what it found on disk.
     pub fn new(
         raft: Consensus,
         peers: PeerClient,
@@ -86,9 +86,12 @@ impl Core {
         standing: Standing,
         store: Store,
         applied: watch::Receiver<u64>,
-        (found, log_view): (Option<u64>, Arc<Mutex<LogView>>),
+        log: DurableWatch,
     ) -> Core {
+        let initial_last_index = raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
         Core {
+            initial_last_index,
+            role_changes: watch_roles(raft.server_metrics()),
             raft,
             peers,
             disk_space,
@@ -98,8 +101,7 @@ impl Core {
             applied,
             peer_message_seen: AtomicBool::new(false),
             transferring_leadership: AtomicBool::new(false),
-            log_view,
-            initial_last_index: found.unwrap_or(0),
+            log,
         }
     }
 
@@ -107,10 +109,20 @@ impl Core {
         self.peers.local_member.number
     }
 
-    /// Whether a leader with the commit index `index` knows everything this member ever committed. A restarted leader
-    /// that continues in the same term has lost its commit index, which may be as high as the end of its log.
-    pub fn covers_initial_log(&self, index: u64) -> bool {
-        index >= self.initial_last_index
+    /// Notifies of later changes of vote, leader, role or membership. Closed when openraft stops.
+    pub fn role_changes(&self) -> watch::Receiver<()> {
+        let mut changes = self.role_changes.clone();
+        changes.mark_unchanged();
+        changes
+    }
+
+    /// Waits for a condition on vote, leader, role or membership. `None`: openraft has stopped.
+    pub async fn wait_for_role(&self, condition: impl Fn(&ServerMetrics) -> bool) -> Option<()> {
+        let mut changes = self.role_changes();
+        while !condition(&self.server_metrics()) {
+            changes.changed().await.ok()?;
+        }
+        Some(())
     }
 
     /// Records that another member has sent something.
@@ -129,7 +141,7 @@ impl Core {
     /// openraft publishes these metrics first and the full ones a moment later: a task woken by these that reads the
     /// full ones might miss the change and sleep on.
     pub fn server_metrics(&self) -> ServerMetrics {
-        self.raft.server_metrics().borrow().clone()
+        self.raft.server_metrics().borrow_watched().clone()
     }
 
     /// Whether this member is the leader and recently had contact with a quorum.
@@ -187,30 +199,27 @@ impl Core {
         self.successor(&metrics).or(metrics.current_leader)
     }
 
-    /// A new leader that openraft does not know yet, because it processes no messages while it waits for the disk.
+    /// A new leader that openraft does not know yet, because it processes no messages while it stores a vote.
     fn successor(&self, metrics: &ServerMetrics) -> Option<NodeId> {
         let vote = self.peers.activity.leader()?;
         let is_newer = vote.leader_id.term > metrics.vote.leader_id.term;
-        is_newer.then(|| vote.leader_id.voted_for()).flatten()
+        is_newer.then_some(vote.leader_id.voted_for)
     }
 
     /// Waits until the route may have changed.
     pub async fn leader_changed(&self) {
-        let mut metrics = self.raft.server_metrics();
-        // A new receiver treats everything as changed.
-        metrics.mark_unchanged();
+        let mut changes = self.role_changes();
         tokio::select! {
             // A stopped openraft sends no changes.
-            Ok(()) = metrics.changed() => {}
+            Ok(()) = changes.changed() => {}
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 
     /// Waits until `leader` is no longer the leader.
     pub async fn leader_replaced(&self, leader: NodeId) {
-        let mut metrics = self.raft.server_metrics();
-        let replaced = metrics.wait_for(|m| m.current_leader.is_some_and(|now| now != leader));
-        if replaced.await.is_err() {
+        let replaced = self.wait_for_role(|m| m.current_leader.is_some_and(|now| now != leader));
+        if replaced.await.is_none() {
             // openraft has stopped, so this never resolves.
             std::future::pending::<()>().await;
         }
@@ -241,7 +250,7 @@ impl Core {
     pub async fn raft_state(&self) -> Option<RaftState> {
         let moment = self.raft.with_raft_state(|state| RaftState {
             vote: *state.vote_ref(),
-            committed: state.committed,
+            committed: state.local_committed().copied(),
             leading: state.server_state == ServerState::Leader,
             configs: state
                 .membership_state
@@ -253,23 +262,7 @@ impl Core {
         moment.await.ok()
     }
 
-    /// Like [`Core::raft_state`], but mostly without waiting for a slow flush.
-    pub async fn state_for_reads(&self) -> Option<RaftState> {
-        let mut exact = std::pin::pin!(self.raft_state());
-        loop {
-            if self.peers.disk_stall.is_slow() {
-                let metrics = self.server_metrics();
-                if let Some(state) = self.log_view.lock().raft_state(&metrics) {
-                    return Some(state);
-                }
-            }
-            if let Ok(state) = tokio::time::timeout(POLL_INTERVAL, &mut exact).await {
-                return state;
-            }
-        }
-    }
-
-    /// Waits for an append under way, whose entries others may already have.
+    /// Includes entries that wait for a flush, because others may already have them.
     pub async fn position(&self) -> Option<Position> {
         let term = self.raft_state().await?.vote.leader_id.term;
         let last = self.last_log();
@@ -277,7 +270,7 @@ impl Core {
     }
 
     pub fn last_log(&self) -> Option<LogId> {
-        self.raft.data_metrics().borrow().last_log
+        self.raft.data_metrics().borrow_watched().last_log
     }
 
     /// Whether this member's log is sure to have all that it ever acknowledged.
@@ -286,26 +279,27 @@ impl Core {
         !limits.is_mute && !limits.is_rejoining && self.last_log() >= limits.log_floor
     }
 
-    /// Makes openraft store a newer vote without any other effect. False: it has stopped.
-    pub async fn adopt_vote(&self, vote: Vote) -> bool {
-        let nothing = Snapshot {
-            meta: SnapshotMeta::default(),
-            snapshot: Box::new(SnapshotStream::outgoing(self.store.clone(), Vec::new())),
-        };
-        self.raft.install_full_snapshot(vote, nothing).await.is_ok()
-    }
-
     /// Rules out votes up to this term, and leaders before it.
     pub async fn abstain_upto(&self, term: u64) {
-        if term > self.server_metrics().vote.leader_id.term {
-            self.adopt_vote(abstention(term)).await;
+        // openraft refuses only if its vote has changed meanwhile.
+        while let Some(state) = self.raft_state().await
+            && state.vote.leader_id.term < term
+        {
+            let request = VoteRequest {
+                vote: abstention(term),
+                last_log_id: Some(LogId::new_term_index(u64::MAX, 0)),
+                leadership_transfer_from: Some(state.vote),
+            };
+            if self.raft.vote(request).await.is_err() {
+                return;
+            }
         }
     }
 
     /// The voters of each active configuration.
     pub fn configs(&self) -> Vec<BTreeSet<NodeId>> {
         let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         metrics
             .membership_config
             .membership()
@@ -327,6 +321,25 @@ impl Core {
         reachable.insert(self.number());
         is_quorum(&self.configs(), &reachable)
     }
+}
+
+/// A follower's metrics change with each message of the leader, which would wake every task that waits for a role.
+fn watch_roles(mut metrics: Watch<ServerMetrics>) -> watch::Receiver<()> {
+    let (sender, changes) = watch::channel(());
+    tokio::spawn(async move {
+        let mut known = None;
+        while metrics.changed().await.is_ok() {
+            let now = Some(ServerMetrics {
+                last_leader_contact: None,
+                ..metrics.borrow_and_update().clone()
+            });
+            if known != now {
+                known = now;
+                sender.send_replace(());
+            }
+        }
+    });
+    changes
 }
 
 fn is_only_voter(metrics: &ServerMetrics, number: NodeId) -> bool {

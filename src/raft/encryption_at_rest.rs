@@ -1,6 +1,7 @@
 //! Encryption of a running member's Secrets: reports the keys in use and rotates them without interruption.
 
 use super::log::compaction;
+use super::log::durable::DurableWatch;
 use super::log::purged_index;
 use super::log::segments::Segments;
 use super::open::Raft;
@@ -12,6 +13,7 @@ use coracle_store::disk::{Disk, blocking};
 use coracle_store::encrypted_engine::EncryptedEngine;
 use coracle_store::encryption_keys;
 use coracle_store::engine::EngineError;
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -36,6 +38,7 @@ pub struct EncryptionAtRest {
     segments: Arc<Mutex<Segments>>,
     local_snapshot: Arc<LocalSnapshot>,
     member: Consensus,
+    log: DurableWatch,
 }
 
 /// The encryption keys and their use.
@@ -76,6 +79,7 @@ impl Raft {
             segments: Arc::clone(&self.segments),
             local_snapshot: Arc::clone(&self.local_snapshot),
             member: self.core.raft.clone(),
+            log: self.core.log.clone(),
         }
     }
 }
@@ -143,7 +147,7 @@ impl EncryptionAtRest {
 
     /// Purges all applied entries from the log. If that fails, the old key stays and the status shows it.
     async fn purge_log(&self) {
-        let applied = self.member.metrics().borrow().last_applied;
+        let applied = self.member.metrics().borrow_watched().last_applied;
         let Some(upto) = applied.map(|log| log.index) else {
             return;
         };
@@ -151,10 +155,12 @@ impl EncryptionAtRest {
         if !compaction::purge_upto(&self.member, upto).await {
             return tracing::warn!("cannot purge the log, keeping an old encryption key");
         }
-        let wait = self.member.wait(Some(PURGE_TIMEOUT));
-        let purged = wait.metrics(|m| m.purged >= applied, "the log is purged");
-        if let Err(why) = purged.await {
-            tracing::warn!("cannot purge the log yet, keeping an old encryption key: {why}");
+        let purged = self.log.wait_for(|log| log.purged >= Some(upto));
+        if !matches!(
+            tokio::time::timeout(PURGE_TIMEOUT, purged).await,
+            Ok(Ok(()))
+        ) {
+            tracing::warn!("cannot purge the log yet, keeping an old encryption key");
         }
     }
 

@@ -3,12 +3,12 @@
 //!
 //! A field of such a type is marked with `#[serde(with = "format")]`.
 
+use crate::log::NOBODY;
 use crate::state_machine::Progress;
-use crate::transport::wire::AppendAnswer;
-use crate::types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
+use crate::types::{Entry, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use crate::{Member, NodeId, Proposal, Types};
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,17 +77,14 @@ impl Frozen for LogId {
     }
 
     fn from_layout(layout: Self::Layout) -> Result<Self, LayoutError> {
-        Ok(LogId::new(
-            openraft::CommittedLeaderId::new(layout.term, 0),
-            layout.index,
-        ))
+        Ok(LogId::new_term_index(layout.term, layout.index))
     }
 }
 
 #[derive(Serialize, Deserialize)]
 pub struct VoteLayout {
     term: u64,
-    /// `None`: the member has never voted.
+    /// `None`: a member of version 0.1.0 that has never voted.
     voted_for: Option<NodeId>,
     committed: bool,
 }
@@ -98,15 +95,15 @@ impl Frozen for Vote {
     fn to_layout(&self) -> Self::Layout {
         VoteLayout {
             term: self.leader_id.term,
-            voted_for: self.leader_id.voted_for,
+            voted_for: Some(self.leader_id.voted_for),
             committed: self.committed,
         }
     }
 
     fn from_layout(layout: Self::Layout) -> Result<Self, LayoutError> {
-        let leader_id = openraft::LeaderId {
+        let leader_id = LeaderId {
             term: layout.term,
-            voted_for: layout.voted_for,
+            voted_for: layout.voted_for.unwrap_or(NOBODY),
         };
         Ok(Vote {
             leader_id,
@@ -134,15 +131,7 @@ impl Frozen for Membership {
     }
 
     fn from_layout(layout: Self::Layout) -> Result<Self, LayoutError> {
-        if layout
-            .voters
-            .iter()
-            .flatten()
-            .any(|voter| !layout.members.contains_key(voter))
-        {
-            return Err(LayoutError::UnknownVoter);
-        }
-        Ok(Membership::new(layout.voters, layout.members))
+        Membership::new(layout.voters, layout.members).map_err(|_| LayoutError::UnknownVoter)
     }
 }
 
@@ -254,7 +243,9 @@ impl Frozen for SnapshotMeta {
         SnapshotLayout {
             last: self.last_log_id,
             membership: self.last_membership.clone(),
-            id: self.snapshot_id.clone(),
+            id: self.last_log_id.map_or_else(String::new, |last| {
+                format!("{}-{}", last.leader_id.term, last.index)
+            }),
         }
     }
 
@@ -262,7 +253,6 @@ impl Frozen for SnapshotMeta {
         Ok(SnapshotMeta {
             last_log_id: layout.last,
             last_membership: layout.membership,
-            snapshot_id: layout.id,
         })
     }
 }
@@ -309,7 +299,7 @@ pub struct VoteRequestLayout {
     last: Option<LogId>,
 }
 
-impl Frozen for VoteRequest<NodeId> {
+impl Frozen for VoteRequest<Types> {
     type Layout = VoteRequestLayout;
 
     fn to_layout(&self) -> Self::Layout {
@@ -333,7 +323,7 @@ pub struct VoteResponseLayout {
     last: Option<LogId>,
 }
 
-impl Frozen for VoteResponse<NodeId> {
+impl Frozen for VoteResponse<Types> {
     type Layout = VoteResponseLayout;
 
     fn to_layout(&self) -> Self::Layout {
@@ -346,27 +336,5 @@ impl Frozen for VoteResponse<NodeId> {
 
     fn from_layout(layout: Self::Layout) -> Result<Self, LayoutError> {
         Ok(VoteResponse::new(layout.vote, layout.last, layout.granted))
-    }
-}
-
-impl Frozen for AppendEntriesResponse<NodeId> {
-    type Layout = AppendAnswer;
-
-    fn to_layout(&self) -> Self::Layout {
-        match *self {
-            Self::Success => AppendAnswer::Success,
-            Self::PartialSuccess(last) => AppendAnswer::PartialSuccess(last),
-            Self::Conflict => AppendAnswer::Conflict,
-            Self::HigherVote(vote) => AppendAnswer::HigherVote(vote),
-        }
-    }
-
-    fn from_layout(layout: Self::Layout) -> Result<Self, LayoutError> {
-        Ok(match layout {
-            AppendAnswer::Success => Self::Success,
-            AppendAnswer::PartialSuccess(last) => Self::PartialSuccess(last),
-            AppendAnswer::Conflict => Self::Conflict,
-            AppendAnswer::HigherVote(vote) => Self::HigherVote(vote),
-        })
     }
 }

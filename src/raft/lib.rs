@@ -7,7 +7,7 @@
 //!
 //! - A transaction is acknowledged only after its log entry is flushed on a quorum and applied here. Concurrent
 //!   transactions share an entry and a flush (`proposer`). Entries are sent to followers while the leader still flushes
-//!   them (`replication::progress`).
+//!   them (`log::storage`, `replication::pipeline`).
 //! - A proposed transaction is never proposed again; its outcome may be [`WriteError::Unknown`].
 //! - Applied state is written unflushed, together with its log position. The purge position is written in one batch
 //!   with the state that it relies on, and files of the log are removed only after that is flushed.
@@ -36,6 +36,7 @@
 mod core;
 mod election;
 mod encryption_at_rest;
+mod flusher;
 mod format;
 mod log;
 mod membership;
@@ -54,7 +55,6 @@ mod types;
 use coracle_store::{Txn, TxnOutcome};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use election::leadership_watch::LeadershipWatch;
 pub use encryption_at_rest::{EncryptionAtRest, EncryptionStatus, KeyUsage};
@@ -81,37 +81,17 @@ pub use transport::{MESSAGE_BYTES_MAX, PeerError, PeerTransport, SingleNode};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     pub txns: Arc<Vec<Txn>>,
-    /// Exists only in the memory of the proposing member.
-    #[serde(skip)]
-    pub mark: ProposedFlag,
 }
 
-/// Whether a proposal has reached the log. openraft returns the same error for a proposal it never accepted and for one
-/// truncated from the log; only the first may be proposed again.
-#[derive(Debug, Clone, Default)]
-pub struct ProposedFlag(Arc<AtomicBool>);
-
-impl ProposedFlag {
-    pub fn set(&self) {
-        self.0.store(true, Ordering::SeqCst);
-    }
-
-    pub fn is_set(&self) -> bool {
-        self.0.load(Ordering::SeqCst)
+/// For openraft's messages, which must not show the objects.
+impl std::fmt::Display for Proposal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} transactions", self.txns.len())
     }
 }
-
-/// Marks are not part of a proposal's value.
-impl PartialEq for ProposedFlag {
-    fn eq(&self, _: &ProposedFlag) -> bool {
-        true
-    }
-}
-
-impl Eq for ProposedFlag {}
 
 /// One outcome per transaction of the entry; none for raft's own entries.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Outcomes(pub Vec<TxnOutcome>);
 
 openraft::declare_raft_types!(
@@ -120,7 +100,7 @@ openraft::declare_raft_types!(
         D = Proposal,
         R = Outcomes,
         Node = Member,
-        SnapshotData = snapshot::stream::SnapshotStream,
+        LeaderId = types::LeaderId,
 );
 
 /// A member's ID: the hash of its public key.

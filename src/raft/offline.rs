@@ -18,9 +18,9 @@ use coracle_store::digest_engine::Trust;
 use coracle_store::disk::{Disk, Lock, blocking};
 use coracle_store::engine::EngineError;
 use coracle_store::{Revision, Row, StdDisk, Store};
-use openraft::storage::{RaftLogStorage, RaftStateMachine};
-use openraft::{CommittedLeaderId, RaftLogReader};
-use std::collections::{BTreeMap, BTreeSet};
+use openraft::RaftLogReader;
+use openraft::storage::RaftStateMachine;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ pub async fn build(
     let failed = open_error(dir);
     let disk: Arc<dyn Disk> = Arc::new(StdDisk);
     let repair = offline_repair(dir, profile);
-    let end = LogId::new(CommittedLeaderId::new(term, LEGACY_MEMBER), 1);
+    let end = LogId::new_term_index(term, 1);
     let tag = encode(&single_voter_at(end)).map_err(|e| failed(&e))?;
     let (lease, _leases) = mpsc::channel(1);
     let built = blocking(&*disk, move || {
@@ -79,8 +79,8 @@ pub async fn build(
         disk.sync_dir(dir)?;
         Log::open(disk, &state, segments, watermark, without_waiting(), lease)
     });
-    let mut log = built.await.map_err(|e| failed(&e))?;
-    end_old_log(&mut log, end).await.map_err(|e| failed(&e))
+    let log = built.await.map_err(|e| failed(&e))?;
+    end_old_log(&log, end).await.map_err(|e| failed(&e))
 }
 
 fn offline_repair(dir: &Path, profile: &StoreProfile) -> Repair {
@@ -108,10 +108,7 @@ fn without_waiting() -> Arc<DiskStall> {
 
 /// The progress of a member that is the only voter from `end` on.
 fn single_voter_at(end: LogId) -> Progress {
-    let membership = Membership::new(
-        vec![BTreeSet::from([LEGACY_MEMBER])],
-        BTreeMap::from([(LEGACY_MEMBER, Member::default())]),
-    );
+    let membership = Membership::from(BTreeMap::from([(LEGACY_MEMBER, Member::default())]));
     Progress {
         applied: Some(end),
         membership: StoredMembership::new(Some(end), membership),
@@ -119,9 +116,9 @@ fn single_voter_at(end: LogId) -> Progress {
 }
 
 /// Ends the old log, so that it continues at `end`. The applied state is flushed with it.
-async fn end_old_log(log: &mut Log, end: LogId) -> Result<(), openraft::StorageError<NodeId>> {
+async fn end_old_log(log: &Log, end: LogId) -> Result<(), EngineError> {
     let vote = Vote::new(end.leader_id.term, LEGACY_MEMBER);
-    log.save_vote(&vote).await?;
+    log.save_vote(vote).await?;
     log.purge(end).await
 }
 
@@ -175,6 +172,7 @@ pub async fn recover(
     let mut machine = StateMachine::open(
         Arc::clone(&disk),
         &state,
+        log.durable(),
         dir.to_owned(),
         false,
         unsent,
@@ -196,10 +194,10 @@ pub async fn recover(
             &"it contains nothing that could be recovered (a witness stores no objects); restore the cluster from a snapshot with `coracle snapshot restore`",
         ));
     };
-    let vote = log.read_vote().await.map_err(|e| failed(&e))?;
+    let vote = log.vote().map_err(|e| failed(&e))?;
     let term = vote.map_or(0, |vote| vote.leader_id().term).max(seen_term);
     let term = term.max(last.leader_id.term).saturating_add(TERMS_AHEAD);
-    let end = LogId::new(CommittedLeaderId::new(term, LEGACY_MEMBER), last.index + 1);
+    let end = LogId::new_term_index(term, last.index + 1);
     let revision = Revision(applier.store().revision().0.saturating_add(bump));
     let tag = encode(&single_voter_at(end)).map_err(|e| failed(&e))?;
     let at = Arc::clone(&applier);
@@ -209,7 +207,7 @@ pub async fn recover(
     })
     .await
     .map_err(|e| failed(&e))?;
-    end_old_log(&mut log, end).await.map_err(|e| failed(&e))?;
+    end_old_log(&log, end).await.map_err(|e| failed(&e))?;
     REJOIN.clear(&*disk, dir).map_err(|e| failed(&e))?;
     Ok(RecoveryResult {
         members,
@@ -228,7 +226,7 @@ async fn apply_all(
     log: &mut Log,
     machine: &mut StateMachine,
     missing: u64,
-) -> Result<u64, openraft::StorageError<NodeId>> {
+) -> Result<u64, EngineError> {
     let mut count = 0;
     let first = machine.last_applied().map_or(0, |id| id.index + 1) + missing;
     loop {
@@ -240,6 +238,6 @@ async fn apply_all(
             return Ok(count);
         }
         count += entries.len() as u64;
-        machine.apply(entries).await?;
+        machine.apply_flushed(entries).await?;
     }
 }

@@ -8,6 +8,7 @@ use super::log::compaction::Bounds;
 use super::log::disk_space::DiskSpace;
 use super::log::disk_stall::DiskStall;
 use super::log::segments::Segments;
+use super::log::storage::LogStorage;
 use super::membership::MembershipManager;
 use super::membership::takeover;
 use super::repair::rejoin;
@@ -17,11 +18,13 @@ use super::replication::proposer::{Proposer, Writer};
 use super::replication::read_index::ReadError;
 use super::replication::{heartbeats, read_index};
 use super::snapshot::local::LocalSnapshot;
+use super::snapshot::receiver::SnapshotReceiver;
 use super::state_machine::StateMachine;
 use super::transport::message_handler::MessageHandler;
 use super::transport::network::Network;
 use super::transport::peer_client::PeerClient;
-use super::{LocalMember, Member, NodeId, OpenError, PeerTransport, SingleNode, Types};
+use super::types::{Consensus, Vote};
+use super::{LocalMember, Member, NodeId, OpenError, PeerTransport, SingleNode};
 use bytes::Bytes;
 use coracle_profile::StoreProfile;
 use coracle_store::digest_engine::DigestEngine;
@@ -29,7 +32,7 @@ use coracle_store::disk::{Disk, Lock, blocking};
 use coracle_store::encrypted_engine::EncryptedEngine;
 use coracle_store::engine::{Engine, EngineError};
 use coracle_store::{Applier, StdDisk, Store};
-use openraft::storage::RaftLogStorage;
+use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,11 +45,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// openraft's timer fires at one and a half times this, in milliseconds. `heartbeats` and `election` have their own, so it only
-/// makes a removed leader step down.
-const TIMER_MS: u64 = 1000;
-/// How long openraft waits for votes, and roughly its leader lease, in milliseconds. `pre_vote` decides when to start
-/// an election, `message_handler` whether a leader may be replaced.
+/// How long a removed leader waits before it steps down, in milliseconds. openraft's timers are off: `heartbeats` and
+/// `election` have their own.
+const STEP_DOWN_MS: u64 = 1000;
+/// openraft refuses writes when no quorum has answered it for this long, in milliseconds. `pre_vote` decides when to
+/// start an election, `message_handler` whether a leader may be replaced.
 const ELECTION_TIMEOUT_MS: u64 = super::FLUSH_TIME_MAX.as_millis() as u64;
 
 /// This node's raft member.
@@ -136,7 +139,7 @@ impl Raft {
             Arc::clone(&stall),
             lease.clone(),
         );
-        let mut log = log.map_err(|e| failed(&e))?;
+        let log = log.map_err(|e| failed(&e))?;
         let segments = log.segments();
         let links = PeerClient::new(me, peers, stall);
         let me = &links.local_member;
@@ -144,6 +147,7 @@ impl Raft {
         let mut machine = StateMachine::open(
             Arc::clone(&disk),
             &state,
+            log.durable(),
             dir.to_owned(),
             me.member.witness,
             unsent,
@@ -156,8 +160,9 @@ impl Raft {
             ..
         } = state;
         let store = applier.store();
+        let mut storage = LogStorage::start(log.clone());
         align(
-            &mut log,
+            &mut storage,
             &mut machine,
             me,
             outcome,
@@ -169,21 +174,15 @@ impl Raft {
             let result = log.use_small_files(profile.log_bytes).await;
             result.map_err(|e| failed(&e))?;
         }
-        let found = log.get_log_state().await.map_err(|e| failed(&e))?;
-        let found = found.last_log_id.map(|id| id.index);
-        let config = Arc::new(config(profile).map_err(|e| failed(&e))?);
+        let config = Arc::new(config().map_err(|e| failed(&e))?);
         let number = me.number;
         let bounds = Bounds {
             entries: profile.log_entries.max(1),
             bytes: profile.log_bytes.max(1),
         };
-        let files = log.clone();
-        let network = Network {
-            links: links.clone(),
-            ahead: log.ahead(),
-        };
+        let network = Network(links.clone());
         let applied = machine.applied();
-        let raft = openraft::Raft::<Types>::new(number, config, network, log, machine)
+        let raft = Consensus::new(number, config, network, storage, machine)
             .await
             .map_err(|e| failed(&e))?;
         // openraft reports what it found on disk a moment after its creation, before it answers anything. Until then a
@@ -209,7 +208,7 @@ impl Raft {
             standing,
             store.clone(),
             applied,
-            (found, Arc::clone(&files.view)),
+            log.durable(),
         ));
         let has_other_voters = !core.other_voters().is_empty();
         // A repaired log may show voters that no record has named.
@@ -234,9 +233,10 @@ impl Raft {
             queue.clone(),
             reads.clone(),
             manager.clone(),
+            SnapshotReceiver::new(Arc::clone(&disk), dir.to_owned()),
         );
         let tasks = vec![
-            tokio::spawn(run_flusher(
+            tokio::spawn(super::flusher::run(
                 Arc::clone(&disk),
                 Arc::clone(&applier),
                 Arc::clone(&rows),
@@ -254,7 +254,7 @@ impl Raft {
             tokio::spawn(manager.clone().run(Arc::clone(&core), stop.clone())),
             tokio::spawn(compaction::run(
                 Arc::clone(&core),
-                files,
+                log,
                 Arc::clone(&local_snapshot),
                 bounds,
                 stop.clone(),
@@ -301,18 +301,30 @@ impl Raft {
         if !self.core.other_voters().is_empty() {
             return Ok(());
         }
-        raft.wait(None)
-            .metrics(
-                |m| {
-                    m.state == ServerState::Leader
-                        && m.last_log_index.is_some()
-                        && m.last_applied.map(|id| id.index) == m.last_log_index
-                },
-                "leading, all applied",
-            )
-            .await
-            .map_err(|e| failed(&e))?;
-        Ok(())
+
+        let wait = raft.wait(None);
+        let all_applied = wait.metrics(
+            |m| {
+                m.state == ServerState::Leader
+                    && m.last_log_index.is_some()
+                    && m.last_applied.map(|id| id.index) == m.last_log_index
+            },
+            "leading, all applied",
+        );
+        // A full disk may not take the first entry of the new term. Reads work without it.
+        let mut full = self.core.peers.disk_stall.full();
+        let only_reads = async {
+            full.wait_for(|full| *full).await.ok()?;
+            self.core
+                .wait_for_role(|m| m.state == ServerState::Leader)
+                .await?;
+            self.core.is_single_node().then_some(())
+        };
+        tokio::select! {
+            biased;
+            applied = all_applied => applied.map(drop).map_err(|e| failed(&e)),
+            Some(()) = only_reads => Ok(()),
+        }
     }
 
     /// Sets how long a voter may be silent before a present learner replaces it; the leader's setting is used.
@@ -342,7 +354,7 @@ impl Raft {
 
     /// Index of the last log entry. As writes are grouped, this is the number of groups.
     pub fn last_log_index(&self) -> Option<u64> {
-        self.core.raft.metrics().borrow().last_log_index
+        self.core.raft.metrics().borrow_watched().last_log_index
     }
 
     /// Lets another voter lead, if this one does.
@@ -407,94 +419,54 @@ impl Raft {
 
 /// Makes log, vote and membership fit the state and this member, before openraft reads them.
 async fn align(
-    log: &mut Log,
+    storage: &mut LogStorage,
     machine: &mut StateMachine,
     me: &LocalMember,
     outcome: Outcome,
     recorded_voters: &[NodeId],
 ) -> Result<(), EngineError> {
-    let missing = log.check_against_state(machine.last_applied())?;
+    let missing = storage.log.check_against_state(machine.last_applied())?;
     if missing > 0 {
         return Err(EngineError(format!(
             "its log begins {missing} entries after its state"
         )));
     }
-    let restored = log.restore_vote(machine.last_applied()).await;
-    restored.map_err(|e| EngineError(e.to_string()))?;
-    log.purge_only_applied(machine.applied());
+    storage.log.restore_vote(machine.last_applied()).await?;
+
     // A member that catches up, or whose log has lost its end, passes through old memberships.
     let is_alone = recorded_voters
         .iter()
         .all(|voter| [me.number, takeover::LEGACY_MEMBER].contains(voter));
     if outcome != Outcome::Rejoins && is_alone {
-        takeover::adopt(log, machine, me).await?;
+        takeover::adopt(storage, machine, me).await?;
     }
-    if outcome != Outcome::Intact
-        || takeover::members(log, machine).await? != BTreeSet::from([me.number])
+
+    // A leader without other members has committed its whole log.
+    let has_led = |vote: Vote| vote.is_committed() && vote.leader_id.voted_for == me.number;
+    if outcome == Outcome::Intact
+        && storage.log.vote()?.is_some_and(has_led)
+        && takeover::members(storage, machine).await? == BTreeSet::from([me.number])
     {
-        log.step_down(me.number);
+        storage.committed = storage.log.last();
     }
     Ok(())
 }
 
-/// Flushes the state when changes have waited for `wait`, so that a restart replays little, and before their buffer is
-/// full. Sleeps while idle.
-async fn run_flusher(
-    disk: Arc<dyn Disk>,
-    applier: Arc<Applier>,
-    rows: Arc<DigestEngine>,
-    wait: Duration,
-    stop: CancellationToken,
-) {
-    let (mut changes, mut has_failed) = (applier.subscribe(), false);
-    loop {
-        let waited = async {
-            changes.changed().await.is_ok() && {
-                tokio::select! {
-                    biased;
-                    () = applier.half_full(), if !has_failed => {}
-                    () = tokio::time::sleep(wait) => {}
-                }
-                true
-            }
-        };
-        let waited = tokio::select! {
-            () = stop.cancelled() => return,
-            waited = waited => waited,
-        };
-        if !waited {
-            return;
-        }
-        changes.mark_unchanged();
-        let (applier, rows) = (Arc::clone(&applier), Arc::clone(&rows));
-        let flush = move || {
-            applier.flush()?;
-            if let Err(e) = rows.shrink() {
-                tracing::warn!("cannot give back the unused space of the store's files: {e}");
-            }
-            Ok(())
-        };
-        let flushed = blocking(&*disk, flush).await;
-        has_failed = flushed.is_err();
-        if let Err(e) = flushed {
-            // Acknowledged writes are safe: the log keeps them until a flush succeeds.
-            tracing::warn!("cannot flush the state, keeping it in the log: {e}");
-        }
-    }
-}
-
-fn config(profile: &StoreProfile) -> Result<Config, Box<openraft::ConfigError>> {
+fn config() -> Result<Config, Box<openraft::ConfigError>> {
     Config {
         cluster_name: "coracle".to_owned(),
-        heartbeat_interval: TIMER_MS,
+        heartbeat_interval: STEP_DOWN_MS,
         enable_heartbeat: false,
         election_timeout_min: ELECTION_TIMEOUT_MS,
         election_timeout_max: ELECTION_TIMEOUT_MS + 1,
         enable_elect: false,
+        // A restarted leader must first pass `start_check` and a pre-vote.
+        enable_leader_restore: Some(false),
         // `compaction` decides when to purge, and how much.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        replication_lag_threshold: profile.log_entries.saturating_add(1),
+        // `proposer` groups the writes.
+        api_batch_capacity: Some(1),
         ..Config::default()
     }
     .validate()

@@ -1,18 +1,19 @@
 //! The state machine: passes committed entries to the store's applier and records the position.
 
+use super::log::durable::DurableWatch;
 use super::log::encode;
 use super::repair::State;
 use super::snapshot::stream::{self, SnapshotStream};
-use super::{NodeId, Outcomes, Proposal, Types};
+use super::{Outcomes, Proposal, Types};
 use crate::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership};
 use coracle_store::Applier;
 use coracle_store::disk::{Disk, DiskPool, blocking};
 use coracle_store::engine::EngineError;
-use openraft::storage::RaftStateMachine;
-use openraft::{
-    AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageError, StorageIOError,
-};
+use futures::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, RaftSnapshotBuilder};
 use parking_lot::Mutex;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
@@ -33,6 +34,7 @@ pub struct StateMachine {
     disk: Arc<dyn Disk>,
     applier: Arc<Applier>,
     progress: Progress,
+    log: DurableWatch,
     dir: PathBuf,
     witness: bool,
     /// A snapshot whose transfer was interrupted, to be continued.
@@ -49,6 +51,7 @@ impl StateMachine {
     pub fn open(
         disk: Arc<dyn Disk>,
         state: &State,
+        log: DurableWatch,
         dir: PathBuf,
         witness: bool,
         unsent: InterruptedSnapshot,
@@ -60,6 +63,7 @@ impl StateMachine {
             disk,
             applier,
             progress,
+            log,
             dir,
             witness,
             unsent,
@@ -95,31 +99,16 @@ impl StateMachine {
             meta: SnapshotMeta {
                 last_log_id: Some(applied),
                 last_membership: self.progress.membership.clone(),
-                snapshot_id: format!("{applied}"),
             },
-            snapshot: Box::new(SnapshotStream::outgoing(store, encode(&self.progress)?)),
+            snapshot: SnapshotStream::outgoing(store, encode(&self.progress)?),
         }))
     }
-}
 
-impl RaftStateMachine<Types> for StateMachine {
-    type SnapshotBuilder = SnapshotBuilder;
-
-    async fn applied_state(
+    /// Applies entries that the log has flushed, and returns the outcomes of each.
+    pub async fn apply_flushed(
         &mut self,
-    ) -> Result<(Option<LogId>, StoredMembership), StorageError<NodeId>> {
-        let Progress {
-            applied,
-            membership,
-        } = self.progress.clone();
-        Ok((applied, membership))
-    }
-
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcomes>, StorageError<NodeId>>
-    where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
+        entries: Vec<Entry>,
+    ) -> Result<Vec<Outcomes>, EngineError> {
         let mut progress = self.progress.clone();
         let mut groups: Vec<Proposal> = Vec::new();
         let mut counts = Vec::new();
@@ -141,8 +130,7 @@ impl RaftStateMachine<Types> for StateMachine {
             counts.push(count);
         }
         let applier = Arc::clone(&self.applier);
-        let tag = encode(&progress)
-            .map_err(|e| StorageIOError::write_state_machine(AnyError::new(&e)))?;
+        let tag = encode(&progress)?;
         // The switch to another thread and back takes longer than applying one entry.
         let applied = match &groups[..] {
             [only] if self.disk.pool() == DiskPool::Threads => {
@@ -157,8 +145,7 @@ impl RaftStateMachine<Types> for StateMachine {
                 move || applier.apply(groups.iter().flat_map(|group| group.txns.iter()), &tag);
             blocking(&*self.disk, apply).await
         };
-        let outcomes =
-            outcomes.map_err(|e| StorageIOError::write_state_machine(AnyError::new(&e)))?;
+        let outcomes = outcomes?;
         self.progress = progress;
         self.report();
         let mut outcomes = outcomes.into_iter();
@@ -166,6 +153,40 @@ impl RaftStateMachine<Types> for StateMachine {
             .into_iter()
             .map(|count| Outcomes(outcomes.by_ref().take(count).collect()))
             .collect())
+    }
+}
+
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = SnapshotStream;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        Ok((self.progress.applied, self.progress.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+    {
+        let (entries, responders): (Vec<Entry>, Vec<_>) = entries.try_collect().await?;
+
+        // The others can commit an entry before it is flushed here, but the state must never be ahead of the log.
+        let end = entries.last().map_or(0, |entry| entry.log_id.index + 1);
+        self.log
+            .wait_for(|log| log.end >= end)
+            .await
+            .map_err(io::Error::other)?;
+
+        let outcomes = self
+            .apply_flushed(entries)
+            .await
+            .map_err(io::Error::other)?;
+        for (responder, outcomes) in responders.into_iter().zip(outcomes) {
+            if let Some(responder) = responder {
+                responder.send(outcomes);
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -175,24 +196,13 @@ impl RaftStateMachine<Types> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(
-        &mut self,
-    ) -> Result<Box<SnapshotStream>, StorageError<NodeId>> {
-        let transfer = SnapshotStream::incoming(&self.disk, &self.dir).await;
-        transfer
-            .map(Box::new)
-            .map_err(|e| StorageIOError::write_snapshot(None, AnyError::new(&e)).into())
-    }
-
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: Box<SnapshotStream>,
-    ) -> Result<(), StorageError<NodeId>> {
+        snapshot: SnapshotStream,
+    ) -> io::Result<()> {
         self.built = meta.last_log_id;
-        let error = |e: EngineError| {
-            StorageIOError::write_snapshot(Some(meta.signature()), AnyError::new(&e))
-        };
+        let error = io::Error::other::<EngineError>;
         let progress = Progress {
             applied: meta.last_log_id,
             membership: meta.last_membership.clone(),
@@ -226,14 +236,14 @@ impl RaftStateMachine<Types> for StateMachine {
                 "the snapshot contains the state at {:?}, but {:?} was announced",
                 installed.applied, progress.applied
             ));
-            return Err(error(cause).into());
+            return Err(error(cause));
         }
         self.progress = installed;
         self.report();
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError<NodeId>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let unsent = {
             let mut unsent = self.unsent.lock();
             unsent.take()
@@ -242,8 +252,7 @@ impl RaftStateMachine<Types> for StateMachine {
         if let Some(unsent) = unsent.filter(|unsent| unsent.meta.last_log_id >= self.built) {
             return Ok(Some(unsent));
         }
-        self.snapshot()
-            .map_err(|e| StorageIOError::read_snapshot(None, AnyError::new(&e)).into())
+        self.snapshot().map_err(io::Error::other)
     }
 }
 
@@ -254,16 +263,13 @@ pub struct SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError<NodeId>> {
+    type SnapshotData = SnapshotStream;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let result = std::mem::replace(&mut self.snapshot, Ok(None));
-        match result {
-            Ok(Some(snapshot)) => Ok(snapshot),
-            Ok(None) => Err(StorageIOError::read_snapshot(
-                None,
-                AnyError::error("nothing is applied yet, or this builder was already used"),
-            )
-            .into()),
-            Err(e) => Err(StorageIOError::read_snapshot(None, AnyError::new(&e)).into()),
-        }
+        let snapshot = result.map_err(io::Error::other)?;
+        snapshot.ok_or_else(|| {
+            io::Error::other("nothing is applied yet, or this builder was already used")
+        })
     }
 }

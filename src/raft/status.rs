@@ -3,6 +3,7 @@
 use super::core::Core;
 use super::{Member, NodeId};
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use std::time::Duration;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +50,7 @@ pub fn status(core: &Core) -> Status {
     let number = core.number();
     let leads = core.leads();
     let metrics = core.raft.metrics();
-    let metrics = metrics.borrow();
+    let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
     let configs = membership.get_joint_config();
     let last_log = metrics.last_log_index;
@@ -82,14 +83,15 @@ pub fn status(core: &Core) -> Status {
         term: metrics.current_term,
         last_log,
         applied: *core.applied.borrow(),
-        purged: metrics.purged.map(|log| log.index),
+        purged: core.log.purged(),
         changing: configs.len() > 1,
         stalled: core.peers.disk_stall.is_stalled(),
         ended: metrics
             .running_state
             .as_ref()
             .err()
-            .map(ToString::to_string),
+            .map(ToString::to_string)
+            .or_else(|| core.log.failure().map(|error| error.0)),
         rejoining: core.standing.limits().is_rejoining,
         members: members.collect(),
     }

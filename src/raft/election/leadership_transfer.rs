@@ -10,6 +10,7 @@ use crate::log::disk_stall::STALL_AFTER;
 use crate::transport::peer_client::HEARTBEAT_INTERVAL;
 use crate::transport::wire::{Answer, Request};
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -44,7 +45,7 @@ pub fn in_order(mut candidates: Vec<Successor>) -> Vec<Successor> {
 fn successors(core: &Core) -> Vec<Successor> {
     let voters = core.other_voters();
     let metrics = core.raft.metrics();
-    let metrics = metrics.borrow();
+    let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
     let all = voters.into_iter().map(|number| Successor {
         number,
@@ -106,7 +107,7 @@ enum TransferOutcome {
 
 async fn transfer_to(core: &Core, successor: Successor) -> TransferOutcome {
     let mut updates = core.raft.metrics();
-    let caught_up = updates.wait_for(|metrics| {
+    let caught_up = updates.wait_until(|metrics| {
         metrics.state != ServerState::Leader
             || Some(matched(metrics, successor.number)) >= metrics.last_log_index
     });
@@ -121,7 +122,7 @@ async fn transfer_to(core: &Core, successor: Successor) -> TransferOutcome {
         return TransferOutcome::Refused;
     }
     let number = core.number();
-    let elected = updates.wait_for(|m| m.current_leader.is_some_and(|leader| leader != number));
+    let elected = updates.wait_until(|m| m.current_leader.is_some_and(|leader| leader != number));
     match tokio::time::timeout(ELECTION_TIMEOUT + core.peers.silence_allowance(), elected).await {
         Ok(Ok(_)) => TransferOutcome::Taken,
         _ => TransferOutcome::Lost,
@@ -129,7 +130,12 @@ async fn transfer_to(core: &Core, successor: Successor) -> TransferOutcome {
 }
 
 async fn request_takeover(core: &Core, successor: Successor) -> bool {
+    // The metrics show a new leader a moment before its vote, and the lease must be revoked for that vote.
     let vote = core.server_metrics().vote;
+    if !vote.is_committed() {
+        return false;
+    }
+
     tracing::info!(
         "asking member {:016x} to take over leadership",
         successor.number
@@ -152,10 +158,10 @@ pub async fn watch_disk(core: Arc<Core>, stop: CancellationToken) {
 }
 
 async fn disk(core: &Core) {
-    let mut metrics = core.raft.server_metrics();
+    let mut changes = core.role_changes();
     let mut slow_disk = SlowDisk::default();
     loop {
-        metrics.mark_unchanged();
+        changes.mark_unchanged();
         let leading = core.server_metrics().state == ServerState::Leader;
         let alone = core.other_voters().is_empty();
         if alone {
@@ -163,7 +169,7 @@ async fn disk(core: &Core) {
         }
         if !leading || alone {
             slow_disk = SlowDisk::default();
-            if metrics.changed().await.is_err() {
+            if changes.changed().await.is_err() {
                 return;
             }
             continue;
@@ -184,7 +190,7 @@ async fn disk(core: &Core) {
     }
 }
 
-/// Returns whether a member has accepted. While openraft waits for the flush it reports nothing, so this uses its last state.
+/// Returns whether a member has accepted.
 async fn transfer_to_quicker(core: &Core) -> bool {
     let quicker = quicker_voters(core).await;
     for successor in successors(core)

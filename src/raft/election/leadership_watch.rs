@@ -1,14 +1,21 @@
 //! Reports the terms in which this member is the leader; tests check that no two members lead in the same term.
 
-use crate::{Member, NodeId, Raft};
+use crate::Raft;
+use crate::core::ServerMetrics;
+use crate::types::Watch;
 use openraft::ServerState;
-use openraft::metrics::RaftServerMetrics;
-use tokio::sync::watch;
+use openraft::async_runtime::WatchReceiver;
 
 /// Watches this member's leadership.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct LeadershipWatch {
-    metrics: watch::Receiver<RaftServerMetrics<NodeId, Member>>,
+    metrics: Watch<ServerMetrics>,
+}
+
+impl std::fmt::Debug for LeadershipWatch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LeadershipWatch").finish_non_exhaustive()
+    }
 }
 
 impl LeadershipWatch {
@@ -17,7 +24,7 @@ impl LeadershipWatch {
         let metrics = self.metrics.borrow_and_update();
         let vote = metrics.vote;
         // A leader that has just voted for another member is still reported as leader for a moment.
-        let own = vote.is_committed() && vote.leader_id.voted_for == Some(metrics.id);
+        let own = vote.is_committed() && vote.leader_id.voted_for == metrics.id;
         (metrics.state == ServerState::Leader && own).then_some(vote.leader_id.term)
     }
 

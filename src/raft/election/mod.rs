@@ -12,6 +12,7 @@ use super::transport::wire::{Answer, Request};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use pre_vote::{ElectionStep, ElectionView, Verdict};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,10 +37,10 @@ pub async fn run(core: Arc<Core>, stop: CancellationToken) {
 }
 
 async fn elections(core: &Core) {
-    let mut metrics = core.raft.server_metrics();
+    let mut changes = core.role_changes();
     let mut tries = 0;
     loop {
-        metrics.mark_unchanged();
+        changes.mark_unchanged();
         if !core.may_stand() {
             tokio::time::sleep(STANDING_POLL_INTERVAL).await;
             continue;
@@ -51,13 +52,13 @@ async fn elections(core: &Core) {
         match pre_vote::decide(&view) {
             ElectionStep::Idle => {
                 tokio::select! {
-                    changed = metrics.changed() => if changed.is_err() { return },
+                    changed = changes.changed() => if changed.is_err() { return },
                     () = core.peers.activity.wake_elections.notified() => {}
                 }
             }
             ElectionStep::Wait(wait) => {
                 tokio::select! {
-                    changed = metrics.changed() => if changed.is_err() { return },
+                    changed = changes.changed() => if changed.is_err() { return },
                     () = core.peers.activity.wake_elections.notified() => {}
                     () = tokio::time::sleep(wait) => {}
                 }
@@ -86,7 +87,7 @@ async fn elections(core: &Core) {
                 core.peers.activity.clear_transfer_request();
             }
         }
-        if core.raft.metrics().borrow().running_state.is_err() {
+        if core.raft.metrics().borrow_watched().running_state.is_err() {
             return;
         }
     }
@@ -152,14 +153,13 @@ async fn start_election(core: &Core) {
         "member {:016x} starts an election after term {term}",
         core.number()
     );
-    if core.raft.trigger().elect().await.is_err() {
+    if core.raft.trigger().elect(false).await.is_err() {
         return;
     }
     // openraft answers when it has stored the vote. Only then does it ask the others.
     core.raft_state().await;
 
-    let mut metrics = core.raft.server_metrics();
-    let decided = metrics.wait_for(|m| m.vote.leader_id.term > term && m.vote.is_committed());
+    let decided = core.wait_for_role(|m| m.vote.leader_id.term > term && m.vote.is_committed());
     let timeout = ELECTION_TIMEOUT + core.peers.disk_stall.allowance();
     if tokio::time::timeout(timeout, decided).await.is_err() {
         // It may have won, and still be storing that.

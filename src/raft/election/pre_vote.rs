@@ -1,8 +1,9 @@
 //! Decides when a member starts an election. Pure functions.
 //!
-//! openraft 0.9 has no pre-vote (Ongaro's thesis, 9.6): a member that was disconnected would return with a higher term
-//! and depose a healthy leader. So openraft's own elections are disabled, and a member first asks the others whether
-//! they would vote for it. They refuse while they hear a leader, or if their log is ahead.
+//! A member that was disconnected would return with a higher term and depose a healthy leader. So it first asks the
+//! others whether they would vote for it (Ongaro's thesis, 9.6). They refuse while they hear a leader, or if their log
+//! is ahead. openraft's own elections and pre-votes are off: its timeouts are fixed, and it knows neither witnesses
+//! nor the heartbeats that bypass it.
 
 use crate::NodeId;
 use crate::types::LogId;
@@ -149,7 +150,6 @@ pub fn should_stand(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use openraft::CommittedLeaderId;
     use proptest::prelude::*;
 
     fn view() -> ElectionView {
@@ -169,7 +169,7 @@ mod tests {
 
     #[allow(clippy::unnecessary_wraps)] // as votes have it
     fn log(term: u64, index: u64) -> Option<LogId> {
-        Some(LogId::new(CommittedLeaderId::new(term, 1), index))
+        Some(LogId::new_term_index(term, index))
     }
 
     #[test]

@@ -5,7 +5,7 @@ use super::pre_vote::is_quorum;
 use crate::NodeId;
 use crate::core::Core;
 use crate::log::disk_stall::{DiskStall, HISTORY_AGE_MAX, STALL_AFTER};
-use crate::replication::append::HEARTBEAT_DEADLINE;
+use crate::transport::peer_client::HEARTBEAT_DEADLINE;
 use crate::transport::wire::{Answer, Refusal, Request};
 use futures::future::join_all;
 use std::collections::BTreeSet;

@@ -11,6 +11,7 @@ use crate::membership::voter_selection::PRESENT_SILENCE_MAX;
 use crate::snapshot::local::LocalSnapshot;
 use crate::types::Consensus;
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -153,8 +154,10 @@ async fn compact(core: &Core, log: &Log, snapshot: &LocalSnapshot, bounds: Bound
             // The next round takes a snapshot, because the log no longer reaches the last one.
             upto = wanted;
         }
-        if let Some(upto) = upto {
-            purge_upto(&core.raft, upto).await;
+        if let Some(upto) = upto
+            && purge_upto(&core.raft, upto).await
+        {
+            core.peers.activity.record_purge(upto);
         }
     }
 }
@@ -165,7 +168,7 @@ pub async fn purge_upto(raft: &Consensus, upto: u64) -> bool {
         return false;
     }
     let mut metrics = raft.metrics();
-    let recorded = metrics.wait_for(|m| m.snapshot.is_some_and(|log| log.index >= upto));
+    let recorded = metrics.wait_until(|m| m.snapshot.is_some_and(|log| log.index >= upto));
     matches!(
         tokio::time::timeout(SNAPSHOT_TIMEOUT, recorded).await,
         Ok(Ok(_))
@@ -178,7 +181,7 @@ fn needed(core: &Core) -> Option<u64> {
         return core.peers.activity.replicated_upto().map(|upto| upto + 1);
     }
     let metrics = core.raft.metrics();
-    let metrics = metrics.borrow();
+    let metrics = metrics.borrow_watched();
     if metrics.state != ServerState::Leader {
         return None;
     }

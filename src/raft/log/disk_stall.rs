@@ -49,23 +49,14 @@ impl DiskStall {
         FlushGuard(self)
     }
 
-    /// The start of the current flush.
-    pub fn flushing_since(&self) -> Option<Instant> {
-        *self.since()
-    }
-
     /// How long the current flush has taken; zero if there is none.
     pub fn current_flush(&self) -> Duration {
-        self.flushing_since()
-            .map_or(Duration::ZERO, |since| since.elapsed())
+        self.since().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Whether the current flush takes long, but can be expected to end.
-    pub fn is_slow(&self) -> bool {
-        self.flushing_since().is_some()
-            && self.flush_time() >= ORDINARY_FLUSH
-            && self.current_flush() < FLUSH_TIME_MAX
-            && !*self.full.borrow()
+    /// Whether the current flush cannot be expected to end. A leader then falls silent, so that it is replaced.
+    pub fn is_stuck(&self) -> bool {
+        self.current_flush() >= FLUSH_TIME_MAX || *self.full.borrow()
     }
 
     fn history(&self) -> Option<History> {

@@ -4,14 +4,16 @@
 pub(crate) mod compaction;
 pub(crate) mod disk_space;
 pub(crate) mod disk_stall;
+pub(crate) mod durable;
+mod reader;
+pub(crate) mod recent;
 pub(crate) mod records;
 pub(crate) mod segments;
-pub(crate) mod view;
+pub(crate) mod storage;
 pub(crate) mod watermark;
 
+use super::NodeId;
 use super::repair::State;
-use super::replication::progress::ReplicationProgress;
-use super::{NodeId, Types};
 use crate::format::{self, Frozen};
 use crate::types::{Entry, LogId, Vote};
 use compaction::LogExtent;
@@ -21,25 +23,20 @@ use coracle_store::encryption_keys::EncryptionKeys;
 use coracle_store::engine::{Batch, Engine, EngineError};
 use coracle_store::{Applier, OWNER};
 use disk_stall::DiskStall;
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{
-    AnyError, EntryPayload, LogState, OptionalSend, RaftLogId, RaftLogReader, StorageError,
-    StorageIOError,
-};
+use durable::{Durable, DurableWatch};
 use parking_lot::Mutex;
+use recent::RecentEntries;
 use segments::{AppendOutcome, Segments};
-use std::fmt::Debug;
-use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use view::LogView;
 use watermark::Watermark;
+
+/// The candidate in a vote for no member.
+pub const NOBODY: NodeId = 0;
 
 const VOTE: &[u8] = &[OWNER, b'v'];
 const PURGED: &[u8] = &[OWNER, b'p'];
-/// Limit of the entries in one message, unless a single entry is longer.
-const MESSAGE_BYTES: u64 = 512 * 1024;
 /// Number of files of a short log, so that at most a quarter more than its limit is on disk.
 const SMALL_FILES: u64 = 4;
 
@@ -57,23 +54,18 @@ pub struct Log {
     segments: Arc<Mutex<Segments>>,
     watermark: Arc<Watermark>,
     tail: Arc<Mutex<Tail>>,
-    pub(super) view: Arc<Mutex<LogView>>,
     stall: Arc<DiskStall>,
-    replication_progress: Arc<ReplicationProgress>,
-    /// This member's ID, if it must not resume an earlier leadership.
-    stepped_down: Option<NodeId>,
-    /// The index of the state machine's newest entry; `None`: no state machine runs beside the log.
-    applied: Option<watch::Receiver<u64>>,
+    durable: watch::Sender<Durable>,
     /// Dropped with the last user of the engine, which closing waits for.
     _lease: mpsc::Sender<()>,
 }
 
-/// The end of the log, and the entries of the newest append, which are soon read again to be applied.
+/// The log as openraft sees it, including queued writes.
 #[derive(Debug, Default)]
 struct Tail {
     last: Option<LogId>,
     purged: Option<LogId>,
-    newest: Vec<Entry>,
+    recent: RecentEntries,
     /// Size of all entries in the files.
     bytes: u64,
 }
@@ -97,6 +89,28 @@ impl Tail {
             ..Tail::default()
         })
     }
+
+    fn append(&mut self, entries: &[Entry]) {
+        self.last = entries.last().map(|entry| entry.log_id).or(self.last);
+        self.recent.extend(entries);
+    }
+
+    fn purge(&mut self, upto: LogId) {
+        self.recent.keep_only(upto.index + 1..u64::MAX);
+        self.purged = Some(upto);
+        if next_index(self.last) <= upto.index {
+            self.last = Some(upto);
+        }
+    }
+
+    /// Valid only while no write is queued.
+    fn as_durable(&self) -> Durable {
+        Durable {
+            end: next_index(self.last),
+            purged: self.purged.map(|id| id.index),
+            failure: None,
+        }
+    }
 }
 
 impl Log {
@@ -118,12 +132,9 @@ impl Log {
             keys,
             segments: Arc::new(Mutex::new(segments)),
             watermark: Arc::new(watermark),
+            durable: watch::Sender::new(tail.as_durable()),
             tail: Arc::new(Mutex::new(tail)),
-            view: Arc::default(),
             stall,
-            replication_progress: Arc::default(),
-            stepped_down: None,
-            applied: None,
             _lease: lease,
         })
     }
@@ -138,11 +149,13 @@ impl Log {
         if first > needed {
             return Ok(first - needed);
         }
-        // After a repair. Earlier versions could also write the position before the state, or remove files without it.
-        if !(first..=needed).contains(&kept) {
+        // After a repair, or a crash between a snapshot and its purge. Earlier versions could also write the position
+        // before the state, or remove files without it.
+        if !(first..=needed).contains(&kept) || next_index(tail.last) < needed {
             tracing::warn!("moving the log's purge position from {kept} to {needed}");
             self.applier.flush_with(purge_position(applied)?)?;
             *tail = Tail::read(&files, &self.keys, applied)?;
+            self.durable.send_replace(tail.as_durable());
         }
         if let Some(purged) = tail.purged.filter(|id| files.can_purge(id.index)) {
             // A killed process may have written the position without syncing it.
@@ -153,41 +166,29 @@ impl Log {
     }
 
     /// Replaces a lost vote by an abstention in the newest term that this member is known to have seen.
-    pub async fn restore_vote(
-        &mut self,
-        applied: Option<LogId>,
-    ) -> Result<(), StorageError<NodeId>> {
+    pub async fn restore_vote(&self, applied: Option<LogId>) -> Result<(), EngineError> {
         let last = self
             .tail()
             .last
             .max(applied)
             .map_or(0, |id| id.leader_id.term);
         let term = last.max(self.watermark.get().term);
-        if self
-            .read_vote()
-            .await?
-            .map_or(0, |vote| vote.leader_id.term)
-            < term
-        {
-            self.save_vote(&abstention(term)).await?;
+        if self.vote()?.map_or(0, |vote| vote.leader_id.term) < term {
+            self.save_vote(abstention(term)).await?;
         }
         Ok(())
     }
 
-    /// Makes each purge wait until the state machine has applied its entries.
-    pub fn purge_only_applied(&mut self, applied: watch::Receiver<u64>) {
-        self.applied = Some(applied);
+    pub fn vote(&self) -> Result<Option<Vote>, EngineError> {
+        stored_vote(&*self.engine)
     }
 
-    /// The entries sent to followers before they are flushed here.
-    pub fn ahead(&self) -> Arc<ReplicationProgress> {
-        Arc::clone(&self.replication_progress)
+    pub fn last(&self) -> Option<LogId> {
+        self.tail().last
     }
 
-    /// Makes the log report that `member`, its owner, is not the leader, regardless of the stored vote: followers may
-    /// have entries of that leadership that are missing here.
-    pub fn step_down(&mut self, member: NodeId) {
-        self.stepped_down = Some(member);
+    pub fn durable(&self) -> DurableWatch {
+        DurableWatch(self.durable.subscribe())
     }
 
     /// The log's files, for direct access.
@@ -199,52 +200,65 @@ impl Log {
         self.tail.lock()
     }
 
-    /// Appends entries and returns once they are on stable storage.
+    /// Appends entries and returns once they are on stable storage. Only for use while openraft does not run.
     pub async fn append_flushed(&self, entries: Vec<Entry>) -> Result<(), EngineError> {
-        let mut records = Vec::with_capacity(entries.len());
-        for entry in &entries {
-            match &entry.payload {
-                EntryPayload::Normal(proposal) => proposal.mark.set(),
-                EntryPayload::Membership(_) => self.view.lock().membership = Some(entry.log_id),
-                EntryPayload::Blank => {}
-            }
-            records.push((entry.log_id.index, records::write(&self.keys, entry)?));
-        }
-        let bytes: u64 = records.iter().map(|(_, record)| record.len() as u64).sum();
-        let prev = self.tail().last;
-        let committed = self.view.lock().committed;
-        self.replication_progress.send(prev, committed, &entries);
+        self.tail().append(&entries);
+        self.flush_entries(entries).await
+    }
+
+    async fn flush_entries(&self, entries: Vec<Entry>) -> Result<(), EngineError> {
+        let Some(first) = entries.first().map(|entry| entry.log_id.index) else {
+            return Ok(());
+        };
+        let end = first + entries.len() as u64;
+
         let flushing = self.stall.begin();
-        self.append_when_space(records).await?;
+        let bytes = self.append_when_space(entries).await?;
         drop(flushing);
+
         let mut tail = self.tail();
-        tail.last = entries.last().map(|entry| entry.log_id).or(tail.last);
-        tail.newest = entries;
         tail.bytes += bytes;
+        tail.recent.trim_before(first);
+        self.durable.send_modify(|durable| durable.end = end);
         Ok(())
     }
 
-    /// Appends entries, waiting for free space if the disk is full: openraft would take an error for a permanent
-    /// failure and stop.
-    async fn append_when_space(&self, records: Vec<(u64, Vec<u8>)>) -> Result<(), EngineError> {
-        let records = Arc::new(records);
+    /// Appends entries and returns their size. Waits for free space if the disk is full: openraft would take an error
+    /// for a permanent failure and stop.
+    async fn append_when_space(&self, entries: Vec<Entry>) -> Result<u64, EngineError> {
+        let entries = Arc::new(entries);
         let mut logged = false;
         loop {
-            let (again, watermark) = (Arc::clone(&records), Arc::clone(&self.watermark));
+            let entries = Arc::clone(&entries);
+            let keys = Arc::clone(&self.keys);
+            let watermark = Arc::clone(&self.watermark);
             let append = move |files: &mut Segments| {
+                // Encrypted while the files are locked, so that a rotation of keys sees every key in use.
+                let record =
+                    |entry: &Entry| Ok((entry.log_id.index, records::write(&keys, entry)?));
+                let records: Vec<_> = entries
+                    .iter()
+                    .map(record)
+                    .collect::<Result<_, EngineError>>()?;
+
                 let _priority = UrgentIo::begin();
-                let outcome = files.append(&again)?;
-                if let (AppendOutcome::Flushed, Some((last, _))) = (outcome, again.last()) {
+                if files.append(&records)? == AppendOutcome::DiskFull {
+                    return Ok(None);
+                }
+                if let Some((last, _)) = records.last() {
                     watermark.raise_end(last + 1);
                 }
-                Ok(outcome)
+                Ok(Some(
+                    records.iter().map(|(_, record)| record.len() as u64).sum(),
+                ))
             };
-            if self.with_segments(append).await? == AppendOutcome::Flushed {
+            if let Some(bytes) = self.with_segments(append).await? {
                 if logged {
                     self.stall.set_full(false);
                 }
-                return Ok(());
+                return Ok(bytes);
             }
+
             if !std::mem::replace(&mut logged, true) {
                 self.stall.set_full(true);
                 tracing::warn!(
@@ -262,14 +276,7 @@ impl Log {
 
     /// Drops applied entries from memory.
     pub fn drop_applied(&self, index: u64) {
-        let mut tail = self.tail();
-        if tail
-            .newest
-            .last()
-            .is_some_and(|entry| entry.log_id.index <= index)
-        {
-            tail.newest = Vec::new();
-        }
+        self.tail().recent.keep_only(index + 1..u64::MAX);
     }
 
     /// Limits each log file to a quarter of `bytes`, so that purged entries free disk space soon.
@@ -306,177 +313,51 @@ impl Log {
         let segments = Arc::clone(&self.segments);
         blocking(&*self.disk, move || work(&mut segments.lock())).await
     }
-}
 
-impl RaftLogReader<Types> for Log {
-    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
-        &mut self,
-        range: R,
-    ) -> Result<Vec<Entry>, StorageError<NodeId>> {
-        let from = match range.start_bound() {
-            Bound::Included(index) => *index,
-            Bound::Excluded(index) => index.saturating_add(1),
-            Bound::Unbounded => 0,
-        };
-        let to = match range.end_bound() {
-            Bound::Included(index) => index.saturating_add(1),
-            Bound::Excluded(index) => *index,
-            Bound::Unbounded => u64::MAX,
-        };
-        {
-            let tail = self.tail();
-            let first = tail.newest.first().map(|entry| entry.log_id.index);
-            let last = tail.newest.last().map(|entry| entry.log_id.index);
-            if let (Some(first), Some(last)) = (first, last)
-                && first <= from
-                && to <= last + 1
-            {
-                let entries = tail.newest.iter();
-                return Ok(entries
-                    .filter(|entry| (from..to).contains(&entry.log_id.index))
-                    .cloned()
-                    .collect());
-            }
-        }
-        let keys = Arc::clone(&self.keys);
-        self.with_segments(move |files| {
-            let payloads = files.read(from, to)?.into_iter();
-            payloads.map(|bytes| records::read(&keys, bytes)).collect()
-        })
-        .await
-        .map_err(|e| StorageIOError::read_logs(AnyError::new(&e)).into())
-    }
-
-    /// Returns as many entries as fit into one message, but at least one.
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError<NodeId>> {
-        if end == start + 1 {
-            // The usual case needs no wait for the files, which are locked during each append.
-            return self.try_get_log_entries(start..end).await;
-        }
-        let end = self
-            .with_segments(move |files| Ok(files.end_within(start, end, MESSAGE_BYTES)))
-            .await
-            .map_err(|e| StorageIOError::read_logs(AnyError::new(&e)))?;
-        self.try_get_log_entries(start..end).await
-    }
-}
-
-impl RaftLogStorage<Types> for Log {
-    type LogReader = Log;
-
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError<NodeId>> {
-        let tail = self.tail();
-        Ok(LogState {
-            last_purged_log_id: tail.purged,
-            last_log_id: tail.last,
-        })
-    }
-
-    async fn get_log_reader(&mut self) -> Log {
-        self.clone()
-    }
-
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError<NodeId>> {
-        {
-            let mut view = self.view.lock();
-            (view.vote, view.membership) = (Some(*vote), None);
-        }
-
+    pub async fn save_vote(&self, vote: Vote) -> Result<(), EngineError> {
         let mut batch = Batch::default();
-        let bytes =
-            encode(&Some(*vote)).map_err(|e| StorageIOError::write_vote(AnyError::new(&e)))?;
-        batch.put(VOTE.to_vec(), bytes);
+        batch.put(VOTE.to_vec(), encode(&Some(vote))?);
+
         let (engine, watermark) = (Arc::clone(&self.engine), Arc::clone(&self.watermark));
         let term = vote.leader_id.term;
         let _flushing = self.stall.begin();
-        let done = blocking(&*self.disk, move || {
+        blocking(&*self.disk, move || {
             let _priority = UrgentIo::begin();
             engine.write(batch)?;
             engine.flush()?;
             Ok(watermark.set_term(term)?)
         })
-        .await;
-        done.map_err(|e| StorageIOError::write_vote(AnyError::new(&e)).into())
+        .await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError<NodeId>> {
-        let vote =
-            stored_vote(&*self.engine).map_err(|e| StorageIOError::read_vote(AnyError::new(&e)))?;
-        self.view.lock().vote = vote;
-        Ok(vote.map(|vote| match self.stepped_down {
-            // A vote for itself, as it was before others had confirmed it.
-            Some(own) if vote.leader_id.voted_for() == Some(own) => {
-                Vote::new(vote.leader_id.term, own)
-            }
-            _ => vote,
-        }))
-    }
+    pub async fn truncate_after(&self, last: Option<LogId>) -> Result<(), EngineError> {
+        let first = self.extent().first;
+        let end = next_index(last);
+        let watermark = Arc::clone(&self.watermark);
 
-    /// Kept in memory only: the committed position is determined again after a start.
-    async fn save_committed(
-        &mut self,
-        committed: Option<LogId>,
-    ) -> Result<(), StorageError<NodeId>> {
-        self.view.lock().committed = committed;
-        Ok(())
-    }
-
-    /// openraft appends one batch at a time and waits for its callback, so concurrent writes are grouped before they
-    /// get here (`proposer`).
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<Types>,
-    ) -> Result<(), StorageError<NodeId>>
-    where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        let done = self.append_flushed(entries.into_iter().collect()).await;
-        callback.log_io_completed(done.map_err(std::io::Error::other));
-        Ok(())
-    }
-
-    async fn truncate(&mut self, from: LogId) -> Result<(), StorageError<NodeId>> {
-        let keys = Arc::clone(&self.keys);
-        let (first, watermark) = (self.extent().first, Arc::clone(&self.watermark));
         let _flushing = self.stall.begin();
-        let (last, bytes) = self
-            .with_segments(move |files| {
-                watermark.lower_end(from.index)?;
-                files.truncate(from.index)?;
-                // A purged record may still be in the file, encrypted with a key that is gone.
-                let previous = from.index.saturating_sub(1).max(first);
-                let before = files.read(previous, from.index)?.pop();
-                let last = before
-                    .map(|bytes| records::read(&keys, bytes))
-                    .transpose()?;
-                Ok((last, files.bytes_from(first)))
-            })
-            .await
-            .map_err(|e| StorageIOError::write_logs(AnyError::new(&e)))?;
+        let truncating = self.with_segments(move |files| {
+            watermark.lower_end(end)?;
+            files.truncate(end)?;
+            Ok(files.bytes_from(first))
+        });
+        let bytes = truncating.await?;
+
         let mut tail = self.tail();
-        tail.newest.clear();
+        tail.recent.keep_only(0..end);
         tail.bytes = bytes;
-        tail.last = last.map(|entry| entry.log_id).or(tail.purged);
+        tail.last = last.or(tail.purged);
+        self.durable.send_modify(|durable| durable.end = end);
         Ok(())
     }
 
-    async fn purge(&mut self, upto: LogId) -> Result<(), StorageError<NodeId>> {
-        // openraft purges while it installs a snapshot. Until that is durable, the state needs the old log.
-        if let Some(applied) = &mut self.applied
-            && applied
-                .wait_for(|index| *index >= upto.index)
-                .await
-                .is_err()
-        {
-            // The state machine has failed, and openraft stops with that error.
-            return Ok(());
-        }
+    /// Removes entries that the state machine has. Only for use while openraft does not run.
+    pub async fn purge(&self, upto: LogId) -> Result<(), EngineError> {
+        self.tail().purge(upto);
+        self.purge_files(upto).await
+    }
+
+    async fn purge_files(&self, upto: LogId) -> Result<(), EngineError> {
         let (engine, applier) = (Arc::clone(&self.engine), Arc::clone(&self.applier));
         let may_wait = !self.stall.has_stopped_waiting();
         let _flushing = self.stall.begin();
@@ -496,23 +377,18 @@ impl RaftLogStorage<Types> for Log {
             files.purge(upto.index)?;
             Ok(files.bytes_from(upto.index + 1))
         });
-        let bytes = purging
-            .await
-            .map_err(|e| StorageIOError::write_logs(AnyError::new(&e)))?;
-        let mut tail = self.tail();
-        tail.bytes = bytes;
-        tail.newest.retain(|entry| entry.log_id.index > upto.index);
-        tail.purged = Some(upto);
-        if tail.last.get_log_index() < Some(upto.index) {
-            tail.last = Some(upto);
-        }
+        let bytes = purging.await?;
+
+        self.tail().bytes = bytes;
+        self.durable
+            .send_modify(|durable| durable.purged = Some(upto.index));
         Ok(())
     }
 }
 
 /// A vote for nobody: it refuses all candidates of its term, and follows that term's leader.
 pub fn abstention(term: u64) -> Vote {
-    Vote::new(term, 0)
+    Vote::new(term, NOBODY)
 }
 
 pub fn stored_vote(engine: &dyn Engine) -> Result<Option<Vote>, EngineError> {
@@ -528,17 +404,6 @@ fn purge_position(upto: Option<LogId>) -> Result<Batch, EngineError> {
     let mut batch = Batch::default();
     batch.put(PURGED.to_vec(), encode(&upto)?);
     Ok(batch)
-}
-
-/// The index of an optional log ID.
-trait LogIndex {
-    fn get_log_index(&self) -> Option<u64>;
-}
-
-impl LogIndex for Option<LogId> {
-    fn get_log_index(&self) -> Option<u64> {
-        self.as_ref().map(|id| id.get_log_id().index)
-    }
 }
 
 /// The index up to which the log was purged.

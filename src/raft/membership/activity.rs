@@ -37,6 +37,8 @@ struct State {
     given: BTreeMap<NodeId, u64>,
     /// The last entry that all replicas have, according to the newest leader.
     held: Option<(Vote, u64)>,
+    /// The last entry that compaction has asked openraft to purge.
+    purge: Option<u64>,
 }
 
 /// While it exists, this member promises no leader anything.
@@ -190,6 +192,15 @@ impl MemberActivity {
         if state.held.is_none_or(|(current, _)| current <= vote) {
             state.held = Some((vote, upto));
         }
+    }
+
+    pub fn record_purge(&self, upto: u64) {
+        self.state().purge = Some(upto);
+    }
+
+    /// Whether compaction has given up the entry at `index`.
+    pub fn is_given_up(&self, index: u64) -> bool {
+        Some(index) <= self.state().purge
     }
 
     pub fn replicated_upto(&self) -> Option<u64> {

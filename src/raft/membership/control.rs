@@ -82,14 +82,12 @@ impl MembershipControl {
 
     /// Waits for a change of the leader or the membership. May return without one.
     pub async fn changed(&self) {
-        let mut metrics = self.core.raft.server_metrics();
-        // A new receiver treats everything as changed.
-        metrics.mark_unchanged();
+        let mut changes = self.core.role_changes();
         // The timer covers earlier changes, and a leader that lost its quorum.
         let timer = self.core.peers.activity.tick(POLL_INTERVAL);
         tokio::select! {
             // A stopped openraft sends no changes.
-            Ok(()) = metrics.changed() => {}
+            Ok(()) = changes.changed() => {}
             () = timer => {}
         }
     }

@@ -72,7 +72,6 @@ impl From<String> for Member {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use openraft::BasicNode;
 
     #[test]
     fn a_member_comes_back_as_it_was() {
@@ -89,7 +88,7 @@ mod tests {
 
     #[test]
     fn what_one_node_stores_held_before_is_read() {
-        let bytes = postcard::to_allocvec(&BasicNode::default()).unwrap();
+        let bytes = postcard::to_allocvec("").unwrap();
         let (member, rest) = postcard::take_from_bytes::<Member>(&bytes).unwrap();
         assert_eq!((member, rest), (Member::default(), &[][..]));
     }

@@ -10,6 +10,7 @@ use super::core::Core;
 use super::election::leadership_transfer;
 use super::transport::wire::{Answer, Change, Refusal, Request};
 use super::{Member, NodeId};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -198,6 +199,13 @@ impl MembershipManager {
         let changing = core.raft.change_membership(change, true);
         match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
             Ok(Ok(_)) => Answer::Yes,
+            // A new leader changes nothing until a quorum has its first entry. The sender asks again.
+            Ok(Err(RaftError::APIError(
+                ClientWriteError::ForwardToLeader(_)
+                | ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::UncommittedLeaderLog(_),
+                ),
+            ))) => Answer::Refused(Refusal::Busy),
             Ok(Err(e)) => refuse(e.to_string()),
             Err(_) => Answer::Refused(Refusal::Unknown(
                 "no quorum has confirmed it yet".to_owned(),
@@ -214,10 +222,10 @@ impl MembershipManager {
     }
 
     async fn reconcile(&self, core: &Core) {
-        let mut metrics = core.raft.server_metrics();
+        let mut changes = core.role_changes();
         let mut announced = 0;
         loop {
-            metrics.mark_unchanged();
+            changes.mark_unchanged();
             if core.peers.local_member.member.witness && is_leading(core) {
                 // A witness leads only until a member with state is up to date.
                 leadership_transfer::transfer_leadership(core).await;
@@ -245,7 +253,7 @@ impl MembershipManager {
             // Only the leader of several members, with a quorum, has something to check.
             let leading = is_leading(core) && members > 1;
             tokio::select! {
-                changed = metrics.changed() => if changed.is_err() { return },
+                changed = changes.changed() => if changed.is_err() { return },
                 () = self.news.notified() => {}
                 () = tokio::time::sleep(CHECK_INTERVAL), if leading => {}
             }

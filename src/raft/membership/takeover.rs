@@ -4,13 +4,14 @@
 //! lost for good, have several. Whoever has exclusive access to the directory may set the only voter; the change is
 //! written as a log entry, as the only voter would have done.
 
-use crate::log::Log;
+use crate::log::storage::LogStorage;
+use crate::log::{Log, next_index};
 use crate::state_machine::StateMachine;
 use crate::types::{Entry, LogId, Membership, Vote};
 use crate::{LocalMember, NodeId};
 use coracle_store::engine::EngineError;
-use openraft::storage::{RaftLogStorage, StorageHelper};
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
+use openraft::storage::StorageHelper;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
@@ -25,47 +26,40 @@ fn failed(cause: &dyn Display) -> EngineError {
 
 /// All members in the store, voters and learners.
 pub async fn members(
-    log: &mut Log,
+    storage: &mut LogStorage,
     machine: &mut StateMachine,
 ) -> Result<BTreeSet<NodeId>, EngineError> {
-    let mut helper = StorageHelper::new(log, machine);
+    let mut helper = StorageHelper::new(storage, machine);
     let membership = helper.get_membership().await.map_err(|e| failed(&e))?;
     Ok(membership.effective().nodes().map(|(id, _)| *id).collect())
 }
 
 /// Makes `me` the only voter if the only member is [`LEGACY_MEMBER`].
 pub async fn adopt(
-    log: &mut Log,
+    storage: &mut LogStorage,
     machine: &mut StateMachine,
     me: &LocalMember,
 ) -> Result<(), EngineError> {
-    let members = members(log, machine).await?;
+    let members = members(storage, machine).await?;
     if me.number == LEGACY_MEMBER || members != BTreeSet::from([LEGACY_MEMBER]) {
         return Ok(());
     }
     tracing::info!("the store's only voter is now {:016x}", me.number);
-    make_only_voter(log, me).await
+    make_only_voter(&storage.log, me).await
 }
 
 /// Makes `me` the only voter. Only for a store whose other voters are lost for good.
-pub async fn make_only_voter(log: &mut Log, me: &LocalMember) -> Result<(), EngineError> {
-    let vote = log.read_vote().await.map_err(|e| failed(&e))?;
-    let state = log.get_log_state().await.map_err(|e| failed(&e))?;
-    let last_term = state.last_log_id.map_or(0, |id| id.leader_id.term);
+pub async fn make_only_voter(log: &Log, me: &LocalMember) -> Result<(), EngineError> {
+    let vote = log.vote().map_err(|e| failed(&e))?;
+    let last_term = log.last().map_or(0, |id| id.leader_id.term);
     let term = last_term.max(vote.map_or(0, |vote| vote.leader_id.term)) + 1;
-    log.save_vote(&Vote::new(term, me.number))
+    log.save_vote(Vote::new(term, me.number))
         .await
         .map_err(|e| failed(&e))?;
     let nodes = BTreeMap::from([(me.number, me.member.clone())]);
     let entry = Entry {
-        log_id: LogId::new(
-            CommittedLeaderId::new(term, me.number),
-            state.last_log_id.map_or(0, |id| id.index + 1),
-        ),
-        payload: EntryPayload::Membership(Membership::new(
-            vec![BTreeSet::from([me.number])],
-            nodes,
-        )),
+        log_id: LogId::new_term_index(term, next_index(log.last())),
+        payload: EntryPayload::Membership(Membership::from(nodes)),
     };
     log.append_flushed(vec![entry]).await
 }

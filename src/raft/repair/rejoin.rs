@@ -9,6 +9,7 @@ use super::start_check;
 use crate::NodeId;
 use crate::core::Core;
 use crate::transport::wire::{Answer, Position, Refusal, Request};
+use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +50,7 @@ async fn rejoin(core: &Core, recorded: &[NodeId]) {
     });
     let mut metrics = core.raft.metrics();
     let has_caught_up = metrics
-        .wait_for(|metrics| metrics.last_applied >= position.last)
+        .wait_until(|metrics| metrics.last_applied >= position.last)
         .await
         .is_ok();
     if !has_caught_up || core.standing.failure().is_some() {

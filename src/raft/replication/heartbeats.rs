@@ -1,17 +1,15 @@
-//! Sends the leader's heartbeats. openraft's own timer would also wake followers and a server that is alone.
+//! Sends the leader's heartbeats. A leader with a slow disk keeps its followers; with a stuck one it falls silent.
 //!
 //! In an idle cluster most heartbeats bypass openraft on both sides, and only keep followers from starting an election.
-//! So do those that the leader sends while openraft waits for a slow flush.
 
-use super::append::HEARTBEAT_DEADLINE;
 use crate::NodeId;
 use crate::core::Core;
-use crate::transport::peer_client::HEARTBEAT_INTERVAL;
+use crate::transport::peer_client::{HEARTBEAT_DEADLINE, HEARTBEAT_INTERVAL};
 use crate::transport::wire::Request;
 use crate::types::{LogId, Vote};
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -30,7 +28,7 @@ struct IdleLeader {
 impl IdleLeader {
     fn of(core: &Core) -> Option<IdleLeader> {
         let metrics = core.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let (last, matched) = (metrics.last_applied?, metrics.replication.as_ref()?);
         let followers: Vec<NodeId> = matched
             .keys()
@@ -41,8 +39,6 @@ impl IdleLeader {
             |id: &NodeId| core.peers.activity.silence(*id) < HEARTBEAT_INTERVAL * 3 / 2;
         let is_idle = metrics.state == ServerState::Leader
             && metrics.last_log_index == Some(last.index)
-            // The metrics do not show a flush, and heartbeats must end if it never does.
-            && core.peers.disk_stall.flushing_since().is_none()
             && matched.values().all(|matched| *matched == Some(last))
             && followers.iter().all(has_answered);
         is_idle.then_some(IdleLeader {
@@ -54,21 +50,19 @@ impl IdleLeader {
 }
 
 pub async fn run(core: Arc<Core>, stop: CancellationToken) {
-    let beating = async { tokio::join!(beat(&core), beat_during_flushes(&core)) };
-    stop.run_until_cancelled(beating).await;
+    stop.run_until_cancelled(beat(&core)).await;
 }
 
 /// Waits for the next heartbeat of a leader with followers. `None`: openraft has ended.
 async fn next_round(core: &Core) -> Option<()> {
-    let mut metrics = core.raft.server_metrics();
-    let has_followers = metrics.wait_for(|metrics| {
+    let has_followers = core.wait_for_role(|metrics| {
         let mut members = metrics.membership_config.nodes();
         metrics.state == ServerState::Leader && members.any(|(id, _)| *id != core.number())
     });
-    drop(has_followers.await.ok()?);
+    has_followers.await?;
 
     core.peers.activity.tick(HEARTBEAT_INTERVAL).await;
-    metrics.has_changed().is_ok().then_some(())
+    (core.server_metrics().state != ServerState::Shutdown).then_some(())
 }
 
 /// A failure shows in the next round, as silence.
@@ -83,36 +77,16 @@ fn send_beat(core: &Core, calls: &mut JoinSet<()>, to: NodeId, vote: Vote) {
     });
 }
 
-/// openraft sends nothing while it waits for the disk. A slow leader keeps its followers; one whose disk has failed or
-/// is full falls silent.
-async fn beat_during_flushes(core: &Core) -> Option<()> {
-    let mut calls = JoinSet::new();
-    loop {
-        next_round(core).await?;
-        while calls.try_join_next().is_some() {}
-
-        if !core.peers.disk_stall.is_slow()
-            || !core.leads()
-            || core.transferring_leadership.load(Ordering::SeqCst)
-        {
-            continue;
-        }
-
-        let metrics = core.server_metrics();
-        for (&to, _) in metrics.membership_config.nodes() {
-            if to != core.number() {
-                send_beat(core, &mut calls, to, metrics.vote);
-            }
-        }
-    }
-}
-
 /// Ends with openraft.
 async fn beat(core: &Core) -> Option<()> {
     let (mut idle, mut rounds, mut calls) = (None, 0, JoinSet::new());
     loop {
         next_round(core).await?;
         while calls.try_join_next().is_some() {}
+        if core.peers.disk_stall.is_stuck() {
+            continue;
+        }
+
         let before = std::mem::replace(&mut idle, IdleLeader::of(core));
         rounds = if before == idle { rounds + 1 } else { 1 };
         let Some(leader) = idle

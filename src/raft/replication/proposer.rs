@@ -4,9 +4,9 @@ use super::read_index::{ReadError, ReadIndexClient};
 use crate::core::{Core, Route};
 use crate::transport::PeerError;
 use crate::transport::wire::{Answer, Refusal, Request};
-use crate::{NodeId, Proposal, ProposedFlag, WriteError};
+use crate::{NodeId, Proposal, WriteError};
 use coracle_store::{Key, Op, Txn, TxnOutcome};
-use openraft::error::{ClientWriteError, Fatal, RaftError};
+use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,23 +164,30 @@ impl Writer {
     }
 }
 
+/// The size that counts against the limits of transactions, entries and messages.
+pub fn txn_bytes(txn: &Txn) -> usize {
+    let sizes = txn.ops.iter().map(|op| match op {
+        Op::Put { key, body, .. } => OP_BYTES + key.0.len() + body.json.len(),
+        Op::Delete { key, .. } | Op::Check { key, .. } => OP_BYTES + key.0.len(),
+    });
+    sizes.sum()
+}
+
 /// Checks the state machine's assumptions; returns the size in bytes.
 fn validate(txn: &Txn) -> Result<usize, WriteError> {
-    let mut bytes = 0;
+    let bytes = txn_bytes(txn);
     let mut changed: HashSet<&Key> = HashSet::new();
     for op in &txn.ops {
         let (Op::Put { key, .. } | Op::Delete { key, .. } | Op::Check { key, .. }) = op;
-        bytes += OP_BYTES + key.0.len();
-        if let Op::Put { body, .. } = op {
-            bytes += body.json.len();
-            if body.revision_at as usize > body.json.len() {
-                return Err(WriteError::Invalid(format!(
-                    "{}: the revision's offset {} is outside the body of {} bytes",
-                    key.0,
-                    body.revision_at,
-                    body.json.len()
-                )));
-            }
+        if let Op::Put { body, .. } = op
+            && body.revision_at as usize > body.json.len()
+        {
+            return Err(WriteError::Invalid(format!(
+                "{}: the revision's offset {} is outside the body of {} bytes",
+                key.0,
+                body.revision_at,
+                body.json.len()
+            )));
         }
         if !matches!(op, Op::Check { .. }) && !changed.insert(key) {
             return Err(WriteError::Invalid(format!("{}: changed twice", key.0)));
@@ -341,10 +348,7 @@ async fn forward(
     leader: NodeId,
     txns: Arc<Vec<Txn>>,
 ) -> Result<CommittedGroup, WriteError> {
-    let request = Request::Write(Proposal {
-        txns,
-        mark: ProposedFlag::default(),
-    });
+    let request = Request::Write(Proposal { txns });
     let answer = tokio::select! {
         answer = core.peers.call(leader, &request, PROPOSAL_TIMEOUT) => answer,
         () = core.leader_replaced(leader) => {
@@ -373,11 +377,7 @@ async fn forward(
 
 /// Proposes on this member. [`WriteError::NoLeader`] only if it certainly did not reach the log.
 async fn propose_here(core: &Core, txns: Arc<Vec<Txn>>) -> Result<CommittedGroup, WriteError> {
-    let mark = ProposedFlag::default();
-    let proposal = Proposal {
-        txns,
-        mark: mark.clone(),
-    };
+    let proposal = Proposal { txns };
     let unknown = |why: &str| Err(WriteError::Unknown(why.to_owned()));
     let written = tokio::select! {
         biased;
@@ -391,14 +391,11 @@ async fn propose_here(core: &Core, txns: Arc<Vec<Txn>>) -> Result<CommittedGroup
             index: response.log_id.index,
         }),
         // Truncated from this log, it may still be in a later leader's log.
-        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) if mark.is_set() => {
+        Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
             unknown("the leader changed")
         }
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(WriteError::NoLeader),
-        Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(e))) => {
-            Err(WriteError::Invalid(e.to_string()))
-        }
-        Err(RaftError::Fatal(Fatal::Stopped)) if !mark.is_set() => Err(WriteError::Closed),
+        Err(RaftError::APIError(e)) => Err(WriteError::Invalid(e.to_string())),
         Err(RaftError::Fatal(Fatal::Stopped)) => unknown("the node is shutting down"),
         Err(RaftError::Fatal(fatal)) => Err(WriteError::Disk(format!(
             "{fatal}; repair the disk and restart the node"

@@ -170,20 +170,24 @@ async fn round(core: &Core, once: bool) -> (Result<u64, ReadError>, bool) {
 
 /// The commit index, after a quorum confirmed that this member was the leader when it was taken.
 async fn confirm(core: &Core) -> Option<u64> {
-    let moment = core.state_for_reads().await?;
+    let moment = core.raft_state().await?;
     let committed = moment.committed?;
     let vote = moment.vote;
     // A leader knows the commit index only after committing an entry of its own term (Ongaro's thesis, 6.4, step 1).
     let own = committed.leader_id.term == vote.leader_id.term
-        && vote.leader_id.voted_for == Some(core.number());
-    let all = core.covers_initial_log(committed.index);
-    if !moment.leading || !vote.is_committed() || !own || !all {
+        && vote.leader_id.voted_for == core.number();
+    if !moment.leading || !vote.is_committed() || !own {
         return None;
     }
     let mut yes = BTreeSet::from([core.number()]);
     if is_quorum(&moment.configs, &yes) || core.lease.holds(&moment) {
         return Some(committed.index);
     }
+    // The round would keep the followers from electing a leader with a working disk.
+    if core.peers.disk_stall.is_stuck() {
+        return None;
+    }
+
     let (mut promised, asked) = (yes.clone(), Instant::now());
     let voters: BTreeSet<_> = moment.configs.iter().flatten().copied().collect();
     let mut calls: FuturesUnordered<_> = voters

@@ -12,6 +12,7 @@ use crate::state_machine::Progress;
 use crate::types::Consensus;
 use coracle_store::disk::{Disk, blocking};
 use coracle_store::engine::EngineError;
+use openraft::async_runtime::WatchReceiver;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +67,7 @@ pub fn verify(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<u64>, EngineErr
 }
 
 fn is_only_voter(raft: &Consensus) -> bool {
-    let metrics = raft.server_metrics().borrow().clone();
+    let metrics = raft.server_metrics().borrow_watched().clone();
     metrics.membership_config.voter_ids().eq([metrics.id])
 }
 

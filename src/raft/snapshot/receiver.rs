@@ -1,16 +1,22 @@
 //! Receives a snapshot. The received part is kept until another snapshot starts, so that an interrupted transfer can
 //! continue.
 
+use super::stream::SnapshotStream;
 use crate::transport::wire::{Answer, Refusal};
 use crate::types::{Consensus, Snapshot, SnapshotMeta, Vote};
 use bytes::Bytes;
+use coracle_store::disk::Disk;
+use std::path::PathBuf;
+use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Mutex;
 
 /// The snapshot being received; there is only one at a time.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct SnapshotReceiver {
-    part: Mutex<Option<PartialSnapshot>>,
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    part: Arc<Mutex<Option<PartialSnapshot>>>,
 }
 
 #[derive(Debug)]
@@ -18,7 +24,7 @@ struct PartialSnapshot {
     meta: SnapshotMeta,
     /// Received bytes.
     bytes: u64,
-    data: Box<super::stream::SnapshotStream>,
+    data: SnapshotStream,
 }
 
 fn unknown(cause: &dyn std::fmt::Display) -> Answer {
@@ -26,8 +32,16 @@ fn unknown(cause: &dyn std::fmt::Display) -> Answer {
 }
 
 impl SnapshotReceiver {
+    pub fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> SnapshotReceiver {
+        SnapshotReceiver {
+            disk,
+            dir,
+            part: Arc::default(),
+        }
+    }
+
     /// Starts or continues a transfer; answers with the offset to send from.
-    pub async fn begin(&self, raft: &Consensus, meta: SnapshotMeta) -> Answer {
+    pub async fn begin(&self, meta: SnapshotMeta) -> Answer {
         let mut part = self.part.lock().await;
         if let Some(part) = &*part
             && part.meta == meta
@@ -35,7 +49,7 @@ impl SnapshotReceiver {
             return Answer::SnapshotFrom { offset: part.bytes };
         }
         *part = None;
-        match raft.begin_receiving_snapshot().await {
+        match SnapshotStream::incoming(&self.disk, &self.dir).await {
             Ok(data) => {
                 *part = Some(PartialSnapshot {
                     meta,
@@ -57,7 +71,7 @@ impl SnapshotReceiver {
         data: Bytes,
         done: bool,
     ) -> Answer {
-        let mut slot = self.part.lock().await;
+        let mut slot = Arc::clone(&self.part).lock_owned().await;
         let Some(part) = slot.as_mut().filter(|part| part.meta == meta) else {
             return Answer::Refused(Refusal::Unfit(
                 "no transfer of this snapshot was started".to_owned(),
@@ -85,10 +99,18 @@ impl SnapshotReceiver {
             meta: part.meta,
             snapshot: part.data,
         };
-        match raft.install_full_snapshot(vote, snapshot).await {
-            Ok(response) => Answer::SnapshotKept {
+
+        // The lock outlives a dropped request, or the next transfer would overwrite the file while it is installed.
+        let raft = raft.clone();
+        let installing = tokio::spawn(async move {
+            let _locked = slot;
+            raft.install_full_snapshot(vote, snapshot).await
+        });
+        match installing.await {
+            Ok(Ok(response)) => Answer::SnapshotKept {
                 vote: response.vote,
             },
+            Ok(Err(e)) => unknown(&e),
             Err(e) => unknown(&e),
         }
     }

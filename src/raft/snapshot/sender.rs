@@ -6,7 +6,7 @@ use crate::transport::wire::{Answer, Refusal, Request};
 use crate::types::{Snapshot, Vote};
 use crate::{NodeId, Types};
 use bytes::Bytes;
-use openraft::error::{Fatal, StreamingError, Unreachable};
+use openraft::errors::{StreamingError, Unreachable};
 use openraft::raft::SnapshotResponse;
 use std::io::SeekFrom;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const CHUNK_DEADLINE: Duration = Duration::from_secs(20);
 /// The last chunk is answered only after the whole state was replaced and flushed.
 const INSTALL_DEADLINE: Duration = Duration::from_mins(5);
 
-type Sent = Result<SnapshotResponse<NodeId>, StreamingError<Types, Fatal<NodeId>>>;
+type Sent = Result<SnapshotResponse<Types>, StreamingError<Types>>;
 
 #[derive(Debug, thiserror::Error)]
 enum Failed {
@@ -36,7 +36,7 @@ enum Failed {
     Read(#[from] std::io::Error),
 }
 
-impl From<Failed> for StreamingError<Types, Fatal<NodeId>> {
+impl From<Failed> for StreamingError<Types> {
     fn from(failed: Failed) -> Self {
         Unreachable::new(&failed).into()
     }
@@ -101,7 +101,7 @@ async fn send_chunks(
     to_witness: bool,
     vote: Vote,
     snapshot: &mut Snapshot,
-) -> Result<SnapshotResponse<NodeId>, Failed> {
+) -> Result<SnapshotResponse<Types>, Failed> {
     let meta = snapshot.meta.clone();
     if let Some(last) = meta.last_log_id {
         links.activity.record_snapshot(to, last.index);

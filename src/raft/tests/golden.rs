@@ -5,14 +5,14 @@ use crate::election::pre_vote::Verdict;
 use crate::format::Frozen;
 use crate::log::{decode, encode};
 use crate::state_machine::Progress;
-use crate::transport::wire::{self, Answer, Change, Position, Refusal, Request};
+use crate::transport::wire::{self, Answer, AppendAnswer, Change, Position, Refusal, Request};
 use crate::types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use crate::{Member, NodeId, Proposal};
 use bytes::Bytes;
 use coracle_store::digest_engine::Digest;
 use coracle_store::{Expect, Key, Op, Revision, TxnOutcome};
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ fn check_record<T: Frozen + Debug + PartialEq>(name: &str, record: &T) {
 }
 
 fn log_id(index: u64) -> LogId {
-    LogId::new(openraft::CommittedLeaderId::new(300, LEADER), index)
+    LogId::new_term_index(300, index)
 }
 
 fn member() -> Member {
@@ -64,7 +64,7 @@ fn membership() -> Membership {
         (3, Member::default()),
         (LEADER, Member::default()),
     ]);
-    Membership::new(vec![[LEADER].into(), [2, LEADER].into()], nodes)
+    Membership::new(vec![[LEADER].into(), [2, LEADER].into()], nodes).unwrap()
 }
 
 fn proposal() -> Proposal {
@@ -80,7 +80,6 @@ fn proposal() -> Proposal {
     });
     Proposal {
         txns: vec![txn].into(),
-        mark: crate::ProposedFlag::default(),
     }
 }
 
@@ -103,7 +102,6 @@ fn meta() -> SnapshotMeta {
     SnapshotMeta {
         last_log_id: Some(log_id(1000)),
         last_membership: StoredMembership::new(Some(log_id(7)), membership()),
-        snapshot_id: log_id(1000).to_string(),
     }
 }
 
@@ -194,15 +192,15 @@ fn answers_keep_their_bytes() {
     digest.add(b"key", b"value");
 
     for (name, answer) in [
-        ("success", Answer::Append(AppendEntriesResponse::Success)),
+        ("success", Answer::Append(AppendAnswer::Success)),
         (
             "partial",
-            Answer::Append(AppendEntriesResponse::PartialSuccess(last)),
+            Answer::Append(AppendAnswer::PartialSuccess(last)),
         ),
-        ("conflict", Answer::Append(AppendEntriesResponse::Conflict)),
+        ("conflict", Answer::Append(AppendAnswer::Conflict)),
         (
             "higher vote",
-            Answer::Append(AppendEntriesResponse::HigherVote(vote)),
+            Answer::Append(AppendAnswer::HigherVote(vote)),
         ),
         ("vote", Answer::Vote(VoteResponse::new(vote, last, true))),
         ("pre-vote", Answer::PreVote(Verdict::Yes)),
@@ -242,5 +240,6 @@ fn refusals_keep_their_bytes() {
 
 #[test]
 fn a_member_that_never_voted_is_understood() {
-    check_record("no vote", &Vote::default());
+    let vote: Vote = decode(&golden("no vote")).unwrap();
+    assert_eq!(vote, crate::log::abstention(0));
 }

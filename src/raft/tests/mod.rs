@@ -16,6 +16,7 @@ use coracle_store::engine::EngineError;
 use coracle_store::{
     Applier, Body, Expect, Key, ListOptions, Op, Revision, SledEngine, StdDisk, Store, Txn,
 };
+use openraft::async_runtime::WatchReceiver;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -256,7 +257,13 @@ async fn the_last_of_three_goes_on_alone_with_everything_it_has() {
         .await
         .unwrap();
     assert_eq!(all(&raft.store, None), held);
-    let voters = raft.core.raft.metrics().borrow().membership_config.clone();
+    let voters = raft
+        .core
+        .raft
+        .metrics()
+        .borrow_watched()
+        .membership_config
+        .clone();
     assert_eq!(voters.membership().voter_ids().collect::<Vec<_>>(), [1]);
     raft.writer.commit(write_of("k/new", "x")).await.unwrap();
     assert_eq!(raft.store.revision(), Revision(revision + 1001));

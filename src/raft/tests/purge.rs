@@ -9,7 +9,6 @@ use crate::repair::State;
 use crate::{OpenError, Raft, recover};
 use coracle_store::engine::{Batch, Engine};
 use coracle_store::{OWNER, Revision, SledEngine, StdDisk};
-use openraft::storage::RaftLogStorage;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -99,13 +98,13 @@ async fn a_truncation_needs_no_key_of_a_purged_record() {
     let watermark = Watermark::open(&StdDisk, dir.path()).unwrap();
     let stall = Arc::new(DiskStall::default());
     let log = Log::open(Arc::new(StdDisk), &state, files, watermark, stall, lease);
-    let mut log = log.unwrap();
-    let second = log.get_log_state().await.unwrap().last_log_id.unwrap();
+    let log = log.unwrap();
+    let second = log.last().unwrap();
     let first = openraft::LogId::new(second.leader_id, second.index - 1);
     log.purge(first).await.unwrap();
     assert_eq!(keys.remove_unused(&[]).unwrap(), 1);
-    log.truncate(second).await.unwrap();
-    assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(first));
+    log.truncate_after(Some(first)).await.unwrap();
+    assert_eq!(log.last(), Some(first));
     drop(log);
     raft.close().await;
 }

@@ -1,19 +1,19 @@
 //! Answers the messages of other members.
 
-use super::wire::{self, Answer, Refusal, Request};
+use super::wire::{self, Answer, AppendAnswer, Refusal, Request};
 use crate::core::{Core, Route};
 use crate::election::pre_vote::{self, VoterState};
+use crate::replication::pipeline::IN_FLIGHT_MAX;
 use crate::replication::proposer::ProposalQueue;
 use crate::replication::read_index::ReadIndexClient;
 use crate::snapshot::receiver::SnapshotReceiver;
 use crate::types::Vote;
-use crate::{NodeId, WriteError};
+use crate::{NodeId, Types, WriteError};
 use bytes::Bytes;
 use coracle_containment::storage::report_repair;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest, VoteResponse};
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// Handles messages of other members. Clones share it.
 #[derive(Debug, Clone)]
@@ -27,8 +27,8 @@ struct Inner {
     queue: ProposalQueue,
     reads: ReadIndexClient,
     incoming: SnapshotReceiver,
-    /// Leaders whose entries are being written: a stalled disk must not collect the same entries repeatedly.
-    writing: Mutex<BTreeSet<NodeId>>,
+    /// Limits the appends that are being written: a stalled disk must not collect the same entries repeatedly.
+    writing: Semaphore,
     membership: crate::membership::MembershipManager,
 }
 
@@ -38,14 +38,15 @@ impl MessageHandler {
         queue: ProposalQueue,
         reads: ReadIndexClient,
         membership: crate::membership::MembershipManager,
+        incoming: SnapshotReceiver,
     ) -> MessageHandler {
         MessageHandler {
             parts: Arc::new(Inner {
                 core,
                 queue,
                 reads,
-                incoming: SnapshotReceiver::default(),
-                writing: Mutex::default(),
+                incoming,
+                writing: Semaphore::new(IN_FLIGHT_MAX),
                 membership,
             }),
         }
@@ -95,7 +96,7 @@ fn closed<E>(_: E) -> Answer {
 
 /// Whether `from` is the candidate named in the vote.
 fn is_from_candidate(vote: &Vote, from: NodeId) -> bool {
-    vote.leader_id.voted_for == Some(from)
+    vote.leader_id.voted_for == from
 }
 
 impl Inner {
@@ -114,9 +115,7 @@ impl Inner {
                     .await;
                 Answer::Refused(Refusal::Closed)
             }
-            Request::Append(rpc) if is_from_candidate(&rpc.vote, from) => {
-                self.append(from, rpc).await
-            }
+            Request::Append(rpc) if is_from_candidate(&rpc.vote, from) => self.append(rpc).await,
             Request::Vote {
                 request,
                 handed_over,
@@ -172,7 +171,7 @@ impl Inner {
                     Some(_) => core.peers.activity.record_leader(vote),
                     None => return Answer::Refused(Refusal::Closed),
                 }
-                self.incoming.begin(&core.raft, meta).await
+                self.incoming.begin(meta).await
             }
             Request::SnapshotChunk {
                 vote,
@@ -217,19 +216,20 @@ impl Inner {
         position.map_or(Answer::Refused(Refusal::Closed), Answer::Position)
     }
 
-    /// Whether this member leads a cluster of its own, although another one leads a later term. Then its disk is from
-    /// before the others joined, and what it has written since conflicts with the cluster's log.
+    /// Whether this member leads a cluster of its own, although another one leads this term or a later one. Then
+    /// its disk is from before the others joined, and what it has written since conflicts with the cluster's log.
     fn has_diverged(&self, leader: Vote) -> bool {
         let metrics = self.core.server_metrics();
         let members = metrics.membership_config.nodes().map(|(number, _)| *number);
         members.eq([self.core.number()])
-            && leader > metrics.vote
+            && leader != metrics.vote
+            && leader.leader_id.term >= metrics.vote.leader_id.term
             && !self.core.standing.limits().is_rejoining
     }
 
     /// Whether this member still follows the leader with `vote`.
     async fn confirm(&self, vote: Vote) -> Answer {
-        match self.core.state_for_reads().await {
+        match self.core.raft_state().await {
             Some(moment) if moment.vote == vote => {
                 self.core.peers.activity.record_leader(vote);
                 Answer::Yes
@@ -245,31 +245,33 @@ impl Inner {
         })
     }
 
-    async fn append(&self, from: NodeId, rpc: AppendEntriesRequest<crate::Types>) -> Answer {
+    async fn append(&self, rpc: AppendEntriesRequest<Types>) -> Answer {
         self.core.record_peer_message();
         // The answer may have to wait for the disk, but the leader is alive now.
-        if rpc.vote >= self.core.raft.server_metrics().borrow().vote {
+        if rpc.vote >= self.core.server_metrics().vote {
             self.core.peers.activity.record_leader(rpc.vote);
         }
 
         let _writing = if rpc.entries.is_empty() {
             None
         } else {
-            match AppendGuard::begin(&self.writing, from) {
-                Some(writing) => Some(writing),
-                None => return Answer::Refused(Refusal::Busy),
+            match self.writing.try_acquire() {
+                Ok(writing) => Some(writing),
+                Err(_) => return Answer::Refused(Refusal::Busy),
             }
         };
         let vote = rpc.vote;
-        match self.core.raft.append_entries(rpc).await {
-            Ok(response) => {
-                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-                    self.core.peers.activity.record_leader(vote);
-                }
-                Answer::Append(response)
+        let answer = match self.core.raft.append_entries(rpc).await {
+            Ok(Ok(_)) => AppendAnswer::Success,
+            Ok(Err(AppendError::Conflict { .. })) => AppendAnswer::Conflict,
+            Ok(Err(AppendError::HigherVote(higher))) => {
+                return Answer::Append(AppendAnswer::HigherVote(higher));
             }
-            Err(e) => closed(e),
-        }
+            Err(e) => return closed(e),
+        };
+
+        self.core.peers.activity.record_leader(vote);
+        Answer::Append(answer)
     }
 
     fn voter_state(&self, asker: NodeId) -> VoterState {
@@ -284,13 +286,13 @@ impl Inner {
 
     /// Votes. Protection of a live leader is decided here and in the pre-vote. openraft's own lease counts from the
     /// leader's last heartbeat; it would also reject the successor chosen by the leader itself, and delay every
-    /// election after a leader's death. Adopting the candidate's vote ends a follower's lease without promising
-    /// anything: the vote is then requested as usual, and granted only if the candidate's log is up to date.
-    async fn vote(&self, request: VoteRequest<NodeId>, handed_over: Option<Vote>) -> Answer {
+    /// election after a leader's death. So each request that passes reaches openraft as a transfer of leadership.
+    /// openraft still grants it only if the candidate's log is up to date.
+    async fn vote(&self, request: VoteRequest<Types>, handed_over: Option<Vote>) -> Answer {
         let core = &self.core;
         core.record_peer_message();
         let _voting = core.peers.activity.begin_voting();
-        let state = self.voter_state(request.vote.leader_id.voted_for.unwrap_or_default());
+        let state = self.voter_state(request.vote.leader_id.voted_for);
         let Some(moment) = core.raft_state().await else {
             return Answer::Refused(Refusal::Closed);
         };
@@ -311,12 +313,11 @@ impl Inner {
             }
             return Answer::Vote(VoteResponse::new(moment.vote, state.last, false));
         }
-        if moment.vote.is_committed()
-            && request.vote > moment.vote
-            && !core.adopt_vote(request.vote).await
-        {
-            return Answer::Refused(Refusal::Closed);
-        }
+
+        let request = VoteRequest {
+            leadership_transfer_from: Some(moment.vote),
+            ..request
+        };
         match core.raft.vote(request).await {
             Ok(response) => {
                 let is_awaited = core
@@ -354,28 +355,5 @@ impl Inner {
                 WriteError::Unknown(why) => Refusal::Unknown(why),
             }),
         }
-    }
-}
-
-/// Marks entries of a leader as being written.
-struct AppendGuard<'a> {
-    all: &'a Mutex<BTreeSet<NodeId>>,
-    from: NodeId,
-}
-
-impl<'a> AppendGuard<'a> {
-    fn begin(all: &'a Mutex<BTreeSet<NodeId>>, from: NodeId) -> Option<AppendGuard<'a>> {
-        let mut writing = all.lock();
-        if !writing.insert(from) {
-            return None;
-        }
-        Some(AppendGuard { all, from })
-    }
-}
-
-impl Drop for AppendGuard<'_> {
-    fn drop(&mut self) {
-        let mut writing = self.all.lock();
-        writing.remove(&self.from);
     }
 }

@@ -7,15 +7,18 @@ use crate::election::pre_vote::is_quorum;
 use crate::log::disk_stall::DiskStall;
 use crate::membership::activity::MemberActivity;
 use crate::state_machine::InterruptedSnapshot;
-use crate::types::{LogId, Vote};
+use crate::types::{LogId, Vote, Watch};
 use crate::{LocalMember, NodeId};
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// Heartbeats are most of an idle server's work. The transport repeats lost ones.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
+/// Timeout of a heartbeat.
+pub const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(1);
 
 /// A leader that dies while the disks are busy is replaced at most this much later.
 const SILENCE_ALLOWANCE_MAX: Duration = Duration::from_secs(3);
@@ -32,7 +35,7 @@ pub struct PeerClient {
     pub interrupted_snapshot: InterruptedSnapshot,
     peers: Arc<dyn PeerTransport>,
     /// Set once openraft runs; contains the voters.
-    metrics: Arc<OnceLock<watch::Receiver<Metrics>>>,
+    metrics: Arc<OnceLock<Watch<Metrics>>>,
 }
 
 impl std::fmt::Debug for PeerClient {
@@ -58,7 +61,7 @@ impl PeerClient {
     }
 
     /// Sets openraft's metrics.
-    pub fn set_metrics(&self, metrics: watch::Receiver<Metrics>) {
+    pub fn set_metrics(&self, metrics: Watch<Metrics>) {
         // Called only once.
         let _ = self.metrics.set(metrics);
     }
@@ -75,7 +78,7 @@ impl PeerClient {
             return false;
         };
         let configs = {
-            let metrics = metrics.borrow();
+            let metrics = metrics.borrow_watched();
             let membership = metrics.membership_config.membership();
             membership.get_joint_config().clone()
         };
@@ -87,9 +90,16 @@ impl PeerClient {
         !is_quorum(&configs, &reachable)
     }
 
+    fn has_stopped_leading(&self, vote: Vote) -> bool {
+        self.metrics.get().is_some_and(|metrics| {
+            let metrics = metrics.borrow_watched();
+            metrics.current_term > vote.leader_id.term || metrics.state == ServerState::Shutdown
+        })
+    }
+
     /// The last entry that a member has confirmed to this leader.
     pub fn matched(&self, member: NodeId) -> Option<LogId> {
-        let metrics = self.metrics.get()?.borrow();
+        let metrics = self.metrics.get()?.borrow_watched();
         *metrics.replication.as_ref()?.get(&member)?
     }
 
@@ -118,7 +128,7 @@ impl PeerClient {
 
     /// Like [`PeerClient::call`], for the leader with `vote`. While it waits for the answer it also sends heartbeats,
     /// so that a slow link or disk of the peer does not look like a dead leader. It sends none without contact with a
-    /// quorum, because then another member should lead. While this member's own disk stalls, `heartbeats` decides.
+    /// quorum or with a stuck disk, because then another member should lead. The call ends with the leadership.
     pub async fn call_as_leader(
         &self,
         to: NodeId,
@@ -132,7 +142,11 @@ impl PeerClient {
                 answer = &mut call => return answer,
                 () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {}
             }
-            if !self.disk_stall.is_stalled() && !self.has_lost_quorum() {
+            if self.has_stopped_leading(vote) {
+                let why = "this member no longer leads".to_owned();
+                return Err(PeerError::Lost { to, why });
+            }
+            if !self.disk_stall.is_stuck() && !self.has_lost_quorum() {
                 let beat = Request::Beat { vote };
                 tokio::select! {
                     answer = &mut call => return answer,

@@ -5,7 +5,7 @@ use crate::{Member, NodeId, Proposal, Types, format};
 use bytes::Bytes;
 use coracle_store::digest_engine::Digest;
 use coracle_store::{Revision, TxnOutcome};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ pub enum Request {
     /// A candidate requests a vote. `handed_over`: the vote of the leader that asked it to take over.
     Vote {
         #[serde(with = "format")]
-        request: VoteRequest<NodeId>,
+        request: VoteRequest<Types>,
         #[serde(with = "format")]
         handed_over: Option<Vote>,
     },
@@ -139,8 +139,8 @@ pub enum Change {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Answer {
-    Append(#[serde(with = "format")] AppendEntriesResponse<NodeId>),
-    Vote(#[serde(with = "format")] VoteResponse<NodeId>),
+    Append(AppendAnswer),
+    Vote(#[serde(with = "format")] VoteResponse<Types>),
     PreVote(crate::election::pre_vote::Verdict),
     /// Confirms a message, or a `Confirm` request.
     Yes,
@@ -222,7 +222,7 @@ pub fn is_valid(bytes: &[u8]) -> bool {
 /// The answer of a member that has stored all entries in a leader's `request`; `None`: it is not a leader's. For tests
 /// of members that acknowledge too early.
 pub fn acknowledgement(request: &[u8]) -> Option<Bytes> {
-    let has_all = Answer::Append(AppendEntriesResponse::Success);
+    let has_all = Answer::Append(AppendAnswer::Success);
     matches!(decode(request)?, Request::Append(_))
         .then(|| encode(&has_all).ok())
         .flatten()
@@ -258,7 +258,6 @@ mod tests {
             (
                 Request::Write(Proposal {
                     txns: Vec::new().into(),
-                    mark: crate::ProposedFlag::default(),
                 }),
                 false,
             ),

@@ -1,0 +1,56 @@
+//! Writes the applied state to the engine in the background.
+
+use coracle_store::Applier;
+use coracle_store::digest_engine::DigestEngine;
+use coracle_store::disk::{Disk, blocking};
+use coracle_store::engine::Engine;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// Flushes the state when changes have waited for `wait`, so that a restart replays little, and before their buffer is
+/// full. Sleeps while idle.
+pub async fn run(
+    disk: Arc<dyn Disk>,
+    applier: Arc<Applier>,
+    rows: Arc<DigestEngine>,
+    wait: Duration,
+    stop: CancellationToken,
+) {
+    let (mut changes, mut has_failed) = (applier.subscribe(), false);
+    loop {
+        let waited = async {
+            changes.changed().await.is_ok() && {
+                tokio::select! {
+                    biased;
+                    () = applier.half_full(), if !has_failed => {}
+                    () = tokio::time::sleep(wait) => {}
+                }
+                true
+            }
+        };
+        let waited = tokio::select! {
+            () = stop.cancelled() => return,
+            waited = waited => waited,
+        };
+        if !waited {
+            return;
+        }
+        changes.mark_unchanged();
+        let (applier, rows) = (Arc::clone(&applier), Arc::clone(&rows));
+        let flush = move || {
+            applier.flush()?;
+            if let Err(e) = rows.shrink() {
+                tracing::warn!("cannot give back the unused space of the store's files: {e}");
+            }
+            Ok(())
+        };
+        let flushed = blocking(&*disk, flush).await;
+        has_failed = flushed.is_err();
+        if let Err(e) = flushed {
+            // Acknowledged writes are safe: the log keeps them until a flush succeeds.
+            tracing::warn!("cannot flush the state, keeping it in the log: {e}");
+        }
+    }
+}
+
