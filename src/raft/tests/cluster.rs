@@ -433,3 +433,16 @@ async fn a_leader_reads_alone_only_while_nobody_else_can_be_elected() {
     assert!(read().await.is_err(), "the old leader missed a write");
     cluster.close().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_leaders_messages_wake_no_task_that_waits_for_a_role() {
+    let cluster = Cluster::of(3).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let follower = &cluster[cluster.others(cluster.leader().await)[0]];
+    let changes = follower.core.role_changes();
+
+    create(follower, "a").await;
+
+    assert!(!changes.has_changed().unwrap());
+    cluster.close().await;
+}

@@ -69,3 +69,42 @@ async fn a_server_whose_objects_differ_from_the_majority_gets_theirs() {
     cluster.voters(3).await;
     cluster.close().await;
 }
+
+/// Each start of a server that is alone begins a term, which may be the cluster's term or a later one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_from_before_the_others_joined_is_discarded_whatever_its_term() {
+    for terms_ahead in [0, 2] {
+        let mut cluster = Cluster::of(1).await;
+        let store = cluster.dir.path().join("11");
+        let image = cluster.dir.path().join("image");
+        cluster.stop(11).await;
+        super::copy_tree(&store, &image);
+        for number in [11, 12, 13] {
+            cluster.start(number).await;
+        }
+        for number in [12, 13] {
+            cluster.join(number).await;
+        }
+        cluster.voters(3).await;
+        cluster.stop(11).await;
+        create(&cluster[12], "a/kept").await;
+
+        fs::rename(&store, cluster.dir.path().join("newer")).unwrap();
+        fs::rename(&image, &store).unwrap();
+        cluster.net.isolate(11);
+        loop {
+            cluster.start(11).await;
+            cluster[11].create_cluster().await.unwrap();
+            if cluster[11].status().term >= cluster[12].status().term + terms_ahead {
+                break;
+            }
+            cluster.stop(11).await;
+        }
+        cluster.net.heal();
+
+        eventually("the discarded store", || cluster[11].scrub().failure()).await;
+        create(&cluster[13], "a/later").await;
+        assert!(has(&cluster[13], "a/kept"));
+        cluster.close().await;
+    }
+}

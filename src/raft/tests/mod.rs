@@ -3,6 +3,7 @@ mod cluster;
 mod damage;
 mod golden;
 mod net;
+mod pipeline;
 mod purge;
 mod slow_disks;
 

@@ -1,6 +1,6 @@
 //! Members in one process, with a network whose links can be cut in each direction.
 
-use crate::transport::wire::{self, Request};
+use crate::transport::wire::{self, Answer, Refusal, Request};
 use crate::{
     LocalMember, Member, MessageHandler, NodeId, PeerError, PeerTransport, Raft, WriteError,
 };
@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// Timeout that only failing tests reach.
@@ -28,6 +28,14 @@ pub struct Net {
     pub calls: AtomicUsize,
     /// Those of them that were appends, with or without entries.
     pub appends: AtomicUsize,
+    /// Appends with entries that were sent while another one was under way to the same member.
+    pub overlaps: AtomicUsize,
+    /// Members refuse those, as version 0.1.0 does.
+    pub refuses_overlaps: AtomicBool,
+    /// Additional delay of the appends with entries that overlap no other, so that later ones overtake them.
+    pub first_append_delay: Mutex<BTreeMap<NodeId, Duration>>,
+    /// Each append under way holds a clone for its receiver.
+    under_way: Mutex<BTreeMap<NodeId, Arc<()>>>,
 }
 
 impl Net {
@@ -79,9 +87,27 @@ impl PeerTransport for TestTransport {
                 return Err(PeerError::NotSent { to, why });
             };
             net.calls.fetch_add(1, Ordering::Relaxed);
-            if let Some(Request::Append(_)) = wire::decode(&request) {
+            let mut under_way = None;
+            if let Some(Request::Append(append)) = wire::decode(&request) {
                 net.appends.fetch_add(1, Ordering::Relaxed);
+                if !append.entries.is_empty() {
+                    under_way = Some(Arc::clone(net.under_way.lock().entry(to).or_default()));
+                }
             }
+            if let Some(appends) = &under_way {
+                if Arc::strong_count(appends) > 2 {
+                    net.overlaps.fetch_add(1, Ordering::Relaxed);
+                    if net.refuses_overlaps.load(Ordering::Relaxed) {
+                        return Ok(wire::encode(&Answer::Refused(Refusal::Busy)).unwrap());
+                    }
+                } else {
+                    let delay = net.first_append_delay.lock().get(&to).copied();
+                    if let Some(delay) = delay {
+                        tokio::time::sleep(delay).await;
+                    }
+                }
+            }
+
             let delay = *net.delay.lock();
             tokio::time::sleep(delay).await;
             let answer = handler.handle(own, request).await;
@@ -108,7 +134,8 @@ pub fn profile() -> StoreProfile {
 
 impl Cluster {
     pub fn new() -> Cluster {
-        let filter = tracing_subscriber::EnvFilter::from_default_env();
+        let filter = tracing_subscriber::EnvFilter::try_from_default_env()
+            .unwrap_or_else(|_| "error,openraft=off".into());
         let _ = tracing_subscriber::fmt().with_env_filter(filter).try_init();
         Cluster {
             net: Arc::default(),

@@ -1,6 +1,6 @@
 //! Three voters on slow disks, in virtual time.
 
-use super::net::{Cluster, put};
+use super::net::{Cluster, create, has, put};
 use crate::NodeId;
 use coracle_store::disk::{Disk, DiskFile, DiskPool, IncomingFile, Lock};
 use coracle_store::engine::{Engine, EngineError};
@@ -67,8 +67,11 @@ impl Disk for SlowDisk {
 }
 
 /// Member 11 leads. The disks become slow when all members vote.
-async fn cluster_with(times: [&[u64]; 3]) -> Cluster {
-    let mut cluster = Cluster::new();
+pub async fn cluster_with(times: [&[u64]; 3]) -> Cluster {
+    start_with(Cluster::new(), times).await
+}
+
+pub async fn start_with(mut cluster: Cluster, times: [&[u64]; 3]) -> Cluster {
     let disks = times.map(|_| Arc::new(SlowDisk(Mutex::new(vec![1]))));
     for (number, disk) in (11..).zip(&disks) {
         cluster.start_on(number, false, disk.clone()).await;
@@ -173,5 +176,51 @@ async fn the_quorum_is_confirmed_during_a_flush() {
     };
 
     tokio::join!(write_for(&cluster, 11, 1), confirming);
+    cluster.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_state_waits_for_its_own_log_although_the_others_have_committed() {
+    // The flush is slow, and applying would be quick.
+    let cluster = cluster_with([&[1, 2000, 1, 1, 1], &[1], &[1]]).await;
+    let checking = async {
+        sleep(Duration::from_secs(1)).await;
+        assert!(has(&cluster[12], "a"));
+        assert!(!has(&cluster[11], "a"));
+    };
+
+    tokio::join!(create(&cluster[11], "a"), checking);
+    cluster.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vote_is_stored_after_the_entries_before_it() {
+    let cluster = cluster_with([&[1], &[1], &[1, 2000, 1, 1, 1]]).await;
+    create(&cluster[11], "a").await;
+    sleep(Duration::from_millis(100)).await;
+    let follower = &cluster[13];
+    assert!(follower.segments.lock().last() < follower.last_log_index());
+
+    follower.core.abstain_upto(term(&cluster) + 1).await;
+
+    assert_eq!(follower.segments.lock().last(), follower.last_log_index());
+    cluster.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_a_stuck_disk_is_replaced_without_a_transfer() {
+    let cluster = cluster_with([&[1]; 3]).await;
+    cluster[11].core.peers.disk_stall.set_full(true);
+
+    // Its reads must not keep the followers either.
+    let reading = async {
+        loop {
+            let _ = cluster[11].read_index().await;
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let _ = tokio::time::timeout(Duration::from_secs(5), reading).await;
+
+    assert_ne!(cluster.leader().await, 11);
     cluster.close().await;
 }
