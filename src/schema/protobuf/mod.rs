@@ -9,6 +9,7 @@
 //!
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#protobuf-encoding>
 
+mod json_schema;
 mod to_json;
 mod wire;
 

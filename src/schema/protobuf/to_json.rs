@@ -1,7 +1,7 @@
 //! Converts a protobuf message to JSON.
 
 use super::wire::{Reader, WireValue};
-use super::{DecodeError, DecodeErrorKind, bytes, text};
+use super::{DecodeError, DecodeErrorKind, bytes, json_schema, text};
 use crate::OBJECT_BYTES_MAX;
 use crate::model::{Field, Scalar, Shape, Type};
 use base64::Engine;
@@ -59,19 +59,25 @@ impl Converter {
         };
         let added = self.meter.add(text, Footprint::MAP - Footprint::ITEM);
         added.map_err(DecodeErrorKind::from)?;
+
+        let is_schema = message.name() == json_schema::TYPE_NAME;
         self.depth += 1;
         let mut reader = Reader::new(encoded);
         while let Some((number, wire)) = reader.field()? {
             if let Some(field) = fields.numbered(number) {
-                self.field(field, wire, object)
-                    .map_err(|error| error.in_field(field.name()))?;
+                let converted = if is_schema {
+                    self.schema_field(message, field, wire, object)
+                } else {
+                    self.field(field, wire, object)
+                };
+                converted.map_err(|error| error.in_field(field.name()))?;
             }
         }
         self.depth -= 1;
         Ok(())
     }
 
-    fn field(
+    pub fn field(
         &mut self,
         field: Field<'_>,
         wire: WireValue<'_>,
@@ -132,24 +138,13 @@ impl Converter {
         Ok(())
     }
 
-    /// Adds a map entry: a message with the key as field 1 and the value as field 2.
     fn map_entry(
         &mut self,
         of: Type<'_>,
         encoded: &[u8],
         entries: &mut Map<String, Value>,
     ) -> Result<(), DecodeError> {
-        let mut key = "";
-        // All maps in the schema have length-delimited values; an absent one is empty.
-        let mut value = WireValue::Bytes(&[]);
-        let mut reader = Reader::new(encoded);
-        while let Some((number, wire)) = reader.field()? {
-            match number {
-                1 => key = text(wire)?,
-                2 => value = wire,
-                _ => {}
-            }
-        }
+        let (key, value) = split_entry(encoded)?;
         self.count_value()?;
         let value = self.value(of, value);
         entries.insert(key.to_owned(), value.map_err(|error| error.in_field(key))?);
@@ -157,7 +152,7 @@ impl Converter {
     }
 
     /// Converts a single value.
-    fn value(&mut self, of: Type<'_>, wire: WireValue<'_>) -> Result<Value, DecodeError> {
+    pub fn value(&mut self, of: Type<'_>, wire: WireValue<'_>) -> Result<Value, DecodeError> {
         Ok(match of.shape() {
             Shape::Scalar(scalar) => self.scalar(scalar, wire)?,
             Shape::Struct(_) => {
@@ -184,7 +179,7 @@ impl Converter {
             // Negative numbers are sign-extended to 64 bits.
             Scalar::Int32 => (number(wire)? as i32).into(),
             Scalar::Int64 => (number(wire)? as i64).into(),
-            Scalar::Float64 => double(wire)?.into(),
+            Scalar::Float64 => json_number(double(wire)?),
             Scalar::String => text(wire)?.into(),
             Scalar::Bytes => STANDARD.encode(bytes(wire)?).into(),
             Scalar::Time => time(bytes(wire)?, false)?,
@@ -206,7 +201,7 @@ impl Converter {
         })
     }
 
-    fn count_value(&mut self) -> Result<(), DecodeErrorKind> {
+    pub fn count_value(&mut self) -> Result<(), DecodeErrorKind> {
         self.values_left = self
             .values_left
             .checked_sub(1)
@@ -215,15 +210,31 @@ impl Converter {
     }
 }
 
+/// A map entry is a message with the key as field 1 and the value as field 2.
+pub fn split_entry(encoded: &[u8]) -> Result<(&str, WireValue<'_>), DecodeErrorKind> {
+    let mut key = "";
+    // All maps in the schema have length-delimited values; an absent one is empty.
+    let mut value = WireValue::Bytes(&[]);
+    let mut reader = Reader::new(encoded);
+    while let Some((number, wire)) = reader.field()? {
+        match number {
+            1 => key = text(wire)?,
+            2 => value = wire,
+            _ => {}
+        }
+    }
+    Ok((key, value))
+}
+
 /// Removes and returns the object from an earlier occurrence of the field.
-fn take_object(object: &mut Map<String, Value>, name: &str) -> Map<String, Value> {
+pub fn take_object(object: &mut Map<String, Value>, name: &str) -> Map<String, Value> {
     match object.get_mut(name).map(Value::take) {
         Some(Value::Object(inner)) => inner,
         _ => Map::new(),
     }
 }
 
-fn number(wire: WireValue<'_>) -> Result<u64, DecodeErrorKind> {
+pub fn number(wire: WireValue<'_>) -> Result<u64, DecodeErrorKind> {
     match wire {
         WireValue::Varint(number) => Ok(number),
         other => Err(DecodeErrorKind::WrongType {
@@ -241,6 +252,12 @@ fn double(wire: WireValue<'_>) -> Result<f64, DecodeErrorKind> {
             got: other.name(),
         }),
     }
+}
+
+/// Go's JSON writes whole numbers without a fraction.
+fn json_number(number: f64) -> Value {
+    let whole = number.to_string().parse::<i64>();
+    whole.map_or_else(|_| number.into(), Value::from)
 }
 
 /// Seconds and nanoseconds since 1970. An empty message is Go's zero time, which is null in JSON.

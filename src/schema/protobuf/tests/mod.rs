@@ -2,6 +2,7 @@
 
 mod access;
 mod bounds;
+mod definitions;
 mod objects;
 mod types;
 
