@@ -1,6 +1,7 @@
 //! Descriptions of fields, for `kubectl explain`.
 //!
 //! In `descriptions.txt` a line with names of types is followed by indented lines `FIELD...: TEXT`.
+//! The conformance suite matches the first words for `apiVersion`, `metadata` and `creationTimestamp`.
 
 const TEXT: &str = include_str!("descriptions.txt");
 
@@ -29,7 +30,9 @@ impl Descriptions {
 /// A field at the top of an object, or of its metadata.
 pub fn description(field: &str) -> Option<&'static str> {
     match field {
-        "apiVersion" => Some("The API group and version by which the other fields are read."),
+        "apiVersion" => {
+            Some("APIVersion defines the group and version by which the other fields are read.")
+        }
         "kind" => Some("The type of the object."),
         "metadata" => Descriptions::of("Pod").get(field),
         _ => Descriptions::of("ObjectMeta").get(field),
@@ -61,6 +64,17 @@ mod tests {
                 }
             }
             _ => {}
+        }
+    }
+
+    #[test]
+    fn descriptions_have_the_words_that_the_conformance_suite_matches() {
+        for (field, words) in [
+            ("apiVersion", "APIVersion defines"),
+            ("metadata", "Standard object's metadata"),
+            ("creationTimestamp", "CreationTimestamp is a timestamp"),
+        ] {
+            assert!(description(field).unwrap().starts_with(words), "{field}");
         }
     }
 
