@@ -1,4 +1,5 @@
-//! Protects the Secrets in which servers keep their options and keys: those of the release channel, and those of the hub.
+//! Protects the Secrets in which servers keep their options and keys: those of the release channel, and those of the
+//! hub.
 
 use super::AdmissionRequest;
 use crate::Call;
@@ -68,8 +69,8 @@ pub(super) fn check(call: &Call<'_>, before: &Value, secret: &Value) -> Result<(
 }
 
 impl AdmissionRequest<'_> {
-    /// Webhooks and policies do not see an owner's own records. A bad release could otherwise prevent its rollback, and a
-    /// policy the lowering of a hub's access.
+    /// Webhooks and policies do not see an owner's own records. A bad release could otherwise prevent its rollback, and
+    /// a policy the lowering of a hub's access.
     pub(super) fn is_own_record(&self) -> bool {
         OWNERS.iter().any(|owner| {
             self.user.name == owner.user

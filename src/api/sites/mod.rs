@@ -1,7 +1,7 @@
 //! The API's part in reaching sites through a hub.
 //!
-//! On the hub, RBAC decides a user's [`Access`] to a site, and a [`SiteProxy`] carries the request there. On the site, the
-//! request runs as a user with fixed permissions, which the site's own bindings neither extend nor limit.
+//! On the hub, RBAC decides a user's [`Access`] to a site, and a [`SiteProxy`] carries the request there. On the site,
+//! the request runs as a user with fixed permissions, which the site's own bindings neither extend nor limit.
 
 mod from_hub;
 mod to_site;
@@ -25,7 +25,8 @@ pub enum Access {
 }
 
 impl Access {
-    /// The verb on `sites/proxy` that grants it. The usual verbs would not do: a GET can read a Secret or run a command.
+    /// The verb on `sites/proxy` that grants it. The usual verbs would not do: a GET can read a Secret or run a
+    /// command.
     pub fn verb(self) -> &'static str {
         match self {
             Access::View => "view",

@@ -1,7 +1,7 @@
 //! Checks a site's discovery documents while they pass.
 //!
-//! Clients build paths from them, and send requests there with their credentials for the hub. A resource named `../..` or
-//! a foreign `serverRelativeURL` would lead them to the hub's own objects or to another site.
+//! Clients build paths from them, and send requests there with their credentials for the hub. A resource named `../..`
+//! or a foreign `serverRelativeURL` would lead them to the hub's own objects or to another site.
 
 use coracle_api::request::Target;
 

@@ -1,7 +1,7 @@
 //! Carries requests for `sites/NAME/proxy/…` from a hub's API to the API of a site, each on a stream of its own.
 //!
-//! Neither end trusts the other. The hub passes on no credentials, and takes a response only as data. The site lowers the
-//! access that the hub claims for its user to the site's own ceiling.
+//! Neither end trusts the other. The hub passes on no credentials, and takes a response only as data. The site lowers
+//! the access that the hub claims for its user to the site's own ceiling.
 
 mod discovery;
 mod headers;

@@ -1,4 +1,5 @@
-//! Copies between HTTP and a stream of the link. Dropping the copy ends the request in any state, also after an upgrade.
+//! Copies between HTTP and a stream of the link. Dropping the copy ends the request in any state, also after an
+//! upgrade.
 
 use std::io;
 use std::time::Duration;
@@ -32,8 +33,8 @@ pub(super) async fn relay(
     }
 }
 
-/// Data for a side that has closed is discarded. On a slow link, a client still sends pings while it reads the last output,
-/// and a failed ping must not cut that off.
+/// Data for a side that has closed is discarded. On a slow link, a client still sends pings while it reads the last
+/// output, and a failed ping must not cut that off.
 async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {

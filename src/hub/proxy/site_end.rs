@@ -22,7 +22,8 @@ struct SiteEnd {
     agent: Agent,
 }
 
-/// Lets the hub of `agent` reach `api` until `stop`. A change of the ceiling ends the link, and with it all open requests.
+/// Lets the hub of `agent` reach `api` until `stop`. A change of the ceiling ends the link, and with it all open
+/// requests.
 pub fn serve(api: Api, agent: &Agent, stop: CancellationToken) -> impl Future<Output = ()> + use<> {
     let end = Arc::new(SiteEnd {
         api,

@@ -1,5 +1,5 @@
-//! `coracle site kubeconfig`: prints a kubeconfig that reaches a site through the hub. It has the user's own credentials
-//! for the hub, so it grants nothing new.
+//! `coracle site kubeconfig`: prints a kubeconfig that reaches a site through the hub. It has the user's own
+//! credentials for the hub, so it grants nothing new.
 
 use anyhow::ensure;
 use base64::Engine;

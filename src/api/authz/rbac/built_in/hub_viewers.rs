@@ -1,7 +1,7 @@
 //! What viewers may do at a site that they reach through a hub. No object holds these rules, so no chart extends them.
 //!
-//! Secrets are left out with all that leads to them: streams into pods, proxies, tokens, snapshots, and the users' custom
-//! kinds, which may have passwords in any field.
+//! Secrets are left out with all that leads to them: streams into pods, proxies, tokens, snapshots, and the users'
+//! custom kinds, which may have passwords in any field.
 
 use super::{GROUP, Grant, READ, Rule, URLS, roles, rule};
 use crate::authz::rbac::Attributes;
