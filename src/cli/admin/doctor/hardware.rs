@@ -1,7 +1,7 @@
 //! Checks the board's hardware: flash wear, power supply and cooling.
 
 use super::{Check, Level};
-use coracle_kubelet::host::board::{FlashDevice, flash_devices};
+use coracle_kubelet::host::board::{FlashDevice, flash_devices, temperature};
 use coracle_kubelet::{FIRMWARE_FILE, PowerStatus, Sensors};
 use std::fs;
 use std::path::Path;
@@ -13,6 +13,8 @@ pub struct Hardware {
     pub throttled: Option<u32>,
     /// Readings of the kernel's sensors, for kernels without those bits.
     pub power_status: PowerStatus,
+    /// Of the hottest sensor.
+    pub celsius: Option<u32>,
 }
 
 pub fn gather(root: &Path) -> Hardware {
@@ -21,6 +23,7 @@ pub fn gather(root: &Path) -> Hardware {
         cards: flash_devices(root),
         throttled: number(throttled.trim()),
         power_status: Sensors::find(root).read(0),
+        celsius: temperature(root).map(|celsius| celsius.round() as u32),
     }
 }
 
@@ -36,7 +39,15 @@ pub fn check(hardware: &Hardware) -> Vec<Check> {
         Some(bits) => Some(check_throttled(bits)),
         None => check_sensors(hardware.power_status),
     };
-    cards.chain(power).collect()
+
+    // Debian 12's kernel has a Raspberry Pi's heat sensor, but not its voltage sensor.
+    let only_heat = hardware.celsius.map(|celsius| {
+        Check::ok(
+            POWER,
+            format!("{celsius} °C; the kernel cannot detect a weak power supply here"),
+        )
+    });
+    cards.chain(power.or(only_heat)).collect()
 }
 
 const POWER: &str = "power and heat";
@@ -137,6 +148,17 @@ mod tests {
             assert_eq!(checks.len(), 1, "{checks:?}");
             assert_eq!((checks[0].subject, checks[0].level), (POWER, level));
         }
+    }
+
+    #[test]
+    fn a_missing_voltage_sensor_is_named() {
+        let root = tempfile::tempdir().unwrap();
+        let zone = root.path().join("sys/class/thermal/thermal_zone0");
+        fs::create_dir_all(&zone).unwrap();
+        fs::write(zone.join("temp"), "24823\n").unwrap();
+
+        let checks = check(&gather(root.path()));
+        assert!(checks[0].finding.starts_with("25 °C; the kernel cannot"));
     }
 
     #[test]
