@@ -20,7 +20,7 @@ pub use coracle_node::process::allocator::CountingAllocator;
 use admin::up::{self, config_file};
 use admin::{
     alerts, audit, certs, console, demo, doctor, encryption, hello, image, kubeconfig, net, node,
-    profile, ps, recover, release, reset, secrets_key, site, snapshot, status, tls, token,
+    profile, ps, recover, release, report, reset, secrets_key, site, snapshot, status, tls, token,
     ui, upgrade, volume, why, witness,
 };
 use clap::{Parser, Subcommand};
@@ -174,6 +174,8 @@ enum Verb {
     Reset(reset::ResetArgs),
     /// Check whether this host can run a node.
     Doctor(DoctorArgs),
+    /// Write a file about this host and its cluster for a bug report, without secrets.
+    Report(report::ReportArgs),
     /// Show the resource limits of a node on each kind of board.
     Profile(profile::ProfileArgs),
     /// Show the fields of a resource.
@@ -361,6 +363,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
         Verb::Reset(args) => client_verb(reset::run(args, client.data_dir)),
         Verb::Doctor(args) if args.verify => doctor::verify::run(&client.data_dir),
         Verb::Doctor(args) => Ok(doctor::run(args.fix, &client.data_dir)),
+        Verb::Report(args) => report::run(args, client),
         Verb::Release(args) => release::run(args, client),
         Verb::Site(args) => client_verb(site::run(args, client)),
         Verb::Profile(args) => profile::run(args),

@@ -19,6 +19,7 @@ pub mod recover;
 pub mod release;
 mod release_publish;
 mod release_site;
+pub mod report;
 pub mod reset;
 pub mod secrets_key;
 pub mod service_file;

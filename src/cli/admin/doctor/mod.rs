@@ -24,6 +24,7 @@ pub mod verify;
 #[cfg(test)]
 mod board_tests;
 
+use network::FirewallTrial;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
@@ -81,6 +82,20 @@ impl Check {
     }
 }
 
+/// The lines of those checks that change nothing and need no server.
+pub fn inspect(root: &Path, data_dir: &Path) -> String {
+    let facts = gather::gather(root, data_dir);
+    let mut checks = checks::check(&facts);
+    if facts.is_root && facts.nft.is_some() {
+        checks.extend(network::check(
+            data_dir,
+            &facts.service,
+            FirewallTrial::Skip,
+        ));
+    }
+    checks.iter().map(|check| check.line() + "\n").collect()
+}
+
 /// Prints all checks of this machine. With `fix`, applies the safe fixes first.
 pub fn run(fix: bool, data_dir: &Path) -> ExitCode {
     let root = Path::new("/");
@@ -91,11 +106,12 @@ pub fn run(fix: bool, data_dir: &Path) -> ExitCode {
     let facts = gather::gather(root, data_dir);
     let mut checks = checks::check(&facts);
     if facts.is_root && facts.nft.is_some() {
-        checks.extend(network::check(
-            data_dir,
-            &facts.service,
-            fix.then_some(&mut lines),
-        ));
+        let trial = if fix {
+            FirewallTrial::Fix(&mut lines)
+        } else {
+            FirewallTrial::Run
+        };
+        checks.extend(network::check(data_dir, &facts.service, trial));
     }
     checks.extend(cluster::check(data_dir));
     lines.extend(checks.iter().map(Check::line));

@@ -30,17 +30,21 @@ enum Firewall {
     Other,
 }
 
-/// Needs root. With `fix`, `fixed` gets a line for each command.
-pub fn check(
-    data_dir: &Path,
-    options: &ServiceOptions,
-    fixed: Option<&mut Vec<String>>,
-) -> Vec<Check> {
+/// The trial adds links and rules to the host while it runs.
+pub enum FirewallTrial<'a> {
+    Skip,
+    Run,
+    /// Also opens the firewall, and adds a line for each command.
+    Fix(&'a mut Vec<String>),
+}
+
+/// Needs root.
+pub fn check(data_dir: &Path, options: &ServiceOptions, trial: FirewallTrial<'_>) -> Vec<Check> {
     match tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
     {
-        Ok(runtime) => runtime.block_on(try_all(data_dir, options, fixed)),
+        Ok(runtime) => runtime.block_on(try_all(data_dir, options, trial)),
         Err(error) => vec![unknown("network", &error)],
     }
 }
@@ -57,7 +61,7 @@ fn unknown(subject: &'static str, error: &dyn std::fmt::Display) -> Check {
 async fn try_all(
     data_dir: &Path,
     options: &ServiceOptions,
-    fixed: Option<&mut Vec<String>>,
+    trial: FirewallTrial<'_>,
 ) -> Vec<Check> {
     let rules = rules().await;
     let host = match HostNetwork::read().await {
@@ -65,7 +69,7 @@ async fn try_all(
         Err(error) => return vec![rules, unknown("network", &error)],
     };
     let node = Node::of(data_dir, options, &host);
-    let firewall = firewall(&node, fixed)
+    let firewall = firewall(&node, trial)
         .await
         .unwrap_or_else(|error| unknown("firewall", &error));
     vec![
@@ -209,7 +213,7 @@ fn ranges(ranges: ClusterRanges, host: &HostNetwork) -> Check {
     Check::new(level, "networks", collision.description, remedy)
 }
 
-async fn firewall(node: &Node, fixed: Option<&mut Vec<String>>) -> Result<Check, NetworkError> {
+async fn firewall(node: &Node, trial: FirewallTrial<'_>) -> Result<Check, NetworkError> {
     let subject = "firewall";
     let chains = nft::run(&["list", "chains"], String::new()).await?;
     let mut tables = chains
@@ -218,6 +222,20 @@ async fn firewall(node: &Node, fixed: Option<&mut Vec<String>>) -> Result<Check,
     if tables.all(|table| table.starts_with("coracle")) && !forward_policy::is_legacy_in_use() {
         return Ok(Check::ok(subject, "none"));
     }
+
+    let fixed = match trial {
+        FirewallTrial::Skip => {
+            return Ok(Check::new(
+                Level::Warn,
+                subject,
+                "there is one, which was not tried",
+                "run `sudo coracle doctor`",
+            ));
+        }
+        FirewallTrial::Run => None,
+        FirewallTrial::Fix(lines) => Some(lines),
+    };
+
     let firewall = Firewall::find(&chains);
     let mut blocked = trial::blocked(&node.network, &node.ways).await?;
     let commands = firewall.commands(&node.pod_networks(), &node.ports);
