@@ -5,6 +5,7 @@
 #
 # Prints the names of these files. Needs dist/coracle-<arch>, built by cross/build.sh, and dpkg-deb for the .deb. Man pages and
 # completions come from running the binary, which for another architecture needs qemu-user-static.
+# The licence notices come from the sources and tools of that build.
 # DEBFULLNAME and DEBEMAIL name the maintainer. With the same binary and maintainer, the packages are the same byte for byte.
 # For tests: BINARY and INTO replace the paths in dist/, and COMPRESSION=0 or 1 saves time with a large debug build.
 set -euo pipefail
@@ -12,12 +13,12 @@ umask 022
 cd "$(dirname "$0")/.."
 arch=${1:-}
 case $arch in
-  aarch64) debian=arm64 ;;
-  armv7) debian=armhf ;;
+  aarch64) debian=arm64 target=aarch64-unknown-linux-musl ;;
+  armv7) debian=armhf target=armv7-unknown-linux-musleabihf ;;
   # Raspberry Pi OS uses armhf for ARMv6 too, so the file name gets a suffix.
-  armv6) debian=armhf suffix=-armv6 ;;
-  riscv64) debian=riscv64 ;;
-  x86_64) debian=amd64 ;;
+  armv6) debian=armhf target=arm-unknown-linux-musleabihf suffix=-armv6 ;;
+  riscv64) debian=riscv64 target=riscv64gc-unknown-linux-musl ;;
+  x86_64) debian=amd64 target=x86_64-unknown-linux-musl ;;
   *) echo "usage: cross/package.sh aarch64|armv7|armv6|riscv64|x86_64" >&2; exit 2 ;;
 esac
 binary=${BINARY:-dist/coracle-$arch} into=${INTO:-dist}
@@ -46,6 +47,7 @@ mkdir "$work/$name"
 install -m 755 "$binary" "$work/$name/coracle"
 install -m 644 cross/service/{coracle.service,options} LICENSE "$work/$name"
 install -m 755 cross/service/{coracle.openrc,install.sh} "$work/$name"
+cross/notices.py "$target" "$binary" > "$work/$name/THIRD-PARTY-NOTICES"
 cross/manpages.sh "$work/$name" "${program[@]}"
 # checksums PROGRAM DIRECTORY: lists all files below the directory.
 checksums() { (cd "$2" && find . -type f -printf '%P\n' | LC_ALL=C sort | xargs "$1"); }
@@ -67,11 +69,11 @@ install -D -m 644 -t "$share/man/man1" "$work/$name"/man/*
 install -D -m 644 "$work/$name/completions/coracle.bash" "$share/bash-completion/completions/coracle"
 install -D -m 644 "$work/$name/completions/coracle.zsh" "$share/zsh/vendor-completions/_coracle"
 install -D -m 644 -t "$share/fish/vendor_completions.d" "$work/$name/completions/coracle.fish"
-install -D -m 644 -t "$share/doc/coracle" cross/debian/copyright
+install -D -m 644 -t "$share/doc/coracle" cross/debian/copyright "$work/$name/THIRD-PARTY-NOTICES"
 gzip -9n > "$share/doc/coracle/changelog.gz" <<CHANGELOG
 coracle ($built) unstable; urgency=medium
 
-  * Coracle $built. The source's commit log lists the changes.
+  * Coracle $built. docs/reference/changelog.md in the source lists the changes.
 
  -- $maintainer  $(date -uR -d "@$SOURCE_DATE_EPOCH")
 CHANGELOG

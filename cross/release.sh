@@ -3,7 +3,8 @@
 #
 #   cross/release.sh [--no-build] [ARCH…]      default: aarch64 armv7 armv6 riscv64 x86_64
 #
-# For each architecture dist/ gets the two binaries, the archive and the Debian package; dist/SHA256SUMS lists them all.
+# For each architecture dist/ gets the two binaries, their licence notices, the archive and the Debian package.
+# dist/SHA256SUMS lists them all.
 # --no-build packages the binaries that are already in dist/. Needs what cross/build.sh and cross/package.sh need.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -27,7 +28,9 @@ for arch; do
   [ $build = no ] || cross/build.sh "$arch"
   packages=$(cross/package.sh "$arch")
   mapfile -t -O ${#files[@]} files <<< "$packages"
-  files+=("dist/coracle-$arch")
+  # For those who download only a binary.
+  tar -xOf "${packages%%$'\n'*}" --wildcards '*/THIRD-PARTY-NOTICES' > "dist/THIRD-PARTY-NOTICES-$arch"
+  files+=("dist/coracle-$arch" "dist/THIRD-PARTY-NOTICES-$arch")
   [ ! -e "dist/coracle-witness-$arch" ] || files+=("dist/coracle-witness-$arch")
 done
 cd dist

@@ -29,10 +29,10 @@ fn demo_runs_with_each_installed_program() {
 fn packaged_program(directory: &Path) -> PathBuf {
     let arch = std::env::consts::ARCH;
     let version = env!("CARGO_PKG_VERSION");
-    // Packages a copy of the repository, because its `dist` may have a board's binary.
+    // The repository's own `dist` may have a board's binary.
     let script = format!(
-        "cp -r \"$0\"/cross \"$0\"/Cargo.toml \"$0\"/LICENSE . && mkdir dist && strip -o dist/coracle-{arch} \"$1\" \
-         && cross/package.sh {arch} \
+        "mkdir dist && strip -o dist/coracle-{arch} \"$1\" \
+         && BINARY=$PWD/dist/coracle-{arch} INTO=$PWD/dist \"$0\"/cross/package.sh {arch} \
          && dpkg-deb -x dist/coracle_{version}_*.deb deb \
          && tar -xf dist/coracle-{version}-{arch}.tar.gz \
          && cd coracle-{version}-{arch} && sha256sum -c SHA256SUMS && cmp coracle ../deb/usr/bin/coracle"
