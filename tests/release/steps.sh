@@ -40,6 +40,12 @@ build_last_release() {
 
 privileged() { as_root env "PATH=$PATH" "$@"; }
 
+install_helm() {
+  local helm=$PWD/target/tools/helm
+  [ -x "$helm/bin/helm" ] || micromamba create --quiet --yes --prefix "$helm" --channel conda-forge kubernetes-helm
+  PATH=$helm/bin:$PATH
+}
+
 # in_lab SUITE COMMAND
 in_lab() {
   install_packages "${BUILD_PACKAGES[@]}" "${NODE_PACKAGES[@]}" "${ENDURANCE_PACKAGES[@]}" xz-utils
@@ -60,9 +66,21 @@ check_board() {
   cross/board/suite.sh
 }
 
+step pi "aarch64 $HOST" 'the Debian package on an emulated Raspberry Pi 3 B joins a cluster and serves a pod'
+check_pi() {
+  local package
+  install_packages "${BOARD_PACKAGES[@]}" "${NODE_PACKAGES[@]}" curl iproute2 python3-venv
+  install_rust
+  install_kubectl
+  package=$(cross/package.sh aarch64 | tail -n 1)
+  trap 'as_root chown -R "$UID" target/emulated-board' EXIT
+  privileged cross/board/pi.sh "$package" "$SHIPPED"
+}
+
 step packages "$HOST" "this machine's archive and Debian package, and the demo from the latter"
 check_packages() {
   install_packages "${NODE_PACKAGES[@]}" file iproute2
+  install_rust
   cross/package.sh "$HOST" | xargs tests/release/packages.sh "$SHIPPED" "$STATE/unpacked"
   privileged unshare --net sh -ec "ip link set lo up; $STATE/unpacked/usr/bin/coracle demo --once"
 }
@@ -72,7 +90,7 @@ check_compatibility() { in_lab compatibility check; }
 
 step upgrade "$HOST last-release" 'a rolling upgrade from the last release; CORACLE_LAST_RELEASE may name its binary'
 check_upgrade() {
-  install_packages "${NODE_PACKAGES[@]}" curl iproute2 python3-venv
+  install_packages "${NODE_PACKAGES[@]}" busybox-static curl e2fsprogs iproute2 python3-venv skopeo
   install_kubectl
   privileged tests/applications/upgrade.sh "$(files_of last-release)" "$SHIPPED"
 }
@@ -91,12 +109,23 @@ check_backups() {
 
 step releases "$HOST last-release" 'sites of this and the last release follow a channel; needs micromamba'
 check_releases() {
-  local helm=$PWD/target/tools/helm
   install_for_applications
   install_packages busybox-static skopeo
-  [ -x "$helm/bin/helm" ] || micromamba create --quiet --yes --prefix "$helm" --channel conda-forge kubernetes-helm
-  PATH=$helm/bin:$PATH privileged tests/applications/releases.sh "$SHIPPED"
+  install_helm
+  privileged tests/applications/releases.sh "$SHIPPED"
   privileged tests/applications/releases_upgrade.sh "$(files_of last-release)" "$SHIPPED"
+}
+
+step fleet "$HOST" 'a hub of three and ten sites behind NAT, with kubectl, Helm and a browser; needs micromamba'
+check_fleet() {
+  local runner=()
+  install_packages "${BUILD_PACKAGES[@]}" "${NODE_PACKAGES[@]}" busybox-static chromium iproute2 python3-venv tinyproxy-bin
+  install_rust
+  install_kubectl
+  install_helm
+  [ "$EUID" = 0 ] || runner=(--config "target.'cfg(unix)'.runner='tests/as_root.sh'")
+  CORACLE_BIN=$PWD/$SHIPPED CORACLE_TESTS_STRICT=1 FLEET_SITES=10 FLEET_LOGS=$(mktemp -d "$STATE/fleet-XXX") \
+    cargo test --locked "${runner[@]}" --test fleet
 }
 
 step storm "$HOST" 'ten rounds of overlapping faults; needs x86_64, and cgroup v1 for its slow cards'
@@ -136,13 +165,17 @@ check_hil() {
 step system x86_64 'the Debian package under systemd, with DHCP, Docker and firewalls'
 check_system() {
   install_packages dnsmasq-base e2fsprogs iproute2 mmdebstrap qemu-system-x86
-  privileged cross/system/test.sh
+  install_rust
+  # The package's licence notices come from the user's Rust.
+  privileged "CARGO_HOME=${CARGO_HOME:-$HOME/.cargo}" "RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}" \
+    ${RUSTUP_TOOLCHAIN:+"RUSTUP_TOOLCHAIN=$RUSTUP_TOOLCHAIN"} cross/system/test.sh
 }
 
 step all-packages "${ARCHITECTURES[*]}" 'the archives and Debian packages of all architectures'
 check_all_packages() {
   local arch
   install_packages file qemu-user-static
+  install_rust
   for arch in "${ARCHITECTURES[@]}"; do
     cross/package.sh "$arch" | xargs tests/release/packages.sh "dist/coracle-$arch" "$STATE/unpacked"
   done
