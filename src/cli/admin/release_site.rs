@@ -122,6 +122,13 @@ fn show(status: &ReleaseStatus) {
     if let Some(delay) = status.delay.as_ref().filter(|_| status.trying.is_none()) {
         say(format!("it {}", delay.message));
     }
+    if let Some(number) = status
+        .hub
+        .and_then(|hub| hub.withheld)
+        .filter(|_| status.trying.is_none())
+    {
+        say(format!("its hub does not allow release {number} yet"));
+    }
 
     println!("\nFollower:  {}", status.follower);
     println!("Wave:      {}", status.wave);
