@@ -21,6 +21,8 @@ mod server;
 pub mod servers;
 pub mod site;
 pub mod supervisor;
+#[cfg(test)]
+mod tests;
 pub mod token;
 
 pub use agent::{Agent, LinkState};

@@ -1,0 +1,11 @@
+//! Hubs and sites in one process, with the real API and the real protocol on loopback.
+
+mod channel;
+mod lab;
+mod link_enrolment;
+mod link_faults;
+mod link_options;
+mod proxy_faults;
+mod proxy_lab;
+mod rights;
+mod router;
