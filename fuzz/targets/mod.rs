@@ -14,6 +14,7 @@ mod dns;
 mod dns_rules;
 mod frugal_watch;
 mod htpasswd;
+mod hub_messages;
 mod image_archive;
 mod image_documents;
 mod image_layer;
@@ -63,6 +64,7 @@ pub const TARGETS: &[(&str, Prepare)] = &[
     ("dns_rules", || Box::new(dns_rules::run)),
     ("frugal_watch", || Box::new(frugal_watch::run)),
     ("htpasswd", || Box::new(htpasswd::run)),
+    ("hub_messages", || Box::new(hub_messages::run)),
     ("image_archive", || Box::new(image_archive::run)),
     ("image_documents", || Box::new(image_documents::run)),
     ("image_layer", || Box::new(image_layer::run)),
