@@ -3,9 +3,10 @@
 use anyhow::{Context, ensure};
 use coracle_client::{Client, ClientError, server_time};
 use coracle_diagnosis::cluster::silences::{
-    DAY_SECONDS, DAYS_MAX, NAME, NAMESPACE, SILENCES_MAX, Silence, known_code,
+    DAY_SECONDS, NAME, NAMESPACE, SILENCES_MAX, Silence, days_max, known_code,
 };
-use coracle_diagnosis::cluster::{ObjectName, ask};
+use coracle_diagnosis::cluster::sites::is_site_code;
+use coracle_diagnosis::cluster::{ObjectName, Problem, ask};
 use coracle_kubectl::connect::Session;
 use coracle_kubectl::discovery::Discovery;
 use coracle_kubectl::print::document;
@@ -53,11 +54,7 @@ fn parse_duration(text: &str) -> Result<i64, String> {
         Some(days) => i64::from(days) * DAY_SECONDS,
         None => i64::try_from(parse_seconds(text)?).unwrap_or(i64::MAX),
     };
-    if (1..=DAYS_MAX * DAY_SECONDS).contains(&seconds) {
-        Ok(seconds)
-    } else {
-        Err(format!("a silence lasts from 1s to {DAYS_MAX}d"))
-    }
+    Ok(seconds)
 }
 
 /// The entries of the ConfigMap.
@@ -156,6 +153,12 @@ async fn update(
 
 pub async fn add(session: &Session, args: SilenceArgs) -> Result<(), anyhow::Error> {
     let matcher = Matcher::parse(session, &args.matcher).await?;
+    let days_max = days_max(matcher.object.as_ref());
+    ensure!(
+        (1..=days_max * DAY_SECONDS).contains(&args.seconds),
+        "a silence lasts from 1s to {days_max}d"
+    );
+
     let now = server_time::ask(&session.client).await?.as_second();
     let silence = Silence {
         code: matcher.code.clone(),
@@ -182,11 +185,20 @@ pub async fn add(session: &Session, args: SilenceArgs) -> Result<(), anyhow::Err
     .await?;
     println!("Silenced until {}.", silence.until);
 
+    // The status may list the problems of many sites as one.
+    let is_summarized = |problem: &Problem| {
+        is_site_code(&problem.code)
+            && problem.silenced_until.is_some()
+            && silence
+                .object
+                .as_ref()
+                .is_some_and(|site| problem.concerns(site))
+    };
     match ask(&session.client, false).await {
         Ok(status) => match status
             .problems
             .iter()
-            .filter(|problem| silence.matches(problem))
+            .filter(|problem| silence.matches(problem) || is_summarized(problem))
             .count()
         {
             0 => println!("It matches no problem at the moment."),
