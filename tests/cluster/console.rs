@@ -1,6 +1,7 @@
 //! The console in a real browser.
 
 mod browser;
+mod sites;
 
 use crate::busybox;
 use crate::common::eventually;
@@ -8,10 +9,12 @@ use crate::common::seen;
 use crate::lab::Lab;
 use browser::Browser;
 use serde_json::json;
+use sites::a_hub_shows_approves_and_revokes_sites;
 
 tests![
     a_phone_mends_a_deployment,
-    a_desk_shows_seven_problems_and_tables
+    a_desk_shows_seven_problems_and_tables,
+    a_hub_shows_approves_and_revokes_sites
 ];
 
 const DEPLOYMENT: &str = r#"

@@ -145,7 +145,8 @@ fn objects(account: &str, admin: bool) -> Vec<(String, Value)> {
                 rule("", &["nodes", "persistentvolumes"]),
                 rule("storage.k8s.io", &["storageclasses", "volumeattachments"]),
                 rule("apiextensions.k8s.io", &["customresourcedefinitions"]),
-                {"nonResourceURLs": ["/coracle/status"], "verbs": ["get"]},
+                rule("coracle.dev", &["sites"]),
+                {"nonResourceURLs": ["/coracle/status", "/coracle/sites"], "verbs": ["get"]},
             ],
         });
         all.push((

@@ -13,13 +13,14 @@ import { network, nodes, pods, storage, workloads } from './lists.js';
 import { object } from './object.js';
 import { overview } from './overview.js';
 import { signIn } from './sign_in.js';
+import { hasSites, site, sites } from './sites.js';
 
-const PAGES = { '': overview, workloads, pods, nodes, network, storage, images, all, list: kindList, object };
+const PAGES = { '': overview, workloads, pods, nodes, network, storage, images, all, list: kindList, object, sites, site };
 // The first word of an address, the text, the icon.
-const TABS = [['', t.overview, 'overview'], ['workloads', t.workloads, 'workloads'], ['nodes', t.nodes, 'nodes'], ['network', t.network, 'network'], ['all', t.more, 'more']];
-const TAB_OF = { pods: 'workloads', storage: 'all', images: 'all', list: 'all' };
+const TABS = [['', t.overview, 'overview'], ['sites', t.sites, 'sites'], ['workloads', t.workloads, 'workloads'], ['nodes', t.nodes, 'nodes'], ['network', t.network, 'network'], ['all', t.more, 'more']];
+const TAB_OF = { pods: 'workloads', storage: 'all', images: 'all', list: 'all', site: 'sites' };
 // Of pages about an object, by its resource; others belong to `all`.
-const TAB_OF_OBJECT = { nodes: 'nodes', services: 'network', ingresses: 'network', persistentvolumeclaims: 'all', persistentvolumes: 'all', pods: 'workloads' };
+const TAB_OF_OBJECT = { nodes: 'nodes', services: 'network', ingresses: 'network', persistentvolumeclaims: 'all', persistentvolumes: 'all', pods: 'workloads', sites: 'sites' };
 const REDRAW_MS = 150;
 const HEALTH_MS = 20000;
 // While something is wrong.
@@ -27,7 +28,7 @@ const HEALTH_BAD_MS = 4000;
 
 const frame = document.getElementById('frame');
 const main = document.getElementById('main');
-const cluster = { reached: true, quorum: true };
+const cluster = { reached: true, quorum: true, hasSites: false };
 let page;
 
 /** What a page may use while it is shown. */
@@ -107,7 +108,7 @@ function draw() {
   render(frame,
     button(t.skip, () => main.focus(), { look: 'skip' }),
     h('header', {}, h('a', { href: '#/', class: 'brand' }, icon('boat'), t.product), signedIn && button(icon('user'), openMenu, { look: 'plain', 'aria-label': t.signedInAs(session.user) })),
-    signedIn && h('nav', { 'aria-label': t.menu }, TABS.map(([word, text, name]) =>
+    signedIn && h('nav', { 'aria-label': t.menu }, TABS.filter(([word]) => word !== 'sites' || cluster.hasSites).map(([word, text, name]) =>
       h('a', { key: word, href: `#/${word}`, 'aria-current': page.tab === word ? 'page' : undefined }, icon(name), h('span', {}, text)))));
   render(main, banner(), page.draw());
   const title = main.querySelector('h1')?.textContent;
@@ -170,7 +171,9 @@ async function start() {
   identifying = identify();
   const mine = identifying;
   await mine;
+  const isHub = Boolean(session.user) && (await hasSites());
   if (mine !== identifying) return;
+  cluster.hasSites = isHub;
   open();
   // The connection may only have paused.
   if (session.refusal) setTimeout(() => mine === identifying && start(), HEALTH_BAD_MS);

@@ -16,6 +16,7 @@ const GROUPS = {
   Job: ['batch', 'v1', 'jobs'],
   CronJob: ['batch', 'v1', 'cronjobs'],
   Ingress: ['networking.k8s.io', 'v1', 'ingresses'],
+  Site: ['coracle.dev', 'v1', 'sites'],
 };
 
 /** The resource of a built-in kind. */
@@ -39,6 +40,7 @@ export function pathOf({ group, version, plural }, namespace, name, part) {
 
 /** The address of the page about an object. */
 export function linkTo({ group, version, plural }, { namespace, name }, part) {
+  if (!part && kindOf({ group, plural }) === 'Site') return `#/site/${encodeURIComponent(name)}`;
   const words = ['object', group || '-', version, plural, namespace || '-', name, ...(part ? [part] : [])];
   return `#/${words.map(encodeURIComponent).join('/')}`;
 }

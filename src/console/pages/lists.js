@@ -121,7 +121,7 @@ export function pods(page) {
   return () => [heading(t.pods, collection), tabs('pods'), filterBar(page, t.pods), list()];
 }
 
-function heading(title, collection) {
+export function heading(title, collection) {
   return h('h1', { key: 'title' }, title, collection?.loaded && h('small', {}, String(collection.items.size)));
 }
 

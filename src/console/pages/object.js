@@ -11,7 +11,7 @@ import { kindOf, linkTo, linkToKind, pathOf, resourceOf } from './kinds.js';
 import { podRows } from './lists.js';
 import { log } from './log.js';
 import { nodeDetails } from './node.js';
-import { button, facts, link, memo, outside, problemCard, prose, section } from './parts.js';
+import { button, facts, labelList, link, memo, outside, problemCard, prose, section } from './parts.js';
 import { followStatus, judgeObject } from './status.js';
 import { terminal } from './terminal.js';
 import { texts as t } from './texts.js';
@@ -60,7 +60,7 @@ export function object(page) {
       section(t.details, facts([
         [t.namespace, namespace], [t.created, `${new Date(metadata.creationTimestamp).toLocaleString()} (${age(metadata.creationTimestamp)})`],
         [t.owner, owner && (linkToKind(owner.kind, { namespace, name: owner.name }) ? h('a', { href: linkToKind(owner.kind, { namespace, name: owner.name }) }, owner.name) : owner.name)],
-      ]), metadata.labels && h('ul', { class: 'labels', 'aria-label': t.labels }, Object.entries(metadata.labels).map(([key, value]) => h('li', { key }, `${key}=${value}`)))),
+      ]), labelList(metadata)),
     ];
   };
 }

@@ -124,7 +124,7 @@ function verdict(status, urgent, others) {
 const keyOf = ({ object = {}, title }) => [object.kind, object.namespace, object.name, title].join('/');
 
 function card(problem, { title, buttons = [] } = {}) {
-  const href = problem.object && linkToKind(problem.object.kind, problem.object);
+  const href = problem.object ? linkToKind(problem.object.kind, problem.object) : problem.code?.startsWith('Site') && '#/sites';
   return problemCard(title ? { ...problem, title } : problem, { href, key: keyOf(problem), buttons: [buttons, href && link(t.details, href)] });
 }
 

@@ -38,6 +38,10 @@ export function facts(pairs) {
   return known.length > 0 && h('dl', { class: 'facts' }, known.map(([name, value]) => h('div', { key: name }, h('dt', {}, name), h('dd', {}, value))));
 }
 
+export function labelList({ labels }) {
+  return labels && h('ul', { class: 'labels', 'aria-label': t.labels }, Object.entries(labels).map(([key, value]) => h('li', { key }, `${key}=${value}`)));
+}
+
 export function objectName({ kind, name, namespace }) {
   return [t.kinds[kind] ?? kind, name, namespace && t.inNamespace(namespace)].filter(Boolean).join(' ');
 }

@@ -1,0 +1,225 @@
+// A hub's sites: their list with the rollouts, and the page of one site. Whatever a site says is shown as a quotation.
+
+import { get, may, patch } from './api.js';
+import { h } from './dom.js';
+import { age, printable } from './format.js';
+import { icon } from './icons.js';
+import { linkToKind, pathOf, resourceOf } from './kinds.js';
+import { byName, emptyText, filterBar, heading } from './lists.js';
+import { title } from './object.js';
+import { ask, attempt, button, facts, gauge, isWide, labelList, link, memo, rows, section } from './parts.js';
+import { column, sorted, table } from './table.js';
+import { texts as t } from './texts.js';
+import { throttle } from './throttle.js';
+
+const SITE = resourceOf('Site');
+// The icon of each state, the worst first. hub/overview/summary.rs has the same rules.
+const ICONS = { Cloned: 'bad', Silent: 'bad', Unwell: 'bad', Unknown: 'unknown', Offline: 'wait', Pending: 'wait', Well: 'good', Revoked: 'off' };
+const STATES = Object.keys(ICONS);
+const ROLLOUT_ICONS = { Stopped: 'bad', Complete: 'good', Progressing: 'wait' };
+// Connections change without any object.
+const LIVE_MS = 10000;
+
+/** Whether this cluster is a hub, and the user may list its sites. */
+export async function hasSites() {
+  try {
+    await get(`${pathOf(SITE)}?limit=1&resourceVersion=0&fieldSelector=metadata.name=-`);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** Keeps `live` current: who is offline or silenced, and the rollouts. Not every user may read it. */
+function followLive(page) {
+  const followed = { live: undefined, error: undefined };
+  const soon = throttle(async () => {
+    try {
+      followed.live = await get('/coracle/sites');
+      followed.error = undefined;
+    } catch (error) {
+      followed.live = undefined;
+      followed.error = [403, 404].includes(error.code) ? undefined : error;
+    }
+    page.update();
+  });
+
+  page.onChange = soon;
+  page.onClose(soon.stop);
+  page.every(LIVE_MS, soon);
+  soon();
+  return followed;
+}
+
+const conditionOf = ({ status }, type) => status?.conditions?.find((one) => one.type === type && one.status === 'True');
+// A site may be named "constructor".
+const entryOf = (map, name) => (map && Object.hasOwn(map, name) ? map[name] : undefined);
+
+function stateOf(site, isOffline, error) {
+  if (site.spec.approval !== 'Approved') return site.spec.approval;
+  const condition = ['Cloned', 'Silent'].find((type) => conditionOf(site, type));
+  if (condition) return condition;
+
+  const verdict = site.status?.report?.verdict;
+  if (verdict === 'Unwell') return verdict;
+  if (verdict !== 'Well' || error) return 'Unknown';
+  return isOffline ? 'Offline' : 'Well';
+}
+
+/** All that the pages show of a site. */
+function summarize(site, live, error) {
+  const { metadata, spec, status: { report = {} } = {} } = site;
+  const offline = entryOf(live?.offline, metadata.name);
+  const silencedUntil = entryOf(live?.silencedUntil, metadata.name);
+  const state = stateOf(site, offline !== undefined, error);
+
+  const isConnected = live && offline === undefined;
+  const lastContact = isConnected ? undefined : offline ?? conditionOf(site, 'Silent')?.lastHeartbeatTime;
+  const vague = live || error || state === 'Silent' ? t.contactUnknown : t.contactRecently;
+  const contact = isConnected ? t.contactNow : lastContact ? t.happened(age(lastContact)) : vague;
+
+  const { urgentCount = 0, watchCount = 0, problems = [] } = report;
+  return {
+    metadata, state, silencedUntil, lastContact, urgentCount, watchCount, problems,
+    rank: STATES.indexOf(state) + (silencedUntil || ['Well', 'Revoked'].includes(state) ? STATES.length : 0),
+    mark: silencedUntil ? 'off' : ICONS[state],
+    stateText: silencedUntil ? t.siteSilenced(t.siteStates[state]) : t.siteStates[state],
+    problemsText: t.siteProblems(problems[0]?.code, urgentCount, watchCount),
+    contact: spec.approval === 'Approved' ? contact : undefined,
+    release: report.release && t.siteRelease(report.release),
+    version: report.versions?.join(', '),
+    nodes: report.nodes ? t.ready(report.readyNodes, report.nodes) : undefined,
+    labels: Object.entries(metadata.labels ?? {}).map((pair) => pair.join('=')).join(' '),
+  };
+}
+
+const worstFirst = (a, b) => a.rank - b.rank || b.urgentCount - a.urgentCount || b.watchCount - a.watchCount || byName(a, b);
+
+function matches({ metadata, stateText, labels, version, problems }, words) {
+  const text = [metadata.name, stateText, labels, version, ...problems.map(({ code }) => code)].join(' ').toLowerCase();
+  return words.every((word) => text.includes(word));
+}
+
+const COLUMNS = [
+  column(t.name, ({ metadata }) => metadata.name, ({ metadata, mark }, name) =>
+    h('a', { href: linkToKind('Site', metadata) }, icon(mark), h('span', { class: 'title' }, name))),
+  column(t.state, (one) => one.rank, (one) => one.stateText),
+  column(t.problems, (one) => -one.urgentCount, (one) => one.problemsText),
+  column(t.releaseColumn, (one) => one.release),
+  column(t.version, (one) => one.version),
+  column(t.lastContact, (one) => Date.parse(one.lastContact) || Number.MAX_VALUE, (one) => one.contact),
+  column(t.nodes, (one) => one.nodes),
+  column(t.labels, (one) => one.labels),
+];
+
+const describe = ({ metadata, mark, stateText, problemsText, release, version, contact }) => ({
+  key: metadata.uid, href: linkToKind('Site', metadata), state: mark, title: metadata.name, side: contact,
+  detail: [stateText, problemsText, release && t.withRelease(release), version].filter(Boolean).join(' · '),
+});
+
+const warning = (message) => message && h('p', { class: 'banner bad', role: 'alert', key: 'warning' }, t.outOfDate(message));
+
+export function sites(page) {
+  const collection = page.follow(pathOf(SITE));
+  const followed = followLive(page);
+  const summaries = memo((generation, live, error) => collection.all.map((one) => summarize(one, live, error)).sort(worstFirst));
+  const select = memo((all, state, search) => {
+    const words = search.toLowerCase().split(/\s+/);
+    return all.filter((one) => (!state || one.state === state) && matches(one, words));
+  });
+  const onSort = (chosen) => ((page.state.sort = chosen), page.update());
+
+  return () => {
+    if (collection.error?.code === 404) return [heading(t.sites), h('p', { key: 'empty' }, t.noHub)];
+
+    const { sort, only, search = '' } = page.state;
+    const error = followed.error ?? collection.error;
+    const all = summaries(collection.generation, followed.live, error);
+    const found = select(all, only, search);
+    return [
+      heading(t.sites, collection),
+      all.length > 0 && warning(error?.message ?? followed.live?.rolloutError),
+      followed.live?.rollouts.map(rolloutCard),
+      filterBar(page, t.sites, false, false),
+      stateButtons(page, all),
+      found.length > 0 && (isWide() ? table(sorted(found, COLUMNS, sort), COLUMNS, { id: 'sites', sort, onSort }) : rows(found, describe, 'sites')),
+      emptyText(collection, found.length, false),
+    ];
+  };
+}
+
+/** The number of sites in each state. Pressing one shows only those. */
+function stateButtons(page, all) {
+  return h('div', { class: 'filter', key: 'states' }, STATES.map((state) => {
+    const number = all.filter((one) => one.state === state).length;
+    const isChosen = page.state.only === state;
+    const toggle = () => ((page.state.only = isChosen ? undefined : state), page.update());
+    return (number > 0 || isChosen) && button(`${t.siteStates[state]} ${number}`, toggle, { key: state, 'aria-pressed': String(isChosen) });
+  }));
+}
+
+function rolloutCard({ number, phase, summary, stoppedBy, running, total }) {
+  const href = phase === 'Stopped' && stoppedBy && linkToKind('Site', { name: stoppedBy });
+  return h(href ? 'a' : 'div', { class: 'card node', key: `release ${number}`, href },
+    h('h2', {}, icon(ROLLOUT_ICONS[phase] ?? 'off'), summary),
+    h('div', { class: 'gauges' }, gauge(t.sitesRunning, running, total, t.partOf(running, total), false)));
+}
+
+export function site(page) {
+  const [name] = page.words;
+  const collection = page.follow(pathOf(SITE), { fields: `metadata.name=${name}` });
+  const followed = followLive(page);
+  may('patch', SITE.group, SITE.plural).then((allowed) => ((page.state.mayChange = allowed), page.update()));
+
+  return () => {
+    const [current] = collection.all;
+    if (!current) return [title({ kind: 'Site', name }), emptyText(collection, 0, false)];
+
+    const { metadata, spec, status } = current;
+    const { mayChange } = page.state;
+    const error = followed.error ?? collection.error;
+    const summary = summarize(current, followed.live, error);
+    return [
+      title({ kind: 'Site', name }, summary.mark),
+      warning(error?.message),
+      h('p', { key: 'state' }, h('strong', {}, summary.stateText), '. ', t.siteAdvice[summary.state]),
+      summary.silencedUntil && h('p', { class: 'quiet', key: 'silenced' }, t.silencedUntil(new Date(summary.silencedUntil).toLocaleString())),
+      h('div', { class: 'actions', key: 'actions' },
+        mayChange && spec.approval !== 'Approved' && button(t.approve, () => approve(current), { look: 'primary', key: 'approve' }),
+        link(mayChange ? t.edit : 'YAML', linkToKind('Site', metadata, 'edit')),
+        mayChange && spec.approval !== 'Revoked' && button(t.revoke, () => revoke(current), { look: 'danger', key: 'revoke' })),
+      summary.problems.length > 0 && section(t.siteSays, quotations(summary)),
+      section(t.details, facts([
+        [t.clones, conditionOf(current, 'Cloned')?.message],
+        [t.lastContact, summary.contact], [t.releaseColumn, summary.release], [t.version, summary.version],
+        [t.nodes, summary.nodes], [t.access, status?.access], [t.fingerprint, h('code', {}, spec.key)],
+        [t.enrolledFrom, metadata.annotations?.['coracle.dev/site-address']], [t.siteToken, metadata.annotations?.['coracle.dev/site-token']],
+      ]), labelList(metadata)),
+    ];
+  };
+}
+
+function quotations({ problems, urgentCount, watchCount }) {
+  const more = urgentCount + watchCount - problems.length;
+  return [
+    problems.map((problem) => h('blockquote', { class: problem.urgent ? 'act' : 'watch' },
+      h('q', {}, printable(problem.title)),
+      h('p', { class: 'quiet' }, printable([problem.code, t.siteSeverity(problem), problem.object].filter(Boolean).join(' · '))))),
+    more > 0 && h('p', { class: 'quiet' }, t.moreProblems(more)),
+  ];
+}
+
+/** The key cannot change, so the patch fails if another cluster has taken the name meanwhile. */
+function setApproval({ metadata, spec }, approval, success) {
+  return attempt(() => patch(pathOf(SITE, undefined, metadata.name), { spec: { key: spec.key, approval } }), success);
+}
+
+async function approve(current) {
+  const { name } = current.metadata;
+  if (await ask(t.sureApprove(name), t.sureApproveWhy(current.spec.key), t.approve)) await setApproval(current, 'Approved', t.approved(name));
+}
+
+async function revoke(current) {
+  const { name } = current.metadata;
+  if (await ask(t.sureRevoke(name), t.sureRevokeWhy, t.revoke, 'danger')) await setApproval(current, 'Revoked', t.revoked(name));
+}

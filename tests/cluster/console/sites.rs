@@ -1,0 +1,153 @@
+//! The pages of a hub, with one real site that has no webhook.
+
+use super::{Browser, MARKUP};
+use crate::common::{eventually, seen};
+use crate::lab::Lab;
+use serde_json::json;
+
+/// More than a list draws at once.
+const OTHER_SITES: usize = 100;
+
+pub fn a_hub_shows_approves_and_revokes_sites() {
+    if !Browser::is_installed() {
+        crate::common::suite::cannot_run("chromium is not installed");
+    }
+    let mut lab = Lab::cluster_with(&["--hub"], 1, 0);
+    let site = start_site(&mut lab);
+    let phone = lab.add_node();
+    let browser = Browser::start(&lab.network_namespace(phone));
+    let hub = &lab.nodes[0];
+    add_revoked_sites(&lab);
+
+    browser.resize(390, 844);
+    browser.open(hub.coracle(&["console", "--admin"]).must().stdout.trim());
+    browser.press("Sites");
+    browser.press("shop");
+    browser.press("Approve");
+    browser.see("Approve shop?");
+    browser.press("Approve");
+    browser.see("Ingress till leads to");
+    assert_eq!(
+        browser.evaluate("document.documentElement.scrollWidth <= innerWidth"),
+        true
+    );
+
+    let listed = hub.coracle(&["site", "ls", "--no-headers"]).must().stdout;
+    assert_eq!(
+        Vec::from_iter(listed.split_whitespace().take(2)),
+        ["shop", "Unwell"]
+    );
+    let shown = hub.coracle(&["site", "show", "shop"]).must().stdout;
+    assert!(
+        shown.contains("> IngressBackendMissing (act): \"Ingress till"),
+        "{shown}"
+    );
+    assert!(eventually(
+        || seen(hub.coracle(&["status"]).stdout).contains("shop reports IngressBackendMissing")
+    ));
+
+    lab.nodes[site]
+        .coracle(&["alerts", "silence", "ingress/till", "--for=1h"])
+        .must();
+    browser.see("IngressBackendMissing · silenced");
+
+    a_viewer_sorts_and_searches(&browser, &lab);
+
+    browser.open(hub.coracle(&["console", "--admin"]).must().stdout.trim());
+    browser.press("Sites");
+    browser.press("shop");
+    browser.press("Revoke");
+    browser.see("Revoke shop?");
+    browser.press("Revoke");
+    hub.wait_for("default", "site/shop", "{.spec.approval}", "Revoked");
+
+    // The site is no hub.
+    browser.open(
+        lab.nodes[site]
+            .coracle(&["console", "--admin"])
+            .must()
+            .stdout
+            .trim(),
+    );
+    browser.see("Workloads");
+    assert!(!browser.text().contains("Sites"), "{}", browser.text());
+    browser.assert_without_exceptions();
+}
+
+/// Starts a cluster with one problem, and waits until it has enrolled. Returns its node's number.
+fn start_site(lab: &mut Lab) -> usize {
+    let create = || lab.nodes[0].coracle(&["site", "token", "create"]);
+    assert!(eventually(|| seen(create()).ok));
+    let options = vec![
+        format!("--hub-address={}", lab.address(0)),
+        format!("--hub-token={}", create().must().stdout.trim()),
+        "--site-name=shop".to_owned(),
+    ];
+
+    let number = lab.add_node();
+    let site = &mut lab.nodes[number];
+    site.options = options;
+    site.up();
+    site.kubectl(&["create", "ingress", "till", "--rule=/=missing:80"])
+        .must();
+
+    lab.nodes[0].wait_for("default", "site/shop", "{.spec.approval}", "Pending");
+    number
+}
+
+/// The report of the first has markup, which the hub would not have stored.
+fn add_revoked_sites(lab: &Lab) {
+    let site = |number: usize| {
+        let key = format!("{number:051b}0")
+            .replace('0', "a")
+            .replace('1', "b");
+        json!({"apiVersion": "coracle.dev/v1", "kind": "Site", "spec": {"key": key, "approval": "Revoked"},
+            "metadata": {"name": format!("old-{number}"), "labels": {"street": format!("s{number}x")}}})
+    };
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": Vec::from_iter((0..OTHER_SITES).map(site))});
+    let hub = &lab.nodes[0];
+    hub.kubectl_input(&["create", "-f", "-"], &list.to_string())
+        .must();
+
+    let patch = json!({"status": {"report": {"problems": [{"code": MARKUP, "title": MARKUP}]}}})
+        .to_string();
+    hub.kubectl(&[
+        "patch",
+        "site/old-0",
+        "--subresource=status",
+        "--type=merge",
+        "-p",
+        &patch,
+    ])
+    .must();
+}
+
+fn a_viewer_sorts_and_searches(browser: &Browser, lab: &Lab) {
+    let first_names_are = |want: &str| {
+        let names = "[...document.querySelectorAll('td .title')].slice(0, 2).map((name) => name.innerText).join()";
+        eventually(|| seen(browser.evaluate(names)) == want)
+    };
+
+    browser.resize(1280, 720);
+    browser.open(lab.nodes[0].coracle(&["console"]).must().stdout.trim());
+    browser.press("Sites");
+    assert!(first_names_are("shop,old-0"));
+    browser.press(&format!("Revoked {OTHER_SITES}"));
+    assert!(first_names_are("old-0,old-1"));
+    browser.evaluate("document.querySelector('input[type=search]').focus()");
+    browser.enter("street=s0x");
+    assert!(first_names_are("old-0"));
+
+    browser.press("old-0");
+    browser.see(MARKUP);
+    assert_eq!(
+        browser.evaluate("document.querySelectorAll('body img').length"),
+        0
+    );
+
+    browser.press("Sites");
+    browser.press("shop");
+    browser.see("Fingerprint");
+    browser.see("now");
+    assert!(!browser.text().contains("Revoke"), "{}", browser.text());
+}
