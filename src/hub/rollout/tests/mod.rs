@@ -129,7 +129,7 @@ impl Fleet {
                     serial,
                     share,
                 },
-            )
+            );
         });
     }
 

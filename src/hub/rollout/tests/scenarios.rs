@@ -48,10 +48,10 @@ fn a_failure_in_an_earlier_wave_stops_the_rollout_for_good() {
     let failures: [(&str, Change); 5] = [
         ("silent", |fleet| fleet.set_silent(0, true)),
         ("(StorageFault)", |fleet| {
-            fleet.set_problems(0, &["StorageFault"])
+            fleet.set_problems(0, &["StorageFault"]);
         }),
         ("(unknown code)", |fleet| {
-            fleet.set_problems(0, &["CallThisNumber"])
+            fleet.set_problems(0, &["CallThisNumber"]);
         }),
         ("cannot check", |fleet| *fleet.report(0) = Report::default()),
         ("gone back", |fleet| {
@@ -261,7 +261,7 @@ fn a_stale_copy_is_named_and_never_replaces_the_channel() {
     fleet.state.record_copy("b", Ok(&stale), 0);
     fleet.wait(DAY);
     assert_eq!(
-        Vec::from_iter(fleet.state.channel_errors().into_keys()),
+        fleet.state.channel_errors().into_keys().collect::<Vec<_>>(),
         ["b"]
     );
     assert!(fleet.alarms().is_empty());
