@@ -9,10 +9,12 @@ mod data;
 mod failover;
 mod http;
 mod job;
+mod lan;
 mod objects;
 mod pods;
 mod progress;
 mod server;
+mod sites;
 mod tour;
 mod traffic;
 mod update;
@@ -45,6 +47,9 @@ pub struct DemoArgs {
     /// Run this many servers in a network of their own, and pull the plug of one while a client sends requests.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(3..=9))]
     nodes: Option<u8>,
+    /// Run a hub and this many sites in a network of their own, and watch a bad release stop at the first site.
+    #[arg(long, value_name = "NUMBER", conflicts_with = "nodes", value_parser = clap::value_parser!(u8).range(1..=9))]
+    sites: Option<u8>,
 }
 
 /// Third byte of the pod network 10.42.x.0/24: a cluster assigns these to its nodes last.
@@ -55,11 +60,20 @@ pub fn run(args: &DemoArgs) -> Outcome {
     let profile = node_args::profile(args.profile.as_deref())?;
     // The demo prints its errors itself; RUST_LOG shows more.
     log_to_stderr("error");
+    let wait = !args.once && std::io::stdout().is_terminal();
+    let directory = writable_directory()?.join(format!("coracle-demo-{}", std::process::id()));
     if let Some(count) = args.nodes {
-        let directory = writable_directory()?.join(format!("coracle-demo-{}", std::process::id()));
-        return failover::run(count, directory, &profile);
+        return lan::run(directory, &profile, async |lan| {
+            failover::show(lan, count).await
+        });
     }
-    let node = DemoNode::choose()?;
+    if let Some(count) = args.sites {
+        return lan::run(directory, &profile, async |lan| {
+            sites::show(lan, count, wait).await
+        });
+    }
+
+    let node = DemoNode::choose(directory)?;
     let config = NodeConfig {
         data_dir: node.data_dir.clone(),
         run_dir: node.record.run_dir.clone(),
@@ -100,7 +114,6 @@ pub fn run(args: &DemoArgs) -> Outcome {
         replace_voters_after: coracle_raft::REPLACE_AFTER,
         ingress: None,
     };
-    let wait = !args.once && std::io::stdout().is_terminal();
     let runtime = runtime(&config.profile)?;
     let outcome = runtime.block_on(async {
         let result = Box::pin(run_node(config, wait)).await;
@@ -138,9 +151,8 @@ struct DemoNode {
 }
 
 impl DemoNode {
-    fn choose() -> Result<DemoNode, anyhow::Error> {
+    fn choose(directory: PathBuf) -> Result<DemoNode, anyhow::Error> {
         let process = std::process::id();
-        let directory = writable_directory()?.join(format!("coracle-demo-{process}"));
         std::fs::create_dir(&directory)
             .with_context(|| format!("cannot create {}", directory.display()))?;
         let network = NETWORKS

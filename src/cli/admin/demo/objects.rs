@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 /// Built from the binary itself, so that no registry is needed.
 const IMAGE: &str = "coracle.local/hello";
 pub const PORT: u16 = 8080;
+pub const NODE_PORT: u16 = 30080;
 pub const NAMESPACE: &str = "default";
 /// Label of every object and pod of the demo.
 pub const LABEL: (&str, &str) = ("app.kubernetes.io/part-of", "coracle-demo");
@@ -61,6 +62,19 @@ pub fn deployment(greeting: &str) -> Value {
             "template": template,
         }),
     )
+}
+
+/// The application of a site: one web server with these arguments, behind a node port.
+pub fn shop(args: &[&str]) -> Value {
+    const APP: &str = "shop";
+
+    let spec = json!({"selector": {"matchLabels": {"app": APP}}, "template": pod_template(APP, container(APP, args))});
+    let exposure = json!({"type": "NodePort", "ports": [{"port": PORT, "nodePort": NODE_PORT}]});
+    let items = [
+        object("apps/v1", "Deployment", APP, &spec),
+        service(APP, &exposure),
+    ];
+    json!({"apiVersion": "v1", "kind": "List", "items": items})
 }
 
 fn stateful_set() -> Value {
