@@ -23,6 +23,7 @@ mod failures;
 mod health;
 mod hostile;
 mod hosts;
+mod hub;
 mod identities;
 mod images;
 mod joining;
@@ -73,6 +74,7 @@ fn main() -> std::process::ExitCode {
         cards,
         identities,
         hosts,
+        hub,
         certificates,
         claim_restores,
         clocks,
