@@ -185,7 +185,7 @@ export function site(page) {
       h('p', { key: 'state' }, h('strong', {}, summary.stateText), '. ', t.siteAdvice[summary.state]),
       summary.silencedUntil && h('p', { class: 'quiet', key: 'silenced' }, t.silencedUntil(new Date(summary.silencedUntil).toLocaleString())),
       h('div', { class: 'actions', key: 'actions' },
-        mayChange && spec.approval !== 'Approved' && button(t.approve, () => approve(current), { look: 'primary', key: 'approve' }),
+        mayChange && spec.approval === 'Pending' && button(t.approve, () => approve(current), { look: 'primary', key: 'approve' }),
         link(mayChange ? t.edit : 'YAML', linkToKind('Site', metadata, 'edit')),
         mayChange && spec.approval !== 'Revoked' && button(t.revoke, () => revoke(current), { look: 'danger', key: 'revoke' })),
       summary.problems.length > 0 && section(t.siteSays, quotations(summary)),
@@ -211,7 +211,9 @@ function quotations({ problems, urgentCount, watchCount }) {
 
 /** The key cannot change, so the patch fails if another cluster has taken the name meanwhile. */
 function setApproval({ metadata, spec }, approval, success) {
-  return attempt(() => patch(pathOf(SITE, undefined, metadata.name), { spec: { key: spec.key, approval } }), success);
+  const annotations = { 'coracle.dev/site-reenrol': null, 'coracle.dev/site-restored': null };
+  const body = { metadata: { annotations }, spec: { key: spec.key, approval } };
+  return attempt(() => patch(pathOf(SITE, undefined, metadata.name), body), success);
 }
 
 async function approve(current) {

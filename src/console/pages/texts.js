@@ -203,7 +203,7 @@ export const texts = {
     Offline: 'It has just lost its connection. It was well before.',
     Pending: 'It has a token, and waits for approval.',
     Well: 'Nobody has to act.',
-    Revoked: 'The hub refuses its key.',
+    Revoked: 'The hub refuses its key. Only “coracle site approve --force” lets it in again.',
   },
   siteSilenced: (state) => `${state} (silenced)`,
   problems: 'Problems',
@@ -213,7 +213,7 @@ export const texts = {
   releaseColumn: 'Release',
   withRelease: (text) => `release ${text}`,
   siteRelease: ({ running, trying, undone, pinned }) =>
-    [running?.number ?? 'none', trying && `${trying.number} on trial`, undone && `${undone.number} undone`, pinned && `pinned to ${pinned}`].filter(Boolean).join(', '),
+    [running?.number ?? 'none', trying && `(${trying.number} on trial)`, undone && `(${undone.number} undone)`, pinned && `(pinned to ${pinned})`].filter(Boolean).join(' '),
   sitesRunning: 'Sites that run it',
   partOf: (part, all) => `${part} of ${all}`,
   lastContact: 'Last contact',

@@ -34,7 +34,7 @@ pub fn a_hub_shows_approves_and_revokes_sites() {
 
     let listed = hub.coracle(&["site", "ls", "--no-headers"]).must().stdout;
     assert_eq!(
-        Vec::from_iter(listed.split_whitespace().take(2)),
+        listed.split_whitespace().take(2).collect::<Vec<_>>(),
         ["shop", "Unwell"]
     );
     let shown = hub.coracle(&["site", "show", "shop"]).must().stdout;
@@ -104,7 +104,8 @@ fn add_revoked_sites(lab: &Lab) {
         json!({"apiVersion": "coracle.dev/v1", "kind": "Site", "spec": {"key": key, "approval": "Revoked"},
             "metadata": {"name": format!("old-{number}"), "labels": {"street": format!("s{number}x")}}})
     };
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": Vec::from_iter((0..OTHER_SITES).map(site))});
+    let items: Vec<_> = (0..OTHER_SITES).map(site).collect();
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
     let hub = &lab.nodes[0];
     hub.kubectl_input(&["create", "-f", "-"], &list.to_string())
         .must();
