@@ -2,7 +2,7 @@
 //! Source: k8s.io/apimachinery `pkg/util/httpstream/wsstream/stream.go`.
 
 use crate::http::HttpError;
-use crate::http::remote::{CLOSE_TIMEOUT, normal_close, websocket_upgrade};
+use crate::http::remote::{normal_close, wait_for_close, websocket_upgrade};
 use ::http::{Request, Response};
 use axum::body::Body;
 use axum::extract::ws::{Message, WebSocket};
@@ -50,11 +50,10 @@ async fn send_log(
     };
     // The client sends nothing until it closes the connection.
     let closed = async { while let Some(Ok(_)) = stream.next().await {} };
-    tokio::pin!(closed);
     tokio::select! {
         sent = sending => if sent.is_ok() {
-            let _ = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
+            wait_for_close(stream).await;
         },
-        () = &mut closed => {}
+        () = closed => {}
     }
 }

@@ -4,7 +4,7 @@
 
 use super::dial::Target;
 use crate::http::HttpError;
-use crate::http::remote::{CLOSE_TIMEOUT, Subprotocol};
+use crate::http::remote::{DRAIN_TIMEOUT, Subprotocol};
 use axum::extract::ws::{Message, WebSocket};
 use bytes::{Bytes, BytesMut};
 use coracle_streaming::channel::{CHUNK_BYTES, message};
@@ -68,7 +68,7 @@ pub async fn serve(socket: WebSocket, dialect: Subprotocol, ports: Vec<u16>, tar
         let _ = sink.send(Message::Close(None)).await;
 
         // The client's answer ends this wait. Dropping a stream between nodes would discard the data in flight.
-        tokio::time::sleep(CLOSE_TIMEOUT).await;
+        tokio::time::sleep(DRAIN_TIMEOUT).await;
     };
     let receiving = async {
         while let Some(Ok(frame)) = stream.next().await {

@@ -2,6 +2,7 @@
 //! identified by the header `streamtype`.
 //! Source: kubernetes `pkg/kubelet/server/remotecommand` (protocol `v4.channel.k8s.io`).
 
+use super::closing::DRAIN_TIMEOUT;
 use super::{ProcessFuture, ProtocolChannels, RequestedStreams, channels, run_session};
 use crate::http::HttpError;
 use ::http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
@@ -19,8 +20,6 @@ use tokio::sync::mpsc;
 const PROTOCOL_HEADER: HeaderName = HeaderName::from_static("x-stream-protocol-version");
 /// Upstream's time limit for the client to open its streams.
 const STREAMS_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the client may take to read the remaining data.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a terminal size message, a line of JSON.
 const SIZE_BYTES_MAX: usize = 1024;
 
@@ -176,7 +175,7 @@ async fn forward(streams: Streams, carried: ProtocolChannels, requested: Request
         () = error.writer.closed() => return,
     }
     // Let the client close first. Closing earlier could make it discard data it has not processed yet.
-    let _ = tokio::time::timeout(CLOSE_TIMEOUT, error.writer.closed()).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, error.writer.closed()).await;
 }
 
 async fn send(

@@ -1,5 +1,6 @@
 //! Exec and attach over WebSocket channels.
 
+use super::closing::wait_for_close;
 use super::{ProcessFuture, ProtocolChannels, RequestedStreams, channels, run_session, status};
 use crate::http::HttpError;
 use ::http::{Request, Response, header};
@@ -19,9 +20,6 @@ use tokio::sync::mpsc;
 /// Ping interval for idle clients. It detects clients that vanished without closing, even while the process does not
 /// read its input and therefore nothing is read from the client.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
-/// How long the client may take to close the connection at the end. If we closed first with unread input, the client's
-/// kernel could discard the last data.
-pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Buffer sizes of a connection.
 const READ_BUFFER_BYTES: usize = 8 * 1024;
 const WRITE_BUFFER_BYTES_MAX: usize = 128 * 1024;
@@ -177,8 +175,7 @@ async fn forward(
     if sink.send(normal_close()).await.is_err() {
         return;
     }
-    let closed = async { while let Some(Ok(_)) = stream.next().await {} };
-    let _ = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
+    wait_for_close(stream).await;
 }
 
 /// Returns true if everything was sent.
