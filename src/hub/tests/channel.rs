@@ -179,3 +179,34 @@ async fn only_a_complete_directory_is_accepted() {
     fs::write(&path, &content).unwrap();
     assert!(upstream.load().await.unwrap().has(&Blob::of(&content)));
 }
+
+#[tokio::test]
+async fn a_web_server_needs_all_files_but_no_ranges() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = publish(directory.path());
+    let content = fs::read(&path).unwrap();
+
+    let root = directory.path().to_owned();
+    let files = axum::Router::new().fallback(move |uri: http::Uri| {
+        let found = fs::read(root.join(uri.path().trim_start_matches('/')));
+        std::future::ready(found.map_err(|_| http::StatusCode::NOT_FOUND))
+    });
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/channel", listener.local_addr().unwrap());
+    let _server = spawn(async { axum::serve(listener, files).await.unwrap() });
+
+    let mut upstream = Upstream::new(url.parse().unwrap(), None);
+    fs::remove_file(&path).unwrap();
+    assert!(matches!(
+        upstream.load().await,
+        Err(UpstreamError::Missing(_))
+    ));
+
+    fs::write(&path, &content).unwrap();
+    let copy = upstream.load().await.unwrap();
+    let rest = copy.read(&Blob::of(&content), 9).await.unwrap();
+    assert_eq!(
+        rest.map_ok(Vec::from).try_concat().await.unwrap(),
+        content[9..]
+    );
+}
