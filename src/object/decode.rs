@@ -101,7 +101,12 @@ fn fits_any_server(footprint: Footprint) -> bool {
 
 /// Like [`yaml`], but a duplicate field is an error.
 pub fn strict_yaml(text: &str) -> Result<Value, YamlError> {
-    Ok(read_yaml(text, DuplicateKeyPolicy::Error, fits_any_server)?.value)
+    strict_yaml_within(text, fits_any_server)
+}
+
+/// Like [`strict_yaml`], and fails if `allow` refuses the value's growth.
+pub fn strict_yaml_within(text: &str, allow: Allow) -> Result<Value, YamlError> {
+    Ok(read_yaml(text, DuplicateKeyPolicy::Error, allow)?.value)
 }
 
 /// Like [`strict_yaml`], for a type of our own. Its string fields accept text that looks like a number.
@@ -188,6 +193,11 @@ fn to_yaml_error(text: &str, error: &serde_saphyr::Error) -> YamlError {
             }
         }
         serde_saphyr::Error::NullIntoString { .. } => "this needs a value".to_owned(),
+        // The conformance suite matches the words up to the semicolon.
+        serde_saphyr::Error::DuplicateMappingKey { key: Some(key), .. } => {
+            let key = excerpt(key, NAME_CHARS_MAX);
+            format!("key {key:?} already set in map; remove the duplicate")
+        }
         other => UserMessageFormatter
             .format_message(other)
             .replace(char::is_control, " "),

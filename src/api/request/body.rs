@@ -65,7 +65,11 @@ pub fn decode_applied(body: &[u8], validation: FieldValidation) -> ApiResult<Val
         decode::yaml_within(text, allow).map_err(|error| refusal_or(unreadable(&error)))?;
     match decoded.duplicates.first() {
         Some(path) if validation == FieldValidation::Strict => {
-            Err(unreadable(&format!("duplicate field {path:?}")))
+            // Only the strict parser knows the line, but it is too slow for every request.
+            Err(match decode::strict_yaml_within(text, allow) {
+                Err(error) => refusal_or(unreadable(&format!("{error} (field {path:?})"))),
+                Ok(_) => unreadable(&format!("duplicate field {path:?}")),
+            })
         }
         _ if decoded.value.is_object() => Ok(decoded.value),
         // Fails later, because it has no kind.
@@ -248,6 +252,25 @@ fn cannot_handle(kind: &Kind, why: &str) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_strict_apply_names_the_line_and_key_of_a_duplicate() {
+        for (body, expected) in [
+            (
+                "\nspec:\n  a.b: 1\n  a.b: 2\n",
+                r#"line 4: key "a.b" already set in map"#,
+            ),
+            (
+                "{\"a\": 1,\n\"a\": 2}",
+                r#"line 2: key "a" already set in map"#,
+            ),
+            ("yes: 1\ntrue: 2\n", r#"field "true""#),
+        ] {
+            let error = decode_applied(body.as_bytes(), FieldValidation::Strict).unwrap_err();
+            assert!(error.message.contains(expected), "{}", error.message);
+            assert!(decode_applied(body.as_bytes(), FieldValidation::Warn).is_ok());
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_body_that_never_ends_is_not_waited_for() {

@@ -253,10 +253,7 @@ configs:
                 "mirrors: [a]",
                 "line 1: expected entries of the form `name: value`",
             ),
-            (
-                "configs:\n  a:\n  a:",
-                "duplicate mapping key `a` is not allowed",
-            ),
+            ("configs:\n  a:\n  a:", "key \"a\" already set in map"),
             ("mirrors:\n---\nconfigs:", "line 2: a second document"),
         ] {
             let error = Registries::parse(text).unwrap_err();
