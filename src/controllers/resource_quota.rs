@@ -18,6 +18,9 @@ use std::time::Duration;
 
 /// Delay for changes, so that several are counted together.
 const DEBOUNCE: Duration = Duration::from_millis(200);
+/// Delay before a changed status is checked. Admission counts a new object before it is stored, and an immediate
+/// recount would undo that.
+const STATUS_CHECK_DELAY: Duration = Duration::from_secs(30);
 /// Kinds whose usage depends on their fields, not only on their number.
 const COUNTED_BY_FIELDS: [(&str, &str); 3] = [
     ("", "persistentvolumeclaims"),
@@ -38,8 +41,6 @@ impl Controller for Quotas {
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
         match change {
-            // Admission has just counted a new object that this state may not have yet.
-            Change::Quota(diff) if is_status_change(diff) => Vec::new(),
             Change::Quota(diff) => diff.key().into_iter().collect(),
             Change::ObjectCount(namespace) => quotas_in(state, namespace),
             Change::Pod(diff) => {
@@ -57,6 +58,7 @@ impl Controller for Quotas {
 
     fn debounce(&self, _: &ClusterState, change: &Change) -> Duration {
         match change {
+            Change::Quota(diff) if is_status_change(diff) => STATUS_CHECK_DELAY,
             Change::Quota(_) => Duration::ZERO,
             _ => DEBOUNCE,
         }
@@ -223,20 +225,36 @@ mod tests {
         );
         assert_eq!(status["hard"]["pods"], "4");
         objects[0] = quota(status);
-        let decoded =
-            |object: &Value| Some(Arc::new(serde_json::from_value(object.clone()).unwrap()));
-        let changed = Change::Quota(Diff {
-            old: decoded(&quota(&json!({}))),
-            new: decoded(&objects[0]),
-        });
-        assert!(
-            Quotas
-                .affected_keys(&ClusterState::of(&objects), &changed)
-                .is_empty()
-        );
         assert_eq!(
             Quotas.reconcile(&ClusterState::of(&objects), &key, now),
             Plan::default()
         );
+    }
+
+    #[test]
+    fn an_overwritten_status_is_restored_after_a_delay() {
+        let quota = |hard: &str, used: &str| {
+            json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"namespace": "a", "name": "q"},
+                "spec": {"hard": {"pods": "4"}}, "status": {"hard": {"pods": hard}, "used": {"pods": used}}})
+        };
+        let decoded = |object: &Value| Arc::new(serde_json::from_value(object.clone()).unwrap());
+        let right = quota("4", "0");
+
+        for wrong in [quota("9", "0"), quota("4", "3")] {
+            let change = Change::Quota(Diff {
+                old: Some(decoded(&right)),
+                new: Some(decoded(&wrong)),
+            });
+            let state = ClusterState::of(&[wrong]);
+            let keys = Quotas.affected_keys(&state, &change);
+            assert_eq!(keys.len(), 1);
+            assert_eq!(Quotas.debounce(&state, &change), STATUS_CHECK_DELAY);
+
+            let plan = Quotas.reconcile(&state, &keys[0], Timestamp::UNIX_EPOCH);
+            let [Action::SetStatus { status, .. }] = plan.actions.as_slice() else {
+                panic!("{plan:?}");
+            };
+            assert_eq!(*status, right["status"]);
+        }
     }
 }
