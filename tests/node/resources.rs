@@ -12,6 +12,7 @@ tests![
     a_fork_bomb_stays_in_its_pod,
     resources_change_while_a_container_runs,
     several_containers_are_resized_by_patch_and_by_update,
+    downward_api_files_show_the_granted_resources,
     a_change_waits_for_room_and_outlives_the_node_process,
     an_editor_changes_resources_and_used_memory_is_not_taken,
     an_oom_killed_child_does_not_end_its_container,
@@ -424,6 +425,33 @@ fn several_containers_are_resized_by_patch_and_by_update() {
         .must();
     expect(0, &sized(15, 150));
     assert!(eventually(|| read(&resize) == read(&path)));
+}
+
+fn downward_api_files_show_the_granted_resources() {
+    let space = "resize-files";
+    let node = namespace(space);
+    let items = json!([
+        {"path": "cpu", "resourceFieldRef": {"containerName": "c0", "resource": "requests.cpu", "divisor": "1m"}},
+        {"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}},
+    ]);
+    let volumes = format!("  volumes: [{{name: v, downwardAPI: {{items: {items}}}}}]\n");
+    let container =
+        "resources: {requests: {cpu: 10m}}\n    volumeMounts: [{name: v, mountPath: /v}]";
+    running(&node, space, "one", &pod("one", &[container], &volumes));
+    let read = |path| {
+        node.kubectl(&["-n", space, "exec", "one", "--", "cat", path])
+            .stdout
+    };
+
+    patch(&node, space, "one", r#"{"requests": {"cpu": "20m"}}"#).must();
+    wait_for_value(&node, "20", || read("/v/cpu"));
+
+    // No node has this much. The label makes the kubelet write the files again.
+    patch(&node, space, "one", r#"{"requests": {"cpu": "5000"}}"#).must();
+    node.kubectl(&["-n", space, "label", "pod/one", "a=b"])
+        .must();
+    wait_for_value(&node, r#"a="b""#, || read("/v/labels"));
+    assert_eq!(read("/v/cpu"), "20");
 }
 
 fn a_change_waits_for_room_and_outlives_the_node_process() {

@@ -101,6 +101,7 @@ impl Worker {
                     .or_insert_with(|| container.resources.clone().unwrap_or_default());
             }
         }
+        self.volume_updates.resources_changed(now_ms());
         self.publish();
         Ok(())
     }

@@ -4,6 +4,7 @@ use super::sources;
 use super::volumes::{Failure, pod_volumes};
 use crate::admit::pod_memory::{Allowance, Part};
 use crate::now_ms;
+use crate::pod::resize::granted;
 use crate::spec::ConfigError;
 use crate::spec::volumes::{
     Plan, VolumeSources, holds_files, overhead_bytes, plan, referenced_by_volumes,
@@ -149,6 +150,9 @@ impl Worker {
             claims: &claims,
             node: &ctx.facts,
         };
+
+        // Files do not show a resize that is still pending.
+        let pod = &*granted(pod, &self.state);
         let mut plans = Vec::new();
         for volume in pod_volumes(pod) {
             if wanted == Wanted::All || holds_files(volume) {

@@ -56,7 +56,7 @@ pub struct VolumeUpdates {
     pub certificates: super::certificates::Certificates,
     followers: Vec<ObjectFollower>,
     shown: Option<PodMetadata>,
-    /// Set after a failure.
+    /// When to write the files again, after a failure or a resize.
     pub retry_ms: Option<i64>,
     /// Volumes that their drivers want to publish again, and when.
     republished: Vec<CsiVolume>,
@@ -104,6 +104,13 @@ impl VolumeUpdates {
         self.shown = Some(pod_metadata(pod));
         self.retry_ms = None;
         self.reported_failure = None;
+    }
+
+    /// Records that the pod was granted other resources, which downward API files may show.
+    pub fn resources_changed(&mut self, now_ms: i64) {
+        if self.shown.is_some() {
+            self.retry_ms = Some(now_ms);
+        }
     }
 
     /// The directories of the emptyDir volumes in memory, by their names.
