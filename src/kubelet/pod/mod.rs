@@ -15,6 +15,7 @@ pub mod patch;
 pub mod phase;
 mod rebuild;
 pub mod record;
+pub mod report_delay;
 mod reported_times;
 pub mod resize;
 pub mod restart;

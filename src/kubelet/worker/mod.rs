@@ -11,6 +11,7 @@ use super::pod::decide::{Action, advance, decide};
 use super::pod::ephemeral;
 use super::pod::patch::status_patch;
 use super::pod::record::ImageState;
+use super::pod::report_delay::delayed_until;
 use super::pod::resize::granted_to;
 use super::pod::state::{PodFailure, PodState, Sandbox, Volumes, containers};
 use super::pod::status::pod_status;
@@ -31,9 +32,6 @@ use tokio_util::sync::CancellationToken;
 
 /// The pause before the same status is sent again, because somebody has overwritten it.
 const OVERWRITTEN_RETRY_MS: i64 = 1000;
-/// A changed spec is acted on at once, but reported this much later. Edits come in bursts (`kubectl set`, then `label`),
-/// and a status between them would cost a write to the disks and make the client's next update conflict.
-const EDIT_REPORT_DELAY_MS: i64 = 250;
 /// Maximum decide-and-act rounds before the worker observes again: more than the longest possible chain (prepare, start
 /// and remove every container), so it only stops a bug from looping forever.
 const ROUNDS_MAX: usize = 512;
@@ -70,8 +68,8 @@ pub struct Worker {
     /// The last status sent, and the version that it gave. A webhook may have stored another.
     written: Option<(PodStatus, u64)>,
     pub(super) report_retry_ms: Option<i64>,
-    /// When the last change of the spec is reported.
-    edit_report_ms: Option<i64>,
+    /// When the first unreported change of the spec arrived.
+    edited_ms: Option<i64>,
     /// The status saved on disk because the API does not have it yet.
     unreported: Option<PodStatus>,
     /// No server accepted the last write; logged once.
@@ -130,7 +128,7 @@ impl Worker {
             pulling_since: None,
             written: None,
             report_retry_ms: None,
-            edit_report_ms: None,
+            edited_ms: None,
             unreported: None,
             api_unreachable: false,
             hooks: JoinSet::new(),
@@ -272,19 +270,21 @@ impl Worker {
                 }
             }
         }
-        let volumes_ms = self.update_volumes().await;
+        // In this order, a container that restarts for a resize finds its new limits in downward API files.
         let resize_ms = Box::pin(self.resize()).await;
+        let volumes_ms = self.update_volumes().await;
         let pulls_ms = self.follow_pulls();
         self.record_back_off_events();
         self.publish();
-        // The range also ends the delay if the clock has gone back.
-        let now_ms = super::now_ms();
-        let is_pending = |at: &i64| (1..=EDIT_REPORT_DELAY_MS).contains(&(at - now_ms));
-        self.edit_report_ms = self.edit_report_ms.filter(is_pending);
-        if self.edit_report_ms.is_none() {
+
+        let delayed_ms = self
+            .edited_ms
+            .and_then(|at| delayed_until(&self.state, at, super::now_ms()));
+        if delayed_ms.is_none() {
+            self.edited_ms = None;
             self.report().await;
         }
-        let report_ms = self.edit_report_ms.or(self.report_retry_ms);
+        let report_ms = delayed_ms.or(self.report_retry_ms);
         let wakes = [wake_ms, report_ms, volumes_ms, resize_ms, pulls_ms];
         Next::Wait(wakes.into_iter().flatten().min())
     }
@@ -315,8 +315,7 @@ impl Worker {
         let is_edited = pod.metadata.generation > self.pod.metadata.generation
             && pod.metadata.deletion_timestamp.is_none();
         if is_edited {
-            self.edit_report_ms
-                .get_or_insert(super::now_ms() + EDIT_REPORT_DELAY_MS);
+            self.edited_ms.get_or_insert(super::now_ms());
         }
         self.update_pod(pod);
     }
@@ -363,7 +362,7 @@ impl Worker {
         };
         // Only the shim knows how the containers exited: save or report that before the shim forgets it.
         match action {
-            Action::RemoveContainer { .. } if self.edit_report_ms.is_some() => {
+            Action::RemoveContainer { .. } if self.edited_ms.is_some() => {
                 let status = pod_status(&self.pod, &self.state, &self.ctx.facts, super::now_ms());
                 if !self.save_unreported(status).await {
                     self.report().await;

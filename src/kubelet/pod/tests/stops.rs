@@ -171,6 +171,25 @@ fn one_container_ends_while_the_others_go_on() {
     assert_eq!(simulation.take_actions(), "remove b.0, start b.1");
 }
 
+#[test]
+fn the_status_waits_briefly_for_the_restart_of_an_edited_container() {
+    use crate::pod::report_delay::delayed_until;
+
+    let mut simulation = Simulation::new(json!({"containers": [{"name": "a", "image": "one"}]}));
+    simulation.settle();
+    assert_eq!(delayed_until(&simulation.state, 0, 0), Some(250));
+    assert_eq!(delayed_until(&simulation.state, 0, 250), None);
+
+    simulation.pod.spec.as_mut().unwrap().containers[0].image = Some("two".to_string());
+    simulation.settle();
+    simulation.exit_container("a", 143);
+    assert_eq!(delayed_until(&simulation.state, 0, 250), Some(3_000));
+    assert_eq!(delayed_until(&simulation.state, 0, 3_000), None);
+
+    simulation.settle();
+    assert_eq!(delayed_until(&simulation.state, 0, 250), None);
+}
+
 mod properties {
     use super::{Phase, Simulation, StopProgress};
     use proptest::prelude::*;
