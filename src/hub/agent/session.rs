@@ -194,10 +194,11 @@ impl Session<'_> {
                 continue;
             };
 
-            // A rollout must learn at once that a release was undone.
-            let is_urgent = sent
-                .as_ref()
-                .is_none_or(|sent| sent.release != report.release);
+            // A rollout must learn at once that a release was undone, or that the site is no longer well. The way
+            // back to well still waits for the budget.
+            let is_urgent = sent.as_ref().is_none_or(|sent| {
+                sent.release != report.release || sent.is_well() && !report.is_well()
+            });
             if self.charge(&report)? || is_urgent {
                 sent = Some(report);
                 self.send(SiteMessage {
