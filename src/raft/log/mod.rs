@@ -149,10 +149,14 @@ impl Log {
         if first > needed {
             return Ok(first - needed);
         }
-        // After a repair, or a crash between a snapshot and its purge. Earlier versions could also write the position
-        // before the state, or remove files without it.
-        if !(first..=needed).contains(&kept) || next_index(tail.last) < needed {
+
+        // After a repair. Earlier versions could also write the position before the state, or remove files without it.
+        let is_misplaced = !(first..=needed).contains(&kept);
+        if is_misplaced {
             tracing::warn!("moving the log's purge position from {kept} to {needed}");
+        }
+        // The log ends before the state after a crash between a snapshot and its purge.
+        if is_misplaced || next_index(tail.last) < needed {
             self.applier.flush_with(purge_position(applied)?)?;
             *tail = Tail::read(&files, &self.keys, applied)?;
             self.durable.send_replace(tail.as_durable());
