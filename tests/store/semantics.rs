@@ -434,8 +434,22 @@ async fn full_disk(dir: &Path) {
         first
     );
     std::fs::remove_file(dir.join("ballast")).unwrap();
-    commit(&raft, put("b", "1", Expect::Absent)).await;
+    let second = commit(&raft, put("b", "1", Expect::Absent)).await;
     raft.close().await;
+
+    // Each start stores a vote and an entry, for which the last free pages must do.
+    let mut ballast = std::fs::File::create(dir.join("ballast")).unwrap();
+    let full = std::io::copy(&mut std::io::repeat(1), &mut ballast).unwrap_err();
+    assert_eq!(full.kind(), std::io::ErrorKind::StorageFull);
+    ballast
+        .set_len(ballast.metadata().unwrap().len() - (64 << 10))
+        .unwrap();
+    for _ in 0..3 {
+        let raft = open(&dir.join("store")).await;
+        raft.read_index().await.unwrap();
+        assert_eq!(raft.store.revision(), second);
+        raft.close().await;
+    }
 }
 
 pub fn scan_reads_all_pages() {
