@@ -123,13 +123,13 @@ impl<T: Clone + PartialEq> Shared<T> {
             return;
         }
 
+        self.servers.retain(|name, _| others.contains(name));
         if let Some(options) = options {
             self.servers.insert(server.to_owned(), options.clone());
             self.current = Some(options.clone());
             return;
         }
 
-        self.servers.retain(|name, _| others.contains(name));
         if !self
             .servers
             .values()
@@ -140,9 +140,41 @@ impl<T: Clone + PartialEq> Shared<T> {
     }
 }
 
+impl Shared<SiteSettings> {
+    /// The last change, but with the lowest ceiling of all servers: a spare board with old options must not raise it.
+    pub fn effective(&self) -> Option<SiteSettings> {
+        let mut settings = self.current.clone()?;
+        let ceilings = self.servers.values().map(|server| server.access);
+        settings.access = ceilings.fold(settings.access, Access::min);
+        Some(settings)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lowest_ceiling_of_all_servers_counts() {
+        let mut shared = Shared::default();
+        for (server, access, other, expected) in [
+            ("a", Access::View, "b", Access::View),
+            ("b", Access::Admin, "a", Access::View),
+            ("a", Access::Admin, "b", Access::Admin),
+            ("b", Access::None, "a", Access::None),
+            // Server b has left the cluster.
+            ("c", Access::View, "a", Access::View),
+        ] {
+            let settings = SiteSettings {
+                access,
+                ..SiteSettings::new(Vec::new(), String::new(), String::new())
+            };
+            shared.set(server, Some(&settings), &[other.to_owned()]);
+
+            let ceiling = shared.effective().unwrap().access;
+            assert_eq!(ceiling, expected, "{server} {access}");
+        }
+    }
 
     #[test]
     fn the_last_change_counts_until_no_server_has_options() {

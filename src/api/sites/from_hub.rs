@@ -47,7 +47,7 @@ impl Api {
             )
         } else {
             Err(ApiError::forbidden(
-                "this site only reports to the hub: start one of its servers with --hub-access view or admin",
+                "this site only reports to the hub: add --hub-access view or admin on each of its servers that has --hub-address",
             ))
         };
         if let Err(error) = decision {
