@@ -194,12 +194,7 @@ impl Session<'_> {
                 continue;
             };
 
-            // A rollout must learn at once that a release was undone, or that the site is no longer well. The way
-            // back to well still waits for the budget.
-            let is_urgent = sent.as_ref().is_none_or(|sent| {
-                sent.release != report.release || sent.is_well() && !report.is_well()
-            });
-            if self.charge(&report)? || is_urgent {
+            if self.charge(&report)? || is_urgent(sent.as_ref(), &report) {
                 sent = Some(report);
                 self.send(SiteMessage {
                     report: sent.clone(),
@@ -246,6 +241,12 @@ impl Session<'_> {
     }
 }
 
+/// A rollout must learn at once that a release was undone, or that the site is no longer well. The way back to well
+/// still waits for the budget.
+fn is_urgent(sent: Option<&Report>, report: &Report) -> bool {
+    sent.is_none_or(|sent| sent.release != report.release || sent.is_well() && !report.is_well())
+}
+
 fn state_of(standing: &Standing) -> LinkState {
     let name = standing.name.clone();
     if standing.is_cloned {
@@ -254,5 +255,29 @@ fn state_of(standing: &Standing) -> LinkState {
         LinkState::Approved { name }
     } else {
         LinkState::Pending { name }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::Verdict::{Unknown, Unwell, Well};
+
+    #[test]
+    fn the_end_of_being_well_does_not_wait_for_the_budget() {
+        let report = |verdict| Report {
+            verdict,
+            ..Report::default()
+        };
+        for (sent, next, expected) in [
+            (None, Well, true),
+            (Some(Well), Unwell, true),
+            (Some(Well), Unknown, true),
+            (Some(Unwell), Unknown, false),
+            (Some(Unwell), Well, false),
+        ] {
+            let found = is_urgent(sent.map(report).as_ref(), &report(next));
+            assert_eq!(found, expected, "{sent:?} to {next:?}");
+        }
     }
 }
