@@ -1,6 +1,7 @@
 //! The least that a write through a quorum can cost on this machine: three threads that only send it, flush it and answer.
 //! They have no TLS, no state and no elections, and the clients are those of etcd.
 
+use crate::common::TestNode;
 use crate::lab::Lab;
 use crate::write_client::{self, WriteClient};
 use std::fs::File;
@@ -24,8 +25,8 @@ struct Log {
 }
 
 impl Log {
-    fn new() -> Log {
-        let mut file = tempfile::tempfile().unwrap();
+    fn beside(node: &TestNode) -> Log {
+        let mut file = tempfile::tempfile_in(node.data_dir()).unwrap();
         for _ in 0..LOG_BYTES / 4096 {
             file.write_all(&[0; 4096]).unwrap();
         }
@@ -47,10 +48,10 @@ pub fn start(lab: &Lab) {
         let address = (lab.address(node), PORT);
         let bind = move || (UdpSocket::bind(address), TcpListener::bind(address));
         let (udp, tcp) = lab.network_namespace(node).spawn(bind).join().unwrap();
-        (udp.unwrap(), tcp.unwrap())
+        (udp.unwrap(), tcp.unwrap(), Log::beside(&lab.nodes[node]))
     });
-    let addresses = followers.map(|(socket, _)| {
-        let (address, mut log) = (socket.local_addr().unwrap(), Log::new());
+    let addresses = followers.map(|(socket, _, mut log)| {
+        let address = socket.local_addr().unwrap();
         std::thread::spawn(move || {
             let mut entry = vec![0; DATAGRAM_BYTES_MAX];
             while let Ok((length, leader)) = socket.recv_from(&mut entry) {
@@ -60,7 +61,7 @@ pub fn start(lab: &Lab) {
         });
         address
     });
-    let ((socket, listener), mut log) = (leader, Log::new());
+    let (socket, listener, mut log) = leader;
     let (sender, requests) = mpsc::channel::<Request>();
     std::thread::spawn(move || {
         for stream in listener.incoming() {

@@ -1,4 +1,4 @@
-//! Three etcd members beside the nodes, on the same network and file system.
+//! Three etcd members beside the nodes, on the same network and disks.
 
 use crate::common::eventually;
 use crate::lab::Lab;
@@ -6,7 +6,6 @@ use crate::write_client::{self, WriteClient};
 use std::process::{Child, Stdio};
 
 pub struct Etcd {
-    directory: tempfile::TempDir,
     members: Vec<Option<Child>>,
 }
 
@@ -26,12 +25,7 @@ impl Etcd {
             eprintln!("etcd is not on this machine (Debian: etcd-server); its figures are NOT RUN");
             return None;
         }
-        let directory = tempfile::Builder::new()
-            .prefix("coracle-bench-etcd-")
-            .tempdir()
-            .unwrap();
         let mut etcd = Etcd {
-            directory,
             members: Vec::new(),
         };
         for number in 0..3 {
@@ -57,7 +51,7 @@ impl Etcd {
         let child = lab
             .command_in(number, "etcd")
             .arg("--data-dir")
-            .arg(self.directory.path().join(&name))
+            .arg(lab.nodes[number].data_dir().with_file_name("etcd"))
             .args(["--name", &name, "--initial-cluster", &all.join(",")])
             .args(["--listen-client-urls", &client])
             .args(["--advertise-client-urls", &client])

@@ -2,10 +2,12 @@
 //! `cargo bench --bench quorum` (as root).
 //!
 //! Real nodes in network namespaces. Each part has a cluster of its own and takes less than two minutes.
-//! `cargo bench --bench quorum -- writes` runs one: `writes`, `failover`, `memory`, `idle`, `snapshot`, `heartbeats`.
+//! `cargo bench --bench quorum -- writes` runs one: `writes`, `cards`, `failover`, `memory`, `idle`, `snapshot`,
+//! `heartbeats`. `cards` is `writes` on emulated SD cards, whose flushes take `FLUSH_MS` milliseconds (default 10).
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod bare;
+mod card;
 #[path = "../../tests/common/mod.rs"]
 mod common;
 mod etcd;
@@ -28,8 +30,9 @@ use tokio::runtime::Runtime;
 
 type Part = fn(&Runtime, &mut Rows);
 
-const PARTS: [(&str, Part); 6] = [
+const PARTS: [(&str, Part); 7] = [
     ("writes", writes::run),
+    ("cards", writes::on_cards),
     ("failover", failover::run),
     ("memory", idle::memory),
     ("idle", idle::idle),

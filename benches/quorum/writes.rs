@@ -1,6 +1,7 @@
 //! Durable writes per second and their latency on a quorum of three, in turns with etcd and the bare minimum.
 
 use crate::bare;
+use crate::card::Card;
 use crate::etcd::Etcd;
 use crate::gauge::{self, Comparison, Rows};
 use crate::lab::Lab;
@@ -10,6 +11,8 @@ use tokio::runtime::Runtime;
 
 const KEYS: usize = 64;
 const VALUE_BYTES: usize = 1024;
+/// A flush of an ordinary card that is not busy.
+const FLUSH_MS: u32 = 10;
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(2);
 const WRITERS: [(usize, &str); 2] = [(1, "≥ 2 × etcd"), (16, "≥ 3 × etcd")];
@@ -51,14 +54,46 @@ async fn round(figures: &mut [Comparison; 4], index: usize, clients: Vec<WriteCl
 }
 
 pub fn run(runtime: &Runtime, rows: &mut Rows) {
-    let lab = Lab::cluster(3, 0);
+    compare(&Lab::cluster(3, 0), "3 voters", WRITERS, runtime, rows);
+}
+
+/// Each server has a card, which it shares with a member of etcd and of the bare quorum.
+pub fn on_cards(runtime: &Runtime, rows: &mut Rows) {
+    let flush_ms = std::env::var("FLUSH_MS")
+        .map_or(FLUSH_MS, |text| text.parse().expect("FLUSH_MS is a number"));
+    let cards = [flush_ms; 3].map(Card::mount);
+    let mut lab = Lab::new();
+    for card in &cards {
+        let node = lab.add_node();
+        lab.nodes[node].use_disk(card.mount_point());
+    }
+
+    lab.nodes[0].up();
+    let token = lab.token(&[]);
+    for node in 1..cards.len() {
+        lab.join(node, 0, &token, "server");
+        lab.await_ready(node);
+    }
+
+    let title = format!("3 voters, {flush_ms} ms a flush");
+    let without_budgets = WRITERS.map(|(writers, _)| (writers, ""));
+    compare(&lab, &title, without_budgets, runtime, rows);
+}
+
+fn compare(
+    lab: &Lab,
+    title: &str,
+    loads: [(usize, &'static str); 2],
+    runtime: &Runtime,
+    rows: &mut Rows,
+) {
     let leader = lab.await_voters(0, 3);
-    let etcd = Etcd::start(&lab, runtime);
+    let etcd = Etcd::start(lab, runtime);
     let their_leader = etcd
         .as_ref()
-        .and_then(|_| Etcd::leader(&lab, runtime, 0))
+        .and_then(|_| Etcd::leader(lab, runtime, 0))
         .unwrap_or(0);
-    bare::start(&lab);
+    bare::start(lab);
     let names = &["Coracle", "bare quorum", "etcd"][..=1 + usize::from(etcd.is_some())];
     runtime.block_on(async {
         let first = write_client::api(&lab.nodes[leader]);
@@ -73,12 +108,12 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
                 );
             }
         }
-        for (writers, budget) in WRITERS {
+        for (writers, budget) in loads {
             let mut figures = [(); 4].map(|()| Comparison::new(names.to_vec()));
             for _ in 0..ROUNDS {
                 let connect = |_| write_client::api(&lab.nodes[leader]);
                 round(&mut figures, 0, (0..writers).map(connect).collect()).await;
-                let connect = |_| bare::client(&lab);
+                let connect = |_| bare::client(lab);
                 round(&mut figures, 1, (0..writers).map(connect).collect()).await;
                 if etcd.is_some() {
                     let connect = |_| write_client::etcd(lab.address(their_leader));
@@ -92,7 +127,7 @@ pub fn run(runtime: &Runtime, rows: &mut Rows) {
                 ("CPU ms of the machine per write", ""),
             ];
             for ((what, budget), figure) in kinds.into_iter().zip(figures) {
-                let what = format!("3 voters, {writers} writers, {what}");
+                let what = format!("{title}, {writers} writers, {what}");
                 rows.push(what, figure.to_string(), budget);
             }
         }

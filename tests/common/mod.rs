@@ -179,6 +179,11 @@ impl TestNode {
         self.disk = Some(disk);
     }
 
+    /// Puts the data directory on a mounted file system, which is unmounted with the node. Call it before the start.
+    pub fn use_disk(&mut self, mount_point: PathBuf) {
+        self.disk = Some(mount_point);
+    }
+
     /// Blocks all writes to the file system of [`TestNode::use_ext4_disk`] until the result is dropped.
     pub fn freeze(&self) -> FreezeGuard {
         let disk = self.disk.clone().expect("a separate disk");
