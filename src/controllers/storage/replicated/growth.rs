@@ -34,20 +34,35 @@ struct Sizes<'a> {
     promised: &'a Quantity,
     /// In the claim's status.
     reached: &'a Quantity,
+    /// In the claim's status, from its first resize on.
+    allocated: Option<&'a Quantity>,
 }
 
 impl<'a> Sizes<'a> {
     fn of(volume: &'a PersistentVolume, claim: &'a PersistentVolumeClaim) -> Option<Sizes<'a>> {
         let requests = claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?;
+        let status = claim.status.as_ref()?;
+        let allocated = status.allocated_resources.as_ref();
         Some(Sizes {
             requested: requests.get("storage")?,
             promised: volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?,
-            reached: claim.status.as_ref()?.capacity.as_ref()?.get("storage")?,
+            reached: status.capacity.as_ref()?.get("storage")?,
+            allocated: allocated.and_then(|all| all.get("storage")),
         })
     }
 
     fn is_growing(&self) -> bool {
         bytes_of(self.reached) < bytes_of(self.promised)
+    }
+
+    /// The claim's `allocatedResources`, if they must change to match the volume after `decision`.
+    fn new_allocation(&self, decision: &Decision) -> Option<Quantity> {
+        let size = match decision {
+            Decision::Resize { capacity, .. } => capacity,
+            _ if self.allocated.is_some() => self.promised,
+            _ => return None,
+        };
+        (self.allocated.map(bytes_of) != Some(bytes_of(size))).then(|| size.clone())
     }
 }
 
@@ -88,14 +103,16 @@ pub fn follow_request(
         now,
     };
     let target = Target::of::<PersistentVolumeClaim>(&claim.metadata);
+    let allocation = sizes.new_allocation(&decision);
     let mut warning = None;
+    let mut resize = None;
     match decision {
         Decision::Resize { capacity, bytes } => {
             let mut action = store(volume, &record.changed(|next| next.bytes = bytes), now);
             if let Action::Patch { patch, .. } = &mut action {
                 patch.set(["spec", "capacity", "storage"], capacity.0);
             }
-            plan.actions.push(action);
+            resize = Some(action);
             // It was about the old size.
             conditions.remove(&[NODE_ERROR]);
         }
@@ -116,15 +133,21 @@ pub fn follow_request(
         Decision::Keep => conditions.remove(&[PENDING, NODE_ERROR, CONTROLLER_ERROR]),
     }
 
-    if conditions.list != old {
+    if conditions.list != old || allocation.is_some() {
+        let mut patch = json!({"status": {"conditions": conditions.list}});
+        if let Some(size) = allocation {
+            patch.set(["status", "allocatedResources"], json!({"storage": size}));
+        }
         plan.actions.push(Action::Patch {
             target: target.clone(),
             subresource: Some("status"),
             resource_version: claim.metadata.resource_version.clone(),
-            patch: json!({"status": {"conditions": conditions.list}}),
+            patch,
         });
         plan.actions.extend(warning);
     }
+    // After the status, as upstream does: a client that sees the volume's new size expects it on the claim.
+    plan.actions.extend(resize);
 
     // A claim that was bound to an existing volume lacks this. The API needs it to let the request be taken back.
     let annotations = claim.metadata.annotations.as_ref();
@@ -275,13 +298,17 @@ mod tests {
                 let next =
                     Record::parse(text(&patch["metadata"]["annotations"][ANNOTATION], "")).unwrap();
                 assert_eq!(patch["spec"]["capacity"], size(next.bytes >> 20));
-                Some(format!("{} ", next.bytes >> 20))
+                Some(format!(" {}", next.bytes >> 20))
             }
             Action::Patch { patch, .. } => {
                 let kinds = list(patch, "/status/conditions")
                     .iter()
                     .map(|condition| text(condition, "/type"));
-                Some(format!("[{}]", kinds.collect::<Vec<_>>().join(" ")))
+                let allocated = text(&patch["status"]["allocatedResources"]["storage"], "");
+                Some(format!(
+                    "{allocated}[{}]",
+                    kinds.collect::<Vec<_>>().join(" ")
+                ))
             }
             _ => None,
         };
@@ -293,13 +320,13 @@ mod tests {
         #[rustfmt::skip]
         let table = [
             ([100, 100, 100, 100], "", ""),
-            ([1000, 100, 100, 100], "", "1000 "),
+            ([1000, 100, 100, 100], "", "1000Mi[] 1000"),
             ([500, 500, 100, 100], "", "[FileSystemResizePending]"),
             ([1001, 100, 100, 100], "", "[ControllerResizeError]"),
             ([100, 100, 100, 100], "ControllerResizeError FileSystemFull", "[FileSystemFull]"),
-            ([100, 500, 100, 100], "FileSystemResizePending NodeResizeError", "100 [FileSystemResizePending]"),
+            ([100, 500, 100, 100], "FileSystemResizePending NodeResizeError", "100Mi[FileSystemResizePending] 100"),
             ([100, 100, 100, 100], "FileSystemResizePending", "[]"),
-            ([200, 500, 300, 100], PENDING, "300 "),
+            ([200, 500, 300, 100], PENDING, "300Mi[FileSystemResizePending] 300"),
             ([200, 500, 500, 100], PENDING, ""),
             // A small claim has bound a large volume that was never used.
             ([100, 500, 0, 500], "", ""),
@@ -310,6 +337,21 @@ mod tests {
                 expected,
                 "{sizes:?}"
             );
+        }
+    }
+
+    #[test]
+    fn the_allocation_returns_to_the_size_of_a_volume_that_was_not_resized() {
+        let size = Quantity("1Gi".to_owned());
+        for (allocated, expected) in [("2Gi", Some(&size)), ("1024Mi", None)] {
+            let allocated = Quantity(allocated.to_owned());
+            let sizes = Sizes {
+                requested: &size,
+                promised: &size,
+                reached: &size,
+                allocated: Some(&allocated),
+            };
+            assert_eq!(sizes.new_allocation(&Decision::Keep).as_ref(), expected);
         }
     }
 
