@@ -2,6 +2,7 @@
 //!
 //! It is a custom resource, so a cluster that is no hub pays nothing for it, and servers of earlier versions serve it.
 
+use crate::rollout::STATE_CONFIG_MAP;
 use coracle_api::sites::{Access, GROUP, PLURAL};
 use coracle_client::{Client, ClientError};
 use http::Method;
@@ -46,6 +47,7 @@ fn role(name: &str, verbs: &[&str]) -> Value {
         "rules": [
             {"apiGroups": [GROUP], "resources": [PLURAL], "verbs": ["get", "list", "watch"]},
             {"apiGroups": [GROUP], "resources": ["sites/proxy"], "verbs": verbs},
+            {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [STATE_CONFIG_MAP], "verbs": ["get"]},
             {"nonResourceURLs": ["/coracle/sites"], "verbs": ["get"]},
         ],
     })

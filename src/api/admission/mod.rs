@@ -32,7 +32,7 @@ pub(super) use webhooks::Webhooks;
 use super::budgets::request::charge_more;
 use super::kinds::{Kind, Subresource, fields, pod_is_mirror};
 use super::status::{ApiError, ApiResult, qualified};
-use super::{Api, Call, flow_control};
+use super::{Api, Call, flow_control, sites};
 use crate::authn::certificate_requests;
 use coracle_annotations::API_ADDRESS_CLASS;
 use coracle_object::footprint::Footprint;
@@ -61,6 +61,9 @@ impl Api {
             }
             ("", "pods") => self.admit_pod(kind, object),
             ("", "secrets") => Ok(protected_state::check(call, &Value::Null, object)),
+            (sites::GROUP, sites::PLURAL) => {
+                self.check_site_approval(call.user, &Value::Null, object)
+            }
             ("", "services") => Ok(check_balancer_class(&Value::Null, object)),
             ("certificates.k8s.io", "certificatesigningrequests") => {
                 Ok(certificate_requests::set_requester(call.user, object))
@@ -115,6 +118,9 @@ impl Api {
 
         let verdict = match (kind.group, kind.plural, part) {
             ("", "secrets", None) => Ok(protected_state::check(call, before, object)),
+            (sites::GROUP, sites::PLURAL, None) => {
+                self.check_site_approval(call.user, before, object)
+            }
             ("", "services", None) => Ok(check_balancer_class(before, object)),
             ("", "pods", Some(Subresource::Resize)) => self.check_limits(kind, object),
             ("", "persistentvolumeclaims", None) => {

@@ -3,6 +3,7 @@
 //! On the hub, RBAC decides a user's [`Access`] to a site, and a [`SiteProxy`] carries the request there. On the site,
 //! the request runs as a user with fixed permissions, which the site's own bindings neither extend nor limit.
 
+mod approval;
 mod from_hub;
 mod to_site;
 

@@ -170,13 +170,14 @@ export function site(page) {
   const collection = page.follow(pathOf(SITE), { fields: `metadata.name=${name}` });
   const followed = followLive(page);
   may('patch', SITE.group, SITE.plural).then((allowed) => ((page.state.mayChange = allowed), page.update()));
+  may('approve', SITE.group, SITE.plural).then((allowed) => ((page.state.mayApprove = allowed), page.update()));
 
   return () => {
     const [current] = collection.all;
     if (!current) return [title({ kind: 'Site', name }), emptyText(collection, 0, false)];
 
     const { metadata, spec, status } = current;
-    const { mayChange } = page.state;
+    const { mayChange, mayApprove } = page.state;
     const error = followed.error ?? collection.error;
     const summary = summarize(current, followed.live, error);
     return [
@@ -185,9 +186,9 @@ export function site(page) {
       h('p', { key: 'state' }, h('strong', {}, summary.stateText), '. ', t.siteAdvice[summary.state]),
       summary.silencedUntil && h('p', { class: 'quiet', key: 'silenced' }, t.silencedUntil(new Date(summary.silencedUntil).toLocaleString())),
       h('div', { class: 'actions', key: 'actions' },
-        mayChange && spec.approval === 'Pending' && button(t.approve, () => approve(current), { look: 'primary', key: 'approve' }),
+        mayApprove && spec.approval === 'Pending' && button(t.approve, () => approve(current), { look: 'primary', key: 'approve' }),
         link(mayChange ? t.edit : 'YAML', linkToKind('Site', metadata, 'edit')),
-        mayChange && spec.approval !== 'Revoked' && button(t.revoke, () => revoke(current), { look: 'danger', key: 'revoke' })),
+        mayApprove && spec.approval !== 'Revoked' && button(t.revoke, () => revoke(current), { look: 'danger', key: 'revoke' })),
       summary.problems.length > 0 && section(t.siteSays, quotations(summary)),
       section(t.details, facts([
         [t.clones, conditionOf(current, 'Cloned')?.message],

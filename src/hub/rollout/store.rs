@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 const NAMESPACE: &str = "kube-system";
-const NAME: &str = "coracle-hub-rollout";
+pub const NAME: &str = "coracle-hub-rollout";
 const KEY: &str = "state";
 const CONFLICTS_MAX: u32 = 6;
 

@@ -82,7 +82,10 @@ async fn hub_with_users() -> ProxyLab {
     let one_site = json!({
         "apiGroups": ["coracle.dev"], "resources": ["sites/proxy"], "resourceNames": ["view"], "verbs": ["administer"],
     });
+    let on_sites = |verbs: &[&str]| json!({"apiGroups": ["coracle.dev"], "resources": ["sites"], "verbs": verbs});
     for (name, rule) in [
+        ("labeller", on_sites(&["create", "patch"])),
+        ("approver", on_sites(&["patch", "approve"])),
         ("reader-of-everything", everything),
         ("admin-of-one-site", one_site),
     ] {
@@ -316,7 +319,7 @@ async fn the_sites_audit_names_the_person() {
 }
 
 #[tokio::test]
-async fn sites_are_validated_and_the_site_roles_change_none() {
+async fn sites_are_validated_and_only_approvers_change_their_approval() {
     let hub = hub_with_users().await;
     let cluster = &hub.lab.cluster;
     let site = |name: &str, key: &str| {
@@ -325,6 +328,8 @@ async fn sites_are_validated_and_the_site_roles_change_none() {
         format!("POST {SITES} {object}")
     };
     let patch = |spec: Value| format!("PATCH {SITES}/shop {}", json!({"spec": spec}));
+    let label = json!({"metadata": {"labels": {"region": "north"}}});
+    let config_map = |name: &str| format!("GET /api/v1/namespaces/kube-system/configmaps/{name}");
 
     for (user, line, code) in [
         (OWNER, site("shop", "a"), 201),
@@ -334,6 +339,16 @@ async fn sites_are_validated_and_the_site_roles_change_none() {
         (OWNER, patch(json!({"approval": "yes"})), 422),
         (OWNER, patch(Value::Null), 422),
         ("site-admin", patch(json!({"approval": "Approved"})), 403),
+        ("labeller", format!("PATCH {SITES}/shop {label}"), 200),
+        ("labeller", patch(json!({"approval": "Approved"})), 403),
+        ("labeller", site("other", "b"), 403),
+        ("approver", patch(json!({"approval": "Revoked"})), 200),
+        ("labeller", patch(json!({"approval": "Pending"})), 403),
+        (OWNER, patch(json!({"approval": "Approved"})), 403),
+        ("approver", patch(json!({"approval": "Pending"})), 200),
+        ("approver", patch(json!({"approval": "Approved"})), 200),
+        ("viewer", config_map("coracle-hub-rollout"), 404),
+        ("viewer", config_map("other"), 403),
         ("viewer", format!("GET {SITES}"), 200),
         ("namespace-admin", format!("GET {SITES}"), 403),
     ] {

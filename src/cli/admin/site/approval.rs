@@ -151,6 +151,11 @@ async fn approve(client: &Client, args: &ApproveArgs) -> Result<(), anyhow::Erro
     }
 
     for site in chosen {
+        // The API refuses to approve a revoked site in one step.
+        if site.spec.approval == Approval::Revoked {
+            set_approval(client, site, Approval::Pending, false).await?;
+        }
+
         let name = args.rename.as_deref().unwrap_or(site.name());
         if name == site.name() {
             set_approval(client, site, Approval::Approved, false).await?;

@@ -1,0 +1,53 @@
+//! On a hub: admission of changes to a Site's approval.
+
+use super::{GROUP, PLURAL};
+use crate::authz::rbac::rules::{Attributes, Resource};
+use crate::status::ApiResult;
+use crate::{Api, User};
+use coracle_object::json_fields::text;
+use serde_json::Value;
+
+const APPROVAL: &str = "/spec/approval";
+
+impl Api {
+    /// Requires the verb `approve`, as certificate requests do, because `patch` is also needed for labels. `before` is
+    /// null for a new Site. The inner error is the reason of a rejection.
+    pub(crate) fn check_site_approval(
+        &self,
+        user: Option<&User>,
+        before: &Value,
+        site: &Value,
+    ) -> ApiResult<Result<(), String>> {
+        let name = text(site, "/metadata/name");
+        let change = (text(before, APPROVAL), text(site, APPROVAL));
+        let user = match (change, user) {
+            // An old manifest that is applied again must not let a stolen board back in.
+            (("Revoked", "Approved"), _) => {
+                return Ok(Err(format!(
+                    "the site is revoked; `coracle site approve {name} --force` lets everybody in who has its key"
+                )));
+            }
+            ((old, new), Some(user)) if old != new => user,
+            _ => return Ok(Ok(())),
+        };
+
+        let attributes = Attributes {
+            verb: "approve".to_owned(),
+            resource: Some(Resource {
+                group: GROUP.to_owned(),
+                namespace: String::new(),
+                resource: PLURAL.to_owned(),
+                subresource: String::new(),
+                name: name.to_owned(),
+            }),
+            path: String::new(),
+        };
+        if self.decide(user, &attributes)?.allowed {
+            return Ok(Ok(()));
+        }
+        Ok(Err(format!(
+            "the user {:?} needs the verb \"approve\" on sites to set spec.approval",
+            user.name
+        )))
+    }
+}
