@@ -82,7 +82,7 @@ async fn create(client: &Client, terms: SiteToken) -> Result<Token, StateError> 
     loop {
         match token::create(client, terms.clone()).await {
             Err(StateError::NoHub) if began.elapsed() < KEY_TIMEOUT => {
-                tokio::time::sleep(KEY_POLL_INTERVAL).await
+                tokio::time::sleep(KEY_POLL_INTERVAL).await;
             }
             outcome => return outcome,
         }
