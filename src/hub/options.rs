@@ -148,6 +148,13 @@ impl Shared<SiteSettings> {
         settings.access = ceilings.fold(settings.access, Access::min);
         Some(settings)
     }
+
+    /// The site only reports, until a server starts with options that allow more.
+    pub fn withdraw_access(&mut self) {
+        for settings in self.servers.values_mut().chain(&mut self.current) {
+            settings.access = Access::None;
+        }
+    }
 }
 
 #[cfg(test)]
@@ -173,6 +180,24 @@ mod tests {
 
             let ceiling = shared.effective().unwrap().access;
             assert_eq!(ceiling, expected, "{server} {access}");
+        }
+    }
+
+    #[test]
+    fn withdrawn_access_returns_only_with_a_servers_options() {
+        let settings = SiteSettings {
+            access: Access::Admin,
+            ..SiteSettings::new(Vec::new(), String::new(), String::new())
+        };
+        let mut shared = Shared::default();
+        shared.set("a", Some(&settings), &[]);
+
+        for restored_server in ["a", "b"] {
+            shared.withdraw_access();
+            assert_eq!(shared.effective().unwrap().access, Access::None);
+
+            shared.set(restored_server, Some(&settings), &[]);
+            assert_eq!(shared.effective().as_ref(), Some(&settings));
         }
     }
 

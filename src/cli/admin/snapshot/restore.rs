@@ -106,6 +106,12 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         let list = access_list(&access, Timestamp::now());
         print!("{WARNING}{list}{REMEDY}");
     }
+    if access.is_site {
+        println!(
+            "This site reports to its hub again. The hub gets access only if you start the node with --hub-address and \
+             --hub-access."
+        );
+    }
     if !access.sites.is_empty() {
         println!(
             "Warning: this hub accepts these sites, even if they were revoked since: {}. After the start, revoke those \

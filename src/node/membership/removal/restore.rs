@@ -43,12 +43,15 @@ pub struct SnapshotAccess {
     pub has_new_authority: bool,
     /// The names of the approved sites, if the cluster is a hub.
     pub sites: Vec<String>,
+    /// Whether the cluster is a site of a hub.
+    pub is_site: bool,
     removed: RemovedNodes,
     /// Store keys of the Secrets with the cluster's keys.
     key_secrets: Vec<String>,
     /// Store keys of the objects to leave out.
     omitted: BTreeSet<String>,
-    /// By store key: replicated volumes, amended so that their copies can bring newer records, and marked Sites.
+    /// By store key: replicated volumes, amended so that their copies can bring newer records, marked Sites, and a
+    /// site's options.
     amended: BTreeMap<String, Vec<u8>>,
 }
 
@@ -107,6 +110,13 @@ impl SnapshotAccess {
         } else if let Some(name) = key.strip_prefix("secrets/kube-system/") {
             if [AUTHORITY.name, TOKEN_KEYS.name].contains(&name) {
                 self.key_secrets.push(key.to_owned());
+            } else if name == coracle_hub::secrets::OPTIONS {
+                let mut stored = object()?;
+                let mut options: Secret = serde_json::from_slice(json).with_context(unreadable)?;
+                self.is_site = coracle_hub::secrets::withdraw_access(&mut options)?;
+                stored.set("data", serde_json::to_value(options.data)?);
+                self.amended
+                    .insert(key.to_owned(), serde_json::to_vec(&stored)?);
             } else if name == secret::NAME || text(&object()?, "/type") == coracle_join_token::TYPE
             {
                 let found: Secret = serde_json::from_slice(json).with_context(unreadable)?;
