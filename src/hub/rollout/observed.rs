@@ -11,6 +11,7 @@ use coracle_releases::Blob;
 use coracle_releases::hub::Summary;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::LazyLock;
 
 /// On a Site: a number. Lower waves get a release first.
 pub const WAVE_LABEL: &str = "coracle.dev/wave";
@@ -167,7 +168,17 @@ impl fmt::Display for Standing<'_> {
     }
 }
 
-/// An approved site that has sent a report.
+/// Stands in for the first report of a site with a wave, so that later waves wait for it. All its problems count as new.
+static NOT_REPORTED: LazyLock<Report> = LazyLock::new(|| Report {
+    verdict: Verdict::Well,
+    release: Some(ReleaseReport {
+        follows_hub: true,
+        ..ReleaseReport::default()
+    }),
+    ..Report::default()
+});
+
+/// An approved site that has a wave or has sent a report.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Observed<'a> {
     pub name: &'a str,
@@ -194,13 +205,16 @@ impl<'a> Observed<'a> {
         } else {
             Contact::Unknown
         };
+        let placeholder = wave_label(site).map(|_| &*NOT_REPORTED);
+        let report = site.status.report.as_ref().or(placeholder);
+
         Some(Observed {
             name: site.name(),
             wave: wave_label(site)
                 .and_then(|text| text.parse().ok())
                 .map_or(Wave::Last, Wave::Number),
             contact,
-            report: site.status.report.as_ref().filter(|_| site.is_approved())?,
+            report: report.filter(|_| site.is_approved())?,
         })
     }
 

@@ -73,7 +73,7 @@ impl RolloutState {
     }
 
     pub(super) fn channel_errors(&self) -> BTreeMap<String, String> {
-        const STALE: &str = "its copy is older than one that the hub has served";
+        const STALE: &str = "its copy is older than one that the hub has served; if it is the right one, publish any change to it";
 
         let behind = self
             .servers

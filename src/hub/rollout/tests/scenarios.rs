@@ -169,6 +169,21 @@ fn absent_sites_are_passed_over_unless_they_are_the_majority() {
 }
 
 #[test]
+fn later_waves_wait_for_a_site_that_has_never_reported() {
+    let mut fleet = Fleet::new(&["1", ""]);
+    let report = fleet.sites[0].status.report.take();
+    fleet.set_silent(0, true);
+    fleet.publish(1, 100);
+    fleet.wait(DAY);
+    fleet.sites[0].status.report = report;
+    assert!(fleet.allowed(1).is_empty());
+
+    fleet.set_silent(0, false);
+    fleet.wait(0);
+    assert_eq!(fleet.allowed(1), [0]);
+}
+
+#[test]
 fn a_stopped_release_stays_closed_behind_a_newer_one() {
     let mut fleet = Fleet::new(&["1", ""]);
     fleet.publish(1, 100);
