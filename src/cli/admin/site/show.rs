@@ -138,7 +138,7 @@ fn advice(site: &SiteSummary<'_>) -> Option<String> {
              $ coracle alerts silence site/{name} --for 30d"
         ),
         SiteState::Unwell | SiteState::Unknown if site.access > Some(Access::None) => format!(
-            "For causes and fixes:\n  $ coracle site kubeconfig {name} > {name}.yaml\n  \
+            "For causes and fixes:\n  $ (umask 077; coracle site kubeconfig {name} > {name}.yaml)\n  \
              $ coracle --kubeconfig {name}.yaml status"
         ),
         SiteState::Unwell | SiteState::Unknown => {
