@@ -35,4 +35,40 @@ fn a_site_is_served_from_its_approval_to_its_revocation() {
         .contains("Forbidden")));
     wait_for_output(|| fleet.at(site, "status -o json"), &["HubRefused"]);
     retry(|| fleet.at(site, exec)).must_say(&page);
+
+    a_new_key_takes_the_place_of_the_site(&fleet);
+    a_renamed_site_keeps_its_report_and_silence(&mut fleet);
+}
+
+fn a_new_key_takes_the_place_of_the_site(fleet: &Fleet) {
+    fleet.hub("site approve shop --force").must();
+    fleet.hub("label site shop coracle.dev/wave=1").must();
+    fleet.at(&fleet.sites[0], "site identity --reset").must();
+
+    let pending =
+        "get sites --field-selector spec.approval=Pending -o jsonpath={.items[*].metadata.name}";
+    wait_for_output(|| fleet.hub(pending), &["shop-"]);
+    let name = fleet.hub(pending).must().stdout;
+    fleet
+        .hub(&format!("site approve {name} --replace shop"))
+        .must();
+
+    let first_wave = "get sites -l coracle.dev/wave=1 -o jsonpath={.items[*].spec.approval}";
+    assert_eq!(fleet.hub(first_wave).must().stdout, "Approved Revoked");
+    fleet.await_release(&fleet.sites, 1);
+}
+
+fn a_renamed_site_keeps_its_report_and_silence(fleet: &mut Fleet) {
+    let board = fleet.sites[0].boards[0];
+    fleet.lab.nodes[board].kill_hard();
+    fleet.hub("alerts silence site/shop --for 1h").must();
+
+    fleet.hub("site approve shop --rename harbour").must();
+    let release = "get site harbour -o jsonpath={.status.report.release.running.number}";
+    assert_eq!(fleet.hub(release).must().stdout, "1");
+    fleet.hub("alerts silences").must_say("site/harbour");
+
+    fleet.hub("site revoke harbour").must();
+    fleet.hub("site rm harbour --force").must();
+    assert_eq!(fleet.hub("alerts silences").must().stdout, "");
 }

@@ -237,6 +237,32 @@ pub async fn end(session: &Session, args: UnsilenceArgs) -> Result<(), anyhow::E
     Ok(())
 }
 
+/// Moves an object's silences to another object, or ends them.
+pub async fn transfer(
+    client: &Client,
+    from: &ObjectName,
+    to: Option<ObjectName>,
+) -> Result<(), anyhow::Error> {
+    let now = server_time::ask(client).await?.as_second();
+    update(client, now, |records| {
+        for (key, json) in records.clone() {
+            let parsed = Silence::parse(&json, now).ok();
+            let Some(mut silence) = parsed.filter(|silence| silence.object.as_ref() == Some(from))
+            else {
+                continue;
+            };
+
+            records.remove(&key);
+            if to.is_some() {
+                silence.object.clone_from(&to);
+                records.insert(key, serde_json::to_string(&silence)?);
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
 pub async fn list(client: &Client, table: TableArgs) -> Result<(), anyhow::Error> {
     let now = server_time::ask(client).await?.as_second();
     let mut silences = Vec::new();

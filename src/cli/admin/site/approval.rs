@@ -1,10 +1,11 @@
 //! `coracle site approve`, `revoke` and `remove` on a hub, and `identity` at a site.
 
+use super::rename::{move_silences, rename, replace};
 use crate::admin::up::hub_args::parse_site_name;
 use anyhow::{Context, ensure};
 use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType};
 use coracle_hub::secrets::{self, NAMESPACE, SITE_KEY, StateError};
-use coracle_hub::site::{CLONED, REENROL_ANNOTATION, RESTORED_ANNOTATION, SITES};
+use coracle_hub::site::{CLONED, REENROL_ANNOTATION, RESTORED_ANNOTATION};
 use coracle_hub::{Approval, Site};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
@@ -60,6 +61,9 @@ pub struct ApproveArgs {
     /// Give the site this name. A site that waits under that name gives way.
     #[arg(long, value_name = "NAME", value_parser = parse_site_name)]
     rename: Option<String>,
+    /// Give the site the name and labels of this one, and revoke this one's key. For a reinstalled board.
+    #[arg(long, value_name = "NAME", conflicts_with = "rename")]
+    replace: Option<String>,
     /// Also approve a site that is revoked or cloned.
     #[arg(long)]
     force: bool,
@@ -99,10 +103,14 @@ fn named<'a>(sites: &'a [Site], names: &[String]) -> Result<Vec<&'a Site>, anyho
 }
 
 impl ApproveArgs {
+    fn new_name(&self) -> Option<&str> {
+        self.rename.as_deref().or(self.replace.as_deref())
+    }
+
     fn select<'a>(&self, sites: &'a [Site]) -> Result<Vec<&'a Site>, anyhow::Error> {
         ensure!(
-            self.names.len() == 1 || self.fingerprint.is_none() && self.rename.is_none(),
-            "--fingerprint and --rename need the name of one site"
+            self.names.len() == 1 || self.fingerprint.is_none() && self.new_name().is_none(),
+            "--fingerprint, --rename and --replace need the name of one site"
         );
 
         let mut chosen = named(sites, &self.names)?;
@@ -156,43 +164,39 @@ async fn approve(client: &Client, args: &ApproveArgs) -> Result<(), anyhow::Erro
             set_approval(client, site, Approval::Pending, false).await?;
         }
 
-        let name = args.rename.as_deref().unwrap_or(site.name());
-        if name == site.name() {
+        let name = args.new_name().unwrap_or(site.name());
+        if args.replace.is_some() {
+            replace(client, site, name, &sites).await?;
+        } else if name == site.name() {
             set_approval(client, site, Approval::Approved, false).await?;
         } else {
-            approve_as(client, site, name, &sites).await?;
+            rename(client, site, name, &sites).await?;
         }
         println!("site {name} approved, with the key {}", site.spec.key);
+        if args.new_name().is_none() && site.is_approved() {
+            mention_namesakes(name, &sites);
+        }
     }
     Ok(())
 }
 
-/// The new Site comes first, so that the key is always known. Repeating the command finishes an interrupted one.
-async fn approve_as(
-    client: &Client,
-    site: &Site,
-    name: &str,
-    sites: &[Site],
-) -> Result<(), anyhow::Error> {
-    if let Some(holder) = sites.iter().find(|other| other.name() == name) {
-        ensure!(
-            holder.spec.approval == Approval::Pending
-                || holder.is_approved() && holder.spec.key == site.spec.key,
-            "the name {name} belongs to another site; `coracle site rm {name}` frees it"
-        );
-        delete(client, holder).await?;
+/// Whoever approves an approved site again probably means its new board, which waits under a longer name.
+fn mention_namesakes(name: &str, sites: &[Site]) {
+    for other in sites
+        .iter()
+        .filter(|other| other.spec.approval == Approval::Pending)
+    {
+        let waiting = other.name();
+        if waiting
+            .rsplit_once('-')
+            .is_some_and(|(stem, suffix)| stem == name && other.spec.key.starts_with(suffix))
+        {
+            eprintln!(
+                "That was its key already. {waiting} waits with another; if that is its new board, run \
+                 `coracle site approve {waiting} --replace {name}`."
+            );
+        }
     }
-
-    let mut renamed = site.clone();
-    renamed.spec.approval = Approval::Approved;
-    let annotations = renamed.metadata.annotations.get_or_insert_default();
-    annotations.retain(|key, _| key != REENROL_ANNOTATION && key != RESTORED_ANNOTATION);
-
-    let body = coracle_hub::manifest(name, &renamed);
-    client
-        .send_value(http::Method::POST, SITES, Some(("application/json", &body)))
-        .await?;
-    Ok(delete(client, site).await?)
 }
 
 /// The key is immutable, so the patch fails if another site has taken the name meanwhile.
@@ -213,6 +217,11 @@ async fn set_approval(
 }
 
 pub(super) async fn delete(client: &Client, site: &Site) -> Result<(), ClientError> {
+    // The API refuses to delete a revoked site.
+    if site.spec.approval == Approval::Revoked {
+        set_approval(client, site, Approval::Pending, false).await?;
+    }
+
     let params = DeleteParams {
         precondition_uid: site.metadata.uid.clone(),
         ..DeleteParams::default()
@@ -233,6 +242,7 @@ async fn remove(client: &Client, names: &[String], force: bool) -> Result<(), an
 
     for site in chosen {
         delete(client, site).await?;
+        move_silences(client, site.name(), None).await;
         println!("site {} removed", site.name());
     }
     eprintln!(

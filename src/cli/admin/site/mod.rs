@@ -3,6 +3,7 @@
 mod approval;
 mod kubeconfig;
 mod list;
+mod rename;
 mod rollout;
 mod show;
 mod token;
