@@ -2,12 +2,25 @@
 
 use super::{GROUP, PLURAL};
 use crate::authz::rbac::rules::{Attributes, Resource};
-use crate::status::ApiResult;
+use crate::kinds::Kind;
+use crate::status::{ApiError, ApiResult};
 use crate::{Api, User};
 use coracle_object::json_fields::text;
 use serde_json::Value;
 
 const APPROVAL: &str = "/spec/approval";
+
+/// A revoked Site keeps its key out, so a tool that prunes objects must not delete it.
+pub(crate) fn check_deletion(kind: &Kind, object: &Value) -> ApiResult<()> {
+    if (kind.group, kind.plural) != (GROUP, PLURAL) || text(object, APPROVAL) != "Revoked" {
+        return Ok(());
+    }
+
+    let name = text(object, "/metadata/name");
+    Err(ApiError::forbidden(format!(
+        "the site {name} is revoked, and this record keeps its key out; `coracle site rm {name} --force` forgets that"
+    )))
+}
 
 impl Api {
     /// Requires the verb `approve`, as certificate requests do, because `patch` is also needed for labels. `before` is

@@ -188,6 +188,9 @@ impl Api {
                 let message = format!("{} {name:?} is forbidden: {why}", qualified(kind));
                 return Err(ApiError::forbidden(message).with_details(kind, name));
             }
+            if deletion.admission.is_some() {
+                crate::sites::check_deletion(kind, &before)?;
+            }
             check_preconditions(kind, name, options, &before)?;
             let mut object = before.clone();
             let mut ops = also(&mut object)?;

@@ -344,6 +344,8 @@ async fn sites_are_validated_and_only_approvers_change_their_approval() {
         ("labeller", site("other", "b"), 403),
         ("approver", patch(json!({"approval": "Revoked"})), 200),
         ("labeller", patch(json!({"approval": "Pending"})), 403),
+        (OWNER, format!("DELETE {SITES}/shop"), 403),
+        (OWNER, format!("DELETE {SITES}"), 403),
         (OWNER, patch(json!({"approval": "Approved"})), 403),
         ("approver", patch(json!({"approval": "Pending"})), 200),
         ("approver", patch(json!({"approval": "Approved"})), 200),
