@@ -43,20 +43,11 @@ pub enum NewestRevision {
 }
 
 /// The patch that restores a template, as `kubectl` sends it to the API. `kubectl rollout` and upstream's tests compare
-/// it byte by byte with their own, so keys are sorted, and empty structs that Go writes are included.
+/// it byte by byte with their own, so keys are sorted, and empty structs that Go writes are included. Since
+/// Kubernetes 1.34, Go leaves out an empty `creationTimestamp`.
 pub fn data(template: &PodTemplateSpec) -> Value {
     let mut template = canonical_template(template);
     template.set("$patch", "replace");
-    template.set(["metadata", "creationTimestamp"], Value::Null);
-    let volumes = template
-        .field_mut("spec")
-        .get_mut("volumes")
-        .and_then(Value::as_array_mut);
-    for volume in volumes.into_iter().flatten() {
-        if let Some(claim) = volume.pointer_mut("/ephemeral/volumeClaimTemplate") {
-            claim.set(["metadata", "creationTimestamp"], Value::Null);
-        }
-    }
     let mut patch = json!({"spec": {"template": template}});
     patch.sort_all_objects();
     patch
@@ -247,17 +238,22 @@ mod tests {
     fn data_has_gos_json_format() {
         assert_eq!(
             data(&pods("i:1")).to_string(),
-            r#"{"spec":{"template":{"$patch":"replace","metadata":{"creationTimestamp":null,"labels":{"app":"x"}},"spec":{"containers":[{"image":"i:1","name":"c","resources":{}}]}}}}"#
+            r#"{"spec":{"template":{"$patch":"replace","metadata":{"labels":{"app":"x"}},"spec":{"containers":[{"image":"i:1","name":"c","resources":{}}]}}}}"#
         );
     }
 
     #[test]
     fn a_revision_in_the_older_form_is_found() {
-        let mut old = ControllerRevision::clone(&revision("old", 1, "i:1"));
-        old.data.0 = hash_data(&pods("i:1"));
-        assert_ne!(old.data.0, data(&pods("i:1")));
-        let found = newest_of(&ClusterState::default(), "i:1", &[Arc::new(old)]);
-        assert!(matches!(found, NewestRevision::Current(r) if name(&r) == "old"));
+        let mut with_null = data(&pods("i:1"));
+        with_null["spec"]["template"]["metadata"]["creationTimestamp"] = Value::Null;
+
+        for form in [hash_data(&pods("i:1")), with_null] {
+            let mut old = ControllerRevision::clone(&revision("old", 1, "i:1"));
+            old.data.0 = form;
+            assert_ne!(old.data.0, data(&pods("i:1")));
+            let found = newest_of(&ClusterState::default(), "i:1", &[Arc::new(old)]);
+            assert!(matches!(found, NewestRevision::Current(r) if name(&r) == "old"));
+        }
     }
 
     #[test]
