@@ -141,6 +141,15 @@ impl<T: Clone + PartialEq> Shared<T> {
 }
 
 impl Shared<SiteSettings> {
+    /// Like [`Shared::set`], but a removal does not bring back the ceiling of a dead server. Running servers store
+    /// theirs again.
+    pub fn set_site(&mut self, server: &str, options: Option<&SiteSettings>, others: &[String]) {
+        if options.is_none() && self.servers.contains_key(server) {
+            self.withdraw_access();
+        }
+        self.set(server, options, others);
+    }
+
     /// The last change, but with the lowest ceiling of all servers: a spare board with old options must not raise it.
     pub fn effective(&self) -> Option<SiteSettings> {
         let mut settings = self.current.clone()?;
@@ -165,21 +174,25 @@ mod tests {
     fn the_lowest_ceiling_of_all_servers_counts() {
         let mut shared = Shared::default();
         for (server, access, other, expected) in [
-            ("a", Access::View, "b", Access::View),
-            ("b", Access::Admin, "a", Access::View),
-            ("a", Access::Admin, "b", Access::Admin),
-            ("b", Access::None, "a", Access::None),
+            ("a", Some(Access::View), "b", Access::View),
+            ("b", Some(Access::Admin), "a", Access::View),
+            // Server b may be dead.
+            ("a", None, "b", Access::None),
+            ("b", Some(Access::Admin), "a", Access::Admin),
+            ("a", None, "b", Access::Admin),
+            ("a", Some(Access::Admin), "b", Access::Admin),
+            ("b", Some(Access::None), "a", Access::None),
             // Server b has left the cluster.
-            ("c", Access::View, "a", Access::View),
+            ("c", Some(Access::View), "a", Access::View),
         ] {
-            let settings = SiteSettings {
+            let settings = access.map(|access| SiteSettings {
                 access,
                 ..SiteSettings::new(Vec::new(), String::new(), String::new())
-            };
-            shared.set(server, Some(&settings), &[other.to_owned()]);
+            });
+            shared.set_site(server, settings.as_ref(), &[other.to_owned()]);
 
             let ceiling = shared.effective().unwrap().access;
-            assert_eq!(ceiling, expected, "{server} {access}");
+            assert_eq!(ceiling, expected, "{server} {access:?}");
         }
     }
 

@@ -129,7 +129,7 @@ impl Supervisor {
             options
                 .hub
                 .set(&self.node, self.options.hub.as_ref(), &others);
-            options.site.set(&self.node, site.as_ref(), &others);
+            options.site.set_site(&self.node, site.as_ref(), &others);
         }
 
         // Before any write, so that a lowered ceiling holds without a quorum.
