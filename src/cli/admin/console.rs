@@ -37,6 +37,11 @@ const ADDRESSES_MAX: usize = 5;
 
 pub async fn run(args: ConsoleArgs, client: ClientArgs) -> Outcome {
     let server: Uri = client.endpoint()?.server.parse()?;
+    anyhow::ensure!(
+        !server.path().contains(coracle_hub::site::SITES),
+        "a hub does not pass on a site's console: use `coracle status` with this kubeconfig, or `coracle console` with the hub's"
+    );
+
     let session = client.connect()?;
     let account = if args.admin {
         "console-admin"
