@@ -261,6 +261,7 @@ impl SiteGrouper {
         Some(problem.with_subject(&group.since))
     }
 
+    /// It claims no recovery, because the site may have other problems by now.
     fn flapping_problem(&self, group: &SiteGroup) -> Option<Problem> {
         let site = group
             .members
@@ -268,7 +269,7 @@ impl SiteGrouper {
             .find(|member| self.flap_wait(member).is_some())?
             .site();
         let cause = Cause::new(format!(
-            "site {site} has failed repeatedly, and has only just recovered"
+            "site {site} has failed repeatedly, so an earlier problem stays in this alarm for a while"
         ));
         Some(Problem::reported(
             &group.code,

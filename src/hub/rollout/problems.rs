@@ -146,7 +146,7 @@ impl RolloutState {
             .collect();
         let cause = Cause::new(title)
             .because(details.join("; "))
-            .mend("copy the newest channel to --hub-channel on each server");
+            .mend("if --hub-channel is a directory, copy the newest channel there on each server; otherwise check its web server or registry");
         Some(Problem::without_object(
             Code::HubChannelUnreadable,
             severity,
