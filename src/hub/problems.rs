@@ -70,7 +70,7 @@ fn link_problem(state: &LinkState, fingerprint: &str) -> Option<LinkProblem> {
         LinkState::Unreachable(cause) => LinkProblem {
             code: HostCode::HubUnreachable,
             predicate: format!("cannot reach the hub: {cause}"),
-            remedy: "check --hub-address, and that UDP or TCP passes to that port; the site keeps trying".to_owned(),
+            remedy: "check --hub-address, and that UDP or TCP passes to that port, or else the address and password in HTTPS_PROXY; the site keeps trying".to_owned(),
         },
     })
 }

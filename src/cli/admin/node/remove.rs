@@ -3,6 +3,7 @@
 use super::{MEMBERS_PATH, find, replace_authority, text};
 use anyhow::Context;
 use coracle_client::DeleteParams;
+use coracle_hub::secrets::{HUB_KEY, SITE_KEY};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::Session;
 use coracle_node::KEY_ANNOTATION;
@@ -71,22 +72,39 @@ pub async fn run(args: RemoveArgs, session: &Session) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
+/// How to change the Secrets that Coracle has made, by the beginning of their names in `kube-system`.
+const KEY_ADVICE: [(&str, &str); 3] = [
+    (
+        "coracle-tls-",
+        "For new keys of Ingresses, replace the local authority if you use it, and run `coracle tls renew --all`.\n",
+    ),
+    (
+        SITE_KEY,
+        "For a new key of this site, run `coracle site identity --reset`, and on the hub `coracle site approve NEW --replace OLD`.\n",
+    ),
+    (
+        HUB_KEY,
+        "A new key of this hub needs a new token at every site: see docs/remote-sites/hub-enrolment.md.\n",
+    ),
+];
+
 fn removal_text(removed: &Value) -> String {
     let mut output = format!("node {} removed\n", text(removed, "name"));
     let secrets = removed["secrets"].as_array().into_iter().flatten();
-    let mut secrets = secrets.filter_map(Value::as_str).peekable();
-    if secrets.peek().is_some() {
+    let secrets: Vec<&str> = secrets.filter_map(Value::as_str).collect();
+    if !secrets.is_empty() {
         output += "The board's disk holds these Secrets. If somebody else may have the board, change them:\n";
     }
-    let mut has_issued_keys = false;
-    for secret in secrets {
-        has_issued_keys |= secret.starts_with("kube-system/coracle-tls-");
+    for secret in &secrets {
         output += secret;
         output.push('\n');
     }
 
-    if has_issued_keys {
-        output += "For new keys of Ingresses, replace the local authority if you use it, and run `coracle tls renew --all`.\n";
+    for (prefix, advice) in KEY_ADVICE {
+        let prefix = format!("kube-system/{prefix}");
+        if secrets.iter().any(|secret| secret.starts_with(&prefix)) {
+            output += advice;
+        }
     }
     output
 }
@@ -101,6 +119,8 @@ mod tests {
         assert_eq!(quiet, "node shed removed\n");
         let issued = removal_text(&json!({"secrets": ["kube-system/coracle-tls-1f"]}));
         assert!(issued.contains("coracle tls renew --all"));
+        let site = removal_text(&json!({"secrets": ["kube-system/coracle-hub-state-site"]}));
+        assert!(site.contains("site identity --reset") && !site.contains("tls renew"));
 
         let output = removal_text(&json!({"name": "shed", "secrets": ["a/db", "b/mail"]}));
         let lines: Vec<&str> = output.lines().collect();
