@@ -242,11 +242,9 @@ async fn serve_connection(
 #[derive(Clone)]
 pub struct ForeignDate;
 
-/// The console and the command line take the cluster time from this header. hyper would send the system clock.
+/// The console and the command line take the cluster time from this header. hyper would send the system clock, and
+/// its cached value stays in the future after that clock is set back.
 pub(crate) fn set_date(response: &mut Response<Body>) {
-    if coracle_object::clock::skew_seconds() == 0 {
-        return;
-    }
     let date = coracle_object::clock::now().strftime("%a, %d %b %Y %H:%M:%S GMT");
     if let Ok(date) = date.to_string().try_into() {
         response.headers_mut().insert(header::DATE, date);
@@ -371,6 +369,17 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_date_is_not_left_to_hyper_when_the_clocks_agree() {
+        let before = coracle_object::clock::now().as_second();
+        let mut response = Response::new(Body::empty());
+        set_date(&mut response);
+
+        let header = response.headers()[header::DATE].as_bytes();
+        let date = coracle_object::time::parse_http_date(header).unwrap();
+        assert!((before..=coracle_object::clock::now().as_second()).contains(&date.as_second()));
+    }
 
     #[test]
     fn long_running_requests_are_limited() {
