@@ -81,6 +81,12 @@ impl Api {
         request: Request<Body>,
     ) -> ApiResult<Response<Body>> {
         let sender = sender.ok_or_else(ApiError::unauthorized)?;
+        if super::is_from_hub(sender) {
+            return Err(ApiError::forbidden(
+                "a request that has come through a hub cannot go on to another site",
+            ));
+        }
+
         let user = impersonated.unwrap_or(sender);
         let access = if self
             .decide(user, &attributes(site, Access::Administer))?

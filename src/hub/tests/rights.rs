@@ -58,7 +58,7 @@ const REQUESTS: &[(Access, u16, &str)] = &[
     (ADMIN, 404, "GET /api/v1/nodes/n/proxy/pods"),
     (ADMIN, 404, "POST /api/v1/namespaces/default/serviceaccounts/a/token {}"),
     (ADMIN, 404, "GET /apis/helm.cattle.io/v1/helmcharts"),
-    (ADMIN, 503, "GET /apis/coracle.dev/v1/sites/inner/proxy/api"),
+    (ADMIN, 403, "GET /apis/coracle.dev/v1/sites/inner/proxy/api"),
     (ADMIN, 404, "GET /coracle/snapshot"),
     (ADMIN, 404, "POST /coracle/certificates/rotate"),
     (ADMIN, 200, "GET /coracle/audit"),
