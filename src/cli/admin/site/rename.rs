@@ -63,6 +63,9 @@ pub async fn replace(
         create_copy(client, old, &revoked_name, Approval::Revoked).await?;
     }
     println!("site {name} revoked, and kept as {revoked_name}");
+    eprintln!(
+        "If releases have secrets for it, seal them again for the sealing key in `coracle site show {name}`."
+    );
 
     // Stored before the old Site goes, so that `--rename` can finish an interrupted command.
     let labels = old.metadata.labels.clone().unwrap_or_default();

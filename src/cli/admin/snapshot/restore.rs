@@ -106,10 +106,30 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         let list = access_list(&access, Timestamp::now());
         print!("{WARNING}{list}{REMEDY}");
     }
-    if access.is_site {
+    print_hub_advice(&access);
+    println!(
+        "Start the node with `coracle up`. Other servers must join again with empty data directories."
+    );
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print_hub_advice(access: &SnapshotAccess) {
+    if access.is_site && access.has_new_authority {
+        println!(
+            "Warning: this site's hub still accepts the old boards. The site gets a new key, so start it with a valid \
+             --hub-token and its other flags. Then run `coracle site approve NEW --replace OLD` on the hub."
+        );
+    } else if access.is_site {
         println!(
             "This site reports to its hub again. The hub gets access only if you start the node with --hub-address and \
              --hub-access."
+        );
+    }
+
+    if access.has_hub_key && access.has_new_authority {
+        println!(
+            "Warning: this hub keeps its key and its site tokens. Sites accept an old server that answers at the hub's \
+             address, until they have a token of a new key: see docs/remote-sites/hub-enrolment.md."
         );
     }
     if !access.sites.is_empty() {
@@ -119,10 +139,6 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
             access.sites.join(", ")
         );
     }
-    println!(
-        "Start the node with `coracle up`. Other servers must join again with empty data directories."
-    );
-    Ok(ExitCode::SUCCESS)
 }
 
 /// The nodes and join tokens that a cluster restored from the snapshot accepts.

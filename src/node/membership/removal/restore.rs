@@ -9,6 +9,7 @@ use crate::pki::{AUTHORITY, TOKEN_KEYS};
 use crate::{ClusterConfig, KEY_ANNOTATION};
 use anyhow::Context;
 use coracle_backup::Amendments;
+use coracle_hub::secrets::{HUB_KEY, SITE_KEY};
 use coracle_hub::site::RESTORED_ANNOTATION;
 use coracle_join_token::JoinToken;
 use coracle_mesh::identity::{Authority, NodeIdentity, NodeSubject};
@@ -45,6 +46,8 @@ pub struct SnapshotAccess {
     pub sites: Vec<String>,
     /// Whether the cluster is a site of a hub.
     pub is_site: bool,
+    /// A hub's key is never replaced here: all sites would be locked out, and would still trust the old key.
+    pub has_hub_key: bool,
     removed: RemovedNodes,
     /// Store keys of the Secrets with the cluster's keys.
     key_secrets: Vec<String>,
@@ -108,8 +111,10 @@ impl SnapshotAccess {
                 self.omitted.insert(key.to_owned());
             }
         } else if let Some(name) = key.strip_prefix("secrets/kube-system/") {
-            if [AUTHORITY.name, TOKEN_KEYS.name].contains(&name) {
+            if [AUTHORITY.name, TOKEN_KEYS.name, SITE_KEY].contains(&name) {
                 self.key_secrets.push(key.to_owned());
+            } else if name == HUB_KEY {
+                self.has_hub_key = true;
             } else if name == coracle_hub::secrets::OPTIONS {
                 let mut stored = object()?;
                 let mut options: Secret = serde_json::from_slice(json).with_context(unreadable)?;
@@ -222,4 +227,34 @@ fn replace_keys(
         identity.install(&certificate, &authority.trusted_pem())?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_authority_drops_the_key_of_a_site_but_not_that_of_a_hub() {
+        let [site_key, hub_key] =
+            [SITE_KEY, HUB_KEY].map(|name| format!("secrets/kube-system/{name}"));
+        let directory = tempfile::tempdir().unwrap();
+
+        for authority in [false, true] {
+            let mut access = SnapshotAccess::default();
+            access.add(&site_key, b"{}", &[]).unwrap();
+            access.add(&hub_key, b"{}", &[]).unwrap();
+
+            let revocations = Revocations {
+                stolen: Vec::new(),
+                join_tokens: false,
+                authority,
+            };
+            let omitted = access
+                .revoke(&revocations, directory.path())
+                .unwrap()
+                .omitted;
+            assert_eq!(omitted.contains(&site_key), authority);
+            assert!(access.has_hub_key && !omitted.contains(&hub_key));
+        }
+    }
 }
