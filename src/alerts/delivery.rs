@@ -23,6 +23,8 @@ const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_mins(1);
 /// Alertmanager forgets its alerts when it restarts.
 const ALERTMANAGER_REPEAT: Duration = Duration::from_mins(15);
+/// Enough for a former leader to hear of its successor.
+const STEP_DOWN_TIME: Duration = Duration::from_secs(3);
 /// How long the status shows that a message was given up.
 const LOSS_SHOWN_SECONDS: i64 = 24 * 3600;
 
@@ -93,12 +95,8 @@ impl Alerts {
         loop {
             self.await_turn().await;
             let ledger = self.ledger.borrow().clone();
-            // A server whose cable is back may get the leader's waiting messages before it knows that there is a leader.
-            let may_be_stale = !self.writer.has_leader()
-                || ledger.outbox.iter().any(Notification::reports_no_quorum);
-            if self.follows_leader()
-                || (may_be_stale && !ledger.outbox.is_empty() && !self.may_report_no_quorum())
-            {
+            let must_wait = !ledger.outbox.is_empty() && !self.may_send(&ledger).await;
+            if must_wait || self.follows_leader() {
                 sleep(TICK).await;
                 continue;
             }
@@ -138,6 +136,24 @@ impl Alerts {
                 }
             }
         }
+    }
+
+    /// A server whose cable is back may get the leader's waiting messages before it knows of that leader. If it led
+    /// before, any answer of another server makes it believe for a moment that it still does.
+    async fn may_send(&self, ledger: &Ledger) -> bool {
+        let had_leader = self.writer.has_leader();
+        if had_leader && self.has_peers() {
+            let confirmed = timeout(TICK, self.control.read_index()).await;
+            // Only a delay, because a leader with a failing disk must still call.
+            if !matches!(confirmed, Ok(Ok(()))) {
+                sleep(STEP_DOWN_TIME).await;
+            }
+        }
+
+        let may_be_stale = !(had_leader && self.writer.has_leader())
+            || ledger.outbox.iter().any(Notification::reports_no_quorum);
+        let is_still_waiting = self.ledger.borrow().outbox.front() == ledger.outbox.front();
+        is_still_waiting && (!may_be_stale || self.may_report_no_quorum())
     }
 
     /// Returns the refusal of a message that was given up.
