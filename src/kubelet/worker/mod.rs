@@ -1,6 +1,8 @@
 //! One task per pod: observes its state, decides what to do, does it, reports the status, and waits for a change.
 
 mod api_outage;
+mod back_off_events;
+mod report;
 
 use super::Context;
 use super::actions::hooks;
@@ -9,8 +11,6 @@ use super::events::{Kind, RecordEvents};
 use super::manager::{DesiredState, PodView};
 use super::pod::decide::{Action, advance, decide};
 use super::pod::ephemeral;
-use super::pod::patch::status_patch;
-use super::pod::record::ImageState;
 use super::pod::report_delay::delayed_until;
 use super::pod::resize::granted_to;
 use super::pod::state::{PodFailure, PodState, Sandbox, Volumes, containers};
@@ -19,7 +19,6 @@ use super::probes::Probes;
 use super::static_pods::mirror::Mirror;
 use super::volumes::{self, VolumeUpdates};
 use coracle_client::back_off::BackOff;
-use coracle_client::{ClientError, DeleteParams, PatchType};
 use coracle_containment::planted;
 use coracle_image::Image;
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
@@ -30,8 +29,6 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-/// The pause before the same status is sent again, because somebody has overwritten it.
-const OVERWRITTEN_RETRY_MS: i64 = 1000;
 /// Maximum decide-and-act rounds before the worker observes again: more than the longest possible chain (prepare, start
 /// and remove every container), so it only stops a bug from looping forever.
 const ROUNDS_MAX: usize = 512;
@@ -41,8 +38,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_MIN: Duration = Duration::from_secs(2);
 /// The wait also delays the pod's deletion, so it stays within the default grace period.
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// Wait before repeating a confirmed deletion.
-const DELETE_RETRY_MS: i64 = 10_000;
 
 /// Runs one pod.
 pub struct Worker {
@@ -402,100 +397,6 @@ impl Worker {
         planted::crash_point(|| format!("after {name}"));
     }
 
-    /// Writes the pod's status if it differs from the API's.
-    pub(super) async fn report(&mut self) {
-        // Free the pod's resources here before the API reports its end: the scheduler may then bind a new pod, which
-        // must be admitted.
-        self.publish();
-        let now_ms = super::now_ms();
-        let waits = self.report_retry_ms.is_some_and(|at| at > now_ms);
-        if self.state.deleted || (waits && (!self.api_unreachable || self.mirror.is_some())) {
-            return;
-        }
-        if !waits {
-            self.report_retry_ms = None;
-        }
-        if self.mirror.is_some() {
-            // Boxed: few pods are static, and the future would enlarge every worker.
-            return Box::pin(self.report_to_mirror(now_ms)).await;
-        }
-        let desired = pod_status(&self.pod, &self.state, &self.ctx.facts, now_ms);
-        if self.pod.status.as_ref() == Some(&desired) {
-            return self.delete_unreported().await;
-        }
-        if let Some((_, written)) = self.written.as_ref().filter(|(sent, _)| *sent == desired) {
-            if *written < version(&self.pod) {
-                self.written = None;
-                self.report_retry_ms = Some(now_ms + OVERWRITTEN_RETRY_MS);
-            }
-            return self.delete_unreported().await;
-        }
-        if self.api_unreachable {
-            // Save it before the attempt: that may take long, and the power may fail.
-            self.save_unreported(desired.clone()).await;
-        }
-        if waits {
-            return;
-        }
-        let patch = status_patch(&self.pod, &desired);
-        let (namespace, name) = (self.namespace().to_string(), self.pod_name().to_string());
-        let result = self
-            .ctx
-            .client
-            .patch::<Pod>(
-                Some(&namespace),
-                &name,
-                Some("status"),
-                PatchType::StrategicMerge,
-                &patch,
-            )
-            .await;
-        match result {
-            Ok(pod) => {
-                self.written = Some((desired, version(&pod)));
-                if version(&pod) > version(&self.pod) {
-                    self.take_newer(Arc::new(pod));
-                }
-                self.write_back_off.reset();
-                self.api_unreachable = false;
-                self.delete_unreported().await;
-                self.publish();
-            }
-            // The pod was deleted; the watch reports that.
-            Err(ClientError::Status { code: 404, .. }) => {}
-            Err(error) => {
-                let wait_ms = self.failed_write("status not written", &error);
-                self.report_retry_ms = Some(super::now_ms() + wait_ms);
-                self.save_unreported(desired).await;
-            }
-        }
-    }
-
-    /// Writes the final status first, so that watchers see how the pod ended, then deletes the object if it is still
-    /// this pod.
-    async fn confirm_deletion(&mut self) {
-        self.report().await;
-        let params = DeleteParams {
-            grace_period_seconds: Some(0),
-            precondition_uid: Some(self.uid.clone()),
-            precondition_resource_version: None,
-        };
-        let (namespace, name) = (self.namespace().to_string(), self.pod_name().to_string());
-        let result = self
-            .ctx
-            .client
-            .delete::<Pod>(Some(&namespace), &name, &params)
-            .await;
-        let wait_ms = match result {
-            Ok(())
-            | Err(ClientError::Status {
-                code: 404 | 409, ..
-            }) => DELETE_RETRY_MS,
-            Err(error) => self.failed_write("deletion not confirmed", &error),
-        };
-        self.state.delete_retry_ms = Some(super::now_ms() + wait_ms);
-    }
-
     pub(super) fn publish(&self) {
         let mut view = PodView::of(&self.pod, &self.state);
         view.claims = volumes::claim_paths(&self.pod, &self.volume_updates.places);
@@ -506,66 +407,6 @@ impl Worker {
             *old = view;
             changed
         });
-    }
-
-    /// Records one event for each new back-off.
-    fn record_back_off_events(&mut self) {
-        let now_ms = super::now_ms();
-        let pod = self.pod.clone();
-        let all = containers(&pod)
-            .map(|(init, c)| (init, c.clone()))
-            .chain(ephemeral::list(&pod).map(|e| (false, ephemeral::as_container(e))));
-        for (init, container) in all {
-            let Some(record) = self.state.record(&container.name) else {
-                continue;
-            };
-            let about = Some((init, container.name.as_str()));
-            let image = container.image.as_deref().unwrap_or_default();
-            if self.state.termination.is_some() || self.state.shutdown_deadline_ms.is_some() {
-                continue;
-            }
-            if let Some(until) = super::pod::decide::crash_back_off_end(record, now_ms) {
-                if super::pod::decide::is_complete(&pod, &self.state) || record.is_running() {
-                    continue;
-                }
-                if self
-                    .reported_back_offs
-                    .insert(container.name.clone(), until)
-                    != Some(until)
-                {
-                    let message = format!(
-                        "Back-off restarting failed container {} in pod {}_{}({})",
-                        container.name,
-                        self.pod_name(),
-                        self.namespace(),
-                        self.uid
-                    );
-                    self.ctx
-                        .recorder
-                        .pod(&pod, about, Kind::Warning, "BackOff", message);
-                }
-            } else if let ImageState::Failed {
-                reason: "ErrImagePull",
-                failed_ms,
-                retry_ms,
-                ..
-            } = &record.image_state
-                && now_ms >= failed_ms + super::pod::status::PULL_ERROR_SHOWN_MS
-                && self
-                    .reported_back_offs
-                    .insert(container.name.clone(), *retry_ms)
-                    != Some(*retry_ms)
-            {
-                let message = format!("Back-off pulling image \"{image}\"");
-                self.ctx
-                    .recorder
-                    .pod(&pod, about, Kind::Normal, "BackOff", message);
-                let message = "Error: ImagePullBackOff".to_string();
-                self.ctx
-                    .recorder
-                    .pod(&pod, about, Kind::Warning, "Failed", message);
-            }
-        }
     }
 
     /// The container of that name, and whether it is an init container.
