@@ -97,6 +97,31 @@ pub struct TrustedKeys {
 }
 
 impl TrustedKeys {
+    pub(crate) fn configured(keys: &[PublicKey]) -> TrustedKeys {
+        TrustedKeys {
+            trusted: keys.to_vec(),
+            revoked: Vec::new(),
+        }
+    }
+
+    /// Applies the statements that a trusted key has signed, and returns them. Known ones come first, so that a revoked
+    /// key cannot offer another history.
+    pub(crate) fn follow(
+        &mut self,
+        known: &[Signed],
+        offered: &[Signed],
+    ) -> Result<Vec<Signed>, IndexError> {
+        let mut applied = Vec::new();
+        for statement in known.iter().chain(offered).take(2 * KEY_CHANGES_MAX) {
+            if !applied.contains(statement) && statement.is_from(&self.trusted, Purpose::KeyChange)
+            {
+                self.apply(statement)?;
+                applied.push(statement.clone());
+            }
+        }
+        Ok(applied)
+    }
+
     /// The caller has verified the statement.
     pub fn apply(&mut self, statement: &Signed) -> Result<(), IndexError> {
         let change: KeyChange = parse(&statement.text)?;
@@ -117,24 +142,8 @@ pub fn verify(text: &[u8], configured: &[PublicKey], seen: &Seen) -> Result<Veri
     let envelope: Envelope = serde_json::from_slice(text).map_err(IndexError::Malformed)?;
     let channel = envelope.parse_channel()?;
 
-    // Known statements come first, so that a revoked key cannot offer another history.
-    let mut keys = TrustedKeys {
-        trusted: configured.to_vec(),
-        revoked: Vec::new(),
-    };
-    let mut key_changes = Vec::new();
-    for statement in seen
-        .key_changes
-        .iter()
-        .chain(&channel.key_changes)
-        .take(2 * KEY_CHANGES_MAX)
-    {
-        if !key_changes.contains(statement) && statement.is_from(&keys.trusted, Purpose::KeyChange)
-        {
-            keys.apply(statement)?;
-            key_changes.push(statement.clone());
-        }
-    }
+    let mut keys = TrustedKeys::configured(configured);
+    let key_changes = keys.follow(&seen.key_changes, &channel.key_changes)?;
 
     let is_old = channel.serial < seen.serial;
     if !envelope.is_from(&keys.trusted) {

@@ -30,6 +30,7 @@ pub enum Purpose {
     LegacyIndex,
     Index,
     KeyChange,
+    HubKey,
 }
 
 impl Purpose {
@@ -38,6 +39,7 @@ impl Purpose {
             Purpose::LegacyIndex => "coracle release channel\n",
             Purpose::Index => "coracle release index\n",
             Purpose::KeyChange => "coracle release key change\n",
+            Purpose::HubKey => "coracle hub key\n",
         };
         [prefix, text].concat().into_bytes()
     }

@@ -24,6 +24,6 @@ pub mod values;
 
 pub use channel::{Blob, INDEX_BYTES_MAX};
 pub use download::Window;
-pub use keys::{PublicKey, SigningKey};
+pub use keys::{PublicKey, Purpose, Signed, SigningKey};
 pub use sealing::SitePublicKey;
 pub use source::{Chunks, Source};

@@ -38,9 +38,11 @@ mod trial;
 mod upgrade;
 mod versions;
 
+pub use error::SiteError;
 pub use requests::{Request, Requests};
 pub use settings::{InvalidSetting, Settings};
 pub(crate) use stopped_rollouts::untried_changes;
+pub use store::trusted_keys;
 
 use crate::channel::File;
 use crate::hub::HubChannel;
@@ -52,7 +54,6 @@ use coracle_diagnosis::health::Health;
 use coracle_image_archives::ImageArchives;
 use coracle_node_health::{HostCode, host_problems};
 use coracle_upgrade::cluster::Upgrader;
-use error::SiteError;
 use follower::channel_duty;
 use futures::future::BoxFuture;
 use migration::Inheritance;

@@ -3,6 +3,8 @@
 use super::error::SiteError;
 use super::plan::Plan;
 use super::state::State;
+use crate::index::TrustedKeys;
+use crate::keys::PublicKey;
 use coracle_client::informer::{self, Scope};
 use coracle_client::{Client, ClientError};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
@@ -81,6 +83,18 @@ fn content(secret: &Value) -> io::Result<Vec<u8>> {
         .as_str()
         .unwrap_or_default();
     BASE64.decode(encoded.as_bytes()).map_err(io::Error::other)
+}
+
+/// The release keys that this cluster trusts now. `None`: it follows no channel.
+pub async fn trusted_keys(client: &Client) -> Result<Option<Vec<PublicKey>>, SiteError> {
+    let state = Stored::load(client).await?.state;
+    let Some(settings) = &state.settings else {
+        return Ok(None);
+    };
+
+    let mut keys = TrustedKeys::configured(&settings.access()?.keys);
+    keys.follow(&state.seen.key_changes, &[])?;
+    Ok(Some(keys.trusted))
 }
 
 /// The state at one version. Every write is conditional on that version.
