@@ -95,6 +95,17 @@ pub(crate) struct ClusterOptions {
     pub site: Shared<SiteSettings>,
 }
 
+impl ClusterOptions {
+    /// A hub gives its own hub at most `view`: an administrator could make credentials for all its sites.
+    pub fn effective_site(&self) -> Option<SiteSettings> {
+        let mut settings = self.site.effective()?;
+        if self.hub.current.is_some() {
+            settings.access = settings.access.min(Access::View);
+        }
+        Some(settings)
+    }
+}
+
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Shared<T> {
     /// Those that a server has changed last.
@@ -151,7 +162,7 @@ impl Shared<SiteSettings> {
     }
 
     /// The last change, but with the lowest ceiling of all servers: a spare board with old options must not raise it.
-    pub fn effective(&self) -> Option<SiteSettings> {
+    fn effective(&self) -> Option<SiteSettings> {
         let mut settings = self.current.clone()?;
         let ceilings = self.servers.values().map(|server| server.access);
         settings.access = ceilings.fold(settings.access, Access::min);
@@ -169,6 +180,20 @@ impl Shared<SiteSettings> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hub_cannot_be_administered_as_a_site() {
+        let settings = SiteSettings {
+            access: Access::Admin,
+            ..SiteSettings::new(Vec::new(), String::new(), String::new())
+        };
+        let mut options = ClusterOptions::default();
+        options.site.set("a", Some(&settings), &[]);
+        assert_eq!(options.effective_site().unwrap().access, Access::Admin);
+
+        options.hub.set("b", Some(&HubSettings::default()), &[]);
+        assert_eq!(options.effective_site().unwrap().access, Access::View);
+    }
 
     #[test]
     fn the_lowest_ceiling_of_all_servers_counts() {

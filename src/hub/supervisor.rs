@@ -173,7 +173,7 @@ impl Supervisor {
             self.agent.receipt(),
             receipt.map(|text| String::from_utf8_lossy(text).into_owned()),
         );
-        let site = options.site.effective().zip(key(SITE_KEY)?);
+        let site = options.effective_site().zip(key(SITE_KEY)?);
         update(
             &roles.site,
             site.map(|(settings, key)| Role { settings, key }),

@@ -64,6 +64,10 @@ impl HubArgs {
             !is_agent || !(self.hub || is_site),
             "--hub and --hub-address work only on a server"
         );
+        anyhow::ensure!(
+            !self.hub || self.hub_access != Some(Access::Admin),
+            "a hub allows at most --hub-access view, because its administrators can reach all its sites"
+        );
 
         Ok(Options {
             hub: self.hub.then(|| self.hub_settings()),
