@@ -52,7 +52,7 @@ spec:
               approval:
                 type: string
                 description: Only an approved site reports, gets releases and can be reached.
-                enum: [Pending, Approved, Revoked]
+                enum: [Pending, Restored, Approved, Revoked]
           # Unknown fields stay, because a hub's servers may have different versions.
           status:
             type: object
@@ -62,6 +62,9 @@ spec:
               access:
                 type: string
                 description: The most that the site lets the hub's users do (none, view or admin).
+              hubKey:
+                type: string
+                description: Fingerprint of the hub's key that the site trusts.
               conditions:
                 type: array
                 description: Silent and Cloned, while they are true.

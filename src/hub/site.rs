@@ -16,7 +16,6 @@ pub const TOKEN_ANNOTATION: &str = "coracle.dev/site-token";
 pub const ADDRESS_ANNOTATION: &str = "coracle.dev/site-address";
 /// On a revoked Site: every cluster with its key is told to enrol with a new one.
 pub const REENROL_ANNOTATION: &str = "coracle.dev/site-reenrol";
-/// The approval comes from a snapshot, and nobody has confirmed it since.
 pub const RESTORED_ANNOTATION: &str = "coracle.dev/site-restored";
 
 pub const SILENT: &str = "Silent";
@@ -53,6 +52,8 @@ pub struct SiteSpec {
 pub enum Approval {
     #[default]
     Pending,
+    /// The approval comes from a snapshot. The site gets no more than a pending one until a person confirms it.
+    Restored,
     Approved,
     #[serde(other)]
     Revoked,
@@ -67,6 +68,9 @@ pub struct SiteStatus {
     pub conditions: Vec<Condition>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access: Option<Access>,
+    /// The fingerprint of the hub's key that the site trusted at its last report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hub_key: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +104,11 @@ impl Site {
 
     pub fn is_approved(&self) -> bool {
         self.spec.approval == Approval::Approved
+    }
+
+    /// Whether it is approved, or only waits for the confirmation after a restore.
+    pub fn was_approved(&self) -> bool {
+        matches!(self.spec.approval, Approval::Approved | Approval::Restored)
     }
 
     pub fn annotation(&self, key: &str) -> Option<&str> {

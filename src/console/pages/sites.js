@@ -56,6 +56,7 @@ const conditionOf = ({ status }, type) => status?.conditions?.find((one) => one.
 const entryOf = (map, name) => (map && Object.hasOwn(map, name) ? map[name] : undefined);
 
 function stateOf(site, isOffline, error) {
+  if (site.spec.approval === 'Restored') return 'Pending';
   if (site.spec.approval !== 'Approved') return site.spec.approval;
   const condition = ['Cloned', 'Silent'].find((type) => conditionOf(site, type));
   if (condition) return condition;
@@ -186,7 +187,7 @@ export function site(page) {
       h('p', { key: 'state' }, h('strong', {}, summary.stateText), '. ', t.siteAdvice[summary.state]),
       summary.silencedUntil && h('p', { class: 'quiet', key: 'silenced' }, t.silencedUntil(new Date(summary.silencedUntil).toLocaleString())),
       h('div', { class: 'actions', key: 'actions' },
-        mayApprove && spec.approval === 'Pending' && button(t.approve, () => approve(current), { look: 'primary', key: 'approve' }),
+        mayApprove && ['Pending', 'Restored'].includes(spec.approval) && button(t.approve, () => approve(current), { look: 'primary', key: 'approve' }),
         link(mayChange ? t.edit : 'YAML', linkToKind('Site', metadata, 'edit')),
         mayApprove && spec.approval !== 'Revoked' && button(t.revoke, () => revoke(current), { look: 'danger', key: 'revoke' })),
       summary.problems.length > 0 && section(t.siteSays, quotations(summary)),
@@ -212,7 +213,7 @@ function quotations({ problems, urgentCount, watchCount }) {
 
 /** The key cannot change, so the patch fails if another cluster has taken the name meanwhile. */
 function setApproval({ metadata, spec }, approval, success) {
-  const annotations = { 'coracle.dev/site-reenrol': null, 'coracle.dev/site-restored': null };
+  const annotations = { 'coracle.dev/site-reenrol': null };
   const body = { metadata: { annotations }, spec: { key: spec.key, approval } };
   return attempt(() => patch(pathOf(SITE, undefined, metadata.name), body), success);
 }

@@ -32,7 +32,7 @@ impl SiteState {
     pub(super) fn of(site: &Site) -> SiteState {
         match site.spec.approval {
             Approval::Revoked => SiteState::Revoked,
-            Approval::Pending => SiteState::Pending,
+            Approval::Pending | Approval::Restored => SiteState::Pending,
             Approval::Approved if site.condition(CLONED).is_some() => SiteState::Cloned,
             Approval::Approved if site.condition(SILENT).is_some() => SiteState::Silent,
             Approval::Approved => match site.status.report.as_ref().map(|report| report.verdict) {

@@ -214,7 +214,7 @@ impl<'a> Observed<'a> {
                 .and_then(|text| text.parse().ok())
                 .map_or(Wave::Last, Wave::Number),
             contact,
-            report: report.filter(|_| site.is_approved())?,
+            report: report.filter(|_| site.was_approved())?,
         })
     }
 

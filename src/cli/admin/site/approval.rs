@@ -5,7 +5,7 @@ use crate::admin::up::hub_args::parse_site_name;
 use anyhow::{Context, ensure};
 use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType};
 use coracle_hub::secrets::{self, NAMESPACE, SITE_KEY, StateError};
-use coracle_hub::site::{CLONED, REENROL_ANNOTATION, RESTORED_ANNOTATION};
+use coracle_hub::site::{CLONED, REENROL_ANNOTATION};
 use coracle_hub::{Approval, Site};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
@@ -49,7 +49,7 @@ pub enum Verb {
 pub struct ApproveArgs {
     #[arg(value_name = "NAME", required_unless_present_any = ["all", "restored"], conflicts_with_all = ["all", "restored"])]
     names: Vec<String>,
-    /// Approve all sites that wait, whoever they are.
+    /// Approve all new sites that wait, whoever they are.
     #[arg(long)]
     all: bool,
     /// Confirm the approvals that have come from a snapshot of the hub.
@@ -116,8 +116,8 @@ impl ApproveArgs {
         let mut chosen = named(sites, &self.names)?;
         chosen.extend(sites.iter().filter(|site| match site.spec.approval {
             Approval::Pending => self.all,
-            Approval::Approved => self.restored && site.annotation(RESTORED_ANNOTATION).is_some(),
-            Approval::Revoked => false,
+            Approval::Restored => self.restored,
+            Approval::Approved | Approval::Revoked => false,
         }));
         chosen.iter().try_for_each(|site| self.check(site))?;
         Ok(chosen)
@@ -135,7 +135,7 @@ impl ApproveArgs {
                 "the site {name} has another key, so it is not the cluster that you mean; `coracle status` there shows its name"
             );
         }
-        if self.force || site.is_approved() {
+        if self.force || site.was_approved() {
             return Ok(());
         }
 
@@ -154,7 +154,14 @@ impl ApproveArgs {
 async fn approve(client: &Client, args: &ApproveArgs) -> Result<(), anyhow::Error> {
     let sites = all_sites(client).await?;
     let chosen = args.select(&sites)?;
-    if chosen.is_empty() {
+    if args.all
+        && !args.restored
+        && sites
+            .iter()
+            .any(|site| site.spec.approval == Approval::Restored)
+    {
+        eprintln!("The sites from the snapshot need --restored");
+    } else if chosen.is_empty() {
         eprintln!("No site waits for approval");
     }
 
@@ -207,7 +214,7 @@ async fn set_approval(
     reenrol: bool,
 ) -> Result<(), ClientError> {
     let patch = json!({
-        "metadata": {"annotations": {REENROL_ANNOTATION: reenrol.then_some("true"), RESTORED_ANNOTATION: null}},
+        "metadata": {"annotations": {REENROL_ANNOTATION: reenrol.then_some("true")}},
         "spec": {"key": site.spec.key, "approval": approval},
     });
     client

@@ -5,7 +5,7 @@ use crate::admin::silences;
 use anyhow::{Context, ensure};
 use coracle_client::{Client, ClientError, PatchType};
 use coracle_diagnosis::cluster::ObjectName;
-use coracle_hub::site::{REENROL_ANNOTATION, RESTORED_ANNOTATION, SITES};
+use coracle_hub::site::{REENROL_ANNOTATION, SITES};
 use coracle_hub::{Approval, Site};
 use serde_json::json;
 
@@ -28,7 +28,7 @@ pub async fn rename(
     create_copy(client, site, name, Approval::Approved).await?;
 
     // Without its report, a site that is offline would drop out of its wave.
-    if site.is_approved() {
+    if site.was_approved() {
         let patch = json!({"status": site.status});
         client
             .patch::<Site>(None, name, Some("status"), PatchType::Merge, &patch)
@@ -96,7 +96,7 @@ async fn create_copy(
     let mut copy = site.clone();
     copy.spec.approval = approval;
     let annotations = copy.metadata.annotations.get_or_insert_default();
-    annotations.retain(|key, _| key != REENROL_ANNOTATION && key != RESTORED_ANNOTATION);
+    annotations.remove(REENROL_ANNOTATION);
 
     let body = coracle_hub::manifest(name, &copy);
     client
