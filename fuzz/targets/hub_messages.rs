@@ -26,7 +26,9 @@ pub fn run(bytes: &[u8]) {
 }
 
 fn check_frame(frame: &[u8]) {
-    let _ = read::<Standing>(frame);
+    if let Some(succession) = read::<Standing>(frame).and_then(|standing| standing.succession) {
+        let _ = succession.statement();
+    }
     let _ = read::<StreamKind>(frame);
     let _ = read::<Request>(frame);
     let _ = read::<Answer>(frame);

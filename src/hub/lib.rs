@@ -16,6 +16,7 @@ pub mod protocol;
 pub mod proxy;
 pub mod report;
 pub mod rollout;
+pub mod rotation;
 pub mod secrets;
 mod server;
 pub mod servers;

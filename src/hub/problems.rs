@@ -91,7 +91,7 @@ fn remedy(refusal: Refusal) -> &'static str {
         Refusal::Cloned => CLONE_REMEDY,
         Refusal::OtherHub => {
             "check --hub-address, and that the token is from `coracle site token create` there; \
-             a reinstalled hub gets its key back from a snapshot"
+             a reinstalled hub gets its key back from a snapshot, and one from before a rotation needs `coracle site key rotate`"
         }
     }
 }
@@ -122,11 +122,37 @@ pub fn show_start_error(cause: Option<String>) {
 
 pub fn show_restored(is_unconfirmed: bool) {
     let problem = is_unconfirmed.then(|| HostProblem {
-        predicate: "runs a hub that was restored from a snapshot, so sites that were revoked since are approved again".to_owned(),
-        remedy: "revoke those again, check `coracle site token ls`, then run `coracle site approve --restored`".to_owned(),
+        predicate: "runs a hub that was restored from a snapshot, and serves no site of the snapshot until you confirm it".to_owned(),
+        remedy: "revoke the sites again that were revoked since, check `coracle site token ls`, then run `coracle site approve --restored`".to_owned(),
         is_urgent: true,
     });
     host_problems::set_for(HostCode::HubRestored, "", problem);
+}
+
+#[derive(Clone, Copy)]
+pub enum OutdatedKey {
+    /// The hub has not replaced it yet.
+    Exposed,
+    /// Some sites have not changed to its successor.
+    Trusted { is_overdue: bool },
+}
+
+pub fn show_outdated_key(key: Option<OutdatedKey>) {
+    let problem = key.map(|key| match key {
+        OutdatedKey::Exposed => HostProblem {
+            predicate: "runs a hub whose key the servers from before the restore have too"
+                .to_owned(),
+            remedy: "run `coracle site key rotate`, with --key and the file of the release key"
+                .to_owned(),
+            is_urgent: true,
+        },
+        OutdatedKey::Trusted { is_overdue } => HostProblem {
+            predicate: "runs a hub whose old key some sites may still trust".to_owned(),
+            remedy: "`coracle site key status` lists them".to_owned(),
+            is_urgent: is_overdue,
+        },
+    });
+    host_problems::set_for(HostCode::HubKeyOutdated, "", problem);
 }
 
 pub fn show_full_token(id: Option<&str>) {

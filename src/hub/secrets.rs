@@ -12,6 +12,10 @@ pub const OPTIONS: &str = "coracle-hub-state-options";
 pub const HUB_KEY: &str = "coracle-hub-state-hub";
 /// The servers make a new key when it is deleted.
 pub const SITE_KEY: &str = "coracle-hub-state-site";
+/// At a site: the successor of the key in its token.
+pub(crate) const PINNED_HUB_KEY: &str = "coracle-hub-state-pin";
+/// A request for a rotation. It is the only one of these Secrets that users write.
+pub(crate) const NEXT_HUB_KEY: &str = "coracle-hub-next-key";
 
 pub(crate) const CONTENT: &str = "content";
 pub(crate) const RECEIPT: &str = "receipt";
@@ -87,6 +91,8 @@ pub(crate) async fn write(client: &Client, secret: &Secret) -> Result<(), Client
 pub async fn read_key(client: &Client, name: &str) -> Result<Option<Key>, StateError> {
     get(client, name).await?.as_ref().map(key).transpose()
 }
+
+
 
 /// Changes the Secret [`OPTIONS`] of a snapshot: the site may have lowered its ceiling since. Returns whether the cluster
 /// is a site.

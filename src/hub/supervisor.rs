@@ -2,8 +2,10 @@
 
 use crate::options::{ClusterOptions, HubSettings, Options, SiteSettings};
 use crate::protocol::{Key, Refusal};
+use crate::rotation::{self, HubKeys, Pin};
 use crate::secrets::{
-    self, CONTENT, HUB_KEY, NAMESPACE, OPTIONS, RECEIPT, SITE_KEY, STATE_TYPE, StateError,
+    self, CONTENT, HUB_KEY, NAMESPACE, NEXT_HUB_KEY, OPTIONS, PINNED_HUB_KEY, RECEIPT, SITE_KEY,
+    STATE_TYPE, StateError,
 };
 use crate::{Agent, Hub, LinkState, problems, update};
 use coracle_client::Client;
@@ -44,15 +46,15 @@ pub struct Supervisor {
 }
 
 #[derive(Clone, PartialEq)]
-struct Role<T> {
+struct Role<T, K> {
     settings: T,
-    key: Key,
+    key: K,
 }
 
 #[derive(Default)]
 struct Roles {
-    hub: watch::Sender<Option<Role<HubSettings>>>,
-    site: watch::Sender<Option<Role<SiteSettings>>>,
+    hub: watch::Sender<Option<Role<HubSettings, HubKeys>>>,
+    site: watch::Sender<Option<Role<SiteSettings, Key>>>,
 }
 
 impl Supervisor {
@@ -60,6 +62,7 @@ impl Supervisor {
     pub async fn run(&self) {
         let roles = Roles::default();
         let identity_writes = &Mutex::new(BackOff::default());
+        let pin_writes = &Mutex::new(BackOff::default());
 
         let as_hub = while_set(roles.hub.subscribe(), |role| {
             Box::pin(async move { self.hub.run(&role.settings, &role.key).await })
@@ -70,6 +73,12 @@ impl Supervisor {
                     self.agent.run(&role.settings, &role.key),
                     problems::show_link(self.agent.state(), role.key.fingerprint()),
                     self.keep_identity(&role.key, identity_writes),
+                    rotation::follow_offers(
+                        &self.client,
+                        &role.settings.token,
+                        self.agent.offers(),
+                        pin_writes
+                    ),
                 );
             })
         });
@@ -150,10 +159,16 @@ impl Supervisor {
 
         if options.hub.current.is_some() && !stored.contains_key(HUB_KEY) {
             let running = roles.hub.borrow().as_ref().map(|role| role.key.clone());
-            self.create_key(HUB_KEY, running).await?;
+            let keys = running.map_or_else(|| Key::generate().map(HubKeys::from), Ok)?;
+            secrets::write(&self.client, &keys.to_secret(HUB_KEY)?).await?;
         }
         if options.site.current.is_some() && !stored.contains_key(SITE_KEY) {
-            self.create_key(SITE_KEY, None).await?;
+            let secret = secrets::new(SITE_KEY, STATE_TYPE, Key::generate()?.pkcs8());
+            secrets::write(&self.client, &secret).await?;
+        }
+
+        if let Some((keys, request)) = stored.get(HUB_KEY).zip(stored.get(NEXT_HUB_KEY)) {
+            rotation::reconcile_request(&self.client, keys, request).await?;
         }
         Ok(())
     }
@@ -164,8 +179,6 @@ impl Supervisor {
         stored: &BTreeMap<String, Secret>,
         roles: &Roles,
     ) -> Result<(), StateError> {
-        let key = |name: &str| stored.get(name).map(secrets::key).transpose();
-
         let receipt = stored
             .get(SITE_KEY)
             .and_then(|secret| secrets::field(secret, RECEIPT));
@@ -173,7 +186,11 @@ impl Supervisor {
             self.agent.receipt(),
             receipt.map(|text| String::from_utf8_lossy(text).into_owned()),
         );
-        let site = options.effective_site().zip(key(SITE_KEY)?);
+        let mut settings = options.effective_site();
+        if let Some(settings) = &mut settings {
+            Pin::apply(&mut settings.token, stored.get(PINNED_HUB_KEY))?;
+        }
+        let site = settings.zip(stored.get(SITE_KEY).map(secrets::key).transpose()?);
         update(
             &roles.site,
             site.map(|(settings, key)| Role { settings, key }),
@@ -186,17 +203,13 @@ impl Supervisor {
             .current
             .clone()
             .map(|settings| settings.for_server(self.options.hub.as_ref()));
-        let hub = settings.zip(key(HUB_KEY)?.or(running));
+        let keys = stored.get(HUB_KEY).map(HubKeys::read).transpose()?;
+        let hub = settings.zip(keys.or(running));
         update(
             &roles.hub,
             hub.map(|(settings, key)| Role { settings, key }),
         );
         Ok(())
-    }
-
-    async fn create_key(&self, name: &str, known: Option<Key>) -> Result<(), StateError> {
-        let key = known.map_or_else(Key::generate, Ok)?;
-        Ok(secrets::write(&self.client, &secrets::new(name, STATE_TYPE, key.pkcs8())).await?)
     }
 
     /// Stores the hub's receipt, and replaces the site's key when the hub asks for that.

@@ -21,6 +21,7 @@ crate::codes! {
     HubApprovalPending,
     HubEnrolmentFull,
     HubFailed,
+    HubKeyOutdated,
     HubRefused,
     HubRestored,
     HubSiteCloned,

@@ -1,11 +1,14 @@
 //! Finds a way to any server of the hub: UDP, else TCP to the same port, directly or through an HTTP proxy.
 
 use super::LinkState;
+use super::retry::{Attempt, Cost};
 use crate::options::SiteSettings;
 use crate::protocol::{
-    self, ANSWER_TIMEOUT, HubAddress, KEEP_ALIVE_SECONDS_MAX, Key, Refusal, tls,
+    self, ANSWER_TIMEOUT, CloseOnDrop, Hello, HubAddress, KEEP_ALIVE_SECONDS_MAX, Key, Refusal,
+    fingerprint_of, frames, tls,
 };
 use crate::report::plain_text;
+use crate::rotation::Succession;
 use coracle_mesh::join::Token;
 use coracle_mesh::transport::{MeshSocket, bind_udp, through_proxy, tunnel_alias};
 use futures::StreamExt;
@@ -32,6 +35,8 @@ const UDP_HEAD_START: Duration = Duration::from_secs(2);
 const DIRECT_HEAD_START: Duration = Duration::from_secs(3);
 /// Of one name, for each IP family.
 const ADDRESSES_MAX: usize = 4;
+/// QUIC repeats a packet after three times this, which is later than a handshake may take.
+const BRIEF_INITIAL_RTT: Duration = Duration::from_secs(3);
 const CAUSE_BYTES_MAX: usize = 300;
 
 pub struct Link {
@@ -67,17 +72,60 @@ struct Failure {
 
 type Attempts<'a, E> = FuturesUnordered<BoxFuture<'a, Result<Link, E>>>;
 
-struct Dialler {
+struct Dialler<'a> {
+    attempt: &'a Attempt,
+    /// Tells the hub which of its keys to present.
+    server_name: String,
     endpoint: Endpoint,
     socket: Arc<MeshSocket>,
 }
 
 /// Completes a handshake with one of the hub's addresses. Names are resolved again each time.
-pub async fn connect(settings: &SiteSettings, key: &Key) -> Result<Link, LinkState> {
-    let dialler =
-        &Dialler::new(settings, key).map_err(|error| LinkState::Unreachable(error.to_string()))?;
+pub async fn connect(
+    settings: &SiteSettings,
+    key: &Key,
+    attempt: &Attempt,
+) -> Result<Link, LinkState> {
+    let token: Token = settings
+        .token
+        .parse()
+        .map_err(|_| LinkState::Unreachable("--hub-token is missing".to_owned()))?;
+    connect_to(Some(token.fingerprint), settings, key, attempt).await
+}
+
+/// Asks whoever answers at the hub's address for its succession. That may be a stranger, so it learns neither the site's
+/// key nor its token.
+pub async fn query_key(settings: &SiteSettings, attempt: &Attempt) -> Option<Succession> {
+    let link = connect_to(None, settings, &Key::generate().ok()?, attempt)
+        .await
+        .ok()?;
+    let connection = CloseOnDrop(link.connection);
+
+    let asking = async {
+        let (mut output, mut input) = connection.0.open_bi().await.ok()?;
+        let hello = Hello {
+            is_key_query: true,
+            ..Hello::default()
+        };
+        frames::write(&mut output, &hello).await.ok()?;
+        frames::read::<Option<Succession>>(&mut input).await.ok()?
+    };
+    timeout(ANSWER_TIMEOUT, asking).await.ok()?
+}
+
+async fn connect_to(
+    hub_digest: Option<[u8; 32]>,
+    settings: &SiteSettings,
+    key: &Key,
+    attempt: &Attempt,
+) -> Result<Link, LinkState> {
+    let dialler = &Dialler::new(hub_digest, settings, key, attempt)
+        .map_err(|error| LinkState::Unreachable(error.to_string()))?;
     let mut addresses = settings.addresses.clone();
     addresses.shuffle(&mut rand::rng());
+    if attempt.is_brief {
+        addresses.truncate(1);
+    }
 
     let attempts = Attempts::new();
     for (position, address) in (0..).zip(addresses) {
@@ -128,16 +176,20 @@ async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> 
     timeout(ANSWER_TIMEOUT, step).await?
 }
 
-impl Dialler {
-    fn new(settings: &SiteSettings, key: &Key) -> io::Result<Dialler> {
-        let token: Token = settings
-            .token
-            .parse()
-            .map_err(|_| io::Error::other("--hub-token is missing"))?;
+impl<'a> Dialler<'a> {
+    fn new(
+        hub_digest: Option<[u8; 32]>,
+        settings: &SiteSettings,
+        key: &Key,
+        attempt: &'a Attempt,
+    ) -> io::Result<Dialler<'a>> {
         let mut transport =
             protocol::transport(settings.keep_alive_seconds.min(KEEP_ALIVE_SECONDS_MAX));
         transport.max_concurrent_bidi_streams(super::session::STREAMS.open_max.into());
-        let mut config = tls::site_config(key, token.fingerprint)?;
+        if attempt.is_brief {
+            transport.initial_rtt(BRIEF_INITIAL_RTT);
+        }
+        let mut config = tls::site_config(key, hub_digest)?;
         config.transport_config(Arc::new(transport));
 
         let udp = bind_udp((Ipv6Addr::UNSPECIFIED, 0).into())?;
@@ -149,7 +201,12 @@ impl Dialler {
             Arc::new(TokioRuntime),
         )?;
         endpoint.set_default_client_config(config);
-        Ok(Dialler { endpoint, socket })
+        Ok(Dialler {
+            attempt,
+            server_name: fingerprint_of(&hub_digest.unwrap_or_default()),
+            endpoint,
+            socket,
+        })
     }
 
     async fn dial(&self, address: &str) -> Result<Link, DialError> {
@@ -166,17 +223,24 @@ impl Dialler {
     }
 
     async fn directly(&self, address: &HubAddress) -> Result<Link, DialError> {
+        self.attempt.charge(Cost::Lookup);
         let found = in_time(coracle_client::resolve::lookup(&address.host, address.port)).await;
         let mut found = found.map_err(|error| DialError::Resolve(error.to_string()))?;
         found.shuffle(&mut rand::rng());
 
+        let addresses_max = if self.attempt.is_brief {
+            1
+        } else {
+            ADDRESSES_MAX
+        };
         let attempts = Attempts::new();
         for is_ipv4 in [true, false] {
             let family = found.iter().filter(|address| address.is_ipv4() == is_ipv4);
-            for &address in family.take(ADDRESSES_MAX) {
+            for &address in family.take(addresses_max) {
                 let delay = ADDRESS_HEAD_START * attempts.len() as u32;
                 attempts.push(Box::pin(async move {
                     sleep(delay).await;
+                    self.attempt.charge(Cost::Address);
                     let ways = Attempts::new();
                     ways.push(Box::pin(self.handshake(address)));
                     ways.push(Box::pin(self.over_tcp(address)));
@@ -195,7 +259,11 @@ impl Dialler {
 
         // A hub that is slow, or has just started, should not keep a site on TCP.
         if self.socket.answers_udp(address, UDP_HEAD_START / 2).await {
-            sleep(UDP_HEAD_START * 2).await;
+            if !self.attempt.is_brief {
+                sleep(UDP_HEAD_START * 2).await;
+            } else if let Ok(outcome) = timeout(UDP_HEAD_START * 2, self.handshake(address)).await {
+                return outcome;
+            }
         }
         self.in_tunnel(stream).await
     }
@@ -205,11 +273,15 @@ impl Dialler {
         match in_time(through_proxy(address.to_string())).await {
             Ok(stream) => self.in_tunnel(stream).await,
             Err(error) if error.kind() == io::ErrorKind::Unsupported => Err(DialError::Timeout),
-            Err(error) => Err(DialError::Proxy(error.to_string())),
+            Err(error) => {
+                self.attempt.charge(Cost::Proxy);
+                Err(DialError::Proxy(error.to_string()))
+            }
         }
     }
 
     async fn in_tunnel(&self, stream: TcpStream) -> Result<Link, DialError> {
+        self.attempt.charge(Cost::Tunnel);
         let alias = tunnel_alias(rand::random());
         let mut tunnel = AbortOnDropHandle::new(tokio::spawn(self.socket.tunnel(alias, stream)));
         let link = tokio::select! {
@@ -226,9 +298,14 @@ impl Dialler {
         // This fails for an IP family that the host lacks, which says less than the other attempts.
         let connecting = self
             .endpoint
-            .connect(address, "hub")
+            .connect(address, &self.server_name)
             .map_err(|_| DialError::Timeout)?;
-        match timeout(ANSWER_TIMEOUT, connecting).await {
+        let outcome = timeout(ANSWER_TIMEOUT, connecting).await;
+        if matches!(outcome, Ok(Ok(_) | Err(ConnectionError::TransportError(_)))) {
+            self.attempt.charge(Cost::Handshake);
+        }
+
+        match outcome {
             Ok(Ok(connection)) => Ok(Link {
                 connection,
                 tunnel: None,

@@ -1,6 +1,7 @@
 //! A site's end of the link. One server holds the link, with or without a quorum, and the others stand by.
 
 pub(crate) mod dial;
+pub(crate) mod retry;
 mod session;
 mod standby;
 
@@ -8,6 +9,7 @@ use crate::options::SiteSettings;
 use crate::protocol::stream::{self, Handler};
 use crate::protocol::{Key, OpenError, Refusal, Stream, StreamKind};
 use crate::report::Report;
+use crate::rotation::Offer;
 use crate::servers::{self, Request, Servers, SingleServer};
 use crate::site::Access;
 use crate::{OnDrop, update};
@@ -17,6 +19,7 @@ use coracle_mesh::PeerId;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quinn::Connection;
+use retry::Attempt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -24,12 +27,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// The pause between attempts is this fraction of the time without a stable link.
-const RETRY_DIVISOR: u32 = 10;
-/// Its jitter spreads the handshakes of all sites after a restart of the hub.
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(3);
-/// An attempt costs some kilobytes, which a metered site pays for also while the hub is away.
-pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_mins(10);
 /// A link that ends sooner counts as a failed attempt.
 const STABLE_AFTER: Duration = Duration::from_mins(1);
 
@@ -71,6 +68,7 @@ struct Shared {
     holder: Mutex<Option<PeerId>>,
     state: watch::Sender<LinkState>,
     receipt: watch::Sender<Option<String>>,
+    offer: watch::Sender<Option<Offer>>,
     reports: watch::Sender<Option<Report>>,
     reporting: watch::Sender<bool>,
     report_budget: Mutex<TokenBucket>,
@@ -96,6 +94,7 @@ impl Agent {
             holder: Mutex::default(),
             state: watch::Sender::default(),
             receipt: watch::Sender::default(),
+            offer: watch::Sender::default(),
             reports: watch::Sender::default(),
             reporting: watch::Sender::default(),
             report_budget: Mutex::default(),
@@ -123,6 +122,11 @@ impl Agent {
 
     pub(crate) fn receipt(&self) -> &watch::Sender<Option<String>> {
         &self.0.receipt
+    }
+
+    /// The last statement about a new key of the hub. It is not verified yet.
+    pub(crate) fn offers(&self) -> watch::Receiver<Option<Offer>> {
+        self.0.offer.subscribe()
     }
 
     /// Registers the handler for streams that the hub opens. Its future is dropped when the link ends.
@@ -161,19 +165,17 @@ impl Agent {
         let _running = OnDrop(|| {
             *self.0.access.lock() = Access::None;
             update(&self.0.reporting, false);
+            update(&self.0.offer, None);
             update(&self.0.state, LinkState::Idle);
         });
 
         let mut stable_at = Instant::now();
         loop {
             let began = Instant::now();
+            let attempt = Attempt::after(stable_at.elapsed());
             let has_stood_by = Box::pin(self.stand_by()).await;
             if !has_stood_by {
-                let state = match Box::pin(dial::connect(settings, key)).await {
-                    Ok(link) => Box::pin(self.run_session(link, settings)).await,
-                    Err(state) => state,
-                };
-                update(&self.0.state, state);
+                Box::pin(self.link(settings, key, &attempt)).await;
             }
             if began.elapsed() >= STABLE_AFTER {
                 stable_at = Instant::now();
@@ -182,9 +184,31 @@ impl Agent {
             let pause = if has_stood_by {
                 Duration::ZERO
             } else {
-                retry_pause(stable_at.elapsed())
+                let servers = self.0.servers.members().others.len() as u32 + 1;
+                attempt.pause(stable_at.elapsed(), servers)
             };
             self.pause(with_jitter(pause, rand::random())).await;
+        }
+    }
+
+    /// Dials, and holds the link until it ends.
+    async fn link(&self, settings: &SiteSettings, key: &Key, attempt: &Attempt) {
+        let state = match Box::pin(dial::connect(settings, key, attempt)).await {
+            Ok(link) => Box::pin(self.run_session(link, settings)).await,
+            Err(state) => state,
+        };
+        let is_other_hub = state == LinkState::Refused(Refusal::OtherHub);
+        update(&self.0.state, state);
+
+        if is_other_hub && let Some(succession) = Box::pin(dial::query_key(settings, attempt)).await
+        {
+            update(
+                &self.0.offer,
+                Some(Offer {
+                    succession,
+                    sender: None,
+                }),
+            );
         }
     }
 
@@ -195,8 +219,4 @@ impl Agent {
             () = Box::pin(self.await_holder()) => {}
         }
     }
-}
-
-fn retry_pause(outage: Duration) -> Duration {
-    (outage / RETRY_DIVISOR).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX)
 }

@@ -7,9 +7,10 @@ use crate::protocol::frames::{self, FrameError};
 use crate::protocol::stream::{self, StreamLimits};
 use crate::protocol::{
     ANSWER_TIMEOUT, CloseOnDrop, Hello, KEEP_ALIVE_SECONDS_MAX, OpenError, Origin, Refusal,
-    SiteMessage, Standing,
+    SiteMessage, Standing, tls,
 };
 use crate::report::Report;
+use crate::rotation::Offer;
 use crate::{OnDrop, update};
 use coracle_client::token_bucket::Rate;
 use coracle_object::names::check_label;
@@ -138,6 +139,7 @@ impl Agent {
             access: settings.access,
             keep_alive_seconds: settings.keep_alive_seconds.clamp(1, KEEP_ALIVE_SECONDS_MAX),
             origin,
+            is_key_query: false,
         }
     }
 }
@@ -163,6 +165,10 @@ impl Session<'_> {
             update(&shared.reporting, standing.is_approved);
             if standing.receipt.is_some() {
                 update(&shared.receipt, standing.receipt);
+            }
+            if let Some(succession) = standing.succession {
+                let sender = tls::peer_fingerprint(self.connection);
+                update(&shared.offer, Some(Offer { succession, sender }));
             }
 
             if std::mem::replace(&mut answered, standing.probes) != standing.probes {

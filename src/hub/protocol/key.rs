@@ -58,7 +58,7 @@ impl Key {
 
     /// As in `spec.key` of a Site.
     pub fn fingerprint(&self) -> String {
-        base32(&self.digest)
+        fingerprint_of(&self.digest)
     }
 
     /// A secret for one purpose, which only holders of this key can compute.
@@ -71,7 +71,7 @@ impl Key {
     pub(crate) fn receipt(&self, name: &str, site_key: &str) -> String {
         format!(
             "{name}.{}",
-            base32(&self.derive(&format!("receipt {site_key} {name}")))
+            fingerprint_of(&self.derive(&format!("receipt {site_key} {name}")))
         )
     }
 
@@ -83,8 +83,18 @@ impl Key {
     }
 }
 
-pub(super) fn base32(digest: &[u8]) -> String {
+pub fn fingerprint_of(digest: &[u8]) -> String {
     BASE32_NOPAD.encode(digest).to_ascii_lowercase()
+}
+
+/// The inverse of [`fingerprint_of`].
+pub fn digest_of(fingerprint: &str) -> Option<[u8; 32]> {
+    let digest = BASE32_NOPAD
+        .decode(fingerprint.to_ascii_uppercase().as_bytes())
+        .ok()?;
+    <[u8; 32]>::try_from(digest)
+        .ok()
+        .filter(|digest| fingerprint_of(digest) == fingerprint)
 }
 
 #[cfg(test)]

@@ -13,10 +13,12 @@ pub(crate) mod tls;
 
 pub use address::{HubAddress, InvalidAddress};
 pub use key::{Key, KeyError};
+pub(crate) use key::{digest_of, fingerprint_of};
 pub use refusal::Refusal;
 pub use stream::{ByteStream, OpenError, Stream, StreamKind};
 
 use crate::report::Report;
+use crate::rotation::Succession;
 use crate::site::Access;
 use quinn::{TransportConfig, VarInt};
 use serde::{Deserialize, Serialize};
@@ -39,12 +41,15 @@ pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 32 * WINDOW_BYTES;
 pub struct Hello {
     /// A proposal, which counts only at the enrolment.
     pub name: String,
+    /// With the hub's key that the site trusts now.
     pub token: String,
     /// From an earlier [`Standing`].
     pub receipt: Option<String>,
     pub access: Access,
     pub keep_alive_seconds: u64,
     pub origin: Origin,
+    /// The sender wants no link. The hub answers with its [`Succession`], or with null.
+    pub is_key_query: bool,
 }
 
 /// Where in a site a link comes from. It tells a second link of one cluster from the link of a clone.
@@ -82,6 +87,9 @@ pub struct Standing {
     pub receipt: Option<String>,
     /// The site answers whenever this number changes.
     pub probes: u64,
+    /// Set once the hub has replaced its key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub succession: Option<Succession>,
 }
 
 /// The parameters that both ends share. The shorter idle timeout counts, which is the site's.

@@ -25,7 +25,7 @@ pub enum Refusal {
     #[error("too many other clusters are connected with this site's key")]
     Cloned = 8,
     /// The site finds this by itself.
-    #[error("the hub's key is not the one in the token")]
+    #[error("the hub's key is not the one that this site trusts")]
     OtherHub = 9,
 }
 

@@ -1,6 +1,7 @@
 //! TLS 1.3 with raw public keys (RFC 7250). There are no certificates, so no clock matters and nothing expires.
 
-use super::key::{Key, base32};
+use super::key::{Key, digest_of, fingerprint_of};
+use crate::rotation::HubKeys;
 use coracle_mesh::transport::{never_tls12, provider};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -8,28 +9,27 @@ use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
 use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
     AlertDescription, CertificateError, DigitallySignedStruct, DistinguishedName, Error,
     SignatureScheme,
 };
 use sha2::{Digest, Sha256};
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 
 const ALPN: &[u8] = b"coracle-hub/1";
 
 type Verified = Result<HandshakeSignatureValid, Error>;
 
-pub fn hub_config(key: &Key) -> io::Result<quinn::ServerConfig> {
+pub fn hub_config(keys: &HubKeys) -> io::Result<quinn::ServerConfig> {
     let mut config = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
         .with_client_cert_verifier(Arc::new(AnySite))
-        .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(
-            key.tls.clone(),
-        )));
+        .with_cert_resolver(Arc::new(KeyByName(keys.clone())));
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -38,7 +38,8 @@ pub fn hub_config(key: &Key) -> io::Result<quinn::ServerConfig> {
     Ok(quinn::ServerConfig::with_crypto(Arc::new(config)))
 }
 
-pub fn site_config(key: &Key, hub_digest: [u8; 32]) -> io::Result<quinn::ClientConfig> {
+/// Without a digest, any key is accepted.
+pub fn site_config(key: &Key, hub_digest: Option<[u8; 32]>) -> io::Result<quinn::ClientConfig> {
     let mut config = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
@@ -49,7 +50,6 @@ pub fn site_config(key: &Key, hub_digest: [u8; 32]) -> io::Result<quinn::ClientC
         )));
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
-    config.enable_sni = false;
 
     let config = QuicClientConfig::try_from(config).map_err(io::Error::other)?;
     Ok(quinn::ClientConfig::new(Arc::new(config)))
@@ -61,7 +61,7 @@ pub fn peer_fingerprint(connection: &quinn::Connection) -> Option<String> {
         .peer_identity()?
         .downcast::<Vec<CertificateDer<'static>>>()
         .ok()?;
-    Some(base32(&Sha256::digest(keys.first()?)))
+    Some(fingerprint_of(&Sha256::digest(keys.first()?)))
 }
 
 /// Whether a handshake has failed because the hub's key is not the pinned one.
@@ -75,8 +75,29 @@ fn verify_signature(message: &[u8], key: &[u8], signature: &DigitallySignedStruc
     verify_tls13_signature_with_raw_key(message, &key.into(), signature, &algorithms)
 }
 
+/// Presents the key whose fingerprint the site has sent as the server name, or else the current one.
+struct KeyByName(HubKeys);
+
+impl fmt::Debug for KeyByName {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("KeyByName")
+    }
+}
+
+impl ResolvesServerCert for KeyByName {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let digest = hello.server_name().and_then(digest_of);
+        let named = self.0.all().find(|key| Some(key.digest()) == digest);
+        Some(named.unwrap_or(&self.0.current).tls.clone())
+    }
+
+    fn only_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
 #[derive(Debug)]
-struct PinnedHub([u8; 32]);
+struct PinnedHub(Option<[u8; 32]>);
 
 impl ServerCertVerifier for PinnedHub {
     fn verify_server_cert(
@@ -87,7 +108,10 @@ impl ServerCertVerifier for PinnedHub {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if <[u8; 32]>::from(Sha256::digest(key)) == self.0 {
+        if self
+            .0
+            .is_none_or(|pinned| <[u8; 32]>::from(Sha256::digest(key)) == pinned)
+        {
             Ok(ServerCertVerified::assertion())
         } else {
             Err(CertificateError::UnknownIssuer.into())

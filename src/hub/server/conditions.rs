@@ -2,10 +2,11 @@
 
 use super::links::{Departure, RECONNECT_TIME};
 use super::{CONCURRENT_WRITES, Hub, Presence};
-use crate::agent::RETRY_PAUSE_MAX;
-use crate::problems;
+use crate::agent::retry::RETRY_PAUSE_MAX;
+use crate::problems::{self, OutdatedKey};
 use crate::protocol::KEEP_ALIVE_SECONDS_MAX;
-use crate::site::{CLONED, Condition, RESTORED_ANNOTATION, SILENT, Site};
+use crate::rotation::HubKeys;
+use crate::site::{Approval, CLONED, Condition, SILENT, Site};
 use jiff::Timestamp;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +49,7 @@ impl Silence {
 }
 
 impl Hub {
-    pub(super) async fn keep_conditions(&self, silent_after: Duration) {
+    pub(super) async fn keep_conditions(&self, silent_after: Duration, keys: &HubKeys) {
         let mut watching_since = Instant::now();
         let mut single_since = BTreeMap::new();
         self.0.links.lock().forget_absent(&BTreeSet::new());
@@ -69,9 +70,12 @@ impl Hub {
                 Vec::new()
             };
             problems::show_restored(
-                sites.iter().any(|site| {
-                    site.is_approved() && site.annotation(RESTORED_ANNOTATION).is_some()
-                }),
+                sites
+                    .iter()
+                    .any(|site| site.spec.approval == Approval::Restored),
+            );
+            problems::show_outdated_key(
+                outdated_key(keys, &sites, watching_since).filter(|_| coordinates),
             );
             single_since = self.former_clones(&sites, &single_since);
 
@@ -159,6 +163,21 @@ impl Hub {
             );
         }
     }
+}
+
+fn outdated_key(
+    keys: &HubKeys,
+    sites: &[Arc<Site>],
+    watching_since: Instant,
+) -> Option<OutdatedKey> {
+    if keys.is_exposed {
+        return Some(OutdatedKey::Exposed);
+    }
+
+    let is_trusted = !keys.outdated(sites.iter().map(Arc::as_ref)).is_empty();
+    is_trusted.then(|| OutdatedKey::Trusted {
+        is_overdue: watching_since.elapsed() >= RETRY_PAUSE_MAX,
+    })
 }
 
 fn current_condition(site: &Site) -> Option<&'static str> {

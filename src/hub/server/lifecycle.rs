@@ -2,7 +2,7 @@
 
 use super::Hub;
 use crate::options::HubSettings;
-use crate::protocol::Key;
+use crate::rotation::HubKeys;
 use crate::site::{Site, Sites};
 use crate::{OnDrop, definition, problems, update};
 use coracle_client::informer::{Event, Scope, informer};
@@ -19,7 +19,7 @@ const QUORUM_GRACE: Duration = Duration::from_secs(10);
 
 impl Hub {
     /// Never returns; dropping the future ends all links of this server.
-    pub async fn run(&self, settings: &HubSettings, key: &Key) {
+    pub async fn run(&self, settings: &HubSettings, keys: &HubKeys) {
         *self.0.settings.lock() = Some(settings.clone());
         let _running = OnDrop(|| self.deactivate());
 
@@ -38,10 +38,10 @@ impl Hub {
         let serving = async {
             drop(self.active().wait_for(|is_active| *is_active).await);
             tokio::join!(
-                self.keep_listening(settings, key),
+                self.keep_listening(settings, keys),
                 self.follow_quorum(),
                 self.follow_servers(),
-                self.keep_conditions(Duration::from_secs(settings.silent_after_seconds)),
+                self.keep_conditions(Duration::from_secs(settings.silent_after_seconds), keys),
             );
         };
         tokio::join!(self.follow_sites(), serving);
@@ -57,12 +57,13 @@ impl Hub {
 
         problems::show_start_error(None);
         problems::show_restored(false);
+        problems::show_outdated_key(None);
         problems::show_full_token(None);
     }
 
-    async fn keep_listening(&self, settings: &HubSettings, key: &Key) {
+    async fn keep_listening(&self, settings: &HubSettings, keys: &HubKeys) {
         loop {
-            if let Err(error) = self.listen(settings.listen, key).await {
+            if let Err(error) = self.listen(settings.listen, keys).await {
                 problems::show_start_error(Some(format!(
                     "cannot listen on {}: {error}",
                     settings.listen

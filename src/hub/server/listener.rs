@@ -7,8 +7,9 @@ use super::session::Session;
 use super::tunnels::{Tunnel, Tunnels};
 use crate::protocol::frames::{self, FRAME_BYTES_MAX};
 use crate::protocol::{
-    self, ANSWER_TIMEOUT, CloseOnDrop, KEEP_ALIVE_SECONDS_MAX, Key, Refusal, tls,
+    self, ANSWER_TIMEOUT, CloseOnDrop, Hello, KEEP_ALIVE_SECONDS_MAX, Refusal, tls,
 };
+use crate::rotation::HubKeys;
 use crate::{OnDrop, problems};
 use coracle_mesh::transport::{
     DRAINING, Evictions, HandshakeLimit, INCOMING_BYTES_MAX, LogLimiter, MeshSocket, Verdict,
@@ -37,7 +38,7 @@ const EVICTION_GRACE: Duration = Duration::from_secs(4);
 
 struct Listener {
     hub: Hub,
-    key: Key,
+    keys: HubKeys,
     handshakes: Mutex<HandshakeLimit>,
     evictions: Evictions,
     log: LogLimiter<u32>,
@@ -68,17 +69,20 @@ struct Greeting {
 
 impl Hub {
     /// Accepts sites until the future is dropped, or the port fails.
-    pub(super) async fn listen(&self, address: SocketAddr, key: &Key) -> io::Result<()> {
+    pub(super) async fn listen(&self, address: SocketAddr, keys: &HubKeys) -> io::Result<()> {
         let udp = bind_udp(address)?;
         let address = udp.local_addr()?;
         let tcp = TcpListener::from_std(coracle_connections::listen(address)?)?;
         let socket = MeshSocket::new(TokioRuntime.wrap_udp_socket(udp)?)?;
 
-        let config =
-            endpoint_config(&key.derive(&format!("stateless reset {}", self.members().own)));
+        let config = endpoint_config(
+            &keys
+                .current
+                .derive(&format!("stateless reset {}", self.members().own)),
+        );
         let endpoint = Endpoint::new_with_abstract_socket(
             config,
-            Some(server_config(key)?),
+            Some(server_config(keys)?),
             socket.clone(),
             Arc::new(TokioRuntime),
         )?;
@@ -89,7 +93,7 @@ impl Hub {
         let tunnels = Tunnels::default();
         let listener = Arc::new(Listener {
             hub: self.clone(),
-            key: key.clone(),
+            keys: keys.clone(),
             handshakes: Mutex::new(HandshakeLimit::new(
                 HANDSHAKES_MAX,
                 HANDSHAKES_PER_SOURCE_MAX,
@@ -106,13 +110,13 @@ impl Hub {
 }
 
 /// Until its approval, a site gets one stream and room for one message.
-fn server_config(key: &Key) -> io::Result<ServerConfig> {
+fn server_config(keys: &HubKeys) -> io::Result<ServerConfig> {
     let mut transport = protocol::transport(KEEP_ALIVE_SECONDS_MAX);
     transport
         .max_concurrent_bidi_streams(1_u32.into())
         .receive_window(FRAME_BYTES_MAX.into());
 
-    let mut config = tls::hub_config(key)?;
+    let mut config = tls::hub_config(keys)?;
     config
         .transport_config(Arc::new(transport))
         .max_incoming(INCOMING_MAX)
@@ -172,7 +176,10 @@ impl Listener {
         };
         let connection = &greeting.connection.0;
 
-        let admitted = self.hub.admit(&self.key, &greeting.applicant).await;
+        let admitted = self
+            .hub
+            .admit(&self.keys.current, &greeting.applicant)
+            .await;
         let session = admitted.and_then(|site| {
             Session::register(&self.hub, &site, connection, &greeting.applicant.hello)
         });
@@ -195,14 +202,14 @@ impl Listener {
         let _in_use = OnDrop(|| mark_tunnel(false));
 
         let refusal = tokio::select! {
-            refusal = session.run(&self.key, greeting.output, greeting.input) => refusal,
+            refusal = session.run(&self.keys, greeting.output, greeting.input) => refusal,
             Some(()) = OptionFuture::from(tunnel.map(|tunnel| tunnel.closed.cancelled())) => Refusal::Closed,
         };
         self.refuse(&greeting.applicant, connection, refusal);
     }
 
     async fn greet_in_time(&self, incoming: Incoming, source: &Source) -> Option<Greeting> {
-        let mut greeting = std::pin::pin!(greet(incoming, source.address));
+        let mut greeting = std::pin::pin!(greet(incoming, source.address, &self.keys));
         match timeout(EVICTION_GRACE, &mut greeting).await {
             Ok(greeting) => greeting,
             Err(_) => self
@@ -227,16 +234,22 @@ impl Listener {
     }
 }
 
-/// Completes the handshake and reads the hello.
-async fn greet(incoming: Incoming, address: IpAddr) -> Option<Greeting> {
+/// Completes the handshake and reads the hello. A query for the key ends here.
+async fn greet(incoming: Incoming, address: IpAddr, keys: &HubKeys) -> Option<Greeting> {
     let connection = CloseOnDrop(incoming.await.ok()?);
     let key = tls::peer_fingerprint(&connection.0)?;
 
-    let (output, mut input) = connection.0.accept_bi().await.ok()?;
-    let hello = frames::read(&mut input)
+    let (mut output, mut input) = connection.0.accept_bi().await.ok()?;
+    let hello: Hello = frames::read(&mut input)
         .await
         .inspect_err(|_| Refusal::Protocol.close(&connection.0))
         .ok()?;
+    if hello.is_key_query {
+        frames::write(&mut output, &keys.succession).await.ok()?;
+        connection.0.closed().await;
+        return None;
+    }
+
     Some(Greeting {
         connection,
         applicant: Applicant {

@@ -6,10 +6,13 @@ use super::{Hub, Presence};
 use crate::protocol::frames::{self, FrameError};
 use crate::protocol::stream::{self, StreamLimits};
 use crate::protocol::{
-    CONNECTION_WINDOW_BYTES, Hello, KEEP_ALIVE_SECONDS_MAX, Key, Refusal, SiteMessage, Standing,
+    CONNECTION_WINDOW_BYTES, Hello, KEEP_ALIVE_SECONDS_MAX, Refusal, SiteMessage, Standing,
+    fingerprint_of,
 };
 use crate::report::Report;
+use crate::rotation::HubKeys;
 use crate::site::{Access, Approval, CLONED, Site};
+use crate::token::Token;
 use crate::update;
 use coracle_client::token_bucket::{Rate, TokenBucket};
 use parking_lot::Mutex;
@@ -42,6 +45,8 @@ pub struct Session {
     uid: String,
     key: String,
     access: Access,
+    /// The fingerprint of the hub's key that the site trusts.
+    hub_key: Option<String>,
     state: Mutex<State>,
     /// Notified when the newest report has to be written.
     outdated: Notify,
@@ -96,6 +101,11 @@ impl Session {
             uid: change.uid,
             key: site.spec.key.clone(),
             access: hello.access,
+            hub_key: hello
+                .token
+                .parse()
+                .ok()
+                .map(|token: Token| fingerprint_of(&token.fingerprint)),
             state: Mutex::new(State {
                 published: record,
                 has_quorum: hello.origin.has_quorum,
@@ -108,7 +118,7 @@ impl Session {
     }
 
     /// Returns why the link must end. The parts run side by side, so a site that reads nothing delays no revocation.
-    pub async fn run(&self, hub_key: &Key, output: SendStream, input: RecvStream) -> Refusal {
+    pub async fn run(&self, keys: &HubKeys, output: SendStream, input: RecvStream) -> Refusal {
         let (standing, standings) = watch::channel(Standing::default());
         let mut quorum = self.hub.0.has_quorum.subscribe();
         let hub = self.hub.clone();
@@ -118,7 +128,7 @@ impl Session {
         tokio::select! {
             biased;
             _ = quorum.wait_for(|has_quorum| !has_quorum) => Refusal::Busy,
-            refusal = self.supervise(hub_key, &standing) => refusal,
+            refusal = self.supervise(keys, &standing) => refusal,
             refusal = self.read_messages(input) => refusal,
             () = send_standings(standings, output) => Refusal::Closed,
             () = self.store_reports() => Refusal::Closed,
@@ -126,10 +136,10 @@ impl Session {
         }
     }
 
-    async fn supervise(&self, hub_key: &Key, standing: &watch::Sender<Standing>) -> Refusal {
+    async fn supervise(&self, keys: &HubKeys, standing: &watch::Sender<Standing>) -> Refusal {
         loop {
             let before = standing.borrow().clone();
-            match self.review(hub_key, before) {
+            match self.review(keys, before) {
                 Ok(now) => update(standing, now),
                 Err(refusal) => return refusal,
             }
@@ -143,7 +153,7 @@ impl Session {
     }
 
     /// Checks the link against its Site and the site's other links, and returns its new standing.
-    fn review(&self, hub_key: &Key, mut standing: Standing) -> Result<Standing, Refusal> {
+    fn review(&self, keys: &HubKeys, mut standing: Standing) -> Result<Standing, Refusal> {
         let site = self.hub.site_with_key(&self.key).ok_or(Refusal::Closed)?;
         if site.spec.approval == Approval::Revoked {
             return Err(Refusal::Revoked);
@@ -153,10 +163,11 @@ impl Session {
         }
 
         standing.name.clone_from(&self.link.name);
+        standing.succession.clone_from(&keys.succession);
         standing.is_cloned = site.condition(CLONED).is_some();
         if site.is_approved() && !standing.is_approved {
             standing.is_approved = true;
-            standing.receipt = Some(hub_key.receipt(site.name(), &self.key));
+            standing.receipt = Some(keys.current.receipt(site.name(), &self.key));
             self.link
                 .connection
                 .set_receive_window(CONNECTION_WINDOW_BYTES.into());
@@ -232,6 +243,7 @@ impl Session {
         state.report.is_some()
             && site.status.report == state.report
             && site.status.access == Some(self.access)
+            && site.status.hub_key == self.hub_key
     }
 
     /// The Site, if this link may write its report and has a newer one.
@@ -261,7 +273,7 @@ impl Session {
             };
 
             let may_write = self.hub.0.links.lock().take_report_write(&self.uid);
-            let fields = || json!({"report": self.state.lock().report, "access": self.access});
+            let fields = || json!({"report": self.state.lock().report, "access": self.access, "hubKey": self.hub_key});
             if may_write && let Err(error) = self.hub.write_status(&site, fields).await {
                 tracing::debug!(
                     "hub: cannot store the report of the site {}: {error}; retrying",

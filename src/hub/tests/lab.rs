@@ -1,5 +1,6 @@
 //! A hub, and sites that dial it.
 
+use crate::agent::retry::Attempt;
 use crate::protocol::{Hello, Standing, frames};
 use crate::servers::{self, Members, Servers};
 use crate::token::{self, SiteToken};
@@ -186,7 +187,7 @@ impl Lab {
             let key = key.clone();
             lab.hubs.push(hub.clone());
             lab.tasks
-                .push(spawn(async move { hub.run(&settings, &key).await }));
+                .push(spawn(async move { hub.run(&settings, &key.into()).await }));
             until("the hub's port", || lab.hubs[index].address().is_some()).await;
         }
         lab
@@ -307,7 +308,9 @@ pub struct RawLink {
 
 impl RawLink {
     pub async fn open(settings: &SiteSettings, key: &Key) -> Result<RawLink, Refusal> {
-        let link = crate::agent::dial::connect(settings, key).await.unwrap();
+        let link = crate::agent::dial::connect(settings, key, &Attempt::default())
+            .await
+            .unwrap();
         let (mut output, mut input) = link.connection.open_bi().await.unwrap();
         let hello = Hello {
             name: settings.name.clone(),

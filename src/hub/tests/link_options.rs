@@ -1,12 +1,15 @@
 //! Options and keys, which a cluster keeps for all its servers.
 
 use super::lab::{
-    Cluster, Group, Lab, Server, TIMEOUT, Task, approved, hub_settings, spawn, until,
+    Cluster, Group, Lab, Server, TIMEOUT, Task, approved, hub_settings, pending, spawn, until,
 };
-use crate::secrets::{self, HUB_KEY, NAMESPACE};
+use crate::rotation::{self, HubKeys};
+use crate::secrets::{self, HUB_KEY, NAMESPACE, NEXT_HUB_KEY};
 use crate::site::REENROL_ANNOTATION;
 use crate::supervisor::Supervisor;
-use crate::{Approval, LinkState, Options};
+use crate::token::{self, SiteToken};
+use crate::{Approval, Key, LinkState, Options, Refusal, SiteSettings};
+use coracle_releases::SigningKey;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 use std::sync::Arc;
@@ -119,4 +122,100 @@ async fn a_site_keeps_its_key_on_another_server_until_the_hub_asks_for_a_new_one
     )
     .await;
     assert_eq!(lab.hubs[0].sites().borrow().len(), 2);
+}
+
+async fn until_secret(cluster: &Cluster, name: &str, condition: fn(&Option<Secret>) -> bool) {
+    let polling = async {
+        while !condition(&secrets::get(&cluster.client, name).await.unwrap()) {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, polling).await.unwrap();
+}
+
+/// Returns a release key that the cluster trusts.
+async fn follow_a_channel(cluster: &Cluster) -> SigningKey {
+    let key = SigningKey::create(&tempfile::tempdir().unwrap().path().join("key")).unwrap();
+    let state = json!({"settings": {"channel": "hub", "keys": [key.public()]}});
+    let secret = secrets::new(
+        "coracle-release-state",
+        "Opaque",
+        state.to_string().as_bytes(),
+    );
+
+    let follower = coracle_api::User {
+        name: "system:coracle:releases".to_owned(),
+        groups: vec!["system:masters".to_owned()],
+        ..Default::default()
+    };
+    let client = coracle_client::Client::new(cluster.server.api.in_process_transport(follower));
+    secrets::write(&client, &secret).await.unwrap();
+    key
+}
+
+#[tokio::test]
+async fn a_site_follows_rotations_and_never_returns_to_an_old_key() {
+    let hub = Cluster::start().await;
+    let [hub_node, _] = Node::pair(&hub);
+    // The port must outlast the hub's restarts, so it is on a loopback address of this test alone.
+    let mut settings = hub_settings();
+    settings.listen = (
+        [127, 66, rand::random(), rand::random()],
+        crate::protocol::PORT,
+    )
+        .into();
+    let addresses = vec![settings.listen.to_string()];
+    let _hub = hub_node.start(
+        &hub,
+        Options {
+            hub: Some(settings),
+            site: None,
+        },
+    );
+    until("the hub", || hub_node.is_hub()).await;
+    let token = token::create(&hub.client, SiteToken::default())
+        .await
+        .unwrap();
+    let first_keys = HubKeys::fetch(&hub.client).await.unwrap();
+
+    // Whoever cannot read the key cannot replace it.
+    let unproven = HubKeys::from(Key::generate().unwrap());
+    secrets::write(&hub.client, &unproven.to_secret(NEXT_HUB_KEY).unwrap())
+        .await
+        .unwrap();
+    until_secret(&hub, NEXT_HUB_KEY, Option::is_none).await;
+    assert!(HubKeys::fetch(&hub.client).await.unwrap() == first_keys);
+
+    // The site is off during two rotations.
+    let site = Cluster::start().await;
+    let signers = [follow_a_channel(&site).await];
+    for now in [10, 20] {
+        rotation::request(&hub.client, &signers, now).await.unwrap();
+        until_secret(&hub, NEXT_HUB_KEY, Option::is_none).await;
+    }
+    let [node, _] = Node::pair(&site);
+    let _site = node.start(
+        &site,
+        Options {
+            hub: None,
+            site: Some(SiteSettings::new(
+                addresses,
+                token.to_string(),
+                "shop".to_owned(),
+            )),
+        },
+    );
+    until_secret(&site, secrets::PINNED_HUB_KEY, Option::is_some).await;
+
+    // A stolen server and an old snapshot both have only the first key.
+    let mut stored = secrets::get(&hub.client, HUB_KEY).await.unwrap().unwrap();
+    stored.data = first_keys.to_secret(HUB_KEY).unwrap().data;
+    secrets::write(&hub.client, &stored).await.unwrap();
+    until("the refusal", || {
+        node.link() == LinkState::Refused(Refusal::OtherHub)
+    })
+    .await;
+
+    rotation::request(&hub.client, &signers, 30).await.unwrap();
+    until("the link", || node.link() == pending("shop")).await;
 }
