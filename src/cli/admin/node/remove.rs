@@ -84,7 +84,7 @@ const KEY_ADVICE: [(&str, &str); 3] = [
     ),
     (
         HUB_KEY,
-        "A new key of this hub needs a new token at every site: see docs/remote-sites/hub-enrolment.md.\n",
+        "For a new key of this hub, run `coracle site key rotate` once the certificate authority is replaced.\n",
     ),
 ];
 

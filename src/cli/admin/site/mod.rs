@@ -1,6 +1,7 @@
 //! `coracle site`: the verbs of a hub, which sees and manages other clusters.
 
 mod approval;
+mod key;
 mod kubeconfig;
 mod list;
 mod rename;
@@ -30,6 +31,9 @@ enum SiteVerb {
     /// Manage the tokens with which sites ask for approval.
     #[command(subcommand)]
     Token(token::Verb),
+    /// Show or replace the key by which sites know this hub.
+    #[command(subcommand)]
+    Key(key::Verb),
     #[command(flatten)]
     Approval(approval::Verb),
     /// Print a kubeconfig that reaches a site through the hub, with your own credentials.
@@ -43,6 +47,7 @@ pub async fn run(args: SiteArgs, client: ClientArgs) -> Outcome {
         SiteVerb::Rollout(verb) => rollout::run(verb, client).await,
         SiteVerb::Show(args) => show::run(args, client).await,
         SiteVerb::Token(verb) => token::run(verb, client).await,
+        SiteVerb::Key(verb) => key::run(verb, client).await,
         SiteVerb::Approval(verb) => approval::run(verb, client).await,
     }
 }
