@@ -15,6 +15,7 @@ mod problems;
 pub mod protocol;
 pub mod proxy;
 pub mod report;
+pub mod restore;
 pub mod rollout;
 pub mod rotation;
 pub mod secrets;

@@ -1,6 +1,5 @@
 //! The Secrets with a cluster's options and keys. The API lets only the servers write them, and snapshots have them.
 
-use crate::options::ClusterOptions;
 use crate::protocol::{Key, KeyError};
 use coracle_client::{Client, ClientError};
 use k8s_openapi::ByteString;
@@ -8,7 +7,7 @@ use k8s_openapi::api::core::v1::Secret;
 
 pub const NAMESPACE: &str = "kube-system";
 pub(crate) const STATE_TYPE: &str = "coracle.dev/hub-state";
-pub const OPTIONS: &str = "coracle-hub-state-options";
+pub(crate) const OPTIONS: &str = "coracle-hub-state-options";
 pub const HUB_KEY: &str = "coracle-hub-state-hub";
 /// The servers make a new key when it is deleted.
 pub const SITE_KEY: &str = "coracle-hub-state-site";
@@ -93,12 +92,3 @@ pub async fn read_key(client: &Client, name: &str) -> Result<Option<Key>, StateE
 }
 
 
-
-/// Changes the Secret [`OPTIONS`] of a snapshot: the site may have lowered its ceiling since. Returns whether the cluster
-/// is a site.
-pub fn withdraw_access(secret: &mut Secret) -> Result<bool, StateError> {
-    let mut options: ClusterOptions = json(secret)?;
-    options.site.withdraw_access();
-    set(secret, CONTENT, &serde_json::to_vec(&options)?);
-    Ok(options.site.current.is_some())
-}

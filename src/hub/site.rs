@@ -16,7 +16,6 @@ pub const TOKEN_ANNOTATION: &str = "coracle.dev/site-token";
 pub const ADDRESS_ANNOTATION: &str = "coracle.dev/site-address";
 /// On a revoked Site: every cluster with its key is told to enrol with a new one.
 pub const REENROL_ANNOTATION: &str = "coracle.dev/site-reenrol";
-pub const RESTORED_ANNOTATION: &str = "coracle.dev/site-restored";
 
 pub const SILENT: &str = "Silent";
 pub const CLONED: &str = "Cloned";

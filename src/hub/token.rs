@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 pub const TYPE: &str = "coracle.dev/hub-token";
-const PREFIX: &str = "coracle-hub-token-";
+pub(crate) const PREFIX: &str = "coracle-hub-token-";
 const VERIFIER: &str = "verifier";
 /// The default of [`SiteToken::max_pending`].
 pub const MAX_PENDING: u32 = 200;

@@ -22,4 +22,4 @@ pub use report::{ReleaseId, ReleaseReport};
 pub use state::{RolloutState, Timing};
 pub use status::{Phase, ReleaseProgress, RolloutStatus, SiteProgress};
 pub use store::StateError;
-pub(crate) use store::{NAME as STATE_CONFIG_MAP, Stored};
+pub(crate) use store::{KEY as STATE_KEY, NAME as STATE_CONFIG_MAP, Stored};

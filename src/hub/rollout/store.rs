@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 const NAMESPACE: &str = "kube-system";
 pub const NAME: &str = "coracle-hub-rollout";
-const KEY: &str = "state";
+pub const KEY: &str = "state";
 const CONFLICTS_MAX: u32 = 6;
 
 #[derive(Debug, thiserror::Error)]

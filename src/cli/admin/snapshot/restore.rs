@@ -114,29 +114,42 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
 }
 
 fn print_hub_advice(access: &SnapshotAccess) {
-    if access.is_site && access.has_new_authority {
+    let hub = &access.hub;
+    for key in &hub.damaged {
+        println!(
+            "Warning: {key} is damaged. Start the node with all its --hub flags, and check `coracle status`."
+        );
+    }
+
+    if hub.is_site && access.has_new_authority {
         println!(
             "Warning: this site's hub still accepts the old boards. The site gets a new key, so start it with a valid \
              --hub-token and its other flags. Then run `coracle site approve NEW --replace OLD` on the hub."
         );
-    } else if access.is_site {
+    } else if hub.is_site {
         println!(
             "This site reports to its hub again. The hub gets access only if you start the node with --hub-address and \
              --hub-access."
         );
     }
 
-    if access.has_hub_key && access.has_new_authority {
+    if hub.is_hub && access.has_new_authority {
         println!(
-            "Warning: this hub keeps its key and its site tokens. Sites accept an old server that answers at the hub's \
-             address, until they have a token of a new key: see docs/remote-sites/hub-enrolment.md."
+            "Warning: sites still accept an old server that answers at this hub's address. After the start, run \
+             `coracle site key rotate`. The site tokens are revoked."
         );
     }
-    if !access.sites.is_empty() {
+    if !hub.sites.is_empty() {
         println!(
-            "Warning: this hub accepts these sites, even if they were revoked since: {}. After the start, revoke those \
-             again, and confirm the others with `coracle site approve --restored`.",
-            access.sites.join(", ")
+            "These sites wait for confirmation: {}. After the start, revoke those that were revoked since, and confirm \
+             the others with `coracle site approve --restored`.",
+            hub.sites.join(", ")
+        );
+    }
+    if hub.has_rollouts {
+        println!(
+            "Rollouts are paused, because one may have been stopped since. Withdraw bad releases, and then run \
+             `coracle site rollout resume`."
         );
     }
 }

@@ -9,8 +9,7 @@ use crate::pki::{AUTHORITY, TOKEN_KEYS};
 use crate::{ClusterConfig, KEY_ANNOTATION};
 use anyhow::Context;
 use coracle_backup::Amendments;
-use coracle_hub::secrets::{HUB_KEY, SITE_KEY};
-use coracle_hub::site::RESTORED_ANNOTATION;
+use coracle_hub::restore::HubSnapshot;
 use coracle_join_token::JoinToken;
 use coracle_mesh::identity::{Authority, NodeIdentity, NodeSubject};
 use coracle_mesh::join::Role;
@@ -42,25 +41,23 @@ pub struct SnapshotAccess {
     pub tokens: BTreeMap<String, JoinToken>,
     /// Whether the authority and the signing key for service account tokens are replaced.
     pub has_new_authority: bool,
-    /// The names of the approved sites, if the cluster is a hub.
-    pub sites: Vec<String>,
-    /// Whether the cluster is a site of a hub.
-    pub is_site: bool,
-    /// A hub's key is never replaced here: all sites would be locked out, and would still trust the old key.
-    pub has_hub_key: bool,
+    pub hub: HubSnapshot,
     removed: RemovedNodes,
     /// Store keys of the Secrets with the cluster's keys.
     key_secrets: Vec<String>,
     /// Store keys of the objects to leave out.
     omitted: BTreeSet<String>,
-    /// By store key: replicated volumes, amended so that their copies can bring newer records, marked Sites, and a
-    /// site's options.
+    /// By store key: replicated volumes, amended so that their copies can bring newer records.
     amended: BTreeMap<String, Vec<u8>>,
 }
 
 impl SnapshotAccess {
     /// Takes note of one object of the snapshot.
     pub fn add(&mut self, key: &str, json: &[u8], stolen: &[String]) -> Result<(), anyhow::Error> {
+        if self.hub.add(key, json) {
+            return Ok(());
+        }
+
         let unreadable = || format!("cannot read {key} in the snapshot");
         let object = || serde_json::from_slice::<Value>(json).with_context(unreadable);
         if let Some(name) = key.strip_prefix("nodes/") {
@@ -92,15 +89,6 @@ impl SnapshotAccess {
                 self.amended
                     .insert(key.to_owned(), serde_json::to_vec(&volume)?);
             }
-        } else if let Some(name) = key.strip_prefix("sites.coracle.dev/") {
-            let mut site = object()?;
-            if site.field(["spec", "approval"]) == "Approved" {
-                // It may have been revoked since. `coracle status` says so until a person has checked.
-                site.set(["metadata", "annotations", RESTORED_ANNOTATION], "true");
-                self.amended
-                    .insert(key.to_owned(), serde_json::to_vec(&site)?);
-                self.sites.push(name.to_owned());
-            }
         } else if key.starts_with("pods/") && !stolen.is_empty() {
             // Their service account tokens end with them.
             let pod = object()?;
@@ -111,17 +99,8 @@ impl SnapshotAccess {
                 self.omitted.insert(key.to_owned());
             }
         } else if let Some(name) = key.strip_prefix("secrets/kube-system/") {
-            if [AUTHORITY.name, TOKEN_KEYS.name, SITE_KEY].contains(&name) {
+            if [AUTHORITY.name, TOKEN_KEYS.name].contains(&name) {
                 self.key_secrets.push(key.to_owned());
-            } else if name == HUB_KEY {
-                self.has_hub_key = true;
-            } else if name == coracle_hub::secrets::OPTIONS {
-                let mut stored = object()?;
-                let mut options: Secret = serde_json::from_slice(json).with_context(unreadable)?;
-                self.is_site = coracle_hub::secrets::withdraw_access(&mut options)?;
-                stored.set("data", serde_json::to_value(options.data)?);
-                self.amended
-                    .insert(key.to_owned(), serde_json::to_vec(&stored)?);
             } else if name == secret::NAME || text(&object()?, "/type") == coracle_join_token::TYPE
             {
                 let found: Secret = serde_json::from_slice(json).with_context(unreadable)?;
@@ -191,6 +170,14 @@ impl SnapshotAccess {
         if is_new {
             self.omitted.extend(self.key_secrets.iter().cloned());
         }
+        for (key, change) in self.hub.take_changes(is_new) {
+            if let Some(json) = change {
+                self.amended.insert(key, json);
+            } else {
+                self.omitted.insert(key);
+            }
+        }
+
         let prepare = move |pki: &Path| -> Result<(), anyhow::Error> {
             // The server reads this file before it listens, and the cluster's list only afterwards.
             if removed != known {
@@ -227,34 +214,4 @@ fn replace_keys(
         identity.install(&certificate, &authority.trusted_pem())?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_new_authority_drops_the_key_of_a_site_but_not_that_of_a_hub() {
-        let [site_key, hub_key] =
-            [SITE_KEY, HUB_KEY].map(|name| format!("secrets/kube-system/{name}"));
-        let directory = tempfile::tempdir().unwrap();
-
-        for authority in [false, true] {
-            let mut access = SnapshotAccess::default();
-            access.add(&site_key, b"{}", &[]).unwrap();
-            access.add(&hub_key, b"{}", &[]).unwrap();
-
-            let revocations = Revocations {
-                stolen: Vec::new(),
-                join_tokens: false,
-                authority,
-            };
-            let omitted = access
-                .revoke(&revocations, directory.path())
-                .unwrap()
-                .omitted;
-            assert_eq!(omitted.contains(&site_key), authority);
-            assert!(access.has_hub_key && !omitted.contains(&hub_key));
-        }
-    }
 }
