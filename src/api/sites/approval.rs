@@ -9,10 +9,20 @@ use coracle_object::json_fields::text;
 use serde_json::Value;
 
 const APPROVAL: &str = "/spec/approval";
+/// On a revoked Site: it may be deleted. The value is its UID, so that a copy of the object is protected again.
+pub const FORGET_ANNOTATION: &str = "coracle.dev/site-forget";
+
+fn forget_mark(site: &Value) -> Option<&str> {
+    site.pointer("/metadata/annotations")?
+        .get(FORGET_ANNOTATION)?
+        .as_str()
+}
 
 /// A revoked Site keeps its key out, so a tool that prunes objects must not delete it.
 pub(crate) fn check_deletion(kind: &Kind, object: &Value) -> ApiResult<()> {
-    if (kind.group, kind.plural) != (GROUP, PLURAL) || text(object, APPROVAL) != "Revoked" {
+    let is_revoked =
+        (kind.group, kind.plural) == (GROUP, PLURAL) && text(object, APPROVAL) == "Revoked";
+    if !is_revoked || forget_mark(object) == Some(text(object, "/metadata/uid")) {
         return Ok(());
     }
 
@@ -40,7 +50,9 @@ impl Api {
                     "the site is revoked; `coracle site approve {name} --force` lets everybody in who has its key"
                 )));
             }
-            ((old, new), Some(user)) if old != new => user,
+            ((old, new), Some(user)) if old != new || forget_mark(before) != forget_mark(site) => {
+                user
+            }
             _ => return Ok(Ok(())),
         };
 
@@ -59,7 +71,7 @@ impl Api {
             return Ok(Ok(()));
         }
         Ok(Err(format!(
-            "the user {:?} needs the verb \"approve\" on sites to set spec.approval",
+            "the user {:?} needs the verb \"approve\" on sites to set spec.approval or {FORGET_ANNOTATION}",
             user.name
         )))
     }

@@ -7,6 +7,7 @@ mod approval;
 mod from_hub;
 mod to_site;
 
+pub use approval::FORGET_ANNOTATION;
 pub(crate) use approval::check_deletion;
 pub(crate) use from_hub::{VIEWERS, is_from_hub, is_viewer};
 pub(crate) use to_site::site_of;

@@ -329,6 +329,7 @@ async fn sites_are_validated_and_only_approvers_change_their_approval() {
     };
     let patch = |spec: Value| format!("PATCH {SITES}/shop {}", json!({"spec": spec}));
     let label = json!({"metadata": {"labels": {"region": "north"}}});
+    let forget = json!({"metadata": {"annotations": {"coracle.dev/site-forget": "another-uid"}}});
     let config_map = |name: &str| format!("GET /api/v1/namespaces/kube-system/configmaps/{name}");
 
     for (user, line, code) in [
@@ -344,6 +345,7 @@ async fn sites_are_validated_and_only_approvers_change_their_approval() {
         ("labeller", site("other", "b"), 403),
         ("approver", patch(json!({"approval": "Revoked"})), 200),
         ("labeller", patch(json!({"approval": "Pending"})), 403),
+        ("labeller", format!("PATCH {SITES}/shop {forget}"), 403),
         (OWNER, format!("DELETE {SITES}/shop"), 403),
         (OWNER, format!("DELETE {SITES}"), 403),
         (OWNER, patch(json!({"approval": "Approved"})), 403),
