@@ -2,7 +2,7 @@
 //! hub. It is only collected when one of them asks.
 
 use crate::cluster::{
-    Checks, ClusterStatus, Problem, RemoteAgents, Severity, VolumeState, collect,
+    Checks, ClusterStatus, HubLink, Problem, RemoteAgents, Severity, VolumeState, collect,
 };
 use coracle_client::{Client, ClientError};
 use coracle_containment::Work;
@@ -34,7 +34,13 @@ pub const PROBING: Checks = Checks {
 
 /// A part of the server that adds to its status and metrics. The trials of releases do not ask it.
 pub trait Source: Send + Sync {
-    fn problems(&self) -> BoxFuture<'_, Vec<Problem>>;
+    fn problems(&self) -> BoxFuture<'_, Vec<Problem>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
+    fn hub_link(&self) -> Option<HubLink> {
+        None
+    }
 
     fn write_metrics(&self, _page: &mut TextEncoder) {}
 }
@@ -132,10 +138,15 @@ impl Health {
             )))
         };
         let status = timeout(TIMEOUT, collecting).await.unwrap_or_else(late);
-        let status = status.unwrap_or_else(|error| ClusterStatus::unknown(&error));
+        let mut status = status.unwrap_or_else(|error| ClusterStatus::unknown(&error));
         if checks.is_itemized {
             return status;
         }
+        status.hub = self
+            .sources
+            .lock()
+            .iter()
+            .find_map(|source| source.hub_link());
 
         let mut newest = self.newest.lock();
         newest.verdict = Some((coracle_object::clock::now().as_second(), status.well));

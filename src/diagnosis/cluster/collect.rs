@@ -258,6 +258,7 @@ pub async fn collect(
     Ok(ClusterStatus {
         site_problems: knows_sites.then_some(site_problems),
         release,
+        hub: None,
         in_progress,
         time: time(now),
         well: problems

@@ -63,12 +63,26 @@ pub struct ClusterStatus {
     /// Missing unless the cluster follows a release channel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<release::ReleaseStatus>,
+    /// Missing unless the cluster is a site of a hub.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hub: Option<HubLink>,
     /// When the first certificate of a node ends. Nodes renew them months before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates_expire: Option<String>,
     /// The newest snapshot on the server that answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_snapshot: Option<String>,
+}
+
+/// A site's link to its hub, as the answering server sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HubLink {
+    pub addresses: Vec<String>,
+    /// For people, such as `connected as shop-1`.
+    pub state: String,
+    /// The ceiling for the hub's users: `none`, `view` or `admin`.
+    pub access: String,
 }
 
 /// An object that does not have what it asks for yet, and still has time.

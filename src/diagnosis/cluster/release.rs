@@ -54,6 +54,8 @@ pub struct HubProgress {
     pub is_upgrading: bool,
     /// The number of a newer release that the hub does not allow yet.
     pub withheld: Option<u64>,
+    /// The cause of the last [`Delay`] is that none of the site's keys has signed the channel.
+    pub is_untrusted: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,6 +130,11 @@ impl std::fmt::Display for ReleaseStatus {
 }
 
 impl ReleaseStatus {
+    /// Whether the site refuses the signature of its hub's channel.
+    pub fn refuses_hub_channel(&self) -> bool {
+        self.delay.is_some() && self.hub.is_some_and(|hub| hub.is_untrusted)
+    }
+
     /// `None`: the cluster follows no channel.
     pub async fn fetch(client: &Client) -> Result<Option<ReleaseStatus>, ClientError> {
         let config_map = match fetch(client, CONFIG_MAP, &[]).await {

@@ -11,13 +11,15 @@ const LISTED_MAX: usize = 3;
 const REPORTED_CODES_MAX: usize = 5;
 
 /// Each of these has a Site as its object. The subject of `SiteUnwell` is the code that the site reports.
-const OF_SITES: [Code; 4] = [
+const OF_SITES: [Code; 5] = [
+    Code::SiteClockSkew,
     Code::SiteCloned,
     Code::SitePending,
     Code::SiteSilent,
     Code::SiteUnwell,
 ];
-const OF_HUBS: [Code; 4] = [
+const OF_HUBS: [Code; 5] = [
+    Code::HubChannelRefused,
     Code::HubChannelUnreadable,
     Code::SiteRolloutStalled,
     Code::SiteRolloutStopped,
@@ -79,6 +81,8 @@ pub fn summary(problems: &[&Problem]) -> Option<Problem> {
     let cause = match code {
         Code::SiteSilent => Cause::new(format!("{count} sites are silent"))
             .mend("check that the hub can be reached from outside, and then the sites' power and internet links"),
+        Code::SiteClockSkew => Cause::new(format!("the clocks of {count} sites differ from the hub's"))
+            .mend("check the hub's own clock first"),
         Code::SiteCloned => Cause::new(format!("{count} sites have clones")),
         Code::SitePending => Cause::new(format!("{count} sites wait for approval")),
         _ => Cause::new(format!("{count} sites report problems")).said(&reported_codes(problems)),

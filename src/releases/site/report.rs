@@ -20,6 +20,7 @@ pub struct Hindrance {
     kind: DelayKind,
     message: String,
     alarm_seconds: u64,
+    is_untrusted: bool,
 }
 
 impl Hindrance {
@@ -28,6 +29,7 @@ impl Hindrance {
             kind: DelayKind::Working,
             message,
             alarm_seconds: BEHIND_SECONDS_MAX,
+            is_untrusted: false,
         }
     }
 
@@ -37,6 +39,7 @@ impl Hindrance {
             kind: DelayKind::Held,
             message,
             alarm_seconds: settings.hold_alarm_seconds,
+            is_untrusted: false,
         }
     }
 
@@ -73,10 +76,14 @@ impl Hindrance {
             kind,
             message,
             alarm_seconds,
+            is_untrusted: matches!(error, SiteError::Index(IndexError::Untrusted)),
         }
     }
 
     pub fn record(self, status: &mut ReleaseStatus) {
+        if let Some(hub) = &mut status.hub {
+            hub.is_untrusted = self.is_untrusted;
+        }
         status.delay = Some(self.after(
             status.delay.take(),
             coracle_object::clock::now().as_second(),
