@@ -65,6 +65,9 @@ spec:
               hubKey:
                 type: string
                 description: Fingerprint of the hub's key that the site trusts.
+              clockSkewSeconds:
+                type: integer
+                description: How far the site's clock is ahead of the hub's, from five minutes on.
               conditions:
                 type: array
                 description: Silent and Cloned, while they are true.

@@ -8,7 +8,9 @@
 
 mod agent;
 pub mod channel;
+pub mod clock;
 pub mod definition;
+mod link_status;
 mod options;
 pub mod overview;
 mod problems;

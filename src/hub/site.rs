@@ -70,6 +70,9 @@ pub struct SiteStatus {
     /// The fingerprint of the hub's key that the site trusted at its last report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hub_key: Option<String>,
+    /// How far the site's cluster time is ahead of the hub's, if that is notable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock_skew_seconds: Option<i64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

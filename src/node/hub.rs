@@ -56,6 +56,7 @@ impl Node {
 
         parts.overview.attach(hub.clone());
         parts.health.add_source(parts.overview.clone());
+        parts.health.add_source(Arc::new(agent.clone()));
         self.report_to_hub(parts.health.clone(), &agent);
 
         self.supervise_hub(Supervisor {

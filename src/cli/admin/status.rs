@@ -116,6 +116,10 @@ fn report(status: &ClusterStatus, headers: bool) -> String {
     if let Some(release) = &status.release {
         let _ = writeln!(out, "Running: {release}");
     }
+    if let Some(hub) = &status.hub {
+        let _ = writeln!(out, "Hub: {} ({})", hub.addresses.join(", "), hub.state);
+        let _ = writeln!(out, "Hub access: {}", hub.access);
+    }
     let pods = status.pods;
     let _ = write!(out, "Pods: {} running", pods.running);
     for (count, state) in [(pods.pending, "pending"), (pods.failed, "failed")] {

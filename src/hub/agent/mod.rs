@@ -61,6 +61,7 @@ struct Shared {
     sequence: AtomicU64,
     started: Instant,
     access: Mutex<Access>,
+    addresses: Mutex<Vec<String>>,
     handlers: Mutex<BTreeMap<StreamKind, Handler>>,
     /// Set once the hub has accepted it.
     connection: watch::Sender<Option<Connection>>,
@@ -89,6 +90,7 @@ impl Agent {
             sequence: AtomicU64::new(0),
             started: Instant::now(),
             access: Mutex::default(),
+            addresses: Mutex::default(),
             handlers: Mutex::default(),
             connection: watch::Sender::default(),
             holder: Mutex::default(),
@@ -104,6 +106,11 @@ impl Agent {
     /// The site's ceiling. A change ends the link and all its streams.
     pub fn access(&self) -> Access {
         *self.0.access.lock()
+    }
+
+    /// The hub's. It is empty unless the cluster is a site.
+    pub fn addresses(&self) -> Vec<String> {
+        self.0.addresses.lock().clone()
     }
 
     pub fn state(&self) -> watch::Receiver<LinkState> {
@@ -162,8 +169,10 @@ impl Agent {
     /// Keeps the site linked. Never returns; dropping the future ends the link.
     pub async fn run(&self, settings: &SiteSettings, key: &Key) {
         *self.0.access.lock() = settings.access;
+        self.0.addresses.lock().clone_from(&settings.addresses);
         let _running = OnDrop(|| {
             *self.0.access.lock() = Access::None;
+            self.0.addresses.lock().clear();
             update(&self.0.reporting, false);
             update(&self.0.offer, None);
             update(&self.0.state, LinkState::Idle);

@@ -2,6 +2,7 @@
 
 use super::dial::Link;
 use super::{Agent, LinkState};
+use crate::clock::TimeSender;
 use crate::options::SiteSettings;
 use crate::protocol::frames::{self, FrameError};
 use crate::protocol::stream::{self, StreamLimits};
@@ -74,6 +75,7 @@ struct Session<'a> {
     agent: &'a Agent,
     connection: &'a Connection,
     output: Mutex<SendStream>,
+    time: TimeSender,
 }
 
 impl Agent {
@@ -106,6 +108,7 @@ impl Agent {
             agent: self,
             connection,
             output: Mutex::new(output),
+            time: TimeSender::default(),
         };
         let agent = self.clone();
         let find_handler = move |kind| {
@@ -145,7 +148,8 @@ impl Agent {
 }
 
 impl Session<'_> {
-    async fn send(&self, message: SiteMessage) -> Result<(), FrameError> {
+    async fn send(&self, mut message: SiteMessage) -> Result<(), FrameError> {
+        message.time = self.time.next(message.report.is_some());
         frames::write(&mut *self.output.lock().await, &message).await
     }
 
@@ -179,7 +183,7 @@ impl Session<'_> {
                 }
                 self.send(SiteMessage {
                     has_quorum: Some(has_quorum),
-                    report: None,
+                    ..SiteMessage::default()
                 })
                 .await?;
             }
@@ -204,7 +208,7 @@ impl Session<'_> {
                 sent = Some(report);
                 self.send(SiteMessage {
                     report: sent.clone(),
-                    has_quorum: None,
+                    ..SiteMessage::default()
                 })
                 .await?;
             }

@@ -74,6 +74,9 @@ pub struct SiteMessage {
     /// The answer to a probe.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub has_quorum: Option<bool>,
+    /// The site's cluster time in Unix seconds: with each report, and after a step of its clock. It is only shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time: Option<i64>,
 }
 
 /// The hub's view of a link.

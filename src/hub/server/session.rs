@@ -3,6 +3,7 @@
 use super::links::{Holder, LinkChange, LinkRecord, LocalLink};
 use super::rivalry::{PROBE_INTERVAL, Rivalry, Step};
 use super::{Hub, Presence};
+use crate::clock::SiteClock;
 use crate::protocol::frames::{self, FrameError};
 use crate::protocol::stream::{self, StreamLimits};
 use crate::protocol::{
@@ -59,6 +60,7 @@ struct State {
     heard_at: Instant,
     rivalry: Rivalry,
     report: Option<Report>,
+    clock: SiteClock,
 }
 
 impl Session {
@@ -112,6 +114,7 @@ impl Session {
                 heard_at: Instant::now(),
                 rivalry: Rivalry::default(),
                 report: None,
+                clock: SiteClock::new(site.status.clock_skew_seconds),
             }),
             outdated: Notify::new(),
         })
@@ -228,6 +231,9 @@ impl Session {
         let mut state = self.state.lock();
         state.heard_at = Instant::now();
 
+        if state.clock.observe(message.time) {
+            self.link.wake.notify_one();
+        }
         if let Some(has_quorum) = message.has_quorum {
             state.has_quorum = has_quorum;
             state.rivalry.answered();
@@ -242,6 +248,7 @@ impl Session {
     fn is_stored(&self, site: &Site, state: &State) -> bool {
         state.report.is_some()
             && site.status.report == state.report
+            && site.status.clock_skew_seconds == state.clock.skew_seconds()
             && site.status.access == Some(self.access)
             && site.status.hub_key == self.hub_key
     }
@@ -273,7 +280,11 @@ impl Session {
             };
 
             let may_write = self.hub.0.links.lock().take_report_write(&self.uid);
-            let fields = || json!({"report": self.state.lock().report, "access": self.access, "hubKey": self.hub_key});
+            let fields = || {
+                let state = self.state.lock();
+                let skew = state.clock.skew_seconds();
+                json!({"report": state.report, "access": self.access, "hubKey": self.hub_key, "clockSkewSeconds": skew})
+            };
             if may_write && let Err(error) = self.hub.write_status(&site, fields).await {
                 tracing::debug!(
                     "hub: cannot store the report of the site {}: {error}; retrying",

@@ -84,7 +84,7 @@ async fn the_report_of_a_pending_site_is_not_stored() {
         .unwrap();
     let message = SiteMessage {
         report: Some(Report::default()),
-        has_quorum: None,
+        ..SiteMessage::default()
     };
     frames::write(&mut stranger.output, &message).await.unwrap();
 
