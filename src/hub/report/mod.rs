@@ -65,6 +65,12 @@ pub struct ReportedProblem {
 }
 
 impl Report {
+    pub fn refuses_channel(&self) -> bool {
+        self.release
+            .as_ref()
+            .is_some_and(|release| release.refuses_channel)
+    }
+
     pub fn is_well(&self) -> bool {
         self.verdict == Verdict::Well
     }

@@ -1,7 +1,7 @@
 //! Makes a site's reports from the checks that also feed its alerts.
 
 use super::{Report, ReportedProblem, Verdict};
-use coracle_diagnosis::cluster::release::DelayKind;
+use coracle_diagnosis::cluster::release::{DelayKind, ReleaseStatus};
 use coracle_diagnosis::cluster::sites::is_fleet_code;
 use coracle_diagnosis::cluster::{ClusterStatus, Code, ObjectName, Problem, Severity};
 use coracle_diagnosis::health::Health;
@@ -215,7 +215,7 @@ impl Reporter {
     }
 }
 
-/// These problems would change every site's report after each outage of the hub.
+/// These problems would appear at every site after an outage of the hub or a mistake there.
 fn is_about_hub(problem: &Problem, status: &ClusterStatus) -> bool {
     let from_hub = status
         .release
@@ -223,8 +223,11 @@ fn is_about_hub(problem: &Problem, status: &ClusterStatus) -> bool {
         .filter(|release| release.hub.is_some());
     let delay = from_hub.and_then(|release| release.delay.as_ref());
     let is_unreadable = delay.is_some_and(|delay| delay.kind == DelayKind::Unreadable);
+    let is_untrusted = from_hub.is_some_and(ReleaseStatus::refuses_hub_channel);
 
-    is_fleet_code(&problem.code) || (is_unreadable && problem.code == Code::ReleaseWaits)
+    is_fleet_code(&problem.code)
+        || (is_unreadable && problem.code == Code::ReleaseWaits)
+        || (is_untrusted && problem.code == Code::ReleaseRefused)
 }
 
 /// `0.2.0` for a kubelet of `v1.37.0+coracle0.2.0`.

@@ -125,6 +125,20 @@ fn a_short_outage_of_the_hub_changes_no_report() {
 }
 
 #[test]
+fn a_refused_signature_is_the_hubs_problem_and_a_missing_value_the_sites() {
+    let delay = json!({"kind": "Refused", "message": "", "since": 0, "alarmAt": 0});
+    for is_untrusted in [true, false] {
+        let release = json!({"hub": {"isUntrusted": is_untrusted}, "delay": delay});
+        let mut status = status(&[urgent("ReleaseRefused", "")]);
+        status.release = serde_json::from_value(release).unwrap();
+
+        let report = Reporter::default().observe(&status, Instant::now());
+        assert_eq!(report.is_well(), is_untrusted);
+        assert_eq!(report.refuses_channel(), is_untrusted);
+    }
+}
+
+#[test]
 fn a_frequent_code_does_not_push_out_the_others() {
     let job = |number: u32| json!({"code": "JobFailed", "severity": "act", "title": "", "subject": number.to_string()});
     let problems: Vec<Value> = (0..50)

@@ -63,6 +63,28 @@ impl RolloutState {
         Ok(())
     }
 
+    /// Gives a renamed site its skips, turns and stops. The old name keeps its skips and turns.
+    pub fn copy_site(&mut self, from: &str, to: &str) {
+        for rollout in &mut self.rollouts {
+            if rollout.skipped.contains(from) {
+                rollout.skipped.insert(to.to_owned());
+            }
+            if let Some(admission) = rollout.admitted.get(from).cloned() {
+                rollout.admitted.insert(to.to_owned(), admission);
+            }
+            if let Some(stop) = rollout.stop.as_mut().filter(|stop| stop.site == from) {
+                to.clone_into(&mut stop.site);
+            }
+        }
+    }
+
+    /// Ends the skips of a removed site, so that a later one with its name takes part.
+    pub fn forget_site(&mut self, name: &str) {
+        for rollout in &mut self.rollouts {
+            rollout.skipped.remove(name);
+        }
+    }
+
     /// Leaves sites out of the unfinished rollouts. They may take a release once its rollout is complete.
     pub fn skip(&mut self, names: &[String], sites: &[Site], now: i64) -> Result<(), CommandError> {
         let is_known = |name: &str| {

@@ -18,6 +18,7 @@ mod waves;
 pub use commands::CommandError;
 pub use controller::{RolloutProblems, run};
 pub use observed::WAVE_LABEL;
+pub(crate) use problems::signature_problem;
 pub use report::{ReleaseId, ReleaseReport};
 pub use state::{RolloutState, Timing};
 pub use status::{Phase, ReleaseProgress, RolloutStatus, SiteProgress};

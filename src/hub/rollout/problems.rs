@@ -1,6 +1,6 @@
 //! The problems of rollouts and of the hub's channel, for `coracle status`. No I/O.
 
-use super::observed::{Standing, WAVE_LABEL, wave_label};
+use super::observed::{Contact, Standing, WAVE_LABEL, wave_label};
 use super::state::{Rollout, RolloutState};
 use super::status::{Phase, by_wave};
 use crate::site::Site;
@@ -31,6 +31,7 @@ impl RolloutState {
         });
         of_releases
             .chain(self.channel_problem(now))
+            .chain(signature_problem(sites))
             .chain(label_problem(sites))
             .collect()
     }
@@ -153,6 +154,42 @@ impl RolloutState {
             cause,
         ))
     }
+}
+
+/// One problem for all sites that refuse the channel's signature.
+pub(crate) fn signature_problem(sites: &[&Site]) -> Option<Problem> {
+    let mut followers = by_wave(sites.iter().copied());
+    // A silent site's report may be about an earlier channel.
+    followers.retain(|site| site.release().is_some() && site.contact != Contact::Silent);
+    let refusing = followers
+        .iter()
+        .filter(|site| site.report.refuses_channel());
+
+    let named: Vec<&str> = refusing
+        .clone()
+        .take(NAMED_SITES_MAX)
+        .map(|site| site.name)
+        .collect();
+    let names = named.join(", ");
+    let who = match refusing.count() {
+        0 => return None,
+        1 => format!("site {names} refuses"),
+        count => format!(
+            "{count} of {} sites, among them {names}, refuse",
+            followers.len()
+        ),
+    };
+
+    let cause = Cause::new(format!("{who} the hub's channel"))
+        .because("it is signed with a key that is not trusted there, so the running release stays")
+        .mend("check who has changed the channel, publish any change to the right one, and copy that to the hub")
+        .mend("if other sites accept it, correct --release-key at those that refuse")
+        .command("coracle site ls");
+    Some(Problem::without_object(
+        Code::HubChannelRefused,
+        Severity::Act,
+        cause,
+    ))
 }
 
 fn label_problem(sites: &[&Site]) -> Option<Problem> {

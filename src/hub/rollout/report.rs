@@ -35,6 +35,9 @@ pub struct ReleaseReport {
     /// The nodes do not have the binary of the running release yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_upgrading: bool,
+    /// None of the site's keys has signed the hub's channel.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub refuses_channel: bool,
 }
 
 impl From<&ReleaseStatus> for ReleaseReport {
@@ -53,6 +56,7 @@ impl From<&ReleaseStatus> for ReleaseReport {
             pinned: status.pinned,
             delay: delay.filter(|kind| !matches!(kind, DelayKind::Working | DelayKind::Unreadable)),
             is_upgrading: hub.is_upgrading,
+            refuses_channel: status.refuses_hub_channel(),
         }
     }
 }

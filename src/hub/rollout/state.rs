@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A release returns to the channel's list when its successors are withdrawn, so its result is kept.
 const UNLISTED_MAX: usize = 32;
 
-/// Servers of other versions read it, so fields may only be added. Times are Unix seconds, and serve only alarms.
+/// Servers of other versions read it, so fields may only be added. Times are Unix seconds, and decide no wave.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RolloutState {
@@ -63,6 +63,8 @@ pub(super) struct Rollout {
     /// `None`: no site waits for the release.
     pub wave: Option<Wave>,
     pub progress_at: i64,
+    /// Since when all sites of the open wave have run the release and been well.
+    pub soaking_since: Option<i64>,
     pub admitted: BTreeMap<String, Admission>,
     pub skipped: BTreeSet<String>,
     pub stop: Option<Stop>,

@@ -5,6 +5,7 @@ use super::state::{Rollout, RolloutState, Stop, Timing};
 use crate::site::Site;
 use coracle_diagnosis::cause::sentence;
 use coracle_releases::hub::{Listed, Summary};
+use jiff::Timestamp;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -42,6 +43,8 @@ pub struct ReleaseProgress {
     pub summary: String,
     /// The site that has stopped it.
     pub stopped_by: Option<String>,
+    /// Set once all sites of the open wave run it and are well.
+    pub soak_ends_at: Option<String>,
     pub running: usize,
     /// The sites that follow the hub's channel.
     pub total: usize,
@@ -120,6 +123,11 @@ impl RolloutState {
         }
     }
 
+    fn soak_end(&self, rollout: &Rollout) -> Option<Timestamp> {
+        let since = rollout.soaking_since?;
+        Timestamp::from_second(since.saturating_add_unsigned(self.timing.soak_seconds)).ok()
+    }
+
     fn progress(
         &self,
         release: Listed,
@@ -159,6 +167,7 @@ impl RolloutState {
                 self.describe(release, rollout)
             )),
             stopped_by: rollout.stop.as_ref().map(|stop| stop.site.clone()),
+            soak_ends_at: self.soak_end(rollout).map(|end| end.to_string()),
             running: sites
                 .iter()
                 .filter(|site| site.runs(release.serial))

@@ -10,6 +10,8 @@ use std::time::Duration;
 pub(super) const PROBLEM_GRACE: Duration = Duration::from_mins(1);
 /// Without labels, the second step ends at one in this many sites.
 const SECOND_STEP_DIVISOR: usize = 10;
+/// The stored start of a soak may be off by this much, so that rounding causes no writes.
+const SOAK_TOLERANCE_SECONDS: u64 = 2;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Now {
@@ -95,8 +97,26 @@ pub(super) fn advance(
 
         // After a stop, the open wave soaks again.
         own.retain(|name, _| rollout.stop.is_none() && rollout.admitted.contains_key(name));
+        rollout.soaking_since = soaking_since(rollout, &own, now);
         timers.0.insert(rollout.serial, own);
     }
+}
+
+/// Converts the timers to cluster time, so that any server can show when the soak ends.
+fn soaking_since(rollout: &Rollout, timers: &BTreeMap<String, SiteTimer>, now: Now) -> Option<i64> {
+    let mut latest = None;
+    for (name, admission) in &rollout.admitted {
+        if !admission.has_passed {
+            latest = latest.max(Some(timers.get(name)?.well_since?));
+        }
+    }
+
+    let elapsed = now.steady.saturating_sub(latest?);
+    let since = now.unix_seconds.saturating_sub_unsigned(elapsed.as_secs());
+    let stored = rollout
+        .soaking_since
+        .filter(|stored| stored.abs_diff(since) <= SOAK_TOLERANCE_SECONDS);
+    stored.or(Some(since))
 }
 
 impl<'a> Round<'a> {
@@ -307,7 +327,7 @@ fn is_healthy(site: &Observed<'_>) -> bool {
     site.report.urgent_count <= u32::from(has_undone)
 }
 
-/// Stores the passes once all admitted sites are done, so a wave costs one write. Returns whether any is new.
+/// Stores the passes once all admitted sites are done, so they share one write. Returns whether any is new.
 fn record_passes(rollout: &mut Rollout, members: &[Member<'_>]) -> bool {
     if members
         .iter()

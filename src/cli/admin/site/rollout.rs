@@ -2,13 +2,12 @@
 
 use crate::admin::release::seconds;
 use anyhow::Context;
-use coracle_client::{Client, ListParams};
+use coracle_client::{Client, ListParams, server_time};
 use coracle_hub::Site;
 use coracle_hub::rollout::{Phase, ReleaseProgress, RolloutState, RolloutStatus};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
-use coracle_object::clock;
-use coracle_object::time::human_duration;
+use coracle_object::time::{human_duration, unix_seconds};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
@@ -54,7 +53,7 @@ pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
     let client = client.connect()?.client;
     let state = fetch(&client).await?;
     let (sites, _) = client.list::<Site>(None, &ListParams::default()).await?;
-    let now = clock::now().as_second();
+    let now = server_time::ask(&client).await?.as_second();
 
     match verb {
         Verb::Status { output: Some(_) } => {
@@ -79,17 +78,17 @@ pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
         }
     }
 
-    show(&fetch(&client).await?.status(sites.iter()));
+    show(&fetch(&client).await?.status(sites.iter()), now);
     Ok(ExitCode::SUCCESS)
 }
 
-fn show(status: &RolloutStatus) {
+fn show(status: &RolloutStatus, now: i64) {
     if status.releases.is_empty() {
         println!("The hub has no release to offer.");
     }
     for (at, release) in status.releases.iter().enumerate() {
         if at == 0 || release.running > 0 || !release.sites.is_empty() {
-            show_release(release);
+            show_release(release, now);
         }
     }
 
@@ -107,7 +106,7 @@ fn show(status: &RolloutStatus) {
     );
 }
 
-fn show_release(release: &ReleaseProgress) {
+fn show_release(release: &ReleaseProgress, now: i64) {
     println!(
         "{} It runs at {} of {} sites.",
         release.summary, release.running, release.total
@@ -132,6 +131,13 @@ fn show_release(release: &ReleaseProgress) {
         }
     }
 
+    let soak_end = release.soak_ends_at.as_deref().and_then(unix_seconds);
+    if let Some(end) = soak_end.filter(|end| *end > now) {
+        println!(
+            "  The wave soaks for another {}.",
+            human_duration(end - now)
+        );
+    }
     if release.phase == Phase::Stopped {
         println!(
             "  Publish a mended release, withdraw this one, or go on with `coracle site rollout resume`."

@@ -26,7 +26,7 @@ fn waves_follow_their_numbers_and_the_soak_time() {
 }
 
 #[test]
-fn a_thousand_unlabelled_sites_take_three_steps_and_four_writes() {
+fn a_thousand_unlabelled_sites_take_three_steps_and_seven_writes() {
     let mut fleet = Fleet::new(&[""; 1000]);
     fleet.publish(1, 100);
     for count in [1, 100, 1000] {
@@ -40,7 +40,7 @@ fn a_thousand_unlabelled_sites_take_three_steps_and_four_writes() {
         }
         fleet.wait(SOAK);
     }
-    assert_eq!((fleet.phase(), fleet.writes), (Phase::Complete, 4));
+    assert_eq!((fleet.phase(), fleet.writes), (Phase::Complete, 7));
 }
 
 #[test]
@@ -285,4 +285,66 @@ fn a_stale_copy_is_named_and_never_replaces_the_channel() {
     fleet.state.record_copy("b", Ok(&stale), 0);
     assert!(fleet.state.listed().is_empty());
     assert_eq!(fleet.alarms(), ["HubChannelUnreadable"]);
+}
+
+#[test]
+fn the_soak_ends_after_the_last_site_of_the_wave() {
+    let end = |fleet: &Fleet| {
+        fleet
+            .state
+            .status(fleet.sites.iter())
+            .releases
+            .remove(0)
+            .soak_ends_at
+    };
+    let mut fleet = Fleet::new(&["1", "1", ""]);
+    fleet.publish(1, 100);
+    fleet.release(0).running = Some(id(1));
+    fleet.wait(60);
+    assert_eq!(end(&fleet), None);
+
+    fleet.release(1).running = Some(id(1));
+    fleet.wait(60);
+    assert_eq!(end(&fleet).unwrap(), "1970-01-01T00:11:00Z");
+
+    fleet.change_leader();
+    fleet.unseen.clear();
+    fleet.wait(SOAK - 1);
+    assert_eq!(end(&fleet).unwrap(), "1970-01-01T00:12:00Z");
+
+    fleet.wait(1);
+    assert_eq!(end(&fleet), None);
+}
+
+#[test]
+fn a_skip_follows_a_renamed_site_and_leaves_its_old_name() {
+    let mut fleet = Fleet::new(&["1", "1"]);
+    fleet.publish(1, 100);
+    fleet.state.skip(&[name(0)], &fleet.sites, 0).unwrap();
+
+    fleet.state.copy_site(&name(0), &name(2));
+    fleet.approve("1");
+    fleet.wait(0);
+    assert_eq!(fleet.allowed(1), [1]);
+
+    fleet.state.forget_site(&name(0));
+    fleet.wait(0);
+    assert_eq!(fleet.allowed(1), [0, 1]);
+}
+
+#[test]
+fn a_wrong_signature_is_one_problem() {
+    let mut fleet = Fleet::new(&["1", "", ""]);
+    fleet.publish(1, 100);
+    for site in 0..3 {
+        fleet.release(site).refuses_channel = true;
+    }
+    fleet.wait(SOAK);
+    assert_eq!(fleet.alarms(), ["HubChannelRefused"]);
+    assert_eq!(fleet.allowed(1), [0]);
+
+    fleet.release(0).refuses_channel = false;
+    fleet.release(1).refuses_channel = false;
+    fleet.set_silent(2, true);
+    assert!(fleet.alarms().is_empty());
 }
