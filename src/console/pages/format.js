@@ -3,7 +3,10 @@
 import { now } from './session.js';
 
 export function age(timestamp) {
-  const seconds = Math.max(0, Math.round((now() - Date.parse(timestamp)) / 1000));
+  return duration(Math.max(0, Math.round((now() - Date.parse(timestamp)) / 1000)));
+}
+
+export function duration(seconds) {
   if (Number.isNaN(seconds)) return '';
   for (const [unit, size] of [['d', 86400], ['h', 3600], ['min', 60]]) {
     if (seconds >= size * (unit === 'min' ? 1 : 2)) return `${Math.floor(seconds / size)} ${unit}`;

@@ -2,7 +2,7 @@
 
 import { get, may, patch } from './api.js';
 import { h } from './dom.js';
-import { age, printable } from './format.js';
+import { age, duration, printable } from './format.js';
 import { icon } from './icons.js';
 import { linkToKind, pathOf, resourceOf } from './kinds.js';
 import { byName, emptyText, filterBar, heading } from './lists.js';
@@ -69,7 +69,7 @@ function stateOf(site, isOffline, error) {
 
 /** All that the pages show of a site. */
 function summarize(site, live, error) {
-  const { metadata, spec, status: { report = {} } = {} } = site;
+  const { metadata, spec, status: { report = {}, clockSkewSeconds: skew } = {} } = site;
   const offline = entryOf(live?.offline, metadata.name);
   const silencedUntil = entryOf(live?.silencedUntil, metadata.name);
   const state = stateOf(site, offline !== undefined, error);
@@ -80,12 +80,13 @@ function summarize(site, live, error) {
   const contact = isConnected ? t.contactNow : lastContact ? t.happened(age(lastContact)) : vague;
 
   const { urgentCount = 0, watchCount = 0, problems = [] } = report;
+  const clock = skew && t.clockSkew(duration(Math.abs(skew)), skew < 0);
   return {
-    metadata, state, silencedUntil, lastContact, urgentCount, watchCount, problems,
+    metadata, state, silencedUntil, lastContact, urgentCount, watchCount, problems, clock,
     rank: STATES.indexOf(state) + (silencedUntil || ['Well', 'Revoked'].includes(state) ? STATES.length : 0),
     mark: silencedUntil ? 'off' : ICONS[state],
     stateText: silencedUntil ? t.siteSilenced(t.siteStates[state]) : t.siteStates[state],
-    problemsText: t.siteProblems(problems[0]?.code, urgentCount, watchCount),
+    problemsText: [t.siteProblems(problems[0]?.code, urgentCount, watchCount), clock && t.withClock(clock)].filter(Boolean).join(', '),
     contact: spec.approval === 'Approved' ? contact : undefined,
     release: report.release && t.siteRelease(report.release),
     version: report.versions?.join(', '),
@@ -192,7 +193,7 @@ export function site(page) {
         mayApprove && spec.approval !== 'Revoked' && button(t.revoke, () => revoke(current), { look: 'danger', key: 'revoke' })),
       summary.problems.length > 0 && section(t.siteSays, quotations(summary)),
       section(t.details, facts([
-        [t.clones, conditionOf(current, 'Cloned')?.message],
+        [t.clones, conditionOf(current, 'Cloned')?.message], [t.clock, summary.clock],
         [t.lastContact, summary.contact], [t.releaseColumn, summary.release], [t.version, summary.version],
         [t.nodes, summary.nodes], [t.access, status?.access], [t.fingerprint, h('code', {}, spec.key)],
         [t.enrolledFrom, metadata.annotations?.['coracle.dev/site-address']], [t.siteToken, metadata.annotations?.['coracle.dev/site-token']],

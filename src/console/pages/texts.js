@@ -212,8 +212,12 @@ export const texts = {
   siteSays: 'The site’s last report, in its own words',
   releaseColumn: 'Release',
   withRelease: (text) => `release ${text}`,
-  siteRelease: ({ running, trying, undone, pinned }) =>
-    [running?.number ?? 'none', trying && `(${trying.number} on trial)`, undone && `(${undone.number} undone)`, pinned && `(pinned to ${pinned})`].filter(Boolean).join(' '),
+  siteRelease: ({ running, trying, undone, pinned, refusesChannel }) =>
+    [running?.number ?? 'none', trying && `(${trying.number} on trial)`, undone && `(${undone.number} undone)`, pinned && `(pinned to ${pinned})`,
+      refusesChannel && '(refuses the channel)'].filter(Boolean).join(' '),
+  clock: 'Clock',
+  clockSkew: (amount, isBehind) => `${amount} ${isBehind ? 'behind' : 'ahead'}`,
+  withClock: (skew) => `clock ${skew}`,
   sitesRunning: 'Sites that run it',
   partOf: (part, all) => `${part} of ${all}`,
   lastContact: 'Last contact',

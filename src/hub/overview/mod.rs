@@ -6,6 +6,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
+pub use problems::causes;
 pub use summary::{SiteState, SiteSummary, worst_first};
 
 use crate::rollout::RolloutState;

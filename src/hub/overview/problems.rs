@@ -3,8 +3,10 @@
 //! They quote no text of a site, because they go to chats and read as the hub's own advice. They only have the site's
 //! name, which is a DNS label, and codes that this version knows.
 
-use super::SiteState;
+use super::{LiveState, SiteState, SiteSummary};
+use crate::clock::describe_skew;
 use crate::report::{Report, Verdict};
+use crate::rollout::signature_problem;
 use crate::site::SILENT;
 use crate::{Site, Sites};
 use coracle_diagnosis::cause::Cause;
@@ -18,7 +20,54 @@ use std::collections::{BTreeMap, BTreeSet};
 const OTHER_CODE: &str = "Other";
 
 pub fn of_sites(sites: &Sites) -> Vec<Problem> {
-    sites.values().flat_map(|site| of_site(site)).collect()
+    let problems = sites.values().flat_map(|site| of_site(site));
+    problems
+        .chain(sites.values().filter_map(|site| clock_problem(site)))
+        .collect()
+}
+
+/// Everything that is wrong with one site, for `coracle why`.
+pub fn causes(site: &Site, live: Option<&LiveState>) -> Vec<Cause> {
+    let name = site.name();
+    let of_state =
+        match SiteSummary::new(site, live).state {
+            SiteState::Offline => Some(
+                Cause::new(format!("site {name} has lost its connection"))
+                    .mend("wait; if it does not return, check its power and its internet link"),
+            ),
+            SiteState::Revoked => Some(Cause::new(format!("site {name} is revoked")).mend(
+                "to ask for approval with a new key, run `coracle site identity --reset` there",
+            )),
+            _ => None,
+        };
+
+    let mut problems = of_site(site);
+    problems.extend(signature_problem(&[site]));
+    problems.extend(clock_problem(site));
+    of_state
+        .into_iter()
+        .chain(problems.into_iter().map(Problem::into_cause))
+        .collect()
+}
+
+fn clock_problem(site: &Site) -> Option<Problem> {
+    let is_reporting = matches!(
+        SiteState::of(site),
+        SiteState::Well | SiteState::Unwell | SiteState::Unknown
+    );
+    let skew = describe_skew(site.status.clock_skew_seconds.filter(|_| is_reporting)?);
+
+    let name = site.name();
+    let cause = Cause::new(format!(
+        "the clock of site {name} is {skew}, compared with the hub's"
+    ))
+    .mend("run an NTP client on the servers whose clock is wrong, or set it with `date -s`");
+    Some(Problem::new(
+        Code::SiteClockSkew,
+        Severity::Watch,
+        ObjectName::new(KIND, "", name),
+        cause,
+    ))
 }
 
 fn of_site(site: &Site) -> Vec<Problem> {
@@ -103,10 +152,11 @@ fn urgent_codes(report: &Report) -> BTreeSet<&'static str> {
     codes
 }
 
-/// The ends of the silences, by site. All problems of a site have one code, so a silence covers all or none.
+/// The ends of the silences, by site. The problems of a site's state have one code, so a silence covers all or none.
 pub fn silenced_sites(problems: &[Problem]) -> BTreeMap<String, String> {
     problems
         .iter()
+        .filter(|problem| problem.code != Code::SiteClockSkew)
         .filter_map(|problem| {
             Some((
                 problem.object.as_ref()?.name.clone(),

@@ -60,6 +60,8 @@ pub struct SiteSummary<'a> {
     pub last_contact: Option<&'a str>,
     pub silenced_until: Option<&'a str>,
     pub access: Option<Access>,
+    /// How far its clock is ahead of the hub's, if that is notable.
+    pub clock_skew_seconds: Option<i64>,
     pub key: &'a str,
     pub labels: Option<&'a BTreeMap<String, String>>,
     pub report: Option<&'a Report>,
@@ -89,6 +91,7 @@ impl<'a> SiteSummary<'a> {
                 .and_then(|live| live.silenced_until.get(site.name()))
                 .map(String::as_str),
             access: site.status.access,
+            clock_skew_seconds: site.status.clock_skew_seconds,
             key: &site.spec.key,
             labels: site.metadata.labels.as_ref(),
             report: site.status.report.as_ref(),

@@ -103,3 +103,32 @@ fn metrics_have_no_text_of_a_site_and_no_series_for_pending_ones() {
         "{page}"
     );
 }
+
+#[test]
+fn only_a_well_site_has_no_cause() {
+    for (name, site) in sites() {
+        let causes = problems::causes(&site, Some(&live()));
+        assert_eq!(causes.is_empty(), name == "fine", "{name}");
+    }
+}
+
+#[test]
+fn a_wrong_clock_is_shown_while_the_site_reports() {
+    let mut sites = sites();
+    for name in ["fine", "dark", "sold"] {
+        Arc::make_mut(sites.get_mut(name).unwrap())
+            .status
+            .clock_skew_seconds = Some(-36_000);
+    }
+
+    let mut problems = problems::of_sites(&sites);
+    problems.retain(|problem| problem.code == "SiteClockSkew");
+    assert_eq!(problems.len(), 1);
+    assert_eq!(
+        problems[0].title,
+        "The clock of site fine is 10h behind, compared with the hub's."
+    );
+
+    problems[0].silenced_until = Some(String::new());
+    assert!(problems::silenced_sites(&problems).is_empty());
+}

@@ -2,6 +2,7 @@
 
 use coracle_client::{Client, ListParams, server_time};
 use coracle_hub::Site;
+use coracle_hub::clock::describe_skew;
 use coracle_hub::overview::{LiveState, OverviewError, SiteState, SiteSummary, worst_first};
 use coracle_hub::report::{Report, plain_text};
 use coracle_kubectl::Outcome;
@@ -115,7 +116,7 @@ fn row(site: &SiteSummary<'_>, now: i64) -> [String; COLUMNS.len()] {
     let cells = [
         Some(site.name.to_owned()),
         Some(format!("{}{silenced}", site.state.as_str())),
-        site.report.and_then(problems),
+        Some(problems(site)),
         site.report.and_then(release),
         site.report.map(|report| report.versions.join(",")),
         last_contact(site, now),
@@ -131,7 +132,16 @@ fn row(site: &SiteSummary<'_>, now: i64) -> [String; COLUMNS.len()] {
     })
 }
 
-fn problems(report: &Report) -> Option<String> {
+fn problems(site: &SiteSummary<'_>) -> String {
+    let parts = [
+        site.report.and_then(reported_problems),
+        site.clock_skew_seconds
+            .map(|skew| format!("clock {}", describe_skew(skew))),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+fn reported_problems(report: &Report) -> Option<String> {
     let first = report.problems.iter().find(|problem| problem.urgent);
     match (report.urgent_count, first) {
         (0, _) => (report.watch_count > 0).then(|| format!("{} to watch", report.watch_count)),
@@ -152,6 +162,9 @@ pub(super) fn release(report: &Report) -> Option<String> {
         release.trying.map(|id| format!("({} on trial)", id.number)),
         release.undone.map(|id| format!("({} undone)", id.number)),
         release.pinned.map(|number| format!("(pinned to {number})")),
+        release
+            .refuses_channel
+            .then(|| "(refuses the channel)".to_owned()),
     ];
     Some(parts.into_iter().flatten().collect::<Vec<_>>().join(" "))
 }

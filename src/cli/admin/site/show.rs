@@ -3,6 +3,7 @@
 use super::list::{Listing, labels, last_contact, release};
 use anyhow::Context;
 use coracle_client::ListParams;
+use coracle_hub::clock::describe_skew;
 use coracle_hub::overview::{SiteState, SiteSummary};
 use coracle_hub::report::{Report, plain_text};
 use coracle_hub::site::{ADDRESS_ANNOTATION, CLONED, TOKEN_ANNOTATION};
@@ -66,6 +67,7 @@ fn facts(site: &Site, summary: &SiteSummary<'_>, now: i64) -> String {
         ),
         ("Silenced until", summary.silenced_until.map(str::to_owned)),
         ("Last contact", last_contact(summary, now)),
+        ("Clock", summary.clock_skew_seconds.map(describe_skew)),
         ("Release", report.and_then(release)),
         ("Version", report.map(|report| report.versions.join(", "))),
         (

@@ -12,6 +12,7 @@ use coracle_diagnosis::kinds::diagnosis_for;
 use coracle_diagnosis::object_facts::ObjectFacts;
 use coracle_diagnosis::pod::{diagnose, finished};
 use coracle_diagnosis::{conditions, gather, jobs};
+use coracle_hub::overview::{self, LiveState};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_kubectl::discovery::Discovery;
@@ -94,6 +95,10 @@ async fn explain_object(
     let case = gather_object::gather_object(session, &discovery, &target.resource, &name).await?;
     let kind = target.resource.kind.as_str();
     let api_version = text(&case.object, "/apiVersion");
+    if (api_version, kind) == ("coracle.dev/v1", cluster::sites::KIND) {
+        return explain_site(session, &case).await;
+    }
+
     let is_built_in = is_known(api_version, kind);
     let diagnosis = diagnosis_for(api_version, kind);
     let is_route = is_built_in && ["Service", "Ingress"].contains(&kind);
@@ -133,6 +138,23 @@ async fn explain_object(
         _ => Vec::new(),
     };
     Ok((report(&case.headline(&causes), &causes, notes), causes))
+}
+
+async fn explain_site(
+    session: &Session,
+    case: &ObjectFacts,
+) -> Result<(String, Vec<Cause>), anyhow::Error> {
+    let site = serde_json::from_slice(case.object.to_string().as_bytes())?;
+    let live = LiveState::fetch(&session.client).await?;
+    let causes = overview::causes(&site, live.as_ref());
+
+    let note = live
+        .is_none()
+        .then(|| "This is by its last report: you may not see whether it is connected.".to_owned());
+    Ok((
+        report(&case.headline(&causes), &causes, Vec::from_iter(note)),
+        causes,
+    ))
 }
 
 /// What `coracle status` finds for an object, and for those of a Manifest. A user who may not see that gets the object's own
