@@ -1,8 +1,9 @@
 //! `coracle site approve`, `revoke` and `remove` on a hub, and `identity` at a site.
 
-use super::rename::{move_silences, rename, replace};
+use super::rename::{move_silences, rename, replace, update_rollouts};
 use crate::admin::up::hub_args::parse_site_name;
 use anyhow::{Context, ensure};
+use coracle_api::sites::FORGET_ANNOTATION;
 use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType};
 use coracle_hub::secrets::{self, NAMESPACE, SITE_KEY, StateError};
 use coracle_hub::site::{CLONED, REENROL_ANNOTATION};
@@ -49,7 +50,7 @@ pub enum Verb {
 pub struct ApproveArgs {
     #[arg(value_name = "NAME", required_unless_present_any = ["all", "restored"], conflicts_with_all = ["all", "restored"])]
     names: Vec<String>,
-    /// Approve all new sites that wait, whoever they are.
+    /// Approve all new sites that wait, whoever they are. Cloned ones are left out.
     #[arg(long)]
     all: bool,
     /// Confirm the approvals that have come from a snapshot of the hub.
@@ -114,12 +115,13 @@ impl ApproveArgs {
         );
 
         let mut chosen = named(sites, &self.names)?;
+        chosen.iter().try_for_each(|site| self.check(site))?;
+
         chosen.extend(sites.iter().filter(|site| match site.spec.approval {
             Approval::Pending => self.all,
             Approval::Restored => self.restored,
             Approval::Approved | Approval::Revoked => false,
         }));
-        chosen.iter().try_for_each(|site| self.check(site))?;
         Ok(chosen)
     }
 
@@ -165,16 +167,21 @@ async fn approve(client: &Client, args: &ApproveArgs) -> Result<(), anyhow::Erro
         eprintln!("No site waits for approval");
     }
 
+    let mut refusals = Vec::new();
     for site in chosen {
-        // The API refuses to approve a revoked site in one step.
-        if site.spec.approval == Approval::Revoked {
-            set_approval(client, site, Approval::Pending, false).await?;
+        if let Err(refusal) = args.check(site) {
+            refusals.push(refusal.to_string());
+            continue;
         }
 
         let name = args.new_name().unwrap_or(site.name());
         if args.replace.is_some() {
             replace(client, site, name, &sites).await?;
         } else if name == site.name() {
+            // The API refuses to approve a revoked site in one step.
+            if site.spec.approval == Approval::Revoked {
+                set_approval(client, site, Approval::Pending, false).await?;
+            }
             set_approval(client, site, Approval::Approved, false).await?;
         } else {
             rename(client, site, name, &sites).await?;
@@ -184,6 +191,12 @@ async fn approve(client: &Client, args: &ApproveArgs) -> Result<(), anyhow::Erro
             mention_namesakes(name, &sites);
         }
     }
+
+    ensure!(
+        refusals.is_empty(),
+        "some sites were left out:\n{}",
+        refusals.join("\n")
+    );
     Ok(())
 }
 
@@ -214,7 +227,9 @@ async fn set_approval(
     reenrol: bool,
 ) -> Result<(), ClientError> {
     let patch = json!({
-        "metadata": {"annotations": {REENROL_ANNOTATION: reenrol.then_some("true")}},
+        "metadata": {"annotations": {
+            REENROL_ANNOTATION: reenrol.then_some("true"), FORGET_ANNOTATION: null,
+        }},
         "spec": {"key": site.spec.key, "approval": approval},
     });
     client
@@ -224,9 +239,12 @@ async fn set_approval(
 }
 
 pub(super) async fn delete(client: &Client, site: &Site) -> Result<(), ClientError> {
-    // The API refuses to delete a revoked site.
+    // The API refuses to delete a revoked site without this mark. It stays revoked if the command ends in between.
     if site.spec.approval == Approval::Revoked {
-        set_approval(client, site, Approval::Pending, false).await?;
+        let patch = json!({"metadata": {"annotations": {FORGET_ANNOTATION: site.uid()}}});
+        client
+            .patch::<Site>(None, site.name(), None, PatchType::Merge, &patch)
+            .await?;
     }
 
     let params = DeleteParams {
@@ -250,6 +268,7 @@ async fn remove(client: &Client, names: &[String], force: bool) -> Result<(), an
     for site in chosen {
         delete(client, site).await?;
         move_silences(client, site.name(), None).await;
+        update_rollouts(client, &|state| state.forget_site(site.name())).await;
         println!("site {} removed", site.name());
     }
     eprintln!(

@@ -3,8 +3,10 @@
 use super::approval::delete;
 use crate::admin::silences;
 use anyhow::{Context, ensure};
+use coracle_api::sites::FORGET_ANNOTATION;
 use coracle_client::{Client, ClientError, PatchType};
 use coracle_diagnosis::cluster::ObjectName;
+use coracle_hub::rollout::RolloutState;
 use coracle_hub::site::{REENROL_ANNOTATION, SITES};
 use coracle_hub::{Approval, Site};
 use serde_json::json;
@@ -25,6 +27,10 @@ pub async fn rename(
         );
         delete(client, holder).await?;
     }
+
+    // A skip must hold from the new Site's first moment.
+    let copy = |state: &mut RolloutState| state.copy_site(site.name(), name);
+    let is_copied = site.spec.approval != Approval::Pending && update_rollouts(client, &copy).await;
     create_copy(client, site, name, Approval::Approved).await?;
 
     // Without its report, a site that is offline would drop out of its wave.
@@ -35,7 +41,25 @@ pub async fn rename(
             .await?;
         move_silences(client, site.name(), Some(name)).await;
     }
-    Ok(delete(client, site).await?)
+    // The hub has dropped the turn of a name that had no Site yet.
+    if is_copied {
+        update_rollouts(client, &copy).await;
+    }
+
+    delete(client, site).await?;
+    if is_copied {
+        update_rollouts(client, &|state| state.forget_site(site.name())).await;
+    }
+    Ok(())
+}
+
+/// Returns whether it has succeeded. It only warns, because a user who may approve sites need not steer rollouts.
+pub async fn update_rollouts(client: &Client, change: &(dyn Fn(&mut RolloutState) + Sync)) -> bool {
+    let result = RolloutState::update(client, change).await;
+    if let Err(error) = &result {
+        eprintln!("warning: any skips in rollouts stay as they are: {error}");
+    }
+    result.is_ok()
 }
 
 /// Approves `site` with the name and labels of the Site `name`. That one's key is revoked first, under another name.
@@ -96,6 +120,7 @@ async fn create_copy(
     let mut copy = site.clone();
     copy.spec.approval = approval;
     let annotations = copy.metadata.annotations.get_or_insert_default();
+    annotations.remove(FORGET_ANNOTATION);
     annotations.remove(REENROL_ANNOTATION);
 
     let body = coracle_hub::manifest(name, &copy);
