@@ -103,8 +103,9 @@ prometheus() {
   }
   # Two pages of each node, and the leader's API.
   eventually 180 says 7 query 'sum(up)'
-  local uncounted='^$' note=
-  if grep -qsx 'Total 0' /sys/fs/cgroup/blkio/blkio.throttle.io_serviced_recursive; then
+  local uncounted='^$' counters=/sys/fs/cgroup/blkio/blkio.throttle.io_serviced_recursive note=
+  # Newer kernels count only the disks that were throttled. Other tests throttle loop devices, whose major number is 7.
+  if [ -e $counters ] && ! grep -qv -e '^7:' -e '^Total ' $counters; then
     uncounted=^container_fs_ note="; NOT TRIED: container_fs_*, because this kernel's cgroup v1 counts no disk traffic"
   fi
   while read -r series; do
