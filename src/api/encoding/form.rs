@@ -1,5 +1,6 @@
 //! Writes objects and lists in the form that the client asked for.
 
+use super::chunk_pool::ChunkPool;
 use super::negotiate::Form;
 use super::{encode, gzip};
 use crate::budgets::stored::decode_for_table;
@@ -188,13 +189,22 @@ pub fn stream_list(
     head.extend([",\"", field, "\":["]);
     let bytes: usize = items.iter().map(Bytes::len).sum();
     let mut items = items.into_iter();
-    let (mut next, mut is_first) = (Some(head.into_bytes()), true);
+    let mut head = Some(head.into_bytes());
+    let mut pool = ChunkPool::default();
+    let mut is_first = true;
+    let mut has_ended = false;
+
     let chunks = std::iter::from_fn(move || {
-        let mut chunk = next.take()?;
+        if has_ended {
+            return None;
+        }
+
+        let mut chunk = head.take().unwrap_or_else(|| pool.take());
         chunk.reserve(CHUNK_CAPACITY.min(2 * bytes));
         while chunk.len() < CHUNK_BYTES {
             let Some(item) = items.next() else {
                 chunk.extend_from_slice(b"]}");
+                has_ended = true;
                 return Some(Ok(Bytes::from(chunk)));
             };
             let end = chunk.len();
@@ -203,6 +213,7 @@ pub fn stream_list(
             }
             let start = chunk.len();
             if let Err(error) = write(&item, &mut chunk) {
+                has_ended = true;
                 return Some(Err(error.message));
             }
             if chunk.len() == start {
@@ -211,9 +222,9 @@ pub fn stream_list(
                 is_first = false;
             }
         }
-        next = Some(Vec::new());
-        Some(Ok(Bytes::from(chunk)))
+        Some(Ok(pool.freeze(chunk)))
     });
+
     // The pause lets each chunk be sent before the next is written, so that all use the same memory, and lets other
     // requests run.
     let chunks = futures::stream::iter(chunks).then(async |chunk| {

@@ -1,5 +1,6 @@
 //! Encoding of objects for the store and for responses.
 
+mod chunk_pool;
 pub mod encode;
 pub mod form;
 pub mod gzip;
