@@ -55,6 +55,9 @@ flags="'-Cforce-unwind-tables=no', '-Clink-self-contained=no', '-Cstrip=none', '
 flags+=", '-Zpanic-in-drop=abort'"
 # A second pass finds repeated instructions in what the first one has left.
 [ "$build" != board ] || flags+=", '-Cllvm-args=-machine-outliner-reruns=1'"
+# The outliner does not count the 28 bytes of unwind tables that each of its functions takes on these. A higher threshold
+# would hardly shrink the file further, and would enlarge the code that a node keeps in memory.
+case $build-$arch in board-aarch64 | board-riscv64) flags+=", '-Cllvm-args=-outliner-benefit-threshold=20'" ;; esac
 
 overrides=()
 case $arch in armv*)
