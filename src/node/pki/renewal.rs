@@ -1,7 +1,9 @@
 //! Renews a node's own certificate before it expires and when the authority changes.
 
 use coracle_host::back_off::exponential;
-use coracle_mesh::identity::{Authority, NodeIdentity, NodeSubject, read_facts_pem};
+use coracle_mesh::identity::{
+    Authority, NodeIdentity, NodeSubject, is_renewal_due, read_facts_pem,
+};
 use coracle_mesh::rpc::{self, Message, Router};
 use coracle_mesh::{Mesh, MeshIdentity, Peer, PeerId, PeerState, Reason, Refusal, Service};
 use coracle_node_health::HostCode;
@@ -215,7 +217,10 @@ async fn renew_if_due(
     let Some((credential, trusted_pem)) = identity.credential()? else {
         return Ok(None);
     };
-    let due = mesh.renewal_due(&credential.certificate_pem);
+    let is_required = mesh.renewal_due(&credential.certificate_pem);
+    let has_signer = own.is_some() || !servers(mesh).is_empty();
+    let due = is_required
+        || has_signer && ends_soon(&credential.certificate_pem, mesh.time().best_known());
     let expired = mesh.is_certificate_expired();
     let renewed = match own {
         Some((authority, subject)) => {
@@ -241,8 +246,13 @@ async fn renew_if_due(
 
     let end = |pem: &str| read_facts_pem(pem).map(|facts| facts.not_after);
     let gain = end(&renewed.certificate_pem)?.saturating_sub(end(&credential.certificate_pem)?);
+    let is_better = gain >= GAIN_SECONDS_MIN || renewed.trusted_pem != trusted_pem;
+    // Servers of earlier versions count from their floor.
+    if !is_better && due && !is_required {
+        return Ok(None);
+    }
     anyhow::ensure!(
-        gain >= GAIN_SECONDS_MIN || renewed.trusted_pem != trusted_pem,
+        is_better,
         "the server's time is behind, so a new certificate would not last longer"
     );
 
@@ -262,6 +272,13 @@ async fn renew_if_due(
         }
     }
     Ok(Some(now))
+}
+
+/// Whether a certificate is near its end by the cluster time, by which `coracle status` warns. Without NTP the floor
+/// may be far behind that. A time after the end does not count, so a clock that is years ahead renews nothing.
+fn ends_soon(certificate_pem: &str, cluster_time: u64) -> bool {
+    is_renewal_due(certificate_pem, cluster_time)
+        && read_facts_pem(certificate_pem).is_ok_and(|facts| cluster_time <= facts.not_after)
 }
 
 /// The connected servers.
@@ -301,4 +318,36 @@ async fn ask_to_renew(mesh: &Mesh, request: Vec<u8>) -> Result<RenewedCertificat
         }
     }
     Err(failure)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cluster_time_renews_a_certificate_only_near_its_end() {
+        const DAY: u64 = 24 * 3600;
+        const SIGNED_AT: u64 = 1_800_000_000;
+
+        let directory = tempfile::tempdir().unwrap();
+        let authority = Authority::open(&directory.path().join("pki")).unwrap();
+        let node = NodeIdentity::open(&directory.path().join("node")).unwrap();
+        let certificate = authority
+            .sign_witness(&node.request().unwrap(), "one", SIGNED_AT)
+            .unwrap();
+
+        for (days, expected) in [
+            (0, false),
+            (200, false),
+            (300, true),
+            (364, true),
+            (4000, false),
+        ] {
+            assert_eq!(
+                ends_soon(&certificate, SIGNED_AT + days * DAY),
+                expected,
+                "{days}"
+            );
+        }
+    }
 }
