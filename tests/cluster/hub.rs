@@ -28,6 +28,12 @@ fn a_site_is_served_from_its_approval_to_its_revocation() {
     wait_for_output(|| fleet.kubectl(site, exec), &[&page]);
     wait_for_output(|| fleet.at(site, "audit"), &["system:hub:", "exec"]);
 
+    retry(|| fleet.hub("why site/shop")).must_say("nothing is wrong");
+    wait_for_output(
+        || fleet.at(site, "status"),
+        &["(connected as shop)", "Hub access: admin"],
+    );
+
     fleet.hub("site revoke shop").must();
     assert!(eventually(|| fleet
         .kubectl(site, exec)
@@ -69,6 +75,12 @@ fn a_renamed_site_keeps_its_report_and_silence(fleet: &mut Fleet) {
     fleet.hub("alerts silences").must_say("site/harbour");
 
     fleet.hub("site revoke harbour").must();
+    fleet
+        .hub("annotate site harbour coracle.dev/site-forget=another-uid")
+        .must();
+    fleet
+        .hub("delete site harbour")
+        .must_fail_with("keeps its key out");
     fleet.hub("site rm harbour --force").must();
     assert_eq!(fleet.hub("alerts silences").must().stdout, "");
 }
