@@ -90,5 +90,3 @@ pub(crate) async fn write(client: &Client, secret: &Secret) -> Result<(), Client
 pub async fn read_key(client: &Client, name: &str) -> Result<Option<Key>, StateError> {
     get(client, name).await?.as_ref().map(key).transpose()
 }
-
-

@@ -99,4 +99,3 @@ pub(super) fn check_preconditions(
         _ => Ok(()),
     }
 }
-
