@@ -1,9 +1,11 @@
 //! Removes the files that execs leave in a pod's run directory: libcontainer's socket, and the process's description
-//! if its launch was cut short.
+//! or runc's mount point if the launch was cut short.
 //!
 //! The node does this and not the shim, because shims of earlier releases keep running after an upgrade.
 
+use crate::shim::HOST_RUNTIME_STATE;
 use nix::errno::Errno;
+use nix::mount::{MntFlags, umount2};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
 use std::collections::HashSet;
@@ -60,7 +62,12 @@ async fn sweep(pod_directory: &Path) -> io::Result<()> {
 #[derive(Debug)]
 enum ExecFile {
     Socket(PathBuf),
-    Process { path: PathBuf, launcher: Pid },
+    Process {
+        path: PathBuf,
+        launcher: Pid,
+    },
+    /// runc 1.1 mounts its own binary there for a moment. If the file vanishes meanwhile, it copies the binary instead.
+    MountPoint(PathBuf),
 }
 
 impl ExecFile {
@@ -68,6 +75,12 @@ impl ExecFile {
         let name = path.file_name()?.to_str()?;
         if name.starts_with("tenant-notify-") {
             return Some(ExecFile::Socket(path));
+        }
+        if name
+            .strip_prefix("runc.")
+            .is_some_and(|suffix| suffix.len() == "XXXXXX".len())
+        {
+            return Some(ExecFile::MountPoint(path));
         }
 
         let pid = name.strip_prefix("exec-")?.strip_suffix(".json")?;
@@ -79,6 +92,11 @@ impl ExecFile {
         match self {
             ExecFile::Socket(path) if !is_bound(path)? => fs::remove_file(path),
             ExecFile::Process { path, launcher } if has_ended(*launcher) => fs::remove_file(path),
+            ExecFile::MountPoint(path) => {
+                // Usually nothing is mounted. A mount that stays makes the removal fail.
+                let _ = umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
+                fs::remove_file(path)
+            }
             _ => Ok(()),
         }
     }
@@ -117,10 +135,17 @@ fn list(pod_directory: &Path) -> io::Result<Vec<ExecFile>> {
     };
     let containers = entries(pod_directory.join("containers"))?;
     let bundles = entries(pod_directory.join("bundles"))?;
+    let host_runtime = entries(pod_directory.join(HOST_RUNTIME_STATE))?;
 
     let mut files = Vec::new();
-    for directory in containers.chain(bundles) {
-        for entry in entries(directory?.path())? {
+    for directory in containers.chain(bundles).chain(host_runtime) {
+        let directory = directory?;
+        // A host's runtime may keep plain files there.
+        if !directory.file_type()?.is_dir() {
+            continue;
+        }
+
+        for entry in entries(directory.path())? {
             files.extend(ExecFile::recognise(entry?.path()));
             if files.len() == BATCH_MAX {
                 return Ok(files);
@@ -166,6 +191,21 @@ mod tests {
         assert!(socket.exists() && pod.path().join(name).exists());
         listener.set_nonblocking(true).unwrap();
         assert!(listener.accept().is_err());
+    }
+
+    #[test]
+    fn the_mount_point_of_a_killed_runc_is_removed_and_its_state_stays() {
+        let pod = pod_directory();
+        let state = pod.path().join(HOST_RUNTIME_STATE);
+        let files = ["a/runc.2QXi2m", "a/state.json", "a.lock"].map(|name| state.join(name));
+        fs::create_dir_all(state.join("a")).unwrap();
+        for file in &files {
+            fs::write(file, "").unwrap();
+        }
+
+        remove_unused(&list(pod.path()).unwrap()).unwrap();
+
+        assert_eq!(files.map(|file| file.exists()), [false, true, true]);
     }
 
     #[tokio::test]

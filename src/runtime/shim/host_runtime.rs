@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 const DELETE_PAUSE: Duration = Duration::from_millis(5);
 /// Directory of the program's own state in the pod's directory.
-const STATE: &str = "host-runtime";
+pub const STATE: &str = "host-runtime";
 
 #[derive(Debug, Clone, Copy)]
 pub struct HostRuntime<'a> {

@@ -31,6 +31,8 @@ mod sys;
 mod user_namespace;
 mod volumes;
 
+pub(crate) use host_runtime::STATE as HOST_RUNTIME_STATE;
+
 pub use sys::set_non_blocking;
 
 use super::cgroups;
