@@ -92,7 +92,7 @@ fn main() {
     rows.push((
         "CPU, idle, 10 pods".into(),
         format!("{:.2} % of one core", ticks as f64 / watched.as_secs_f64()),
-        "≤ 0.3 %",
+        "≤ 0.1 %",
     ));
     rows.push((
         "anonymous memory of the node, 10 pods, a minute later".into(),
