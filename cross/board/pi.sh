@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # An emulated Raspberry Pi 3 B installs the Debian package on its SD card, joins a server on this machine over its USB
-# network, and serves a pod to a client on that server, before and after a power cut. As root; needs kubectl and curl.
+# network, and serves a pod to a client on that server, before and after a power cut. The pod's claim must keep its data.
+# As root; needs kubectl and curl.
 #
 #   cross/board/pi.sh DEB CORACLE     the package for arm64, and a binary for this machine
 set -euo pipefail
@@ -64,6 +65,11 @@ passed "the package is installed, and the Pi has joined"
 
 kubectl apply -f - << END
 apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}
+---
+apiVersion: v1
 kind: Pod
 metadata: {name: web, labels: {app: web}}
 spec:
@@ -74,6 +80,10 @@ spec:
   - name: web
     image: coracle.local/hello
     resources: {limits: {memory: 64Mi}}
+    volumeMounts: [{name: data, mountPath: /data}, {name: busybox, mountPath: /busybox}]
+  volumes:
+  - {name: data, persistentVolumeClaim: {claimName: data}}
+  - {name: busybox, hostPath: {path: /bin/busybox}}
 END
 kubectl expose pod web --port 80 --target-port 8080
 service=$(kubectl get service web -o 'jsonpath={.spec.clusterIP}')
@@ -87,9 +97,13 @@ await "$coracle" status
 kubectl get --raw /api/v1/nodes/pi/proxy/stats/board | grep -o '"temperatureCelsius": *[0-9.]\+' || fail "the Pi has no temperature"
 passed "the board, its watchdog and its heat sensor are found"
 
+kubectl exec web -- /busybox dd if=/dev/urandom of=/data/file bs=4096 count=64 conv=fsync
+checksum=$(kubectl exec web -- /busybox sha256sum /data/file)
 power_off
 power_on 100
 await grep 'the node is up' "$work/console"
 await page_says 'Hello from web'
+await kubectl exec web -- /busybox true
+[ "$(kubectl exec web -- /busybox sha256sum /data/file)" = "$checksum" ] || fail "the power cut has changed the claim's file"
 power_off
-passed "the pod answers again after a power cut, with the clock in 1970"
+passed "the pod answers again and has its data after a power cut, with the clock in 1970"
