@@ -324,4 +324,3 @@ fn deletion_request<'a>(
 fn is_core(kind: &Kind, plural: &str) -> bool {
     kind.group.is_empty() && kind.plural == plural
 }
-
