@@ -21,6 +21,8 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_secs(1);
 /// Files in one pass. An earlier release may have left hundreds of thousands.
 const BATCH_MAX: usize = 1024;
+/// The random part of a name from mkstemp(3).
+const MKSTEMP_SUFFIX_BYTES: usize = 6;
 
 /// Runs a task for each pod that has files of execs, until they are gone.
 #[derive(Debug, Default)]
@@ -78,7 +80,7 @@ impl ExecFile {
         }
         if name
             .strip_prefix("runc.")
-            .is_some_and(|suffix| suffix.len() == "XXXXXX".len())
+            .is_some_and(|suffix| suffix.len() == MKSTEMP_SUFFIX_BYTES)
         {
             return Some(ExecFile::MountPoint(path));
         }
