@@ -8,6 +8,7 @@ pub mod suite;
 pub mod leaks;
 pub mod network;
 pub mod object_reader;
+mod ports;
 pub mod power;
 mod ran;
 pub mod shared;
@@ -15,10 +16,10 @@ pub mod times;
 mod wait;
 
 use object_reader::ObjectReader;
+pub use ports::free_port;
 #[allow(unused_imports)] // not every test binary runs commands with input
 pub use ran::{CommandResult, run, run_with_input};
 use std::ffi::OsStr;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -69,17 +70,14 @@ impl TestNode {
     pub fn prepare() -> TestNode {
         let number = NODES.fetch_add(1, Ordering::Relaxed);
         let process = std::process::id();
-        let [port, kubelet_port] = [(); 2]
-            .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
-            .map(|listener| listener.local_addr().unwrap().port());
         TestNode {
             directory: tempfile::Builder::new()
                 .prefix("coracle-test-")
                 .tempdir()
                 .unwrap(),
             name: format!("node-{process}-{number}"),
-            port,
-            kubelet_port,
+            port: free_port(),
+            kubelet_port: free_port(),
             bridge: format!("ct{process}x{number}"),
             pod_cidr: format!(
                 "10.{}.{}.0/24",
@@ -375,7 +373,11 @@ impl TestNode {
         if !died {
             child.kill().unwrap();
             child.wait().unwrap();
-            panic!("the node did not die:\n{}", tail(&self.log(), 60));
+            panic!(
+                "the node did not die with {:?}:\n{}",
+                self.environment,
+                tail(&self.log(), 60)
+            );
         }
     }
 

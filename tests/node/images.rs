@@ -2,9 +2,11 @@
 
 use crate::busybox;
 use crate::common::seen;
-use crate::common::{CommandResult, TestNode, eventually, run, run_with_input, wait_for_output};
+use crate::common::{
+    CommandResult, TestNode, eventually, free_port, run, run_with_input, wait_for_output,
+};
 use crate::{namespace, shared};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -52,11 +54,7 @@ impl Registry {
         } else {
             String::new()
         };
-        let port = TcpListener::bind("127.0.0.1:0")
-            .and_then(|socket| socket.local_addr())
-            .expect("a port")
-            .port();
-        let address = format!("127.0.0.1:{port}");
+        let address = format!("127.0.0.1:{}", free_port());
         let settings = directory.path().join("registry.yml");
         let storage = directory.path().join("storage");
         std::fs::write(

@@ -1,9 +1,8 @@
 //! HTTP and HTTPS requests through Ingresses to real pods.
 
 use crate::busybox::IMAGE;
-use crate::common::{CommandResult, TestNode, eventually, run};
+use crate::common::{CommandResult, TestNode, eventually, free_port, run};
 use crate::import_busybox;
-use std::net::TcpListener;
 use std::process::Command;
 
 tests![
@@ -12,11 +11,6 @@ tests![
 ];
 
 const HOST: &str = "shop.example.com";
-
-fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("its address").port()
-}
 
 /// A pod that answers with its name, and its Service.
 fn web(name: &str) -> String {

@@ -3,7 +3,7 @@
 
 use crate::busybox::IMAGE;
 use crate::common::seen;
-use crate::common::{CommandResult, TestNode, eventually, run};
+use crate::common::{CommandResult, TestNode, eventually, free_port, run};
 use crate::{import_busybox, namespace};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
@@ -41,12 +41,6 @@ fn answers(connection: &mut TcpStream) -> bool {
     connection.write_all(b"ahoy\n").is_ok()
         && connection.read_exact(&mut answer).is_ok()
         && answer == *b"ahoy\n"
-}
-
-/// A port that is not in use.
-fn free_port() -> u16 {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("its address").port()
 }
 
 fn ports_of_the_node_lead_to_pods() {

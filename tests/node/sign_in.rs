@@ -1,11 +1,11 @@
 //! People sign in with ID tokens. OpenSSL makes the provider's keys and signatures, and serves its documents.
 
-use crate::common::{CommandResult, TestNode, coracle, eventually, run, seen};
+use crate::common::{CommandResult, TestNode, coracle, eventually, free_port, run, seen};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
 tests![with_upstreams_options, with_a_configuration_of_expressions];
@@ -18,11 +18,7 @@ struct Provider {
 
 impl Provider {
     fn new() -> Provider {
-        let address = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap()
-            .to_string();
+        let address = format!("127.0.0.1:{}", free_port());
         let provider = Provider {
             directory: tempfile::tempdir().unwrap(),
             address,

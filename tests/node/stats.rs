@@ -2,10 +2,9 @@
 
 use crate::busybox::IMAGE;
 use crate::common::seen;
-use crate::common::{TestNode, eventually, run};
+use crate::common::{TestNode, eventually, free_port, run};
 use crate::namespace;
 use base64::Engine;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -202,11 +201,7 @@ struct Prometheus {
 impl Prometheus {
     fn start(settings: impl Fn(&Path) -> String) -> Prometheus {
         let directory = tempfile::tempdir().expect("temporary directory");
-        let port = TcpListener::bind("127.0.0.1:0")
-            .and_then(|socket| socket.local_addr())
-            .expect("a port")
-            .port();
-        let address = format!("127.0.0.1:{port}");
+        let address = format!("127.0.0.1:{}", free_port());
         let file = directory.path().join("prometheus.yml");
         std::fs::write(&file, settings(directory.path())).expect("settings");
         let log = std::fs::File::create(directory.path().join("log")).expect("log");
