@@ -37,7 +37,7 @@ spec:
       - name: main
         image: test.local/busybox:1
         volumeMounts: [{name: data, mountPath: /v}]
-        livenessProbe: {exec: {command: [sh, -c, ":"]}, periodSeconds: 1, timeoutSeconds: 2, failureThreshold: 1}
+        livenessProbe: {exec: {command: [sh, -c, ":"]}, periodSeconds: 1, timeoutSeconds: 15, failureThreshold: 1}
         command:
         - sh
         - -c
@@ -251,7 +251,8 @@ fn a_claim_is_saved_restored_and_replicated() {
         "emptyDir: {}",
     ));
     node.wait_for("kube-public", "pod/stranger", "{.status.phase}", "Running");
-    node.apply(&holder("slow", 5));
+    // Longer than the timeout of the liveness probe.
+    node.apply(&holder("slow", 18));
     node.wait_for("default", "pod/slow", "{.status.phase}", "Failed");
     counts(node);
     node.apply(&holder("orphan", 999));
@@ -267,7 +268,9 @@ fn a_claim_is_saved_restored_and_replicated() {
             "pod/db-0",
             "{.status.containerStatuses[0].restartCount}"
         ),
-        "0"
+        "0",
+        "{}",
+        node.kubectl(&["events", "--for=pod/db-0"]).stdout
     );
 
     shell(node, "rm /v/mark").must();
