@@ -167,7 +167,11 @@ if grep -h '^test .* \.\.\. ignored' "$logs"/*.log && [ -n "${CORACLE_TESTS_STRI
   echo "the ignored tests above" >> "$logs/failed"
 fi
 if [ -e "$logs/failed" ]; then
-  grep -h -A 3 "^thread .* panicked at" "$logs/lib.log" | cut -c 1-300 | tail -n 20 || true
+  # A CI service may keep only the end of the output.
+  for log in "$logs"/*.log; do
+    grep -q '^test result: FAILED' "$log" || continue
+    grep -A 12 -E '^thread .* panicked at|^the wait at .* timed out' "$log" | cut -c 1-200 | tail -n 40 || true
+  done
   grep -h '^test .* \.\.\. FAILED' "$logs"/*.log || true
   sed 's/^/FAILED: /' "$logs/failed"
   exit 1

@@ -201,7 +201,10 @@ fn at_every_step_of_an_end() {
         );
         crash_at(&mut node, point, |node| {
             // The node can die before it answers.
-            node.kubectl(&["delete", "pod", &name, "--wait=false"]);
+            let deletion = node.kubectl(&["delete", "pod", &name, "--wait=false"]);
+            if !deletion.ok {
+                eprintln!("{point}: {}", deletion.stderr);
+            }
         });
         node.kubectl(&[
             "wait",
