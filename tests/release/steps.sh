@@ -25,10 +25,20 @@ build() {
   if [ "$1" = last-release ]; then build_last_release; else cross/build.sh "$1"; fi
 }
 
-# The last release is the newest commit with a recorded snapshot.
+version_of() { git show "$1:Cargo.toml" | sed -n '0,/^version = /s///p'; }
+
+# Prints the newest commit that has a recorded snapshot and another version than this one.
+last_release() {
+  local commit earlier=()
+  for commit in $(dirname tests/compatibility/releases/*/snapshot | xargs basename -a); do
+    [ "$(version_of "$commit")" = "$(version_of HEAD)" ] || earlier+=("$commit")
+  done
+  git rev-list --max-count 1 "${earlier[@]}"
+}
+
 build_last_release() {
   local commit
-  commit=$(dirname tests/compatibility/releases/*/snapshot | xargs basename -a | xargs git rev-list --max-count 1)
+  commit=$(last_release)
   [ -d "$LAST_CHECKOUT/.git" ] || git clone --quiet --shared . "$LAST_CHECKOUT"
   [ "$(git -C "$LAST_CHECKOUT" rev-parse HEAD)" = "$commit" ] || git -C "$LAST_CHECKOUT" checkout --quiet --force "$commit"
 
