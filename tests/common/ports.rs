@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Below the node ports and the kernel's ephemeral ports. One of those could go to another socket before the server
 /// starts, or while it restarts.
 const PORTS: Range<u16> = 23_000..30_000;
-/// Keeps apart the ports of test programs that share a network namespace.
+/// Test programs that share a network namespace usually begin at different ports.
 const PORTS_PER_PROCESS: usize = 250;
 
 static TAKEN: AtomicUsize = AtomicUsize::new(0);
@@ -26,7 +26,7 @@ pub fn free_port() -> u16 {
         .expect("a free port")
 }
 
-/// Binding it as a trial would occupy it in a child that another thread is just starting.
+/// Connects instead of binding: a child that another thread forks would hold a listener open until its exec.
 fn is_free(port: u16) -> bool {
     TcpStream::connect(("127.0.0.1", port)).is_err()
 }
