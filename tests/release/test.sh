@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Tests driver.sh with toy steps in a temporary repository: what it repeats, what it skips, and when it fails.
+# Also tests which release steps.sh chooses for the upgrade.
 set -euo pipefail
 DRIVER=$(realpath "$(dirname "$0")/driver.sh")
 export DRIVER
@@ -23,8 +24,11 @@ TOY
 mkdir target
 echo /target > .gitignore
 git init --quiet
-git add .
-git -c user.name=test -c user.email=test@example.org -c commit.gpgSign=false commit --quiet --message toy
+commit() {
+  git add .
+  git -c user.name=test -c user.email=test@example.org -c commit.gpgSign=false commit --quiet --message toy
+}
+commit
 
 fail() { cat target/output; echo "FAILED: $*" >&2; exit 1; }
 shows() { grep -Eq "$1" target/output || fail "the table lacks $1"; }
@@ -57,4 +61,20 @@ BUILD=false expect 'a new file counts, and a failed build tests no old binary' 1
 BUILD='rm target/arm; exit' expect 'a build without a binary fails' 1 build-arm one
 ONE='echo more >> new' expect 'sources that change during a step fail it' 1 'build-arm one' one
 ONE='echo more >> target/arm' expect 'a binary that changes during a step fails it' 1 'build-arm one' one
+
+# record_release VERSION DAY: prints the commit.
+record_release() {
+  local release
+  echo "version = \"$1\"" > Cargo.toml
+  GIT_COMMITTER_DATE="$2 12:00" commit
+  release=$(git rev-parse HEAD)
+  install -D /dev/null "tests/compatibility/releases/${release:0:8}/snapshot"
+  echo "$release"
+}
+record_release 0.1.0 2026-01-01 > /dev/null
+wanted=$(record_release 0.1.0 2026-01-02)
+record_release 0.2.0 2026-01-03 > /dev/null
+chosen=$(bash -ec '. "$DRIVER"; . "${DRIVER%/*}/steps.sh"; last_release')
+[ "$chosen" = "$wanted" ] || fail "the upgrade starts from $chosen, not from the newest release of an earlier version"
+
 echo "the driver of the release check: ok"
