@@ -1,11 +1,10 @@
 //! Upstream's control plane with its default settings: etcd, API server, controller manager and scheduler; for pods
 //! also a node.
 
-use crate::common::WAIT_TIMEOUT;
+use crate::common::{WAIT_TIMEOUT, free_port};
 use crate::connection::Endpoint;
 use http::Method;
 use serde_json::json;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -34,12 +33,6 @@ fn are_installed(programs: &[&str]) -> bool {
     missing.is_none()
 }
 
-fn free_ports<const COUNT: usize>() -> [u16; COUNT] {
-    [(); COUNT]
-        .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
-        .map(|listener| listener.local_addr().unwrap().port())
-}
-
 impl Upstream {
     /// Starts it so that it accepts the client certificate of `admin`. `None`: it is not installed.
     pub async fn start(admin: &Endpoint) -> Option<(Upstream, Endpoint)> {
@@ -50,7 +43,7 @@ impl Upstream {
             directory: tempfile::tempdir().unwrap(),
             processes: Vec::new(),
         };
-        let [port, client, peer] = free_ports();
+        let (port, client, peer) = (free_port(), free_port(), free_port());
         let [client, peer] = [client, peer].map(|port| format!("http://127.0.0.1:{port}"));
         let serving = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let endpoint = Endpoint {
@@ -103,7 +96,7 @@ impl Upstream {
         }
         let script = self.directory.path().join("node.sh");
         std::fs::write(script, include_str!("upstream_node.sh")).unwrap();
-        let (archive, image, [port]) = (archive.display(), crate::busybox::IMAGE, free_ports());
+        let (archive, image, port) = (archive.display(), crate::busybox::IMAGE, free_port());
         self.spawn(&format!(
             "unshare --mount --pid --kill-child --mount-proc sh node.sh {archive} {image} {port}"
         ));

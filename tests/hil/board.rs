@@ -1,11 +1,11 @@
 //! One board: a root shell on it, its power and its network cable.
 
 use crate::inventory::Entry;
+use crate::ports::free_port;
 use crate::ran::{CommandResult, run, run_with_input};
 use serde_json::Value;
 use std::fs::File;
 use std::io::Write;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -138,9 +138,7 @@ impl Board {
 
     /// Forwards a local port to one of the board's, as long as the SSH connection lasts. Returns the local port.
     pub fn forward(&self, port: u16) -> u16 {
-        let free = TcpListener::bind("127.0.0.1:0").unwrap();
-        let here = free.local_addr().unwrap().port();
-        drop(free);
+        let here = free_port();
         let forward = format!("127.0.0.1:{here}:127.0.0.1:{port}");
         run(&mut self.ssh_with(&["-O", "forward", "-L", &forward])).must();
         here

@@ -21,6 +21,8 @@ mod inventory;
 mod lab;
 mod lifecycle;
 mod pods;
+#[path = "../common/ports.rs"]
+mod ports;
 #[path = "../common/ran.rs"]
 mod ran;
 mod report;

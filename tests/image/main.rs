@@ -12,6 +12,8 @@ mod imports;
 mod memory;
 mod mirrors;
 mod neighbours;
+#[path = "../common/ports.rs"]
+mod ports;
 mod pulls;
 mod registry;
 mod stacking;
