@@ -134,10 +134,16 @@ pod() {
 }
 says() { on 1 "$1" | grep "$2"; }
 for board in 2 3; do eventually on "$board" grep -q "'the node is up'" /tmp/up.log; done
-pod flood '' 'for pass in 1 2 3; do busybox dd if=/dev/zero of=/data/flood bs=1M count=240; done; busybox sync; echo flooded;
-  while busybox sleep 1; do busybox date +%s; done'
-eventually says 'coracle logs flood' flooded
-on 1 'coracle logs flood | grep copied; coracle volume ls'
+# shellcheck disable=SC2016 # The pod expands it.
+pod flood '' 'for pass in 1 2 3; do busybox dd if=/dev/zero of=/data/flood bs=1M count=240; echo "pass $pass"; done;
+  busybox sync; echo flooded; while busybox sleep 1; do busybox date +%s; done'
+# Each pass has its own deadline, because emulated boards replicate only about 1 MiB a second.
+for stage in 'pass '{1..3} flooded; do
+  began=$SECONDS
+  eventually says 'coracle logs flood' "$stage"
+  echo "$stage: $((SECONDS - began)) s"
+done
+on 1 coracle volume ls
 on 1 "coracle patch pvc data-sqlite-0 -p '{\"spec\": {\"resources\": {\"requests\": {\"storage\": \"600Mi\"}}}}'"
 eventually says 'coracle exec flood -- /bin/busybox df -m /data' ' 5[0-9][0-9] '
 pod backup 'annotations: {coracle.dev/pausing-container: main}' 'busybox sleep 20'
