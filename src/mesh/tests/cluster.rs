@@ -1,6 +1,6 @@
 //! Test helpers: an authority and meshes of its members.
 
-use super::mesh::identity::{Authority, NODE_VALIDITY_SECONDS, NodeIdentity, NodeSubject};
+use super::mesh::identity::{Authority, NodeIdentity, NodeSubject};
 use super::mesh::time_floor::{EPOCH_SECONDS, TimeFloor, UnixSeconds};
 use super::mesh::{
     Config, Duplex, Handler, Limits, Mesh, MeshIdentity, Peer, PeerId, PeerState, Refusal, Service,
@@ -77,10 +77,6 @@ impl Cluster {
 
 pub fn localhost(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
-}
-
-pub fn expired_from() -> UnixSeconds {
-    EPOCH_SECONDS + NODE_VALIDITY_SECONDS + 1
 }
 
 /// Limits that suspect unanswered connections quickly but never time out a silent one.

@@ -1,9 +1,8 @@
 //! Peers without valid certificates, and members that violate the protocol.
 
-use super::cluster::{
-    Cluster, Echo, PATIENCE, connect, expired_from, localhost, say, until, within_timeout,
-};
+use super::cluster::{Cluster, Echo, PATIENCE, connect, localhost, say, until, within_timeout};
 use crate::endpoint::{MeshTransport, client_config};
+use crate::identity::NODE_VALIDITY_SECONDS;
 use crate::time_floor::{EPOCH_SECONDS, TimeFloor};
 use crate::tls::{Credentials, join_client};
 use crate::wire::{CloseCode, Header, Kind, VERSIONS, with_prefix};
@@ -105,11 +104,13 @@ async fn those_without_a_certificate_get_no_further_than_the_hello() {
 #[tokio::test]
 async fn expired_members_may_only_renew_and_wrong_clocks_lock_nobody_out() {
     let cluster = Cluster::new();
+    // Ahead of the system clock, which would confirm an earlier time as a second source.
+    let future = TimeFloor::new(0).best_known() + 2 * NODE_VALIDITY_SECONDS;
     let server = {
         let mut config = cluster.config("server", true);
         // By the server's time floor, certificates of 2026 have expired; its own was renewed.
-        config.time = TimeFloor::new(expired_from());
-        config.identity = cluster.identity_at("server", true, expired_from());
+        config.time = TimeFloor::new(future);
+        config.identity = cluster.identity_at("server", true, future);
         Mesh::start(config).unwrap()
     };
     for service in [Service::Node, Service::Identity] {
@@ -123,17 +124,17 @@ async fn expired_members_may_only_renew_and_wrong_clocks_lock_nobody_out() {
         panic!("{refused:?}");
     };
     assert!(refusal.message.contains("expired"), "{refusal}");
-    // One server does not move its time floor, but it knows that its renewal is due.
-    assert!(drawer.time().now() < expired_from());
+    // One server does not move its time floor past its clock, but it knows that its renewal is due.
+    assert!(drawer.time().now() < future);
     let own = cluster.identity("drawer", true).credential.certificate_pem;
     assert!(drawer.renewal_due(&own));
     let call = drawer.call(server.id(), Service::Identity, Bytes::new(), PATIENCE);
     assert_eq!(call.await.unwrap(), "drawer: ");
 
     // With the renewed certificate it is accepted again, without a restart.
-    let renewed = cluster.identity_at("drawer", true, expired_from());
+    let renewed = cluster.identity_at("drawer", true, future);
     drawer.renew(&renewed).unwrap();
-    let other = cluster.identity_at("other", true, expired_from());
+    let other = cluster.identity_at("other", true, future);
     assert!(drawer.renew(&other).is_err());
     within_timeout(async {
         while say(&drawer, &server, "hi").await.is_err() {
