@@ -2,8 +2,10 @@
 //! of a yearly CronJob back, so that a run is overdue.
 
 use crate::busybox::IMAGE;
+use crate::calendar::{yearly_at, yesterday};
 use crate::common::{TestNode, wait_for_output};
 use crate::namespace;
+use jiff::{SignedDuration, Timestamp};
 
 tests![
     a_missed_run_is_made_up_for,
@@ -12,10 +14,11 @@ tests![
     invalid_schedules_are_refused,
 ];
 
-/// A CronJob that runs on 1 January; `spec` are more lines of its spec.
+/// A yearly CronJob whose last run was due yesterday; `spec` are more lines of its spec.
 fn cron_job(name: &str, spec: &str, script: &str) -> String {
+    let schedule = yearly_at(yesterday());
     format!(
-        "apiVersion: batch/v1\nkind: CronJob\nmetadata: {{name: {name}}}\nspec:\n  schedule: '0 0 1 1 *'\n  timeZone: Etc/UTC\n{spec}  \
+        "apiVersion: batch/v1\nkind: CronJob\nmetadata: {{name: {name}}}\nspec:\n  schedule: '{schedule}'\n  timeZone: Etc/UTC\n{spec}  \
          jobTemplate:\n    spec:\n      template:\n        metadata: {{labels: {{cron: {name}}}}}\n        spec:\n          \
          restartPolicy: Never\n          terminationGracePeriodSeconds: 1\n          containers:\n          - name: main\n            \
          image: {IMAGE}\n            command: [sh, -c, '{script}']\n"
@@ -73,13 +76,9 @@ impl TestNamespace {
 const NAMES: &str = "{.items[*].metadata.name}";
 const PHASES: &str = "{.items[*].status.phase}";
 
-/// The current year, and its 1 January in minutes since 1970.
-fn new_year() -> (i16, i64) {
-    let year = jiff::Timestamp::now()
-        .to_zoned(jiff::tz::TimeZone::UTC)
-        .year();
-    let start: jiff::Timestamp = format!("{year}-01-01T00:00:00Z").parse().expect("a time");
-    (year, start.as_second() / 60)
+/// The name of a CronJob's Job for the run that was due at `time`.
+fn job_name(cron_job: &str, time: Timestamp) -> String {
+    format!("{cron_job}-{}", time.as_second() / 60)
 }
 
 fn a_missed_run_is_made_up_for() {
@@ -89,35 +88,24 @@ fn a_missed_run_is_made_up_for() {
     namespace.apply(&manifest.replace("      template:", "      suspend: true\n      template:"));
     assert_eq!(namespace.value("jobs", NAMES), "");
     namespace.make_overdue("yearly");
-    let (year, minute) = new_year();
-    let name = format!("yearly-{minute}");
+    let due = yesterday().to_string();
+    let name = job_name("yearly", yesterday());
     let job = format!("job/{name}");
     namespace.wait_for("cronjob/yearly", "{.status.active[*].name}", &name);
     namespace
         .kubectl(&["patch", &job, "-p", r#"{"spec":{"suspend":false}}"#])
         .must();
     namespace.wait_for(&job, "{.status.succeeded}", "1");
-    namespace.wait_for(
-        "cronjob/yearly",
-        "{.status.lastScheduleTime}",
-        &format!("{year}-01-01T00:00:00Z"),
-    );
+    namespace.wait_for("cronjob/yearly", "{.status.lastScheduleTime}", &due);
     namespace.wait_for("cronjob/yearly", "{.status.active}", "");
     let done = namespace.value(&job, "{.status.completionTime}");
     namespace.wait_for("cronjob/yearly", "{.status.lastSuccessfulTime}", &done);
     let scheduled = r"{.metadata.annotations.batch\.kubernetes\.io/cronjob-scheduled-timestamp}";
-    assert_eq!(
-        namespace.value(&job, scheduled),
-        format!("{year}-01-01T00:00:00Z")
-    );
+    assert_eq!(namespace.value(&job, scheduled), due);
     namespace.kubectl(&["logs", &job]).must_say("happy");
     // The run is overdue again, but its Job exists, so it must not run twice.
     namespace.make_overdue("yearly");
-    namespace.wait_for(
-        "cronjob/yearly",
-        "{.status.lastScheduleTime}",
-        &format!("{year}-01-01T00:00:00Z"),
-    );
+    namespace.wait_for("cronjob/yearly", "{.status.lastScheduleTime}", &due);
     assert_eq!(namespace.value("jobs", NAMES), name);
     wait_for_output(
         || namespace.kubectl(&["describe", "cronjob", "yearly"]),
@@ -168,23 +156,23 @@ fn concurrency_policies() {
         "exec sleep 3600",
     ));
     namespace.make_overdue("long");
-    let (_, minute) = new_year();
-    let first = format!("long-{minute}");
+    let first = job_name("long", yesterday());
     namespace.wait_for("pods", PHASES, "Running");
     namespace.wait_for("cronjob/long", "{.status.active[*].name}", &first);
     // One hour later another run is due, while the first Job still runs.
-    patch(r#"{"spec":{"schedule":"0 1 1 1 *"}}"#);
+    let later = yesterday() + SignedDuration::from_hours(1);
+    let (schedule, second) = (yearly_at(later), job_name("long", later));
+    patch(&format!(r#"{{"spec":{{"schedule":"{schedule}"}}}}"#));
     let list_jobs = || namespace.kubectl(&["get", "jobs"]).must().stdout;
     // When another CronJob has been started, the controller has also decided about this one.
     namespace.apply(&cron_job("other", "", "exec sleep 3600"));
     namespace.make_overdue("other");
-    let other = format!("other-{minute}");
+    let other = job_name("other", yesterday());
     namespace.wait_for("cronjob/other", "{.status.active[*].name}", &other);
     namespace.kubectl(&["delete", "cronjob", "other"]).must();
     namespace.wait_for("jobs", NAMES, &first);
-    assert!(!list_jobs().contains(&format!("long-{}", minute + 60)));
+    assert!(!list_jobs().contains(&second));
     patch(r#"{"spec":{"concurrencyPolicy":"Replace"}}"#);
-    let second = format!("long-{}", minute + 60);
     namespace.wait_for("jobs", NAMES, &second);
     namespace.wait_for("cronjob/long", "{.status.active[*].name}", &second);
     namespace.wait_for("pods", PHASES, "Running");
@@ -194,9 +182,10 @@ fn concurrency_policies() {
 
 fn invalid_schedules_are_refused() {
     let node = namespace("no-schedule");
+    let schedule = yearly_at(yesterday());
     for (from, to, message) in [
-        ("0 0 1 1 *", "0 0 1 1", "spec.schedule"),
-        ("0 0 1 1 *", "TZ=UTC 0 0 1 1 *", "spec.schedule"),
+        (schedule.as_str(), "0 0 1 1", "spec.schedule"),
+        (schedule.as_str(), "TZ=UTC 0 0 1 1 *", "spec.schedule"),
         (
             "  jobTemplate",
             "  timeZone: Mars/Base\n  jobTemplate",

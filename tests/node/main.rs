@@ -16,6 +16,7 @@ mod autoscalers;
 mod board;
 mod board_image;
 mod budgets;
+mod calendar;
 mod claims;
 mod cli_formats;
 mod cli_generators;

@@ -1,5 +1,6 @@
 //! Backup and restore of a cluster, encryption of Secrets at rest, and scheduled snapshots.
 
+use crate::calendar::{yearly_at, yesterday};
 use crate::common::{TestNode, coracle, eventually, in_mount_namespace, run};
 use crate::{namespace, shared};
 use std::path::Path;
@@ -284,7 +285,7 @@ fn are_taken_by_schedule_and_for_administrators() {
     let schedule = |more: &[&str]| node.coracle(&[&["snapshot", "schedule"][..], more].concat());
     schedule(&[]).must_say("No schedule is set");
     schedule(&["often"]).must_fail_with("expected exactly 5 fields");
-    schedule(&["--retention", "3"]).must_say("\"0 */12 * * *\" (UTC)");
+    schedule(&[&yearly_at(yesterday())]).must();
     let data_dir = node.data_dir().to_string_lossy().into_owned();
     let list = || {
         node.coracle(&["snapshot", "list", "--data-dir", &data_dir])
@@ -314,4 +315,8 @@ fn are_taken_by_schedule_and_for_administrators() {
         let path = entry.path();
         restore(&path, Path::new("/nonexistent"), &["--check"]).must_say("is intact");
     }
+
+    // This comes last, because the default schedule may be due at any moment.
+    schedule(&["--retention", "3"]).must_say("\"0 */12 * * *\" (UTC)");
+    schedule(&["--off"]).must();
 }
