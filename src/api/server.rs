@@ -10,6 +10,7 @@ use axum::body::HttpBody;
 use coracle_connections::http::{ConnectionLimits, handshake, serve as serve_http};
 use coracle_connections::{Connection, ConnectionLimit, Socket, accept, body};
 use http::{Request, Response, StatusCode, Version, header};
+use jiff::fmt::rfc2822::DateTimePrinter;
 use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -245,8 +246,10 @@ pub struct ForeignDate;
 /// The console and the command line take the cluster time from this header. hyper would send the system clock, and
 /// its cached value stays in the future after that clock is set back.
 pub(crate) fn set_date(response: &mut Response<Body>) {
-    let date = coracle_object::clock::now().strftime("%a, %d %b %Y %H:%M:%S GMT");
-    if let Ok(date) = date.to_string().try_into() {
+    let now = coracle_object::clock::now();
+    if let Ok(text) = DateTimePrinter::new().timestamp_to_rfc9110_string(&now)
+        && let Ok(date) = text.try_into()
+    {
         response.headers_mut().insert(header::DATE, date);
     }
 }
