@@ -2,19 +2,37 @@
 
 pub mod ingress;
 
-/// On Services: the node that announces the load balancer's addresses.
+/// The node that announces the Service's addresses, which other Services may share.
+/// - On: Service
+/// - Set by: The leader; editor
+/// - Section: Names that Coracle sets
 pub const ANNOUNCED_BY: &str = "coracle.dev/announced-by";
-/// On Nodes that run an ingress.
+/// The node serves Ingresses.
+/// - On: Node
+/// - Set by: That node, if it is a server
+/// - Section: Names that Coracle sets
 pub const RUNS_INGRESS: &str = "coracle.dev/ingress";
-/// On Services: the nodes that take those addresses in turn while the announcer is unreachable, separated by commas.
+/// The nodes that take the Service's addresses in turn while the announcer is unreachable, separated by commas.
+/// - On: Service
+/// - Set by: The leader; editor
+/// - Section: Names that Coracle sets
 pub const STANDBYS: &str = "coracle.dev/standbys";
-/// On the Nodes of servers: the address that they may announce for the API.
+/// The address that the node may announce for the API.
+/// - On: Node
+/// - Set by: That node, if it is a server
+/// - Section: Names that Coracle sets
 pub const API_ADDRESS: &str = "coracle.dev/api-address";
 /// The `loadBalancerClass` of the Service that has that address.
 pub const API_ADDRESS_CLASS: &str = API_ADDRESS;
-/// On Nodes and pods: `slow` exempts from fast failover. On Nodes, `never` also keeps the pods of a silent node.
+/// `slow` exempts the object from fast failover. On a Node, `never` also keeps its pods while it is unreachable.
+/// - On: Node or pod
+/// - Set by: Administrator for a Node, editor for a pod
+/// - Section: Names that you set
 pub const FAILOVER: &str = "coracle.dev/failover";
 /// The reason in the Ready condition of a node that fast failover has given up.
 pub const FAILED_REASON: &str = "NodeFailed";
-/// On any object: `true` says that its state is intended, so it is no problem.
+/// With `true`, `coracle status` ignores the object's problems. On a workload, that covers its pods.
+/// - On: Any object except a Node
+/// - Set by: Anybody who may change the object
+/// - Section: Names that you set
 pub const IGNORE_HEALTH: &str = "coracle.dev/ignore-health";

@@ -13,6 +13,10 @@ use serde_json::Value;
 
 pub const SECRET_NAMESPACE: &str = "kube-system";
 pub const SECRET_NAME: &str = "coracle-snapshot-schedule";
+/// The Secret has the schedule of snapshots.
+/// - On: Secret in `kube-system` (type)
+/// - Set by: Administrator
+/// - Section: Field values
 pub const SECRET_TYPE: &str = "coracle.io/snapshot-schedule";
 /// The Secret's key in the store.
 pub const SECRET_KEY: &str = "secrets/kube-system/coracle-snapshot-schedule";

@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// The Secret has a certificate with its order and rate limits.
+/// - On: Secret in `kube-system` (label)
+/// - Set by: The leader
+/// - Section: Names that Coracle sets
 pub(crate) const LABEL: &str = "coracle.dev/tls-record";
 const KEY: &str = "record";
 /// No limit in `schedule` looks further back.

@@ -7,7 +7,11 @@ use coracle_ingress_rules::tls_secret::{Leaf, SECRET_TYPE};
 use coracle_object::json_fields::{Fields, boolean, list, map, text};
 use serde_json::{Value, json};
 
-/// A digest of the Secret's name and certificate. It stops matching when somebody replaces or copies the certificate.
+/// A digest of the Secret's name and certificate. Coracle may overwrite the Secret while it matches, so not after
+/// somebody has replaced or copied the certificate.
+/// - On: TLS Secret
+/// - Set by: The leader, `tls adopt`; editor
+/// - Section: Names that Coracle sets
 const FINGERPRINT: &str = "coracle.dev/tls-fingerprint";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

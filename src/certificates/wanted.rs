@@ -8,7 +8,11 @@ use coracle_object::names::check_subdomain;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// On an Ingress. `false`: leave its Secrets alone. `true`: fill them, whatever its class or cert-manager say.
+/// With `true`, Coracle fills its TLS Secrets whatever its class or cert-manager say. With any other value it leaves
+/// them alone.
+/// - On: Ingress
+/// - Set by: Editor
+/// - Section: Names that you set
 pub const ANNOTATION: &str = "coracle.dev/issue-certificates";
 const CERT_MANAGER_ANNOTATIONS: [&str; 3] = [
     "cert-manager.io/issuer",

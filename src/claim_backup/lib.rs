@@ -2,22 +2,52 @@
 
 use sha2::{Digest, Sha256};
 
-/// On a CronJob: the claim that it saves.
+/// Its Jobs count as backups of the named claim in the same namespace.
+/// - On: CronJob
+/// - Set by: `volume backup`; editor
+/// - Section: Names that Coracle sets
 pub const BACKUP_OF: &str = "coracle.dev/backup-of";
-/// On the same CronJob: why it makes no backups, as the name of a [`Wait`].
+/// The reason why backups are suspended, which `coracle status` reports.
+/// - On: Backup CronJob
+/// - Set by: The backup controller; editor
+/// - Section: Names that Coracle sets
+///
+/// The value is the name of a [`Wait`].
 pub const BACKUP_WAITS: &str = "coracle.dev/backup-waits";
-/// On the same CronJob: the Job that has found damage in the repository.
+/// The Job that has found damage in the repository. `coracle status` reports it.
+/// - On: Backup CronJob
+/// - Set by: The backup controller; editor
+/// - Section: Names that Coracle sets
 pub const BACKUP_DAMAGED: &str = "coracle.dev/backup-damaged";
-/// On a claim: the PersistentVolume that `restore` or `replicate` has filled for it. Backups go on with that volume.
+/// The PersistentVolume that was filled for the claim. The claim's backups continue with it.
+/// - On: Claim
+/// - Set by: `volume restore`, `volume replicate`; editor
+/// - Section: Names that Coracle sets
 pub const FILLED_VOLUME: &str = "coracle.dev/filled-volume";
-/// On a pod: while this container of it runs, the other pods that use its claims are paused.
+/// Pods that share this pod's claims run their hooks, and are paused while the named container runs. Only backups of
+/// those claims and pods have to wait. This pod is stopped if its volume has to move.
+/// - On: Pod
+/// - Set by: `volume backup`; editor
+/// - Section: Names that Coracle sets
 pub const PAUSING_CONTAINER: &str = "coracle.dev/pausing-container";
-/// On the same pod: after this many seconds the container is killed, and the others go on.
+/// After this many seconds, an hour at most, the pausing container is killed and the other pods go on.
+/// - On: Pod
+/// - Set by: `volume backup`; editor
+/// - Section: Names that Coracle sets
 pub const PAUSE_SECONDS: &str = "coracle.dev/pause-seconds";
 pub const PAUSE_SECONDS_DEFAULT: u64 = 120;
 pub const PAUSE_SECONDS_MAX: u64 = 3600;
-/// On the other pods: a command that runs in them, as a JSON array or as a line for `sh`.
+/// A command that runs in the pod before each backup, as a JSON array or as a line for `sh`. **The permission to patch
+/// pods is therefore as powerful as `exec`.**
+/// - On: Pod
+/// - Set by: Editor
+/// - Section: Names that you set
 pub const BEFORE_HOOK: &str = "coracle.dev/before-backup";
+/// A command that runs in the pod after each backup, as a JSON array or as a line for `sh`. **The permission to patch
+/// pods is therefore as powerful as `exec`.**
+/// - On: Pod
+/// - Set by: Editor
+/// - Section: Names that you set
 pub const AFTER_HOOK: &str = "coracle.dev/after-backup";
 
 /// Exit codes of a backup's containers that another try would not change. restic's own end at 12, apart from 130.

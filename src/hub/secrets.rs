@@ -6,6 +6,10 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 
 pub const NAMESPACE: &str = "kube-system";
+/// The Secret has the flags and keys of a hub or site.
+/// - On: Secret in `kube-system` (type)
+/// - Set by: Servers
+/// - Section: Field values
 pub(crate) const STATE_TYPE: &str = "coracle.dev/hub-state";
 pub(crate) const OPTIONS: &str = "coracle-hub-state-options";
 pub const HUB_KEY: &str = "coracle-hub-state-hub";

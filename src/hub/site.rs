@@ -10,11 +10,20 @@ use std::sync::Arc;
 
 pub const SITES: &str = "/apis/coracle.dev/v1/sites";
 
-/// The ID of the token with which the site has enrolled.
+/// The ID of the token with which the site enrolled.
+/// - On: Site
+/// - Set by: The hub
+/// - Section: Names that Coracle sets
 pub const TOKEN_ANNOTATION: &str = "coracle.dev/site-token";
-/// The IP address from which it has enrolled.
+/// The IP address from which the site enrolled.
+/// - On: Site
+/// - Set by: The hub
+/// - Section: Names that Coracle sets
 pub const ADDRESS_ANNOTATION: &str = "coracle.dev/site-address";
-/// On a revoked Site: every cluster with its key is told to enrol with a new one.
+/// Clusters with this revoked key make a new one.
+/// - On: Site
+/// - Set by: `site revoke --reenrol`
+/// - Section: Names that Coracle sets
 pub const REENROL_ANNOTATION: &str = "coracle.dev/site-reenrol";
 
 pub const SILENT: &str = "Silent";

@@ -8,6 +8,10 @@ use k8s_openapi::api::core::v1::Secret;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The Secret verifies a token for sites.
+/// - On: Secret in `kube-system` (type)
+/// - Set by: `site token create`
+/// - Section: Field values
 pub const TYPE: &str = "coracle.dev/hub-token";
 pub(crate) const PREFIX: &str = "coracle-hub-token-";
 const VERIFIER: &str = "verifier";

@@ -6,12 +6,20 @@ use serde_json::Value;
 
 /// Name of our IngressClass, which is created when the first ingress starts.
 pub const CLASS: &str = "coracle";
+/// The built-in ingress serves the class.
+/// - On: IngressClass (controller)
+/// - Set by: Administrator
+/// - Section: Field values
 pub const CONTROLLER: &str = "coracle.dev/ingress";
 pub const DEFAULT_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
 /// Annotation for the class, from before `spec.ingressClassName`.
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
-/// On our IngressClass: further classes, separated by commas, which we serve while no IngressClass has their name. We
-/// create no objects for them, because those would stop the real controller's chart from installing its own.
+/// Other classes, separated by commas, that the built-in ingress serves while no IngressClass has their name.
+/// - On: IngressClass `coracle`
+/// - Set by: Administrator
+/// - Section: Names that you set
+///
+/// We create no objects for them, because those would stop the real controller's chart from installing its own.
 pub const OTHER_CLASSES: &str = "coracle.dev/ingress-classes";
 /// Controllers, and the value of [`CLASS_ANNOTATION`] that each follows by default, whatever its IngressClass is named.
 const DEFAULT_CLASSES: [(&str, &str); 2] = [

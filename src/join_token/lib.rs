@@ -11,7 +11,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::collections::BTreeMap;
 
 pub const NAMESPACE: &str = "kube-system";
-/// Type of these Secrets.
+/// The Secret has the hash of a join token.
+/// - On: Secret in `kube-system` (type)
+/// - Set by: Administrator
+/// - Section: Field values
 pub const TYPE: &str = "coracle.dev/join-token";
 /// Maximum number of admitted nodes to remember per token, so that a node whose response was lost can retry.
 pub const ADMITTED_MAX: usize = 64;

@@ -18,7 +18,10 @@ const JSON: &str = "application/json";
 const BEING_DELETED: &str = "is being deleted";
 const DEFINITION: &str = "CustomResourceDefinition";
 pub const FIELD_MANAGER: &str = "coracle-manifests";
-/// Names the Manifest that an object comes from.
+/// It names the Manifest of the object's source file. Deleting that file deletes the object.
+/// - On: Any object
+/// - Set by: The manifests folder; anybody who may change the object
+/// - Section: Names that Coracle sets
 pub const ORIGIN: &str = "coracle.dev/manifest";
 /// Attempts to see a new CustomResourceDefinition established, which takes some milliseconds. Its objects often follow.
 const ESTABLISHED_ATTEMPTS: usize = 6;

@@ -3,11 +3,11 @@
 /// Declares an enum whose variants are sent and shown by their names.
 #[macro_export]
 macro_rules! codes {
-    ($(#[$doc:meta])* $name:ident: $($code:ident,)*) => {
+    ($(#[$doc:meta])* $name:ident: $($(#[$code_doc:meta])* $code:ident,)*) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $name {
-            $($code,)*
+            $($(#[$code_doc])* $code,)*
         }
 
         impl $name {

@@ -3,6 +3,9 @@
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
 /// The built-in provisioner, which creates directories on the node's disk.
+/// - On: StorageClass (provisioner)
+/// - Set by: Administrator
+/// - Section: Field values
 pub const LOCAL_PATH_PROVISIONER: &str = "coracle.dev/local-path";
 /// The StorageClass that every cluster starts with.
 pub const LOCAL_PATH_CLASS: &str = "coracle-local-path";
@@ -25,9 +28,16 @@ pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 /// The controller set `claimRef` or `volumeName`, not a user.
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
-/// On a claim that gets a new volume: the only Job whose pods the scheduler lets use it.
+/// While the claim gets a new volume, the scheduler lets only the named Job's pods use it.
+/// - On: Claim
+/// - Set by: The leader; editor
+/// - Section: Names that Coracle sets
 pub const RESERVED_FOR_JOB: &str = "coracle.dev/reserved-for-job";
-/// On a pod that compares a claim with its backups. Like a backup's pod, it learns whether the claim's directory was made again.
+/// The pod compares a claim with its backups. Like a backup's pod, it is told whether a local claim's directory was
+/// recreated.
+/// - On: Pod
+/// - Set by: `volume restore --all`; editor
+/// - Section: Names that Coracle sets
 pub const INSPECTS_VOLUME: &str = "coracle.dev/inspects-volume";
 pub const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
 pub const VOLUME_FINALIZER: &str = "kubernetes.io/pv-protection";

@@ -1,6 +1,10 @@
 //! Isolated pod networks per namespace: an annotation selects a VXLAN network identifier (VNI, RFC 7348).
 
-/// Annotation of a Namespace. Without it, its pods use the default network.
+/// It puts the namespace into an isolated network, shared by all namespaces with that number. Without it, pods use the
+/// default network.
+/// - On: Namespace
+/// - Set by: Administrator
+/// - Section: Names that you set
 pub const ANNOTATION: &str = "coracle.dev/vni";
 
 /// The default network, of all namespaces without the annotation.

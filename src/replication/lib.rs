@@ -22,11 +22,22 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const DRIVER: &str = "replicated.coracle.dev";
 /// The StorageClass that every cluster has for them.
 pub const CLASS: &str = "coracle-replicated";
+/// It holds the volume's record: its size, primary and current copies.
+/// - On: PersistentVolume
+/// - Set by: The leader; nodes with a copy
+/// - Section: Names that Coracle sets
 pub const ANNOTATION: &str = "coracle.dev/replication";
-/// On a PersistentVolume: nodes, separated by commas, that may each replace its record once with any newer one. A restore
-/// sets it, because the copies know what has happened since the snapshot.
+/// Nodes, separated by commas, that may each replace the volume's record once with any newer one.
+/// - On: PersistentVolume
+/// - Set by: `snapshot restore`; administrator
+/// - Section: Names that Coracle sets
+///
+/// A restore sets it, because the copies know what has happened since the snapshot.
 pub const RESTORED_FOR: &str = "coracle.dev/accept-record-from";
-/// On a new PersistentVolume: the kept copy that its primary takes as its data.
+/// It names the kept copy that becomes the volume's data.
+/// - On: PersistentVolume
+/// - Set by: `volume adopt`, `volume discard`
+/// - Section: Names that Coracle sets
 pub const ADOPTS: &str = "coracle.dev/adopts-copy";
 /// The parameter of a StorageClass with the number of copies.
 pub const COPIES_PARAMETER: &str = "copies";

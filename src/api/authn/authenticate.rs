@@ -18,7 +18,10 @@ use tokio::time::Instant;
 /// Browsers cannot set headers of WebSockets, so they send a token as a subprotocol with this prefix.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// The key in [`User::extra`] with the node ID of a member's certificate.
+/// The node ID of a member's certificate.
+/// - On: An authenticated user (key in `extra`)
+/// - Set by: The API server
+/// - Section: Field values
 pub(crate) const NODE_KEY: &str = "coracle.dev/key";
 
 /// The token that authenticated a request, as an extension of the request.

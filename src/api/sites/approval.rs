@@ -9,7 +9,12 @@ use coracle_object::json_fields::text;
 use serde_json::Value;
 
 const APPROVAL: &str = "/spec/approval";
-/// On a revoked Site: it may be deleted. The value is its UID, so that a copy of the object is protected again.
+/// If it is the Site's UID, the revoked Site may be deleted. Changing it needs the verb `approve`.
+/// - On: Site
+/// - Set by: `site rm --force`
+/// - Section: Names that Coracle sets
+///
+/// The value is the UID, so that a copy of the object is protected again.
 pub const FORGET_ANNOTATION: &str = "coracle.dev/site-forget";
 
 fn forget_mark(site: &Value) -> Option<&str> {

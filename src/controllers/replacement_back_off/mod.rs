@@ -22,7 +22,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// On a DaemonSet's pods: the consecutive failures on the node before this pod. A new leader continues from it.
+/// The number of consecutive failures on the node before this pod. A new leader continues from it.
+/// - On: DaemonSet pod
+/// - Set by: The leader; editor
+/// - Section: Names that Coracle sets
 pub const FAILURES_ANNOTATION: &str = "coracle.dev/failed-before";
 
 /// The least time from a pod's creation to that of its replacement, after the first failure, the second, and so on.

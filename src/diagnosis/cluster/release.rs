@@ -14,7 +14,12 @@ use std::collections::BTreeSet;
 
 /// Its key `status` has a [`ReleaseStatus`].
 pub const CONFIG_MAP: &str = "/api/v1/namespaces/kube-system/configmaps/coracle-release-status";
-/// On a Lease: it holds releases back. On a Namespace: its Leases count, although no release has objects there.
+/// On a Lease, it postpones releases **for the whole cluster**, with an alert after a day. It counts in namespaces that
+/// the running or next release uses, including `default` if a workload names no namespace. It also counts in Namespaces
+/// that have this label.
+/// - On: Lease or Namespace (label)
+/// - Set by: Editor for a Lease, administrator for a Namespace
+/// - Section: Names that you set
 pub const HOLD_LABEL: &str = "coracle.dev/hold-releases";
 /// Another server takes over within seconds after the follower's node is lost.
 const TAKEOVER_SECONDS: i64 = 60;

@@ -13,7 +13,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::LazyLock;
 
-/// On a Site: a number. Lower waves get a release first.
+/// A number. Sites with lower ones get a release first.
+/// - On: Site (label)
+/// - Set by: Administrator of the hub
+/// - Section: Names that you set
 pub const WAVE_LABEL: &str = "coracle.dev/wave";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

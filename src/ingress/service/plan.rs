@@ -10,7 +10,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 const PORTS: [(&str, u16); 2] = [("http", 80), ("https", 443)];
-/// On a server's slices: why the ingress takes no address of the pool unless the user chooses one.
+/// It says why the ingress takes no spare address of the pool unless you choose one.
+/// - On: EndpointSlice of the ingress
+/// - Set by: Its server
+/// - Section: Names that Coracle sets
 const NO_AUTOMATIC_ADDRESS: &str = "coracle.dev/no-automatic-address";
 const EXCLUDED_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 

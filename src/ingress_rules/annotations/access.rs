@@ -14,6 +14,12 @@ use std::net::IpAddr;
 /// The prefix of early versions of ingress-nginx and Traefik.
 const LEGACY: &str = "ingress.kubernetes.io/";
 
+/// # Annotations: Address lists
+/// - `allowlist-source-range`, `whitelist-source-range`: Addresses and networks, separated by commas. Other clients get
+///   403.
+/// - `denylist-source-range`: These clients get 403, even if the allow list has them.
+/// - `satisfy`: `all` (default): a client must pass the lists, the password and the sign-in. `any`: the allow list, the
+///   password or the sign-in is enough.
 pub fn guards(reader: &mut Reader, namespace: &str) -> Guards {
     let allowed = reader.nginx("allowlist-source-range", networks);
     let former = reader.nginx("whitelist-source-range", networks);
@@ -58,6 +64,12 @@ pub fn networks(value: &str) -> Parsed<Vec<IpNet>> {
         ))
 }
 
+/// # Annotations: Passwords
+/// - `auth-type`: Must be `basic`.
+/// - `auth-secret`: A Secret in the Ingress's own namespace.
+/// - `auth-secret-type`: `auth-file` (default): the key `auth` holds an htpasswd file; rename Traefik's key `users`.
+///   `auth-map`: each key is a user, and holds a hash.
+/// - `auth-realm`: The realm of the browser's prompt.
 fn password(reader: &mut Reader, namespace: &str) -> Option<BasicAuth> {
     let has_type = reader.has(NGINX, "auth-type");
     if has_type != reader.has(NGINX, "auth-secret") {
@@ -103,6 +115,15 @@ fn password(reader: &mut Reader, namespace: &str) -> Option<BasicAuth> {
     })
 }
 
+/// # Annotations: Sign-in by a service
+/// - `auth-url`, `auth-method`: The service's URL, and `GET` (default), `HEAD`, `POST` or `PUT`.
+/// - `auth-signin`, `auth-signin-redirect-param`: After a 401, the client is redirected to this page, with its URL in
+///   this parameter (default `rd`).
+/// - `auth-response-headers`: Headers of the service's answer for the backend. The client's own copies are removed,
+///   also with underscores.
+/// - `auth-always-set-cookie`: The service's cookies reach the client with error responses too.
+/// - `auth-request-redirect`: The value of `X-Auth-Request-Redirect`, by default the path and query.
+/// - `auth-snippet`: Only lines of the form `proxy_set_header NAME VALUE;`.
 fn sign_in(reader: &mut Reader) -> Option<SignIn> {
     if !reader.has(NGINX, "auth-url") {
         return None;
@@ -209,6 +230,13 @@ fn header_directives(snippet: &str) -> Parsed<Vec<SetHeader>> {
 }
 
 /// The listener to which Traefik's annotations confine the routes.
+///
+/// # Annotations: Traefik
+/// - `router.entrypoints`: With only `websecure` or `https`, HTTP is redirected. With `web` or `http`, both ports serve
+///   the Ingress. If a path has one Ingress for each entry point, each serves its own port. Other names alone close the
+///   Ingress.
+/// - `router.tls`: HTTP is redirected.
+/// - `router.tls.certresolver`, `router.tls.domains.0.main`: They imply `router.tls`, but order no certificate.
 pub fn listener(reader: &mut Reader) -> Option<Listener> {
     let named = reader.traefik("router.entrypoints", |list| {
         let has =
@@ -233,6 +261,13 @@ pub fn listener(reader: &mut Reader) -> Option<Listener> {
 }
 
 /// `by_default` is the value of `ssl-redirect` if the Ingress does not set it.
+///
+/// # Annotations: Redirects
+/// - `ssl-redirect`: Redirects HTTP to HTTPS with 308, if an Ingress of the host has `tls`. It is on by default if the
+///   class's name contains `nginx`, if it contains `traefik` and the Ingress names no entry point, or if the Ingress
+///   has a password or sign-in.
+/// - `force-ssl-redirect`: Redirects even without `tls`. With the older prefix `ingress.kubernetes.io/`, both
+///   annotations do this.
 pub fn https_redirect(reader: &mut Reader, has_tls: bool, by_default: bool) -> HttpsRedirect {
     let requested = reader.nginx("ssl-redirect", boolean);
     let forced = [

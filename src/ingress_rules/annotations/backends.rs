@@ -8,6 +8,11 @@ use coracle_object::json_fields::text;
 use serde_json::Value;
 
 /// A sticky cookie's path is empty if each route is to use its own.
+///
+/// # Annotations: Backends
+/// - `backend-protocol`: `HTTP`, `HTTPS`, `GRPC`, `GRPCS`
+/// - `proxy-connect-timeout`, `proxy-send-timeout`, `proxy-read-timeout`: Seconds; 0 for the default
+/// - `proxy-body-size`: A size such as `8m`; 0 for no limit, which is the default
 pub fn upstream(reader: &mut Reader) -> UpstreamOptions {
     UpstreamOptions {
         protocol: reader.nginx("backend-protocol", protocol),
@@ -31,6 +36,11 @@ fn protocol(value: &str) -> Parsed<BackendProtocol> {
     }
 }
 
+/// # Annotations: Backends
+/// - `affinity`: `cookie`
+/// - `session-cookie-name`, `session-cookie-path`, `session-cookie-domain`, `session-cookie-max-age`,
+///   `session-cookie-expires`, `session-cookie-samesite`, `session-cookie-secure`: By default, `INGRESSCOOKIE` for the
+///   rule's path
 fn affinity(reader: &mut Reader) -> Option<StickyCookie> {
     reader.nginx("affinity", |value| {
         (value == "cookie").then_some(()).ok_or(Expected("cookie"))
@@ -80,6 +90,9 @@ pub struct ServiceOptions {
 }
 
 impl ServiceOptions {
+    /// # Annotations: Traefik
+    /// - `service.serversscheme`: `http`, `https` or `h2c`. In the class `traefik`, it is `https` by default if the
+    ///   Ingress names port 443 or a port whose name begins with `https`.
     pub fn of(service: &Value) -> ServiceOptions {
         let mut reader = Reader::new(service);
         reader.fails_closed = false;
@@ -91,6 +104,10 @@ impl ServiceOptions {
     }
 }
 
+/// # Annotations: Traefik
+/// - `service.sticky.cookie`, `service.sticky.cookie.name`, `service.sticky.cookie.path`,
+///   `service.sticky.cookie.domain`, `service.sticky.cookie.maxage`, `service.sticky.cookie.samesite`,
+///   `service.sticky.cookie.secure`, `service.sticky.cookie.httponly`: A sticky cookie.
 fn service_cookie(reader: &mut Reader, service: &str) -> Option<StickyCookie> {
     let has_name = reader.has(TRAEFIK, "service.sticky.cookie.name");
     let is_sticky = reader

@@ -8,6 +8,9 @@ const ALLOW_LISTS: [&str; 2] = ["allowlist-source-range", "whitelist-source-rang
 const PASSWORD: [&str; 4] = ["auth-type", "auth-secret", "auth-secret-type", "auth-realm"];
 
 /// Adds the defaults that the Ingress does not replace. An allow list, a password and a sign-in are replaced as a whole.
+///
+/// # Annotations: Sign-in by a service
+/// - `enable-global-auth`: `false` exempts an Ingress from its class's sign-in, as the sign-in page itself needs.
 pub fn inherit<'a>(reader: &mut Reader<'a>, class: &'a Value) {
     let defaults = Reader::new(class);
     let declines_sign_in = defaults.has(NGINX, "auth-url")

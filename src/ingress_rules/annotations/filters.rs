@@ -16,6 +16,14 @@ const CORS_HEADERS: &str = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modifi
 const CORS_SECONDS: u32 = 1_728_000;
 
 /// A policy without protections. `target` is the value of `rewrite-target`.
+///
+/// # Annotations: Redirects
+/// - `app-root`: Redirects the host's `/` to this path, with 302.
+///
+/// # Annotations: Patterns and rewrites
+/// - `rewrite-target`: Implies `use-regex`, and replaces the **whole** path: with the path `/app/(.*)`, write `/$1`.
+///   The query is kept unless the target ends with `?`. A URL redirects with 302.
+/// - `x-forwarded-prefix`, `upstream-vhost`: Set `X-Forwarded-Prefix` and `Host` for the backend.
 pub fn policy(reader: &mut Reader, target: Option<&str>) -> Policy {
     let app_root = reader.nginx("app-root", |path| match path {
         "/" => Ok(None),
@@ -47,6 +55,9 @@ pub fn policy(reader: &mut Reader, target: Option<&str>) -> Policy {
     policy
 }
 
+/// # Annotations: Redirects
+/// - `permanent-redirect`, `permanent-redirect-code`: Redirects every request to this URL, by default with 301.
+/// - `temporal-redirect`, `temporal-redirect-code`: The same, by default with 302.
 fn redirect(reader: &mut Reader, name: &str, default: StatusCode) -> Option<Redirect> {
     let location = reader.nginx(name, location)?;
     let status = reader.nginx(&format!("{name}-code"), |value| {
@@ -92,6 +103,12 @@ fn add_rewrite(policy: &mut Policy, target: &str) -> Parsed<()> {
     Ok(())
 }
 
+/// # Annotations: CORS
+/// - `enable-cors`: With `true`, adds CORS headers for allowed origins, and answers their `OPTIONS` requests with 204,
+///   without credentials.
+/// - `cors-allow-origin`: Origins, separated by commas. The default is `*`.
+/// - `cors-allow-methods`, `cors-allow-headers`, `cors-expose-headers`, `cors-allow-credentials`, `cors-max-age`: They
+///   have the defaults of ingress-nginx.
 fn cors(reader: &mut Reader) -> Option<Cors> {
     if !reader.nginx("enable-cors", boolean)? {
         return None;
@@ -155,6 +172,13 @@ fn origins(list: &str) -> Parsed<Option<Vec<String>>> {
     ))
 }
 
+/// # Annotations: Canaries
+/// - `canary`: With `true`, the Ingress is a canary. The following rules apply in this order.
+/// - `canary-by-header`, `canary-by-header-value`, `canary-by-header-pattern`: The canary gets a request if the header
+///   has that value or matches that pattern. Without these, `always` and `never` decide.
+/// - `canary-by-cookie`: The canary gets a request if the cookie is `always`. With `never`, it does not.
+/// - `canary-weight`, `canary-weight-total`: The canary gets a request if chance picks it, by default out of 100. A
+///   sticky cookie does not keep a client on one side.
 fn canary(reader: &mut Reader) -> Option<Canary> {
     reader.nginx("canary", boolean)?.then(|| Canary {
         header: reader.nginx("canary-by-header", header_name),

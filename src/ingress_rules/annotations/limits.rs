@@ -9,6 +9,11 @@ use std::num::NonZeroU32;
 /// The default of ingress-nginx.
 const BURST_MULTIPLIER: u32 = 5;
 
+/// # Annotations: Rate limits
+/// - `limit-rps`, `limit-rpm`: Requests a second or a minute.
+/// - `limit-burst-multiplier`: A burst may exceed the rate by this many times the limit. The default is 5.
+/// - `limit-connections`: Requests in progress. A WebSocket counts only during its handshake.
+/// - `limit-allowlist`, `limit-whitelist`: Addresses and networks without limits.
 pub fn limits(reader: &mut Reader) -> Option<ClientLimits> {
     let mut positive = |name| reader.nginx(name, number).and_then(NonZeroU32::new);
     let per_second = positive("limit-rps");

@@ -23,7 +23,10 @@ use rules::Rule;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// With `"true"`, the Ingress is served without the protections that it asks for.
+/// With `true`, the Ingress is served to everybody, without the access control that it asks for.
+/// - On: Ingress
+/// - Set by: Editor
+/// - Section: Names that you set
 pub const SERVE_UNPROTECTED: &str = "coracle.dev/serve-unprotected";
 
 /// The parts of an Ingress that cannot be obeyed.
@@ -187,6 +190,8 @@ fn has_tls(ingress: &Value) -> bool {
     !list(ingress, "/spec/tls").is_empty()
 }
 
+/// # Annotations: Redirects
+/// - `hsts`: Turns the header `Strict-Transport-Security` on or off.
 fn add_protections(
     policy: &mut Policy,
     reader: &mut Reader,

@@ -32,6 +32,10 @@ pub fn host_of(rule: &Value) -> Box<str> {
 
 impl<'a> Rule<'a> {
     /// `target` is the value of `rewrite-target`, which turns all other paths into patterns.
+    ///
+    /// # Annotations: Patterns and rewrites
+    /// - `use-regex`: Paths are regular expressions that match at the start and ignore case. This includes paths with
+    ///   special characters in the host's other Ingresses.
     pub fn all(ingress: &'a Value, reader: &mut Reader, target: Option<&str>) -> Vec<Rule<'a>> {
         let uses_regex = reader.nginx("use-regex", boolean) == Some(true);
         let fallback = |host| {

@@ -15,7 +15,10 @@ use std::sync::Arc;
 /// Quantities by resource name, as in a node's status.
 type Amounts = BTreeMap<String, Quantity>;
 
-/// Prefix of these resource names.
+/// The container gets a device that the node offers.
+/// - On: A container's limits
+/// - Set by: Editor of any namespace
+/// - Section: Names that you set
 pub const DOMAIN: &str = "coracle.dev/";
 /// Maximum containers that may share a device.
 const COUNT_MAX: u16 = 1000;

@@ -28,7 +28,10 @@ pub const SHARED_KEYS: [&str; 5] = [
     AUTHORITY_FILES[3],
     "service-accounts.key",
 ];
-/// Annotation of a Node object with the node's ID.
+/// The node's ID, which is the key by which other nodes reach it.
+/// - On: Node
+/// - Set by: That node
+/// - Section: Names that Coracle sets
 pub const KEY_ANNOTATION: &str = "coracle.dev/key";
 /// Attempts to record a token's use despite concurrent joins.
 const ATTEMPTS_MAX: usize = 8;

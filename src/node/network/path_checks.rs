@@ -15,7 +15,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// A label of agents with `--metered`. Other nodes do not ping them.
+/// Other nodes do not ping it.
+/// - On: Node (label)
+/// - Set by: An agent with `--metered`
+/// - Section: Names that Coracle sets
 pub const METERED_LABEL: &str = "coracle.dev/metered";
 
 /// The pause between two requests doubles within these limits, while they fail or a port keeps opening and closing.

@@ -11,7 +11,10 @@ use coracle_manifests::manifest::ObjectId;
 use coracle_object::json_fields::{FieldsMut, boolean, list, map, text};
 use serde_json::Value;
 
-/// On the pods of the first stage that must start again in the second.
+/// It marks pods that have started while dropped objects still existed. The trial replaces them.
+/// - On: Pod template
+/// - Set by: A release; editor
+/// - Section: Names that Coracle sets
 pub const FIRST_STAGE: &str = "coracle.dev/first-stage";
 /// `coracle status` finds the references to these, also of pods that already run.
 const REFERENCED_KINDS: [&str; 3] = ["ConfigMap", "Secret", "ServiceAccount"];

@@ -9,9 +9,16 @@ use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// On a pod template: of the release's ConfigMaps and Secrets that it uses.
+/// A checksum of the release's ConfigMaps and Secrets that the pods use. It restarts the pods when those change.
+/// - On: Pod template
+/// - Set by: A release; editor
+/// - Section: Names that Coracle sets
 const CONFIG_CHECKSUM: &str = "coracle.dev/config-checksum";
-/// On a Job or a Pod, which is replaced when it changes: of all of its spec.
+/// A checksum of the whole spec. A release replaces the object when it differs, and never repeats a Job that has
+/// completed with it.
+/// - On: Job, Pod
+/// - Set by: A release; editor
+/// - Section: Names that Coracle sets
 const SPEC_CHECKSUM: &str = "coracle.dev/spec-checksum";
 const CHECKSUM_DIGITS: usize = 32;
 

@@ -21,7 +21,15 @@ use std::io::{self, BufReader, Read, Write};
 pub const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 const NAME: &str = "coracle-release-state";
+/// The Secret has a site's state.
+/// - On: Secret in `kube-system` (type)
+/// - Set by: The server that follows a channel
+/// - Section: Field values
 const STATE_TYPE: &str = "coracle.dev/release-state";
+/// The Secret has the record of a release's trial.
+/// - On: Secret in `kube-system` (type)
+/// - Set by: The server that follows a channel
+/// - Section: Field values
 const PLAN_TYPE: &str = "coracle.dev/release-plan";
 /// Small enough for the write budget of the smallest board.
 const CHUNK_BYTES: usize = 256 << 10;

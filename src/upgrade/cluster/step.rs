@@ -11,7 +11,10 @@ use serde_json::{Value, json};
 
 /// The internal verb. Its only argument is a [`StepRequest`] in JSON.
 pub const STEP_VERB: &str = "upgrade-step";
-/// Marks the pods.
+/// It marks the pod and grants nothing.
+/// - On: Upgrade pod (label)
+/// - Set by: Administrator
+/// - Section: Names that Coracle sets
 pub const LABEL: &str = "coracle.dev/upgrade";
 pub const NAMESPACE: &str = "kube-system";
 /// The built-in image with the node's own binary.

@@ -21,11 +21,22 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// On the temporary claim: the claim that it is for.
+/// If the named claim does not exist, the leader creates it with this claim's volume.
+/// - On: Claim
+/// - Set by: The leader; the volume commands of 0.1.0; editor
+/// - Section: Names that Coracle sets
 pub const FOR_CLAIM: &str = "coracle.dev/next-volume-of";
-/// On the same claim, once it is filled: the metadata of the other one.
+/// Once this claim is filled: the metadata for the claim that `next-volume-of` names.
+/// - On: Claim
+/// - Set by: The leader; the volume commands of 0.1.0; editor
+/// - Section: Names that Coracle sets
 pub const METADATA: &str = "coracle.dev/next-metadata";
-/// On the same claim: the step at which the command was last seen, and since when; or [`ABANDONED`].
+/// The step at which a volume command was last seen, and since when.
+/// - On: Claim
+/// - Set by: The leader; the volume commands of 0.1.0; editor
+/// - Section: Names that Coracle sets
+///
+/// The value may also be [`ABANDONED`].
 pub const LAST_STEP: &str = "coracle.dev/last-step";
 pub const ABANDONED: &str = "abandoned";
 

@@ -9,9 +9,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub const NAMESPACE: &str = "kube-system";
-/// The label of the ConfigMaps, and their finalizer.
+/// The leader gives the named claim a new volume.
+/// - On: ConfigMap in `kube-system` (label and finalizer)
+/// - Set by: `volume replicate`, `volume restore`; administrator
+/// - Section: Names that Coracle sets
 pub const LABEL: &str = "coracle.dev/volume-replacement";
-/// On the temporary claim: the claim that it is for.
+/// The claim whose volume this object helps to replace. It has no effect without a `volume-replacement` ConfigMap.
+/// - On: Claim, Job
+/// - Set by: `volume replicate`, `volume restore`; editor
+/// - Section: Names that Coracle sets
 pub const NEW_VOLUME_FOR: &str = "coracle.dev/new-volume-for";
 
 /// The key of the [`Request`], which the command writes.

@@ -8,8 +8,15 @@ use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-/// On a workload that was stopped: its claim.
+/// The claim for which the workload was stopped. The leader scales it up again when the claim's replacement has ended.
+/// - On: Workload
+/// - Set by: The leader; editor
+/// - Section: Names that Coracle sets
 pub const STOPPED_FOR: &str = "coracle.dev/stopped-for";
+/// The number of replicas to which a workload with `stopped-for` returns.
+/// - On: Workload
+/// - Set by: The leader; editor
+/// - Section: Names that Coracle sets
 const REPLICAS_BEFORE: &str = "coracle.dev/replicas-before";
 
 /// The claims of the workload's pod that has this claim, or `None` if no pod has it.

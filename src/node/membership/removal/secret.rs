@@ -13,7 +13,12 @@ use tokio_util::sync::CancellationToken;
 
 const NAMESPACE: &str = "kube-system";
 pub(super) const NAME: &str = "coracle-removed-nodes";
-/// The Secret's type. A Secret, because permission to write ConfigMaps must not be enough to change who is a member.
+/// The Secret has the keys of removed nodes.
+/// - On: Secret in `kube-system` (type)
+/// - Set by: Administrator
+/// - Section: Field values
+///
+/// It is a Secret, because permission to write ConfigMaps must not be enough to change who is a member.
 pub const TYPE: &str = "coracle.dev/removed-nodes";
 const FIELD: &str = "nodes.json";
 

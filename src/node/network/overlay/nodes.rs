@@ -17,7 +17,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
-/// Annotation of a Node object with the addresses of its mesh, separated by commas.
+/// The addresses at which other nodes reach the node, separated by commas.
+/// - On: Node
+/// - Set by: That node
+/// - Section: Names that Coracle sets
 pub const MESH_ANNOTATION: &str = "coracle.dev/mesh";
 
 /// A label that agents cannot set.
