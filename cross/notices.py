@@ -126,8 +126,11 @@ def main() -> None:
     if len(sys.argv) != 3:
         sys.exit(__doc__)
     sysroot = Path(output("rustc", "--print", "sysroot").strip())
-    texts = Texts()
+    licences = sysroot / "share/doc/rust/licenses"
+    if not licences.is_dir():
+        sys.exit(f"notices: this Rust toolchain has no licence texts in {licences}; install it with rustup")
 
+    texts = Texts()
     print(HEADER, end="")
     print_crates(texts, sys.argv[1], sysroot)
     print_runtime(texts, Path(sys.argv[2]), sysroot)

@@ -1,5 +1,6 @@
 //! Backups of claims by the real restic, and claims that get a new volume.
 
+use crate::common::host::{Need, require};
 use crate::common::suite::cannot_run;
 use crate::common::{CommandResult, TestNode, eventually, run, seen, wait_for_output};
 use crate::lab::Lab;
@@ -150,6 +151,7 @@ fn the_advice_about_backups_works() {
 }
 
 fn a_claim_is_saved_restored_and_replicated() {
+    require(Need::ReplicatedVolumes);
     let files = tempfile::tempdir().unwrap();
     let path = |name: &str| files.path().join(name).to_string_lossy().into_owned();
     write_restic_image(&path("image"));

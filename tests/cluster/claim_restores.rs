@@ -1,5 +1,6 @@
 //! The cluster restores and replicates claims by itself, with the real restic.
 
+use crate::common::host::{Need, require};
 use crate::common::suite::cannot_run;
 use crate::common::{TestNode, coracle, eventually, run, seen};
 use crate::lab::Lab;
@@ -40,6 +41,7 @@ fn await_output(node: &TestNode, line: &str, expected: &str) {
 }
 
 fn a_lost_claim_is_restored_and_replicated_without_its_command() {
+    require(Need::ReplicatedVolumes);
     let restic = run(Command::new("sh").args([
         "-c",
         "restic forget --help | grep -q unsafe-allow && command -v restic",

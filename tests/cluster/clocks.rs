@@ -1,5 +1,6 @@
 //! Boards whose clocks differ and jump, and boards that were off for longer than their certificates last.
 
+use crate::common::suite::cannot_run;
 use crate::common::{TestNode, eventually, run, seen};
 use crate::lab::Lab;
 use crate::pod::{Pod, container_process};
@@ -19,11 +20,10 @@ const YEAR: i32 = 365 * 24 * HOUR;
 
 /// Shifts the system clock of one node process, by patching `clock_gettime` in its copy of the vDSO.
 fn shift_clock(node: &TestNode, seconds: i32) {
-    assert_eq!(
-        std::env::consts::ARCH,
-        "x86_64",
-        "the patch is machine code"
-    );
+    if !cfg!(target_arch = "x86_64") {
+        cannot_run("needs x86_64, whose machine code shifts the clock");
+    }
+
     let pid = node.pid().to_string();
     let hex = |text: &str| u64::from_str_radix(text, 16).unwrap();
     let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap();

@@ -5,6 +5,7 @@ mod sites;
 
 use crate::busybox;
 use crate::common::eventually;
+use crate::common::host::require_programs;
 use crate::common::seen;
 use crate::lab::Lab;
 use browser::Browser;
@@ -35,9 +36,7 @@ spec:
 const MARKUP: &str = "<img src=x onerror=hacked=1>";
 
 fn a_phone_mends_a_deployment() {
-    if !Browser::is_installed() {
-        crate::common::suite::cannot_run("chromium is not installed");
-    }
+    require_programs(&["chromium"]);
     let mut lab = Lab::cluster(1, 1);
     let phone = lab.add_node();
     let browser = Browser::start(&lab.network_namespace(phone));
@@ -210,9 +209,7 @@ fn markup_stays_text(browser: &Browser, lab: &Lab) {
 }
 
 fn a_desk_shows_seven_problems_and_tables() {
-    if !Browser::is_installed() {
-        crate::common::suite::cannot_run("chromium is not installed");
-    }
+    require_programs(&["chromium"]);
     let mut lab = Lab::cluster(1, 2);
     let desk = lab.add_node();
     let (browser, node) = (Browser::start(&lab.network_namespace(desk)), &lab.nodes[0]);

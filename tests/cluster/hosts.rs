@@ -1,6 +1,7 @@
 //! Hosts as people have them: addresses that come late and change, other programs' firewalls and routing tables, and
 //! networks that collide with ours.
 
+use crate::common::host::require_programs;
 use crate::common::{CommandResult, eventually, program, run, seen};
 use crate::lab::Lab;
 use crate::pod::Pod;
@@ -45,6 +46,7 @@ fn await_status(lab: &Lab, text: &str) {
 }
 
 fn addresses_and_resolvers_come_late_and_change() {
+    require_programs(&["curl", "ping"]);
     let mut lab = Lab::new();
     let (files, first) = (tempfile::tempdir().unwrap(), lab.add_node());
     let resolv_conf = files.path().join("resolv.conf");
@@ -155,6 +157,7 @@ pub const FRAGILE_NFT: &str = r#"cp /usr/sbin/nft "$FILES/nft" &&
     chmod +x "$FILES/fragile" && mount --bind "$FILES/fragile" /usr/sbin/nft"#;
 
 fn pods_pass_dockers_policy_a_vpn_and_a_crashing_nft() {
+    require_programs(&["iptables", "ping"]);
     let (mut lab, files) = (Lab::new(), tempfile::tempdir().unwrap());
     lab.add_node();
     lab.nodes[0].own_mounts = Some(FRAGILE_NFT);

@@ -1,5 +1,6 @@
 //! Real nodes, each in its own network namespace, joined by a bridge.
 
+use crate::common::host::{Need, require};
 use crate::common::{TestNode, WAIT_TIMEOUT, eventually, run, run_with_input};
 use std::fmt::Write;
 use std::fs::File;
@@ -35,6 +36,10 @@ pub struct NetworkNamespace(pub PathBuf);
 impl NetworkNamespace {
     /// A command that runs a program of the host in this namespace.
     pub fn command(&self, program: &str) -> Command {
+        if !program.contains('/') {
+            require(Need::Program(program));
+        }
+
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net={}", self.0.display()))

@@ -1,6 +1,7 @@
 //! Sites that follow one channel: on a web server, in a registry and on a stick. `RELEASE_SITES` sets their number.
 
 use crate::cluster_upgrades::{STAMP, small_program};
+use crate::common::host::require_programs;
 use crate::common::{CommandResult, TestNode, eventually, program, run, seen};
 use crate::health::receiver::Receiver;
 use crate::lab::Lab;
@@ -68,6 +69,7 @@ fn await_status(site: &TestNode, text: &str) {
 }
 
 fn releases_go_out_in_waves_and_a_bad_one_is_undone() {
+    require_programs(&["docker-registry", "python3", "skopeo"]);
     let (mut lab, files) = (Lab::new(), tempfile::tempdir().unwrap());
     let (host, count) = (
         lab.host(),

@@ -1,5 +1,6 @@
 //! Agents behind firewalls, proxies and metered links.
 
+use crate::common::host::require_programs;
 use crate::common::{eventually, program, run, seen};
 use crate::health::receiver::Receiver;
 use crate::lab::Lab;
@@ -23,6 +24,7 @@ impl Drop for Proxy {
 }
 
 fn an_agent_without_udp_goes_through_a_proxy() {
+    require_programs(&["tinyproxy"]);
     let (mut lab, files) = (Lab::cluster(1, 1), tempfile::tempdir().unwrap());
     let (host, settings) = (lab.host(), files.path().join("proxy.conf"));
     std::fs::write(

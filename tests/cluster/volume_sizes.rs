@@ -1,5 +1,6 @@
 //! A replicated claim on a small disk: room, growth, and the reports of its file system.
 
+use crate::common::host::{Need, require};
 use crate::common::{TestNode, eventually, run, seen};
 use crate::lab::Lab;
 use crate::services::clients::import_busybox;
@@ -59,6 +60,7 @@ fn await_code(node: &TestNode, code: &str, is_shown: bool) {
 }
 
 fn a_claim_stays_usable_on_a_small_disk() {
+    require(Need::ReplicatedVolumes);
     let mut lab = Lab::new();
     lab.options = vec!["--eviction-hard=imagefs.available<50%".to_owned()];
     lab.add_node();

@@ -1,5 +1,6 @@
 //! Replicated volumes under a pod that syncs numbered rows.
 
+use crate::common::host::{Need, require};
 use crate::common::{CommandResult, TestNode, eventually, run, seen};
 use crate::lab::Lab;
 use crate::services::clients::import_busybox;
@@ -54,6 +55,7 @@ pub struct Site {
 impl Site {
     /// The pod starts on node 1, and the second copy goes to node 2.
     pub fn start(lab: Lab) -> Site {
+        require(Need::ReplicatedVolumes);
         import_busybox(&lab, &[0, 1, 2]);
         let notes = tempfile::tempdir().unwrap();
         std::fs::set_permissions(notes.path(), std::fs::Permissions::from_mode(0o777)).unwrap();

@@ -5,6 +5,7 @@
 #[macro_use]
 pub mod suite;
 
+pub mod host;
 pub mod leaks;
 pub mod network;
 pub mod object_reader;
@@ -15,6 +16,7 @@ pub mod shared;
 pub mod times;
 mod wait;
 
+use host::{Need, require, require_programs};
 use object_reader::ObjectReader;
 pub use ports::free_port;
 #[allow(unused_imports)] // not every test binary runs commands with input
@@ -24,6 +26,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
+use suite::cannot_run;
 #[allow(unused_imports)]
 pub use wait::{WAIT_TIMEOUT, eventually, eventually_after, seen, tail};
 
@@ -68,6 +71,10 @@ impl TestNode {
 
     /// Creates a node without starting it.
     pub fn prepare() -> TestNode {
+        require(Need::Containers);
+        require(Need::StaticBusybox);
+        require_programs(&["kubectl", "nsenter"]);
+
         let number = NODES.fetch_add(1, Ordering::Relaxed);
         let process = std::process::id();
         TestNode {
@@ -161,6 +168,7 @@ impl TestNode {
 
     /// Puts the data directory on an ext4 in a file, which can be frozen. Call it before the start.
     pub fn use_ext4_disk(&mut self, mib: u32) {
+        require(Need::LoopDevices);
         let (disk, image) = (
             self.directory.path().join("disk"),
             self.directory.path().join("image"),

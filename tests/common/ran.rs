@@ -1,5 +1,6 @@
 //! Runs commands and checks their output.
 
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 /// Exit code and output of a command.
@@ -51,22 +52,22 @@ impl CommandResult {
 
 pub fn run(command: &mut Command) -> CommandResult {
     let line = format!("{command:?}");
-    let output = command
+    let output = without_user_settings(command)
         .stdin(Stdio::null())
         .output()
-        .unwrap_or_else(|error| panic!("{line}: {error}"));
+        .unwrap_or_else(|error| failed_to_start(command, &error));
     ran(line, output)
 }
 
 pub fn run_with_input(command: &mut Command, input: &str) -> CommandResult {
     use std::io::Write;
     let line = format!("{command:?}");
-    let mut child = command
+    let mut child = without_user_settings(command)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .unwrap_or_else(|error| panic!("{line}: {error}"));
+        .unwrap_or_else(|error| failed_to_start(command, &error));
     let mut stdin = child.stdin.take().unwrap();
     let input = input.to_owned();
     let writer = std::thread::spawn(move || {
@@ -76,6 +77,25 @@ pub fn run_with_input(command: &mut Command, input: &str) -> CommandResult {
     let output = child.wait_with_output().unwrap();
     writer.join().unwrap();
     ran(line, output)
+}
+
+/// Keeps the language and terminal of the person who runs the tests out of a program's output.
+fn without_user_settings(command: &mut Command) -> &mut Command {
+    command
+        .envs([("LC_ALL", "C.UTF-8"), ("TERM", "xterm")])
+        .env_remove("LANGUAGE")
+        .env_remove("NO_COLOR")
+        .env_remove("CLICOLOR_FORCE")
+}
+
+/// A program that is not on the `PATH` is the host's fault. A wrong path or working directory is the test's.
+fn failed_to_start(command: &Command, error: &io::Error) -> ! {
+    let program = command.get_program().to_string_lossy();
+    let has_directory = command.get_current_dir().is_none_or(Path::is_dir);
+    if error.kind() == io::ErrorKind::NotFound && !program.contains('/') && has_directory {
+        super::cannot_run(format!("needs {program}"));
+    }
+    panic!("{command:?}: {error}")
 }
 
 fn ran(line: String, output: Output) -> CommandResult {

@@ -2,10 +2,11 @@
 
 #![allow(unused_macros)] // Benches share this module, and have no tests.
 
-use super::{is_root, times};
+use super::{host, times};
 use libtest_mimic::{Arguments, Completion, Trial};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// With this variable, as in CI, a test that cannot run fails.
 const STRICT: &str = "CORACLE_TESTS_STRICT";
@@ -29,9 +30,14 @@ macro_rules! groups {
 
 struct CannotRun(String);
 
+/// False in a bench, where nothing would print a [`CannotRun`].
+static IS_SUITE: AtomicBool = AtomicBool::new(false);
+
 /// Ends a test for which this machine lacks something. It counts as ignored, and in CI as failed.
 pub fn cannot_run(reason: impl Into<String>) -> ! {
-    resume_unwind(Box::new(CannotRun(reason.into())))
+    let reason = reason.into();
+    assert!(IS_SUITE.load(Ordering::Relaxed), "cannot run: {reason}");
+    resume_unwind(Box::new(CannotRun(reason)))
 }
 
 /// Runs each test through `around`, `threads` at a time unless `--test-threads` says otherwise.
@@ -40,6 +46,9 @@ pub fn run(
     threads: usize,
     around: impl Fn(fn()) + Copy + Send + 'static,
 ) -> ExitCode {
+    IS_SUITE.store(true, Ordering::Relaxed);
+    host::use_disk_for_temporary_files();
+
     let mut arguments = Arguments::from_args();
     arguments.test_threads = arguments.test_threads.or(Some(threads));
     let mut trials = Vec::new();
@@ -48,9 +57,7 @@ pub fn run(
             let name = format!("{group}::{name}");
             trials.push(Trial::ignorable_test(name.clone(), move || {
                 let outcome = catch_unwind(AssertUnwindSafe(|| {
-                    if !is_root() {
-                        cannot_run("needs root");
-                    }
+                    host::require(host::Need::Namespaces);
                     times::timed(&name, || around(test));
                 }));
                 match outcome.map_err(|panic| panic.downcast::<CannotRun>()) {

@@ -30,7 +30,7 @@ use setup::nat::Uplink;
 use setup::{Fleet, SitePlan};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::Instant;
 
 // The sites that differ from the usual plan. Site 0 gets releases first.
@@ -89,18 +89,7 @@ fn plan(site: usize) -> SitePlan {
 }
 
 fn a_hub_sees_reaches_and_updates_its_sites() {
-    for program in [
-        "busybox",
-        "chromium",
-        "curl",
-        "helm",
-        "kubectl",
-        "tinyproxy",
-    ] {
-        if !common::run(Command::new("which").arg(program)).ok {
-            common::suite::cannot_run(format!("{program} is not installed"));
-        }
-    }
+    common::host::require_programs(&["chromium", "curl", "helm", "kubectl", "tinyproxy"]);
     let count = std::env::var("FLEET_SITES").map_or(10, |count| count.parse().unwrap());
     assert!(
         (1..=40).contains(&count),

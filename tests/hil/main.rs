@@ -109,3 +109,8 @@ fn trial(lab: &Arc<Lab>, case: &'static Case, number: usize) -> Trial {
     let run = move || lab.run_case(case, number).map_err(Failed::from);
     Trial::test(name, run).with_ignored_flag(!possible)
 }
+
+/// A run with boards skips no test.
+fn cannot_run(reason: impl Into<String>) -> ! {
+    panic!("cannot run: {}", reason.into())
+}

@@ -1,5 +1,6 @@
 //! `kubectl attach` and `kubectl run -it`.
 
+use crate::common::host::require_programs;
 use crate::common::seen;
 use crate::common::{TestNode, WAIT_TIMEOUT, eventually};
 use crate::namespace;
@@ -254,6 +255,7 @@ fn a_stuck_client_blocks_no_other_client() {
 
 /// Runs `command` in a terminal, with `input` as the keyboard.
 fn in_terminal(command: &str) -> Client {
+    require_programs(&["script"]);
     Client::start(Command::new("script").args(["-qec", command, "/dev/null"]))
 }
 

@@ -1,6 +1,7 @@
 //! Host integration: devices for pods, options from a file, readiness and watchdog messages for systemd.
 
 use crate::busybox::IMAGE;
+use crate::common::host::{Need, require};
 use crate::common::{TestNode, WAIT_TIMEOUT, eventually, seen};
 use crate::import_busybox;
 use std::os::unix::net::UnixDatagram;
@@ -22,6 +23,7 @@ fn opener(name: &str, limits: &str) -> String {
 }
 
 fn devices_are_for_pods_that_ask_for_them() {
+    require(Need::LoopDevices);
     let mut node = TestNode::prepare();
     node.options = vec![
         "--device=/dev/loop-control".to_owned(),

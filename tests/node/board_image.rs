@@ -1,5 +1,6 @@
 //! `cross/image.sh`, which adds Coracle to an SD card image.
 
+use crate::common::host::require_programs;
 use crate::common::{CommandResult, run};
 use std::path::Path;
 use std::process::Command;
@@ -64,6 +65,7 @@ fn image_sh(arguments: &[&Path]) -> CommandResult {
 }
 
 fn an_image_gets_the_program_its_service_and_its_options() {
+    require_programs(&["debugfs", "mcopy"]);
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name);
     let (image, program) = (at("os.img"), at("program"));

@@ -1,5 +1,7 @@
 //! `coracle demo` runs wherever the program is installed, and leaves nothing on the host.
 
+use crate::common::host::{Need, require, require_programs};
+use crate::common::suite::cannot_run;
 use crate::common::{program, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,6 +9,7 @@ use std::process::Command;
 tests![demo_runs_with_each_installed_program, the_demo_pulls_a_plug];
 
 fn the_demo_pulls_a_plug() {
+    require(Need::Containers);
     let directory = tempfile::tempdir().expect("temporary directory");
     let demo = run(Command::new(program())
         .args(["demo", "--nodes=3"])
@@ -20,6 +23,8 @@ fn the_demo_pulls_a_plug() {
 
 /// As a user does who has no checkout.
 fn demo_runs_with_each_installed_program() {
+    require(Need::Containers);
+    require_programs(&["cargo", "dpkg-deb", "python3", "strip"]);
     let directory = tempfile::tempdir().expect("temporary directory");
     demo(&packaged_program(directory.path()), directory.path());
     demo(&dynamic_program(directory.path()), directory.path());
@@ -27,6 +32,17 @@ fn demo_runs_with_each_installed_program() {
 
 /// The program of the Debian package; the archive has the same.
 fn packaged_program(directory: &Path) -> PathBuf {
+    let sysroot = run(Command::new("rustc").args(["--print", "sysroot"]))
+        .must()
+        .stdout;
+    let licences = Path::new(sysroot.trim()).join("share/doc/rust/licenses");
+    if !licences.try_exists().unwrap() {
+        cannot_run(format!(
+            "needs Rust's licence texts in {}",
+            licences.display()
+        ));
+    }
+
     let arch = std::env::consts::ARCH;
     let version = env!("CARGO_PKG_VERSION");
     // The repository's own `dist` may have a board's binary.

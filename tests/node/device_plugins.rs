@@ -9,6 +9,7 @@ mod messages;
 mod pod_resources;
 
 use crate::busybox::IMAGE;
+use crate::common::host::{Need, require};
 use crate::common::{TestNode, eventually};
 use crate::import_busybox;
 use coracle_grpc::{Client, Reply, Request, Status};
@@ -137,6 +138,7 @@ fn answer(
 }
 
 fn no_two_pods_get_one_device() {
+    require(Need::LoopDevices);
     let mut node = TestNode::start();
     import_busybox(&node);
     let plugin = Plugin::new(&node);

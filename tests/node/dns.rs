@@ -4,6 +4,7 @@ use crate::busybox::IMAGE;
 use crate::common::{TestNode, WAIT_TIMEOUT, eventually, run};
 use crate::import_busybox;
 use std::net::{Ipv4Addr, UdpSocket};
+use std::panic::resume_unwind;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -104,7 +105,7 @@ pub fn in_network_of<T: Send>(pid: i32, work: impl FnOnce() -> T + Send) -> T {
             nix::sched::setns(&namespace, nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
             work()
         });
-        thread.join().unwrap()
+        thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
 }
 

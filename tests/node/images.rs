@@ -1,6 +1,7 @@
 //! Images from a registry and from archives.
 
 use crate::busybox;
+use crate::common::host::require_programs;
 use crate::common::seen;
 use crate::common::{
     CommandResult, TestNode, eventually, free_port, run, run_with_input, wait_for_output,
@@ -66,6 +67,7 @@ impl Registry {
         )
         .expect("settings");
         let log = std::fs::File::create(directory.path().join("registry.log")).expect("log");
+        require_programs(&["docker-registry"]);
         let process = Command::new("docker-registry")
             .arg("serve")
             .arg(&settings)
@@ -73,7 +75,7 @@ impl Registry {
             .stdout(log.try_clone().expect("log"))
             .stderr(log)
             .spawn()
-            .expect("Debian's package docker-registry is installed");
+            .expect("docker-registry");
         assert!(
             eventually(|| seen(TcpStream::connect(&address)).is_ok()),
             "the registry does not listen"

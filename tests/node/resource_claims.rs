@@ -5,6 +5,7 @@
 mod messages;
 
 use crate::busybox::IMAGE;
+use crate::common::host::{Need, require};
 use crate::common::{TestNode, eventually, seen};
 use crate::import_busybox;
 use crate::storage_driver::messages::{Empty, PluginInfo};
@@ -135,6 +136,7 @@ fn wait_for_device(node: &TestNode, pod: &str) {
 }
 
 fn pods_take_turns_with_one_device() {
+    require(Need::LoopDevices);
     let mut node = TestNode::start();
     import_busybox(&node);
     node.apply(&format!(

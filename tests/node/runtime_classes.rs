@@ -1,11 +1,13 @@
 //! Pods whose RuntimeClass names an OCI runtime of the host: Debian's `runc`.
 
+use crate::common::host::require_programs;
 use crate::namespace;
 use crate::volumes::{apply, inside, pod, wait_inside};
 
 tests![runc_runs_pods];
 
 fn runc_runs_pods() {
+    require_programs(&["runc"]);
     let space = "host-runtime";
     let node = namespace(space);
     node.apply("apiVersion: node.k8s.io/v1\nkind: RuntimeClass\nmetadata: {name: of-the-host}\nhandler: runc\n");

@@ -1,6 +1,7 @@
 //! Resource usage of pods: the kubelet's summary, Prometheus metrics and `kubectl top`.
 
 use crate::busybox::IMAGE;
+use crate::common::host::require_programs;
 use crate::common::seen;
 use crate::common::{TestNode, eventually, free_port, run};
 use crate::namespace;
@@ -216,7 +217,7 @@ impl Prometheus {
             .stdout(log.try_clone().expect("log"))
             .stderr(log)
             .spawn()
-            .expect("Debian's package prometheus is installed");
+            .expect("prometheus");
         Prometheus {
             process,
             address,
@@ -287,6 +288,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: scraper}
 ";
 
 fn prometheus_scrapes_the_node() {
+    require_programs(&["prometheus", "promtool"]);
     let node = namespace("prometheus");
     node.apply(&busy_pod("prometheus"));
     node.wait_for("prometheus", "pod/busy", "{.status.phase}", "Running");
@@ -362,22 +364,17 @@ fn prometheus_scrapes_the_node() {
         });
         assert!(counts, "{query}");
     }
-    // If promtool is installed, it checks the format.
-    let check = Command::new("sh")
-        .args(["-c", "command -v promtool"])
-        .output();
-    if check.is_ok_and(|found| found.status.success()) {
-        for page in ["metrics/cadvisor", "metrics/resource", "metrics"] {
-            let text = prometheus.directory.path().join("page");
-            std::fs::write(&text, proxy(&node, page)).expect("page");
-            let line = format!("promtool check metrics < {}", text.display());
-            let result = run(Command::new("sh").args(["-c", &line]));
-            // It also warns about some of upstream's names.
-            assert!(
-                !result.stderr.contains("error while linting"),
-                "{}",
-                result.stderr
-            );
-        }
+
+    for page in ["metrics/cadvisor", "metrics/resource", "metrics"] {
+        let text = prometheus.directory.path().join("page");
+        std::fs::write(&text, proxy(&node, page)).expect("page");
+        let line = format!("promtool check metrics < {}", text.display());
+        let result = run(Command::new("sh").args(["-c", &line]));
+        // It also warns about some of upstream's names.
+        assert!(
+            !result.stderr.contains("error while linting"),
+            "{}",
+            result.stderr
+        );
     }
 }

@@ -7,7 +7,7 @@ use crate::lab::NetworkNamespace;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
 const PROGRAM: &str = "chromium";
@@ -54,12 +54,6 @@ impl Drop for Browser {
 }
 
 impl Browser {
-    pub fn is_installed() -> bool {
-        let mut command = Command::new(PROGRAM);
-        command.arg("--version").stdout(Stdio::null());
-        command.stderr(Stdio::null()).status().is_ok()
-    }
-
     /// Starts a browser in a network namespace where nothing else changes: it aborts all requests whenever an interface
     /// comes or goes.
     pub fn start(place: &NetworkNamespace) -> Browser {

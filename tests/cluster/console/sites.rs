@@ -1,6 +1,7 @@
 //! The pages of a hub, with one real site that has no webhook.
 
 use super::{Browser, MARKUP};
+use crate::common::host::require_programs;
 use crate::common::{eventually, seen};
 use crate::lab::Lab;
 use serde_json::json;
@@ -9,9 +10,7 @@ use serde_json::json;
 const OTHER_SITES: usize = 100;
 
 pub fn a_hub_shows_approves_and_revokes_sites() {
-    if !Browser::is_installed() {
-        crate::common::suite::cannot_run("chromium is not installed");
-    }
+    require_programs(&["chromium"]);
     let mut lab = Lab::cluster_with(&["--hub"], 1, 0);
     let site = start_site(&mut lab);
     let phone = lab.add_node();

@@ -1,6 +1,6 @@
 //! A real ACME authority (pebble) and a real DNS server (BIND), on the host's address in the lab.
 
-use crate::common::suite::cannot_run;
+use crate::common::host::{Need, require};
 use crate::common::{eventually, run, run_with_input, tail};
 use serde_json::json;
 use std::fs::{self, File};
@@ -21,15 +21,15 @@ pub struct Server {
 impl Server {
     fn start(command: &mut Command, files: &Path) -> Server {
         let program = command.get_program().display().to_string();
+        require(Need::Program(&program));
+
         let log = files.join(format!("{program}.log"));
         let output = File::create(&log).unwrap();
         command
             .current_dir(files)
             .stdout(output.try_clone().unwrap())
             .stderr(output);
-        let child = command
-            .spawn()
-            .unwrap_or_else(|error| cannot_run(format!("needs {program}: {error}")));
+        let child = command.spawn().unwrap();
         Server { child, log }
     }
 }
