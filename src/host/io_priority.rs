@@ -50,8 +50,9 @@ fn set_priority(value: c_long) -> bool {
 mod tests {
     use super::*;
 
+    /// The real-time class takes `CAP_SYS_ADMIN`, as namespaces do.
     #[test]
-    #[ignore = "needs root"]
+    #[ignore = "needs namespaces"]
     fn the_priority_is_raised_and_restored() {
         let before = priority();
         let urgent = UrgentIo::begin();

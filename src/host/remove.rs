@@ -196,6 +196,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs namespaces"]
     fn a_bind_mount_is_not_entered_as_root() {
         let root = tempfile::tempdir().unwrap();
         let at = |path| root.path().join(path);
@@ -203,7 +204,7 @@ mod tests {
             write(&at(path));
         }
         let none = None::<&str>;
-        unshare(CloneFlags::CLONE_NEWNS).expect("this test needs root");
+        unshare(CloneFlags::CLONE_NEWNS).unwrap();
         mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
         mount(
             Some(&at("volume")),

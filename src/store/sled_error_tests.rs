@@ -3,8 +3,9 @@
 use super::StdDisk;
 use super::digest_engine::{DigestEngine, Trust};
 use super::engine::{Batch, Engine, EngineError};
+use std::fs;
+use std::os::fd::AsRawFd;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -53,29 +54,34 @@ fn after_a_refused_blob_no_call_and_no_drop_hangs() {
     }
 }
 
+/// Replaces this process's descriptors of a file by read-only ones.
+fn refuse_writes(path: &Path) {
+    let path = path.canonicalize().unwrap();
+    let read_only = fs::File::open(&path).unwrap();
+    for entry in fs::read_dir("/proc/self/fd").unwrap() {
+        let entry = entry.unwrap();
+        // Other tests close their descriptors meanwhile.
+        if entry.path().read_link().is_ok_and(|target| target == path) {
+            let descriptor = entry.file_name().to_str().unwrap().parse().unwrap();
+            nix::unistd::dup2(read_only.as_raw_fd(), descriptor).unwrap();
+        }
+    }
+}
+
 #[test]
-#[ignore = "needs root"]
 fn an_error_of_a_background_write_shows_without_another_call() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     put(&engine, 1, 1).unwrap();
     engine.flush().unwrap();
-    let chattr = |mode| {
-        let ended = Command::new("chattr")
-            .arg(mode)
-            .arg(dir.path().join("db"))
-            .status();
-        assert!(ended.unwrap().success());
-    };
-    chattr("+i");
+    refuse_writes(&dir.path().join("db"));
     // Whether this sees the error depends on sled's threads.
     let _ = put(&engine, 2, 1);
     let began = Instant::now();
     while engine.failure().is_none() && began.elapsed() < PATIENCE {
         std::thread::yield_now();
     }
-    chattr("-i");
-    assert!(engine.failure().unwrap().0.contains("not permitted"));
+    assert!(engine.failure().unwrap().0.contains("Bad file descriptor"));
     assert!(engine.flush().is_err());
     assert_eq!(engine.get(&[1]).unwrap().unwrap(), [1][..]);
 }

@@ -38,8 +38,9 @@ impl Layer {
         }
         header.set_entry_type(kind);
         header.set_mode(mode);
-        header.set_uid(0);
-        header.set_gid(0);
+        // Only root can unpack another user's files.
+        header.set_uid(nix::unistd::geteuid().as_raw().into());
+        header.set_gid(nix::unistd::getegid().as_raw().into());
         header.set_mtime(1_000_000_000);
         header.set_size(data.len() as u64);
         if matches!(kind, EntryType::Char | EntryType::Block) {
@@ -310,7 +311,7 @@ pub fn one_layer(name: &str, layer: Layer) -> Vec<u8> {
 
 /// Busybox in two layers. The upper one deletes files of the lower one.
 pub fn busybox_layers() -> Vec<Vec<u8>> {
-    let busybox = std::fs::read("/bin/busybox").expect("NOT RUN: busybox-static is not installed");
+    let busybox = std::fs::read("/bin/busybox").expect("busybox-static");
     let lower = Layer::new()
         .dir("./", 0o711)
         .dir("bin/", 0o755)

@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::process::Command;
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 fn whiteouts_and_opaque_directories_hide_in_a_real_mount() {
     for form in [Form::Plain, Form::Gzip, Form::Zstd] {
         let store = Store::new();
@@ -44,7 +44,7 @@ fn whiteouts_and_opaque_directories_hide_in_a_real_mount() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs containers"]
 fn metadata_is_kept() {
     let store = Store::new();
     // Version 2 of vfs_cap_data: permitted CAP_NET_BIND_SERVICE, effective.
@@ -117,7 +117,7 @@ fn metadata_is_kept() {
 }
 
 #[test]
-#[ignore = "needs skopeo"]
+#[ignore = "needs namespaces, busybox and skopeo"]
 fn a_docker_archive_gives_the_same_image() {
     let dir = tempfile::tempdir().unwrap();
     let (oci, docker) = (dir.path().join("oci.tar"), dir.path().join("docker.tar"));
@@ -165,6 +165,7 @@ fn a_docker_archive_gives_the_same_image() {
 }
 
 #[test]
+#[ignore = "needs namespaces and busybox"]
 fn damaged_archives_are_refused_and_leave_nothing() {
     let store = Store::new();
     let image = Oci::default().image(Some("a:1"), arch(), Form::Gzip, &busybox_layers());
@@ -357,7 +358,7 @@ fn opening_removes_what_a_power_cut_left_and_keeps_the_built_in_image() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces"]
 fn a_full_disk_is_reported_and_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::on_small_disk(dir, 8);
@@ -412,7 +413,7 @@ fn the_built_in_image_follows_its_binary() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs containers"]
 fn many_layers_and_repeated_ones_fit_one_mount() {
     let store = Store::new();
     let mut layers: Vec<Vec<u8>> = (0..115)

@@ -1,5 +1,4 @@
-//! Images with a real registry (Debian's `docker-registry`), `skopeo` and real overlay mounts. Needs root, but no
-//! network.
+//! Images with a real registry (Debian's `docker-registry`), `skopeo` and real overlay mounts. Needs no network.
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod archives;

@@ -177,6 +177,7 @@ async fn a_certificate_that_the_user_names_is_trusted_as_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs openssl"]
 async fn a_servers_certificate_may_be_marked_as_an_authority() {
     let (oci, dir) = (oci(), tempfile::tempdir().unwrap());
     // As people make them. The second authority has the same name as the first.

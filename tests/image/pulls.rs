@@ -21,7 +21,7 @@ async fn pull(store: &Store, name: &str, recorder: &ProgressRecorder) -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root, docker-registry and skopeo"]
+#[ignore = "needs containers, busybox, docker-registry and skopeo"]
 async fn a_pulled_image_runs_and_a_second_pull_transfers_nothing() {
     provider();
     let registry = Registry::start(false);
@@ -68,7 +68,7 @@ async fn a_pulled_image_runs_and_a_second_pull_transfers_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root, docker-registry and skopeo"]
+#[ignore = "needs docker-registry and skopeo"]
 async fn docker_schema_2_and_lists_for_several_machines() {
     provider();
     let registry = Registry::start(false);
@@ -122,7 +122,7 @@ async fn the_platform_in_the_index_has_precedence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root, docker-registry and skopeo"]
+#[ignore = "needs docker-registry and skopeo"]
 async fn errors_say_what_is_wrong() {
     provider();
     let registry = Registry::start(true);
@@ -196,7 +196,7 @@ async fn errors_say_what_is_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root, docker-registry and skopeo"]
+#[ignore = "needs namespaces, busybox, docker-registry and skopeo"]
 async fn pulls_at_the_same_time_share_their_layers() {
     provider();
     let registry = Registry::start(false);

@@ -19,7 +19,7 @@ fn mode_and_owner(path: &Path) -> (u32, u32) {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs containers"]
 fn directories_inherit_attributes_of_lower_layers() {
     let store = Store::new();
     let lower = Layer::new()
@@ -78,7 +78,7 @@ fn directories_inherit_attributes_of_lower_layers() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs containers"]
 fn the_root_is_open_to_every_user() {
     // Such an entry results from running `tar` in a directory of mktemp(1).
     let store = Store::new();
@@ -88,7 +88,7 @@ fn the_root_is_open_to_every_user() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces"]
 fn links_are_resolved_within_the_layer() {
     let store = Store::new();
     let layer = Layer::new()

@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex};
 /// Timeout for stalled connections: long enough for a loaded machine, short enough for a test.
 pub const STALL_MS: u64 = 4_000;
 
-pub const EXECUTABLE: &str = "/bin/busybox";
+/// Stands in for `coracle` in the built-in image.
+pub const EXECUTABLE: &str = "/bin/bash";
 
 pub struct Store {
     pub images: Arc<Images>,

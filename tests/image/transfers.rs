@@ -162,7 +162,7 @@ async fn an_abandoned_pull_stops_and_frees_its_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces"]
 async fn a_full_disk_is_reported_before_or_during_the_transfer() {
     provider();
     // The first layer is too large even compressed, the second only when unpacked.

@@ -6,7 +6,7 @@ use coracle_network::{Network, NetworkConfig};
 use std::net::IpAddr;
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn pods_have_both_families_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn ports_of_the_node_lead_to_pods_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
@@ -46,7 +46,7 @@ fn ports_of_the_node_lead_to_pods_as_root() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn no_pod_reaches_the_nodes_loopback_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
@@ -69,7 +69,7 @@ fn no_pod_reaches_the_nodes_loopback_as_root() {
 /// A client that keeps sending from one port must reach the new pod: the old connection tracking entry has to be
 /// removed.
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn datagrams_reach_the_pod_that_has_the_port_now_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();

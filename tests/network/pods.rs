@@ -5,7 +5,7 @@ use coracle_network::{Network, NetworkConfig};
 use std::net::Ipv4Addr;
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn pods_reach_each_other_the_node_and_themselves_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
@@ -28,7 +28,7 @@ fn pods_reach_each_other_the_node_and_themselves_as_root() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn pods_leave_under_the_nodes_address_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
@@ -46,7 +46,7 @@ fn pods_leave_under_the_nodes_address_as_root() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn a_pod_that_asks_its_own_service_is_answered_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
@@ -70,7 +70,7 @@ fn a_pod_that_asks_its_own_service_is_answered_as_root() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn a_restart_keeps_addresses_and_calls_can_be_repeated_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
@@ -101,7 +101,7 @@ fn a_restart_keeps_addresses_and_calls_can_be_repeated_as_root() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn a_sandbox_made_anew_gets_the_same_address_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
@@ -116,7 +116,7 @@ fn a_sandbox_made_anew_gets_the_same_address_as_root() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn remove_all_leaves_the_host_as_it_was_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();
@@ -137,7 +137,7 @@ fn remove_all_leaves_the_host_as_it_was_as_root() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn a_process_that_ended_and_a_bad_bridge_name_are_errors_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();

@@ -33,7 +33,7 @@ async fn await_restored(config: &NetworkConfig, after: &str) {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn what_others_remove_comes_back_as_root() {
     in_own_namespace(|| async {
         let dir = tempfile::tempdir().unwrap();

@@ -77,7 +77,7 @@ fn existing_chains() -> ExistingChains {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn incremental_updates_equal_a_fresh_start_as_root() {
     in_own_namespace(|| async {
         let spec = |more: Value| {
@@ -151,7 +151,7 @@ fn incremental_updates_equal_a_fresh_start_as_root() {
 /// A neighbour first has another node's MAC address cached, and must learn the new one. Then its cache is empty and it
 /// has to ask.
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces, busybox, ip and nft"]
 fn neighbours_find_a_balancers_ipv6_address_as_root() {
     in_own_namespace(|| async {
         let address: Ipv6Addr = "fd99::9".parse().unwrap();

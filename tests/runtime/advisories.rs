@@ -45,7 +45,7 @@ impl Node {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn kernel_directories_of_the_image_are_no_links() {
     for name in ["dev", "proc", "sys"] {
         let node = Node::new().await;
@@ -60,7 +60,7 @@ async fn kernel_directories_of_the_image_are_no_links() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn no_link_leads_a_volume_over_the_root_or_dev() {
     let node = Node::new().await;
     let [outside, outer, inner] = ["outside", "outer", "inner"].map(|name| node.scratch(name));
@@ -84,7 +84,7 @@ async fn no_link_leads_a_volume_over_the_root_or_dev() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn no_volume_replaces_a_part_of_proc() {
     let mut node = Node::new().await;
     let [outer, inner] = ["outer", "inner"].map(|name| node.scratch(name));
@@ -109,7 +109,7 @@ async fn no_volume_replaces_a_part_of_proc() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn mount_points_are_created_inside_the_root() {
     let node = Node::new().await;
     // With the host's processes in sight, /proc has links to the host's root.
@@ -140,7 +140,7 @@ async fn mount_points_are_created_inside_the_root() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn no_path_leads_through_a_descriptor_of_the_host() {
     let node = Node::new().await;
     let outside = node.scratch("outside");
@@ -164,7 +164,7 @@ async fn no_path_leads_through_a_descriptor_of_the_host() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn the_runtimes_own_program_is_read_only() {
     let node = Node::new().await;
     let program = format!("/proc/{}/exe", node.shims()[0]);
@@ -175,7 +175,7 @@ async fn the_runtimes_own_program_is_read_only() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn processes_inherit_no_capabilities_and_no_descriptors() {
     let node = Node::new().await;
     assert_eq!(

@@ -8,7 +8,7 @@ use std::fs;
 use std::process::Command;
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn a_new_runtime_adopts_and_removal_leaves_nothing() {
     let mut node = Node::new().await;
     node.runtime
@@ -72,7 +72,7 @@ async fn a_new_runtime_adopts_and_removal_leaves_nothing() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn a_dead_shim_is_reported_and_cleaned() {
     let mut node = Node::new().await;
     let status = node
@@ -84,11 +84,7 @@ async fn a_dead_shim_is_reported_and_cleaned() {
         panic!("{status:?}")
     };
     let shim = node.runtime.sandbox(UID).await.unwrap().pid;
-    Command::new("kill")
-        .arg("-9")
-        .arg(shim.to_string())
-        .status()
-        .unwrap();
+    kill_9(shim);
     assert!(
         matches!(node.events.recv().await, Some(RuntimeEvent::SandboxDied { pod_uid }) if pod_uid == UID)
     );
@@ -118,7 +114,7 @@ async fn a_node_to_be_killed(lines: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn containers_survive_a_killed_node() {
     if let Ok(lines) = std::env::var("CORACLE_TEST_NODE") {
         return a_node_to_be_killed(&lines).await;
@@ -162,7 +158,7 @@ async fn containers_survive_a_killed_node() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn a_pod_is_removed_while_its_container_starts() {
     let node = Node::new().await;
     let sandbox = node.runtime.sandbox(UID).await.unwrap().spec;
@@ -181,7 +177,7 @@ async fn a_pod_is_removed_while_its_container_starts() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn everything_goes_though_node_and_shims_were_killed() {
     let mut node = Node::new().await;
     // The running container has a child process and left its session. The other container is being started.

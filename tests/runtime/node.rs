@@ -29,7 +29,10 @@ impl Drop for Node {
 
 impl Node {
     pub async fn new() -> Node {
-        let directory = tempfile::tempdir().unwrap();
+        // `/tmp` is often mounted without devices.
+        let disk = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
+        fs::create_dir_all(&disk).unwrap();
+        let directory = tempfile::tempdir_in(disk).unwrap();
         let lower = directory.path().join("lower");
         fs::create_dir_all(lower.join("bin")).unwrap();
         fs::copy("/bin/busybox", lower.join("bin/busybox")).unwrap();

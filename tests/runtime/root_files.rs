@@ -57,7 +57,7 @@ pub fn listing(directory: &Path) -> Vec<(PathBuf, u32, u64, u64)> {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn links_of_the_image_that_lead_nowhere_are_filled() {
     let mut node = Node::new().await;
     // OpenWrt's images have this link.
@@ -73,7 +73,7 @@ async fn links_of_the_image_that_lead_nowhere_are_filled() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn users_are_looked_up_behind_absolute_links() {
     let mut node = Node::new().await;
     // Images built by Nix have such links. Neither target is on the host.
@@ -89,7 +89,7 @@ async fn users_are_looked_up_behind_absolute_links() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn volumes_of_the_image_are_writable_and_go_with_the_container() {
     let mut node = Node::new().await;
     let seed = node.write_in_image("data/deep/seed", "from the image\n");
@@ -121,7 +121,7 @@ async fn volumes_of_the_image_are_writable_and_go_with_the_container() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn volumes_of_the_pod_win_over_those_of_the_image() {
     let mut node = Node::new().await;
     node.write_in_image("data/seed", "");
@@ -137,7 +137,7 @@ async fn volumes_of_the_pod_win_over_those_of_the_image() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn a_volume_does_not_hide_another_below_it() {
     let mut node = Node::new().await;
     let (outer, inner) = (
@@ -152,7 +152,7 @@ async fn a_volume_does_not_hide_another_below_it() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn a_volume_at_dev_is_left_as_it_is() {
     let mut node = Node::new().await;
     // A copy of the host's /dev, because a failed test must not damage the real one.
@@ -178,7 +178,7 @@ async fn a_volume_at_dev_is_left_as_it_is() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn volumes_cover_single_devices() {
     let mut node = Node::new().await;
     let file = node.directory.path().join("file");
@@ -200,7 +200,7 @@ async fn volumes_cover_single_devices() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn a_file_that_the_kernel_cannot_run_is_a_start_error() {
     let node = Node::new().await;
     let file = node.write_in_image("bin/foreign", "echo ran as a shell script\n");

@@ -8,7 +8,7 @@ use std::fs;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn a_container_runs_logs_and_exits() {
     let mut node = Node::new().await;
     let mut spec = node.spec(
@@ -43,7 +43,7 @@ async fn a_container_runs_logs_and_exits() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn a_missing_command_is_a_start_error() {
     let node = Node::new().await;
     let mut spec = node.spec("main", "");
@@ -64,7 +64,7 @@ async fn a_missing_command_is_a_start_error() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn a_shared_process_namespace_has_ids_that_the_host_lacks() {
     let mut node = Node::new().await;
     node.runtime.remove_sandbox(UID).await.unwrap();
@@ -88,7 +88,7 @@ async fn a_shared_process_namespace_has_ids_that_the_host_lacks() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn exec_streams_codes_and_terminal() {
     let mut node = Node::new().await;
     node.runtime
@@ -181,7 +181,7 @@ async fn exec_streams_codes_and_terminal() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn memory_over_the_limit_is_an_oom_kill() {
     let mut node = Node::new().await;
     let mut spec = node.spec("main", "exec tail -c 200000000 /dev/zero");
@@ -196,7 +196,7 @@ async fn memory_over_the_limit_is_an_oom_kill() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn limits_reach_the_kernel_as_far_as_it_lets_them() {
     let node = Node::new().await;
     let mut spec = node.spec("main", "exec sleep 1000");
@@ -235,7 +235,7 @@ async fn limits_reach_the_kernel_as_far_as_it_lets_them() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn a_failed_start_reports_its_whole_cause() {
     let node = Node::new().await;
     let mut spec = node.spec("main", "exec sleep 1000");
@@ -255,7 +255,7 @@ async fn a_failed_start_reports_its_whole_cause() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "needs containers and busybox"]
 async fn a_follower_reaches_the_end_of_a_fast_long_log() {
     let node = Node::new().await;
     let script = "seq 1 2000000; echo the end; exec sleep 1000";

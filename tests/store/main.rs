@@ -10,7 +10,9 @@ mod crash_points;
 mod kill_switch;
 mod semantics;
 
-use libtest_mimic::{Arguments, Trial};
+use libtest_mimic::{Arguments, Completion, Trial};
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
 use std::process::ExitCode;
 
 /// Name and function of a test.
@@ -37,6 +39,15 @@ const TESTS: &[Test] = &[
     ("kill_at_every_sync", crash_points::kill_at_every_sync),
 ];
 
+fn can_mount() -> bool {
+    let probe = std::thread::spawn(|| {
+        unshare(CloneFlags::CLONE_NEWNS)?;
+        let none = None::<&str>;
+        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)
+    });
+    probe.join().unwrap().is_ok()
+}
+
 fn main() -> ExitCode {
     if let Some(dir) = std::env::var_os(crash::VICTIM) {
         crash::victim(dir.as_ref());
@@ -48,13 +59,17 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // Some tests count what the whole process writes.
     arguments.test_threads = Some(1);
-    let is_root = nix::unistd::geteuid().is_root();
     let trials = TESTS.iter().map(|&(name, test)| {
-        let trial = Trial::test(name, move || {
+        Trial::ignorable_test(name, move || {
+            if name.ends_with("_as_root")
+                && std::env::var_os("CORACLE_TESTS_STRICT").is_none()
+                && !can_mount()
+            {
+                return Ok(Completion::ignored_with("needs namespaces"));
+            }
             test();
-            Ok(())
-        });
-        trial.with_ignored_flag(name.ends_with("_as_root") && !is_root)
+            Ok(Completion::Completed)
+        })
     });
     libtest_mimic::run(&arguments, trials.collect()).exit_code()
 }

@@ -25,7 +25,7 @@ mod tests {
 
     /// Also works with a cgroup v2 hierarchy beside v1 ones.
     #[test]
-    #[ignore = "needs root and cgroup v2 with CONFIG_CGROUP_BPF"]
+    #[ignore = "needs cgroup2 and bpf"]
     fn only_default_and_own_devices_can_be_opened() {
         let root = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"]
             .into_iter()
@@ -50,7 +50,8 @@ mod tests {
              rm -f $1; mknod $1 c 1 11; (: > $1) && echo own; rm $1; mknod $1 c 1 1 && echo made; (: < $1) && echo opened",
             cgroup.display()
         );
-        let node = std::env::temp_dir().join(format!("coracle-device-{}", std::process::id()));
+        // `/tmp` is often mounted without devices.
+        let node = Path::new("/dev").join(format!("coracle-device-{}", std::process::id()));
         let ran = Command::new("sh")
             .args(["-c", &script, "sh"])
             .arg(&node)

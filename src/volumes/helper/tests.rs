@@ -72,6 +72,7 @@ impl Image {
 }
 
 #[test]
+#[ignore = "needs mke2fs"]
 fn a_grown_file_system_has_the_layout_of_a_new_one() {
     let grown = Image::new(16 * MIB);
     assert_eq!(grown.prepare(1024 * MIB), "");
@@ -80,6 +81,7 @@ fn a_grown_file_system_has_the_layout_of_a_new_one() {
 }
 
 #[test]
+#[ignore = "needs mke2fs"]
 fn growth_is_tried_exactly_when_it_adds_blocks() {
     for (from, to) in [
         (32, 33),
@@ -105,6 +107,7 @@ fn growth_is_tried_exactly_when_it_adds_blocks() {
 }
 
 #[test]
+#[ignore = "needs mke2fs"]
 fn an_interrupted_change_is_completed() {
     let image = Image::new(128 * MIB);
     let layout = image.layout();
@@ -114,6 +117,7 @@ fn an_interrupted_change_is_completed() {
 }
 
 #[test]
+#[ignore = "needs mke2fs"]
 fn repairs_are_noted() {
     let image = Image::new(16 * MIB);
     assert_eq!(image.prepare(16 * MIB), "");
@@ -132,6 +136,7 @@ fn repairs_are_noted() {
 }
 
 #[test]
+#[ignore = "needs mke2fs"]
 fn read_errors_are_recognised() {
     let image = Image::new(16 * MIB);
     let output = || run("e2fsck", &["-fn", &image.path]).unwrap().output;

@@ -311,7 +311,7 @@ mod tests {
     const ACK: u8 = 0x10;
 
     #[test]
-    #[ignore = "needs root"]
+    #[ignore = "needs bpf"]
     fn forwards_packets_of_accepted_connections() {
         // Leaving through the overlay's device, and through a pod's link.
         for device in [HERE, HERE + 1] {
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs root"]
+    #[ignore = "needs bpf"]
     fn special_packets_pass_the_rules() {
         let programs = Programs::new(HERE);
         let accepted = packet(6, ACK, POD);
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs root"]
+    #[ignore = "needs bpf"]
     fn encapsulates_with_recorded_headers() {
         let programs = Programs::new(HERE);
         let accepted = packet(6, ACK, POD);
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs root"]
+    #[ignore = "needs bpf"]
     fn decapsulates_received_frames() {
         let device = HERE + 1;
         let programs = Programs::new(device);
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs root"]
+    #[ignore = "needs bpf"]
     fn forged_sources_match_no_entry() {
         let programs = Programs::new(HERE);
         let accepted = packet(6, ACK, POD);
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs root"]
+    #[ignore = "needs bpf"]
     fn entries_expire_after_a_second() {
         let programs = Programs::new(HERE);
         let accepted = packet(6, ACK, POD);

@@ -573,7 +573,7 @@ async fn check_changes(clusters: Vec<Cluster>) {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs namespaces and nft"]
 fn incremental_changes_in_the_kernel_as_root() {
     let test = || {
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
