@@ -47,9 +47,10 @@ fn endpoint_errors_name_the_cause() {
 
 #[tokio::test]
 async fn refused_connection_matches_kubectl() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
-    drop(listener);
+    // A socket that does not listen refuses connections, and keeps its port from other tests.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let port = closed.local_addr().unwrap().port();
     let transport = plain(format!("http://127.0.0.1:{port}"));
     let error = transport
         .call(Request::get("/version").body(Body::empty()).unwrap())

@@ -50,13 +50,17 @@ async fn grpc_serving() {
 
 #[tokio::test]
 async fn grpc_connection_refused_or_no_response() {
-    let (listener, port) = listen().await;
+    let (_listener, port) = listen().await;
     // This server accepts the connection and never responds.
     assert_eq!(
         grpc::probe("127.0.0.1", port, "", 1).await,
         Outcome::Failure("timeout: health rpc did not complete within 1s".into())
     );
-    drop(listener);
+
+    // A socket that does not listen refuses connections, and keeps its port from other tests.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let port = closed.local_addr().unwrap().port();
     assert_eq!(
         grpc::probe("127.0.0.1", port, "", 10).await,
         Outcome::Failure(format!(

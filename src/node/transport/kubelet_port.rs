@@ -79,8 +79,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_port_in_use_is_taken_when_it_is_free() {
-        let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = other.local_addr().unwrap();
+        // This socket keeps the port from other tests, but lets a listener have it.
+        let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+        reserved.set_reuseaddr(true).unwrap();
+        reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = reserved.local_addr().unwrap();
+
+        let other = TcpListener::bind(address).await.unwrap();
         let stop = CancellationToken::new();
         tokio::time::pause();
         let binding = bind_when_free(address, &stop);

@@ -72,7 +72,12 @@ mod tests {
             "{found:?}"
         );
         assert_eq!(check(&found).level, Level::Warn);
-        drop(listener);
+
+        // This socket keeps the port from other tests, but lets a listener have it.
+        let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+        reserved.set_reuseaddr(true).unwrap();
+        reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = reserved.local_addr().unwrap();
         let free = gather(Some(address), directory.path());
         assert_eq!(free, KubeletPort::Free(address.port()));
         assert_eq!(gather(None, directory.path()), KubeletPort::Off);

@@ -145,15 +145,16 @@ async fn a_body_is_read_only_as_far_as_it_is_looked_at() {
 
 #[tokio::test]
 async fn connection_refused() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    // A socket that does not listen refuses connections, and keeps its port from other tests.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let port = closed.local_addr().unwrap().port();
     let url = Url {
         is_https: false,
         host: "127.0.0.1".into(),
-        port: listener.local_addr().unwrap().port(),
+        port,
         target: "/".into(),
     };
-    drop(listener);
-    let port = url.port;
     assert_eq!(
         probe(&url, &[], 10).await,
         failure(&format!(

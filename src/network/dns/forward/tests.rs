@@ -5,7 +5,7 @@ use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, UdpSocket};
+use tokio::net::{TcpSocket, UdpSocket};
 
 const FORMAT_ERROR: u8 = 1;
 const SERVER_FAILURE: u8 = 2;
@@ -45,15 +45,29 @@ fn answer(question: &[u8], addresses: u8, flags: [u8; 2]) -> Vec<u8> {
     answer
 }
 
+/// A free UDP port may be in use for TCP, so this tries several.
+async fn bind_udp_and_tcp() -> (UdpSocket, TcpSocket) {
+    for _ in 0..100 {
+        let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let tcp = TcpSocket::new_v4().unwrap();
+        match tcp.bind(udp.local_addr().unwrap()) {
+            Ok(()) => return (udp, tcp),
+            Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse),
+        }
+    }
+    panic!("no port is free for both UDP and TCP")
+}
+
 impl Resolver {
     async fn start(manner: Behaviour) -> Resolver {
-        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let (socket, tcp) = bind_udp_and_tcp().await;
+        let mut tcp = Some(tcp);
         let address = socket.local_addr().unwrap();
         if let Behaviour::Cuts {
             takes_connections: true,
         } = manner
         {
-            let listener = TcpListener::bind(address).await.unwrap();
+            let listener = tcp.take().unwrap().listen(16).unwrap();
             tokio::spawn(async move {
                 while let Ok((mut stream, _)) = listener.accept().await {
                     let mut question = vec![0; usize::from(stream.read_u16().await.unwrap())];
@@ -67,6 +81,8 @@ impl Resolver {
         let queries = Arc::new(AtomicUsize::new(0));
         let count = queries.clone();
         tokio::spawn(async move {
+            // Without a listener it refuses connections.
+            let _closed = tcp;
             let mut packet = [0; 1500];
             while let Ok((length, asker)) = socket.recv_from(&mut packet).await {
                 count.fetch_add(1, Ordering::Relaxed);
