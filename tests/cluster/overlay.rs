@@ -6,6 +6,7 @@ use crate::lab::Lab;
 use crate::pod::Pod;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 tests![
@@ -130,7 +131,26 @@ fn assert_bypasses_the_firewall(lab: &Lab, node: usize, from: &Pod, to: &Pod) {
     );
 }
 
-/// Packets up to the MTU arrive whole. For larger ones the sender gets an ICMP error.
+#[allow(unsafe_code)] // nix does not wrap this option.
+fn send_unfragmented(target: SocketAddr, bytes: usize) -> std::io::Result<usize> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+    let mode = libc::IP_PMTUDISC_DO;
+    // SAFETY: the call reads only `mode`, whose size it gets.
+    let result = unsafe {
+        libc::setsockopt(
+            socket.as_raw_fd(),
+            libc::IPPROTO_IP,
+            libc::IP_MTU_DISCOVER,
+            (&raw const mode).cast(),
+            size_of_val(&mode) as libc::socklen_t,
+        )
+    };
+    assert_eq!(result, 0);
+
+    socket.send_to(&vec![0; bytes], target)
+}
+
+/// Packets up to the MTU arrive whole. For larger ones the sender gets an error.
 fn assert_mtu(from: &Pod, to: &Pod) {
     let link = from.run("ip -o link show eth0").must().stdout;
     let words: Vec<&str> = link.split_whitespace().collect();
@@ -143,15 +163,15 @@ fn assert_mtu(from: &Pod, to: &Pod) {
         eventually(|| from.run(&command).ok),
         "{mtu} bytes do not arrive"
     );
-    let larger = from.run(&format!(
-        "ping -M do -c 1 -W 2 -s {} {}",
-        largest + 1,
-        to.address
-    ));
-    assert!(
-        !larger.ok && format!("{}{}", larger.stdout, larger.stderr).contains("mtu"),
-        "{larger:?}"
-    );
+
+    // UDP's header is as long as ICMP's.
+    let target = SocketAddr::from((to.address, PORT));
+    let larger = from
+        .space
+        .spawn(move || send_unfragmented(target, largest + 1));
+    let error = larger.join().unwrap().unwrap_err();
+    assert_eq!(error.raw_os_error(), Some(libc::EMSGSIZE), "{error}");
+
     let in_parts = format!("ping -M dont -c 1 -W 2 -s 4000 {}", to.address);
     assert!(
         eventually(|| from.run(&in_parts).ok),
