@@ -15,7 +15,7 @@ tests![
     downward_api_files_show_the_granted_resources,
     a_change_waits_for_room_and_outlives_the_node_process,
     an_editor_changes_resources_and_used_memory_is_not_taken,
-    an_oom_killed_child_does_not_end_its_container,
+    an_oom_killed_child_ends_its_container_only_with_cgroup_v2,
     a_too_small_memory_limit_is_reported,
 ];
 
@@ -51,6 +51,11 @@ fn read_cgroup_file(node: &TestNode, below: &str, v1: (&str, &str), v2: &str) ->
 
 fn unified() -> bool {
     Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
+}
+
+/// The expected value for this host's version of cgroups.
+fn by_version(v1: &'static str, v2: &'static str) -> &'static str {
+    if unified() { v2 } else { v1 }
 }
 
 fn shares(node: &TestNode, below: &str) -> String {
@@ -111,29 +116,48 @@ fn pods_and_classes_have_cgroups_with_limits() {
     let three = running(&node, "default", "three", &pod("three", &[""], ""));
     let own = "  resources: {requests: {cpu: 300m}, limits: {cpu: 500m, memory: 48Mi}}\n";
     let four = running(&node, "default", "four", &pod("four", &["", ""], own));
-    if !unified() {
-        let at = format!("pod{one}");
-        assert_eq!(
-            (shares(&node, &at), quota(&node, &at), memory(&node, &at)),
-            ("409".into(), "40000".into(), (128 << 20).to_string())
-        );
-        let at = format!("burstable/pod{two}");
-        assert_eq!(
-            (shares(&node, &at), quota(&node, &at), memory(&node, &at)),
-            ("307".into(), "-1".into(), (96 << 20).to_string())
-        );
-        let at = format!("burstable/pod{four}");
-        assert_eq!(
-            (shares(&node, &at), quota(&node, &at), memory(&node, &at)),
-            ("307".into(), "50000".into(), (48 << 20).to_string())
-        );
-        assert_eq!(shares(&node, &format!("besteffort/pod{three}")), "2");
-        assert_eq!(shares(&node, "besteffort"), "2");
-        // 200m + 100m + 300m.
-        wait_for_value(&node, "614", || shares(&node, "burstable"));
-        node.kubectl(&["delete", "pod", "four"]).must();
-        wait_for_value(&node, "307", || shares(&node, "burstable"));
-    }
+
+    let at = format!("pod{one}");
+    assert_eq!(
+        (shares(&node, &at), quota(&node, &at), memory(&node, &at)),
+        (
+            by_version("409", "49").into(),
+            by_version("40000", "40000 100000").into(),
+            (128 << 20).to_string()
+        )
+    );
+    let at = format!("burstable/pod{two}");
+    assert_eq!(
+        (shares(&node, &at), quota(&node, &at), memory(&node, &at)),
+        (
+            by_version("307", "40").into(),
+            by_version("-1", "max 100000").into(),
+            (96 << 20).to_string()
+        )
+    );
+    let at = format!("burstable/pod{four}");
+    assert_eq!(
+        (shares(&node, &at), quota(&node, &at), memory(&node, &at)),
+        (
+            by_version("307", "40").into(),
+            by_version("50000", "50000 100000").into(),
+            (48 << 20).to_string()
+        )
+    );
+    assert_eq!(
+        shares(&node, &format!("besteffort/pod{three}")),
+        by_version("2", "1")
+    );
+    assert_eq!(shares(&node, "besteffort"), by_version("2", "1"));
+    // 200m + 100m + 300m.
+    wait_for_value(&node, by_version("614", "67"), || {
+        shares(&node, "burstable")
+    });
+    node.kubectl(&["delete", "pod", "four"]).must();
+    wait_for_value(&node, by_version("307", "40"), || {
+        shares(&node, "burstable")
+    });
+
     let pids = read_cgroup_file(
         &node,
         &format!("pod{one}"),
@@ -483,12 +507,14 @@ fn a_change_waits_for_room_and_outlives_the_node_process() {
     assert_eq!(node.value("default", "pod/small", granted), "100m");
     node.kubectl(&["delete", "pod", "large"]).must();
     node.wait_for("default", "pod/small", granted, "800m");
-    if !unified() {
-        wait_for_value(&node, "819", || {
-            shares(&node, &format!("burstable/pod{uid}"))
-        });
-        wait_for_value(&node, "819", || shares(&node, "burstable"));
-    }
+
+    wait_for_value(&node, by_version("819", "84"), || {
+        shares(&node, &format!("burstable/pod{uid}"))
+    });
+    wait_for_value(&node, by_version("819", "84"), || {
+        shares(&node, "burstable")
+    });
+
     assert_eq!(node.value("default", "pod/small", RESTARTS), "0");
     assert_eq!(node.value("default", "pod/small", pending), "");
     node.stop();
@@ -551,11 +577,7 @@ fn an_editor_changes_resources_and_used_memory_is_not_taken() {
     assert_eq!(node.value(space, "pod/one", RESTARTS), "0");
 }
 
-fn an_oom_killed_child_does_not_end_its_container() {
-    if unified() {
-        // With cgroup v2 the OOM killer ends the whole container.
-        return;
-    }
+fn an_oom_killed_child_ends_its_container_only_with_cgroup_v2() {
     let node = namespace("oom-child");
     let script = "sh -c 'busybox tail /dev/zero'; echo it said $?; exit 0";
     let manifest = format!(
@@ -564,17 +586,25 @@ fn an_oom_killed_child_does_not_end_its_container() {
     );
     node.kubectl_input(&["-n", "oom-child", "apply", "-f", "-"], &manifest)
         .must();
-    node.wait_for("oom-child", "pod/parent", "{.status.phase}", "Succeeded");
+    node.wait_for(
+        "oom-child",
+        "pod/parent",
+        "{.status.phase}",
+        by_version("Succeeded", "Failed"),
+    );
     assert_eq!(
         node.value(
             "oom-child",
             "pod/parent",
             "{.status.containerStatuses[0].state.terminated.reason}"
         ),
-        "Completed"
+        by_version("Completed", "OOMKilled")
     );
-    node.kubectl(&["-n", "oom-child", "logs", "parent"])
-        .must_say("it said 137");
+    let log = node
+        .kubectl(&["-n", "oom-child", "logs", "parent"])
+        .must()
+        .stdout;
+    assert_eq!(log.contains("it said 137"), !unified(), "{log}");
 }
 
 fn a_too_small_memory_limit_is_reported() {

@@ -11,7 +11,7 @@ tests![
     users_groups_and_their_report,
     capabilities_devices_and_paths,
     sysctls_safe_and_unsafe,
-    apparmor_is_refused_without_kernel_support,
+    apparmor_is_enforced_or_the_pod_is_refused,
 ];
 
 /// Applies a pod of busybox containers, with the given fields merged into each.
@@ -311,12 +311,7 @@ fn sysctls_safe_and_unsafe() {
     );
 }
 
-fn apparmor_is_refused_without_kernel_support() {
-    if std::fs::read_to_string("/sys/module/apparmor/parameters/enabled")
-        .is_ok_and(|text| text.starts_with('Y'))
-    {
-        crate::common::suite::cannot_run("this kernel has AppArmor");
-    }
+fn apparmor_is_enforced_or_the_pod_is_refused() {
     let node = namespace("apparmor");
     let profile = |kind: &str| json!({"securityContext": {"appArmorProfile": {"type": kind}}});
     pod(
@@ -333,10 +328,39 @@ fn apparmor_is_refused_without_kernel_support() {
         profile("Unconfined"),
         &[("main", json!({}))],
     );
-    node.wait_for("apparmor", "pod/asks", "{.status.reason}", "AppArmor");
-    assert_eq!(
-        node.value("apparmor", "pod/asks", "{.status.message}"),
-        "Pod was rejected: Cannot enforce AppArmor: AppArmor is not enabled on the host"
-    );
     running(&node, "apparmor", "waives");
+
+    match default_apparmor_profile() {
+        Ok(profile) => {
+            running(&node, "apparmor", "asks");
+            let label = |pod| exec(&node, "apparmor", pod, "main", "cat /proc/1/attr/current");
+            assert_eq!(label("asks").trim(), profile);
+            assert_ne!(label("waives").trim(), profile);
+        }
+        Err(refusal) => {
+            node.wait_for("apparmor", "pod/asks", "{.status.reason}", "AppArmor");
+            assert_eq!(
+                node.value("apparmor", "pod/asks", "{.status.message}"),
+                format!("Pod was rejected: Cannot enforce AppArmor: {refusal}")
+            );
+        }
+    }
+}
+
+/// The profile and mode that `RuntimeDefault` means on this host, or the reason why there is none.
+fn default_apparmor_profile() -> Result<String, &'static str> {
+    let read = |path| match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+        text => text.expect(path),
+    };
+    if !read("/sys/module/apparmor/parameters/enabled").starts_with('Y') {
+        return Err("AppArmor is not enabled on the host");
+    }
+
+    let loaded = read("/sys/kernel/security/apparmor/profiles");
+    ["coracle-default ", "cri-containerd.apparmor.d "]
+        .iter()
+        .find_map(|name| loaded.lines().find(|line| line.starts_with(name)))
+        .map(str::to_owned)
+        .ok_or("no default profile is loaded on the host; load one named coracle-default with apparmor_parser")
 }
