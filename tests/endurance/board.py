@@ -29,7 +29,7 @@ class Board:
         self.address = f"{NETWORK}.{number}"
         self.cgroup = f"{lab.name}-{number}"
         self.log = lab.logs / f"{self.name}.log"
-        self.card = Card(lab.work / f"card{number}", cleanup)
+        self.card = Card(lab.work / f"card{number}", self.cgroup, cleanup)
         self.clock = Clock(lab.work / f"clock{number}")
         self.profile = "pi-4"
         self.options = ""

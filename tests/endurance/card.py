@@ -7,9 +7,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from checks import CheckError, eventually, require, shell
+import cgroups
+from checks import CheckError, eventually, shell
 
-BLKIO = Path("/sys/fs/cgroup/blkio")
 LOOP_CTL_ADD = 0x4C80
 LOOP_CTL_REMOVE = 0x4C81
 # Far above the devices that `losetup --find` gives to other programs.
@@ -58,7 +58,11 @@ def loop_device(backing: Path, options: str = "") -> Iterator[Path]:
 
 
 class Card:
-    def __init__(self, file: Path, cleanup: ExitStack) -> None:
+    def __init__(self, file: Path, cgroup: str, cleanup: ExitStack) -> None:
+        self._cgroup = cgroup
+        # A change of speed can create cgroups while the board is off.
+        cleanup.callback(cgroups.remove, cgroup)
+
         shell(f"truncate --size 2G {file}")
         self._flash = cleanup.enter_context(loop_device(file))
         file.unlink()
@@ -71,11 +75,9 @@ class Card:
     def set_speed(self, speed: Speed) -> None:
         if speed == self.speed:
             return
-        require(BLKIO.is_dir(), f"slow cards need {BLKIO} of cgroup v1")
 
         number = Path("/sys/block", self._flash.name, "dev").read_text().strip()
-        (BLKIO / "blkio.throttle.write_bps_device").write_text(f"{number} {speed.bytes}")
-        (BLKIO / "blkio.throttle.write_iops_device").write_text(f"{number} {speed.requests}")
+        cgroups.limit_writes(self._cgroup, number, speed.bytes, speed.requests)
         self.speed = speed
 
     @contextmanager
