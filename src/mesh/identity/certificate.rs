@@ -11,6 +11,7 @@ use sha2::{Digest, Sha256};
 use std::time::Duration;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
+use x509_parser::oid_registry::OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 /// A certificate's subject: common name and organisations, which are user and groups in Kubernetes.
@@ -146,6 +147,18 @@ pub fn is_signed_by(certificate_pem: &str, authority_pem: &str) -> bool {
         by.public_key().subject_public_key.data.as_ref(),
     );
     key.verify(signed, signature).is_ok()
+}
+
+/// Whether the first certificate of a PEM text is readable and has an authority key identifier. Earlier releases wrote
+/// none, so strict verifiers refuse their certificates.
+pub fn has_authority_key_id(certificate_pem: &str) -> bool {
+    let Ok(certificate) = CertificateDer::from_pem_slice(certificate_pem.as_bytes()) else {
+        return false;
+    };
+    x509_parser::parse_x509_certificate(&certificate).is_ok_and(|(_, parsed)| {
+        let mut extensions = parsed.iter_extensions();
+        extensions.any(|extension| extension.oid == OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER)
+    })
 }
 
 /// The last second of a certificate's validity, in Unix seconds.

@@ -1,6 +1,6 @@
 //! Signs approved certificate requests, for others than nodes and servers.
 
-use super::root::{end_at, set_validity, sign_error};
+use super::root::{end_at, issue, set_validity, sign_error};
 use super::subject::replace_subject;
 use super::{Authority, FRONT_PROXY, NODE_VALIDITY_SECONDS};
 use crate::identity::{AlternativeName, CertificateRequest, IdentityError, ServerNames};
@@ -82,7 +82,7 @@ impl Authority {
         );
         let key = SubjectPublicKeyInfo::from_der(&request.key).map_err(failed)?;
         let signing = self.signing();
-        let certificate = params.signed_by(&key, &signing.issuer).map_err(failed)?;
+        let certificate = issue(params, &key, &signing.issuer).map_err(failed)?;
         let pem = replace_subject(certificate.der(), &request.holder, &signing.key)
             .map_err(|cause| refused(&cause))?;
         Ok(format!("{pem}{}", signing.cross_signed_pem))

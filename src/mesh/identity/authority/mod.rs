@@ -15,7 +15,7 @@ pub use rotation::AUTHORITY_FILES;
 
 use super::certificate::{
     CertificateSubject, NODE_PREFIX, NODES, SERVERS, WITNESS, certificates, fingerprint,
-    is_signed_by, members,
+    has_authority_key_id, is_signed_by, members,
 };
 use super::files::{Credential, make_private_directory, read, read_text, write, write_private};
 use super::signed_message::signed_text;
@@ -27,7 +27,7 @@ use rcgen::{
     CertificateParams, CertificateSigningRequestParams, ExtendedKeyUsagePurpose, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData, SigningKey,
 };
-use root::{distinguished_name, end_at, make_root, set_validity, sign_error};
+use root::{distinguished_name, end_at, issue, make_root, set_validity, sign_error};
 use rustls::pki_types::CertificateSigningRequestDer;
 use sha2::{Digest, Sha256};
 use std::fs;
@@ -227,9 +227,7 @@ impl Authority {
         set_validity(&mut params);
         end_at(&mut params, now.saturating_add(NODE_VALIDITY_SECONDS));
         let signing = self.signing();
-        let certificate = params
-            .signed_by(&request.public_key, &signing.issuer)
-            .map_err(failed)?;
+        let certificate = issue(params, &request.public_key, &signing.issuer).map_err(failed)?;
         Ok(format!("{}{}", certificate.pem(), signing.cross_signed_pem))
     }
 
@@ -258,8 +256,8 @@ impl Authority {
         Ok(credential)
     }
 
-    /// Whether a credential is whole, is signed by the current authority and includes the current cross-signed certificate, if
-    /// any.
+    /// Whether a credential is whole, is signed by the current authority, has that authority's key identifier, and
+    /// includes the current cross-signed certificate, if any.
     fn is_current(&self, credential: &Credential) -> bool {
         let crossed = &self.signing().cross_signed_pem;
         let key = KeyPair::from_pem(&credential.key_pem).ok();
@@ -268,6 +266,7 @@ impl Authority {
         key.is_some()
             && key == certified.and_then(|all| fingerprint(all.first()?))
             && self.has_signed(&credential.certificate_pem)
+            && has_authority_key_id(&credential.certificate_pem)
             && credential.certificate_pem.ends_with(crossed.as_str())
             && certificates(&credential.certificate_pem)
                 .is_ok_and(|all| all.len() == 1 + usize::from(!crossed.is_empty()))
@@ -325,7 +324,7 @@ impl Authority {
         set_validity(&mut params);
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let signing = self.signing();
-        let certificate = params.signed_by(&key, &signing.issuer).map_err(failed)?;
+        let certificate = issue(params, &key, &signing.issuer).map_err(failed)?;
         Ok(Credential {
             certificate_pem: format!("{}{}", certificate.pem(), signing.cross_signed_pem),
             key_pem: key.serialize_pem(),

@@ -1,4 +1,4 @@
-//! An authority's own certificate, and the names and validity of certificates.
+//! An authority's own certificate, and the names, validity and extensions of those that it issues.
 
 use crate::identity::IdentityError;
 use crate::identity::certificate::CertificateSubject;
@@ -6,8 +6,8 @@ use crate::identity::files::Credential;
 use crate::peer::PeerId;
 use crate::time_floor::UnixSeconds;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData, date_time_ymd,
+    BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, PublicKeyData, date_time_ymd,
 };
 use std::time::Duration;
 
@@ -31,8 +31,23 @@ pub(super) fn make_successor(
     let credential = make_root()?;
     let failed = |cause: rcgen::Error| sign_error("the next authority", &cause);
     let key = KeyPair::from_pem(&credential.key_pem).map_err(failed)?;
-    let crossed = root_params(&key)?.signed_by(&key, by).map_err(failed)?;
+    let crossed = issue(root_params(&key)?, &key, by).map_err(failed)?;
     Ok((credential, crossed.pem()))
+}
+
+/// Signs a certificate for `key`, with the key identifiers of RFC 5280, sections 4.2.1.1 and 4.2.1.2. Strict verifiers,
+/// such as Python 3.13, refuse a certificate without its authority's identifier.
+pub(super) fn issue(
+    mut params: CertificateParams,
+    key: &impl PublicKeyData,
+    issuer: &Issuer<'_, KeyPair>,
+) -> Result<Certificate, rcgen::Error> {
+    params.use_authority_key_identifier_extension = true;
+    // rcgen writes the subject's identifier only together with basic constraints.
+    if params.is_ca == IsCa::NoCa {
+        params.is_ca = IsCa::ExplicitNoCa;
+    }
+    params.signed_by(key, issuer)
 }
 
 fn root_params(key: &KeyPair) -> Result<CertificateParams, IdentityError> {

@@ -71,6 +71,7 @@ fn encode(subject: &CertificateSubject) -> Vec<u8> {
     let mut name: Vec<u8> = organisations
         .flat_map(|organisation| attribute(ORGANISATION, organisation))
         .collect();
+    // An empty common name is written too: strict verifiers refuse a certificate with neither subject nor other names.
     name.extend(attribute(COMMON_NAME, &subject.common_name));
     element(SEQUENCE, &name)
 }

@@ -1,8 +1,8 @@
 use super::*;
 use crate::TimeFloor;
-use crate::identity::{read_facts, read_subject};
+use crate::identity::{CertificateRequest, is_trusted, read_facts, read_subject};
 use std::os::unix::fs::PermissionsExt;
-use x509_parser::extensions::GeneralName;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 
 #[test]
 fn credentials_are_kept_private_and_name_their_holder() {
@@ -105,4 +105,135 @@ fn from_a_request_only_its_key_is_taken() {
         .sign_request(request.der(), &subject(true), u64::MAX / 2)
         .unwrap();
     assert!(!certificates(&signed).unwrap().is_empty());
+}
+
+#[derive(Default)]
+struct KeyIds {
+    subject: Option<Vec<u8>>,
+    authority: Option<Vec<u8>>,
+}
+
+fn key_ids(certificate: &[u8]) -> KeyIds {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).unwrap();
+    let mut ids = KeyIds::default();
+    for extension in parsed.iter_extensions() {
+        match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => ids.subject = Some(id.0.to_vec()),
+            ParsedExtension::AuthorityKeyIdentifier(id) => {
+                ids.authority = id.key_identifier.as_ref().map(|id| id.0.to_vec());
+            }
+            _ => {}
+        }
+    }
+    ids
+}
+
+fn localhost() -> ServerNames {
+    ServerNames {
+        dns: vec!["localhost".into()],
+        addresses: Vec::new(),
+    }
+}
+
+/// Issues each kind of certificate, and follows its chain's key identifiers up to `root`.
+fn assert_key_ids_lead_to(root: &str, authority: &Authority) {
+    const NOW: u64 = 1_800_000_000;
+
+    let mut params = CertificateParams::new(["web.example".to_owned()]).unwrap();
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    let request = params
+        .serialize_request(&KeyPair::generate().unwrap())
+        .unwrap();
+    let approve = |is_server| {
+        let usage = ApprovedUsage {
+            is_server,
+            key_encipherment: false,
+            seconds: None,
+        };
+        let request = CertificateRequest::from_der(request.der()).unwrap();
+        authority.sign_approved(&request, usage, NOW)
+    };
+    let node = NodeSubject {
+        name: "board".into(),
+        server: false,
+    };
+    let pem = |credential: Credential| credential.certificate_pem;
+
+    for (kind, issued) in [
+        ("API", authority.server(&localhost()).map(pem)),
+        ("client", authority.front_proxy(PeerId(1)).map(pem)),
+        ("node", authority.sign_request(request.der(), &node, NOW)),
+        ("witness", authority.sign_witness(request.der(), "one", NOW)),
+        ("approved client", approve(false)),
+        ("approved server", approve(true)),
+    ] {
+        let chain = certificates(&(issued.unwrap() + root)).unwrap();
+        for (certificate, issuer) in chain.iter().zip(&chain[1..]) {
+            let ids = key_ids(certificate);
+            assert!(ids.subject.is_some() && ids.authority.is_some(), "{kind}");
+            assert_eq!(ids.authority, key_ids(issuer).subject, "{kind}");
+        }
+    }
+}
+
+#[test]
+fn every_certificate_identifies_the_key_of_its_issuer() {
+    // Other programs derive a root's identifier in other ways.
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::default();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    params.key_identifier_method = rcgen::KeyIdMethod::PreSpecified(vec![7; 20]);
+    let foreign = Credential {
+        certificate_pem: params.self_signed(&key).unwrap().pem(),
+        key_pem: key.serialize_pem(),
+    };
+
+    for root in [Authority::generate().unwrap(), foreign] {
+        let directory = tempfile::tempdir().unwrap();
+        Authority::create(directory.path(), &root).unwrap();
+        let authority = Authority::open(directory.path()).unwrap();
+        assert_key_ids_lead_to(&root.certificate_pem, &authority);
+
+        authority.install(&authority.successor().unwrap()).unwrap();
+        assert_key_ids_lead_to(&root.certificate_pem, &authority);
+
+        authority
+            .install(&authority.without_previous().unwrap())
+            .unwrap();
+        assert_key_ids_lead_to(&authority.certificate_pem(), &authority);
+    }
+}
+
+#[test]
+fn credentials_of_earlier_releases_are_replaced_once_and_stay_trusted() {
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::open(directory.path()).unwrap();
+    let member = PeerId(1);
+    let current = || {
+        [
+            authority.server(&localhost()),
+            authority.front_proxy(member),
+        ]
+        .map(|credential| credential.unwrap().certificate_pem)
+    };
+    // Stores the server's names, so that they are no reason for a renewal.
+    current();
+
+    let key = KeyPair::generate().unwrap();
+    let params = CertificateParams::new([member.dns_name()]).unwrap();
+    let certificate = params.signed_by(&key, &authority.signing().issuer).unwrap();
+    let old = Credential {
+        certificate_pem: certificate.pem(),
+        key_pem: key.serialize_pem(),
+    };
+    assert!(!has_authority_key_id(&old.certificate_pem));
+    for name in [SERVER, FRONT_PROXY_FILE] {
+        write(directory.path(), name, &old).unwrap();
+    }
+
+    let renewed = current();
+    assert!(renewed.iter().all(|pem| has_authority_key_id(pem)));
+    assert_eq!(current(), renewed);
+    assert!(is_trusted(&[certificate.into()], &authority.trusted_pem()));
 }
