@@ -1,8 +1,9 @@
-//! Renews a node's own certificate before it expires and when the authority changes.
+//! Renews a node's own certificate before it expires, when the authority changes, and when it is outdated: issued by
+//! an earlier release, without an authority key identifier.
 
 use coracle_host::back_off::exponential;
 use coracle_mesh::identity::{
-    Authority, NodeIdentity, NodeSubject, is_renewal_due, read_facts_pem,
+    Authority, NodeIdentity, NodeSubject, has_authority_key_id, is_renewal_due, read_facts_pem,
 };
 use coracle_mesh::rpc::{self, Message, Router};
 use coracle_mesh::{Mesh, MeshIdentity, Peer, PeerId, PeerState, Reason, Refusal, Service};
@@ -160,12 +161,17 @@ pub async fn renew_in_time(
 ) {
     let mut changes = own.as_ref().map(|(authority, _)| authority.changes());
     let mut attempts = 0_u32;
+    // A server of an earlier release only issues another outdated certificate. It reconnects after its upgrade, so one
+    // request for each new connection is enough.
+    let mut connections = mesh.connections();
+    let mut replace_outdated = true;
     RENEWAL.begin();
     loop {
         // Without a server the node may have missed an announcement, so it checks again soon.
         let may_wait = is_metered && !servers(&mesh).is_empty();
         let mut pause = CHECK_INTERVAL;
-        let result = renew_if_due(&mesh, &identity, own.as_ref()).await;
+        let result = renew_if_due(&mesh, &identity, own.as_ref(), replace_outdated).await;
+        replace_outdated &= own.is_some() || result.is_err();
         RENEWAL.record(&result);
         match result {
             Ok(None) if may_wait => pause = METERED_CHECK_INTERVAL,
@@ -199,11 +205,17 @@ pub async fn renew_in_time(
                 None => std::future::pending().await,
             }
         };
+        // The check above reports a certificate that cannot be read.
+        let is_outdated = matches!(
+            identity.credential(),
+            Ok(Some((credential, _))) if !has_authority_key_id(&credential.certificate_pem)
+        );
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = expired => {}
             () = look.notified() => {}
             _ = changed => {}
+            Ok(()) = connections.changed(), if is_outdated => replace_outdated = true,
             () = stop.cancelled() => return,
         }
     }
@@ -213,14 +225,16 @@ async fn renew_if_due(
     mesh: &Mesh,
     identity: &NodeIdentity,
     own: Option<&(Arc<Authority>, NodeSubject)>,
+    replace_outdated: bool,
 ) -> Result<Option<MeshIdentity>, anyhow::Error> {
     let Some((credential, trusted_pem)) = identity.credential()? else {
         return Ok(None);
     };
     let is_required = mesh.renewal_due(&credential.certificate_pem);
     let has_signer = own.is_some() || !servers(mesh).is_empty();
-    let due = is_required
-        || has_signer && ends_soon(&credential.certificate_pem, mesh.time().best_known());
+    let is_wanted = ends_soon(&credential.certificate_pem, mesh.time().best_known())
+        || replace_outdated && !has_authority_key_id(&credential.certificate_pem);
+    let due = is_required || has_signer && is_wanted;
     let expired = mesh.is_certificate_expired();
     let renewed = match own {
         Some((authority, subject)) => {
@@ -244,10 +258,9 @@ async fn renew_if_due(
         None => return Ok(None),
     };
 
-    let end = |pem: &str| read_facts_pem(pem).map(|facts| facts.not_after);
-    let gain = end(&renewed.certificate_pem)?.saturating_sub(end(&credential.certificate_pem)?);
-    let is_better = gain >= GAIN_SECONDS_MIN || renewed.trusted_pem != trusted_pem;
-    // Servers of earlier versions count from their floor.
+    let is_better = is_improvement(&credential.certificate_pem, &renewed.certificate_pem)?
+        || renewed.trusted_pem != trusted_pem;
+    // Servers of earlier versions count from their floor, and write no key identifier.
     if !is_better && due && !is_required {
         return Ok(None);
     }
@@ -272,6 +285,14 @@ async fn renew_if_due(
         }
     }
     Ok(Some(now))
+}
+
+/// Whether a new certificate lasts longer, or replaces an outdated one without ending earlier.
+fn is_improvement(old_pem: &str, new_pem: &str) -> Result<bool, anyhow::Error> {
+    let end = |pem: &str| read_facts_pem(pem).map(|facts| facts.not_after);
+    let gain = end(new_pem)?.checked_sub(end(old_pem)?);
+    let adds_key_id = has_authority_key_id(new_pem) && !has_authority_key_id(old_pem);
+    Ok(gain.is_some_and(|gain| gain >= GAIN_SECONDS_MIN || adds_key_id))
 }
 
 /// Whether a certificate is near its end by the cluster time, by which `coracle status` warns. Without NTP the floor
@@ -323,10 +344,33 @@ async fn ask_to_renew(mesh: &Mesh, request: Vec<u8>) -> Result<RenewedCertificat
 #[cfg(test)]
 mod tests {
     use super::*;
+    use coracle_mesh::identity::NODE_VALIDITY_SECONDS;
+
+    const DAY: u64 = 24 * 3600;
+
+    #[test]
+    fn an_outdated_certificate_is_replaced_by_a_current_one_that_lasts_as_long() {
+        // A node's certificate of the first release.
+        let outdated = include_str!("renewal_sample.crt");
+        let signed_at = read_facts_pem(outdated).unwrap().not_after - NODE_VALIDITY_SECONDS;
+
+        let directory = tempfile::tempdir().unwrap();
+        let authority = Authority::open(&directory.path().join("pki")).unwrap();
+        let node = NodeIdentity::open(&directory.path().join("node")).unwrap();
+        let request = node.request().unwrap();
+        let sign = |now| authority.sign_witness(&request, "one", now).unwrap();
+        let current = sign(signed_at);
+
+        assert!(is_improvement(outdated, &current).unwrap());
+        assert!(!is_improvement(outdated, outdated).unwrap());
+        assert!(!is_improvement(outdated, &sign(signed_at - 1)).unwrap());
+        assert!(!is_improvement(&current, outdated).unwrap());
+        assert!(!is_improvement(&current, &sign(signed_at + DAY - 1)).unwrap());
+        assert!(is_improvement(&current, &sign(signed_at + DAY)).unwrap());
+    }
 
     #[test]
     fn the_cluster_time_renews_a_certificate_only_near_its_end() {
-        const DAY: u64 = 24 * 3600;
         const SIGNED_AT: u64 = 1_800_000_000;
 
         let directory = tempfile::tempdir().unwrap();
