@@ -1,5 +1,6 @@
 //! Runs commands and checks their output.
 
+use std::io;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
