@@ -68,7 +68,7 @@ async fn a_pulled_image_runs_and_a_second_pull_transfers_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs docker-registry and skopeo"]
+#[ignore = "needs root, docker-registry and skopeo"]
 async fn docker_schema_2_and_lists_for_several_machines() {
     provider();
     let registry = Registry::start(false);
@@ -122,7 +122,7 @@ async fn the_platform_in_the_index_has_precedence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs docker-registry and skopeo"]
+#[ignore = "needs root, docker-registry and skopeo"]
 async fn errors_say_what_is_wrong() {
     provider();
     let registry = Registry::start(true);
