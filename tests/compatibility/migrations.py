@@ -1,14 +1,18 @@
 """What a node must have made of an earlier release's data. A new migration gets a function here."""
 
 import json
+import socket
+import ssl
+from pathlib import Path
 
 import contents
-from api import APPS, CORE, Api
+from api import APPS, CORE, PORT, Api, admin_tls
 from checks import eventually, require, shell
 from fixture import Fixture
-from nodes import POLL_SECONDS, Node
+from nodes import POLL_SECONDS, REQUEST_TIMEOUT_SECONDS, Node
 
 FORMAT = 3
+KUBELET_PORT = 10250
 NETWORKING = "/apis/networking.k8s.io/v1"
 # The first release had none of these.
 BUILT_IN_OBJECTS = [
@@ -34,6 +38,21 @@ def data_format(node: Node) -> None:
     require(not list(node.data.glob("*/migrate")), "a migration has not ended")
     complaints = [line for line in node.log.read_text().splitlines() if "damage" in line or "init: exit code" in line]
     require(not complaints, f"{node.name} has logged {complaints[:3]}")
+
+
+def certificates(node: Node, pki: Path) -> None:
+    """The node's ports and certificates pass strict verification, with the authority that the release left in `pki`."""
+    tls = admin_tls(pki)
+    tls.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+    for port in (PORT, KUBELET_PORT):
+        with socket.create_connection((node.address, port), REQUEST_TIMEOUT_SECONDS) as connection:
+            tls.wrap_socket(connection, server_hostname=node.address).close()
+
+    files = ["identity/node.crt"]
+    if node.role == "server":
+        files.append("pki/admin.crt")
+    for file in files:
+        shell(f"openssl verify -x509_strict -no_check_time -CAfile {pki}/ca.crt {node.data}/{file}")
 
 
 def cluster_ips(api: Api) -> None:

@@ -115,6 +115,10 @@ def check_data(fixture: Fixture, server: Node, agent: Node) -> None:
         migrations.pod_logs(server, api)
         migrations.pod_templates(api, fixture)
 
+    with part(fixture, "strict verification of certificates"):
+        eventually(lambda: migrations.certificates(server, work / "pki"), pause=POLL_SECONDS)
+        eventually(lambda: migrations.certificates(agent, work / "pki"), pause=POLL_SECONDS)
+
     if fixture.has_verb("volume"):
         with part(fixture, "replicated volume"):
             rows_in_pod(server, "replicated")

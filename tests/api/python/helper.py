@@ -1,6 +1,7 @@
 """Shared by the scripts: the cluster, the namespace, and helpers that poll and check errors."""
 
 import os
+import ssl
 import time
 from contextlib import contextmanager
 
@@ -10,6 +11,19 @@ NAMESPACE = os.environ["NAMESPACE"]
 IMAGE = os.environ["IMAGE"]
 PATIENCE_SECONDS = 60
 
+
+def verify_strictly() -> None:
+    """Gives every TLS connection the default flags of Python 3.13. The client has no setting for them."""
+    wrap_socket = ssl.SSLContext.wrap_socket
+
+    def wrap_strictly(context: ssl.SSLContext, *arguments: object, **options: object) -> ssl.SSLSocket:
+        context.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+        return wrap_socket(context, *arguments, **options)
+
+    ssl.SSLContext.wrap_socket = wrap_strictly
+
+
+verify_strictly()
 config.load_kube_config()
 
 
