@@ -22,9 +22,11 @@ use Fault::{Firewall, Kill, Object, Shell};
 
 const NETWORKING: &str = "networking.k8s.io/v1";
 
-/// Each with the code and the words that `coracle status` must have.
+/// The code and the words that `coracle status` must have for a fault.
+pub type Case = (&'static str, &'static str, Fault);
+
 #[rustfmt::skip]
-pub const ALL: &[(&str, &str, Fault)] = &[
+pub const OBJECTS: &[Case] = &[
     ("ServiceWithoutPods", "app=wbe matches no pod", Object("v1", "Service", "{selector: {app: wbe}, ports: [{port: 80}]}")),
     ("ServicePortMissing", "htp", Object("v1", "Service", "{selector: {app: web}, ports: [{port: 80, targetPort: htp}]}")),
     ("IngressBackendMissing", "does not exist", Object(NETWORKING, "Ingress", "{defaultBackend: {service: {name: gone, port: {number: 80}}}}")),
@@ -39,12 +41,20 @@ pub const ALL: &[(&str, &str, Fault)] = &[
     ("PodsNotCreated", "nobody", Object("apps/v1", "Deployment", "{selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {serviceAccountName: nobody, containers: [{name: a, image: a}]}}}")),
     ("HelmChartFailed", "the chart broken", Object("helm.cattle.io/v1", "HelmChart", "{chart: web, jobImage: coracle.local/hello, backOffLimit: 0}")),
     ("ManifestNotApplied", "typo.yaml", Shell("echo 'kind: [' > $MANIFESTS/typo.yaml", "rm $MANIFESTS/typo.yaml")),
+];
+
+#[rustfmt::skip]
+pub const NETWORKS: &[Case] = &[
     ("PodsCutOff", "each other", Firewall("forward", "drop")),
     ("PodsCutOff", "cannot reach DNS", Firewall("input", "udp dport 10053 drop")),
     ("PodsCutOff", "cannot reach the API", Firewall("input", "ip saddr PODS meta l4proto tcp drop")),
     ("PodsCannotReachNodes", "cannot reach the pods of", Firewall("forward", "ip saddr PODS ip daddr != PODS drop")),
     ("NodeUnreachable", "UDP 7443", Firewall("input", "udp dport 7443 drop; tcp sport 7443 drop")),
     ("NetworksCollide", "10.43.0.0/24", Shell("ip addr add 10.43.0.57/24 dev eth0", "ip addr del 10.43.0.57/24 dev eth0")),
+];
+
+#[rustfmt::skip]
+pub const HOSTS: &[Case] = &[
     ("StorageFault", "its disk is full", Shell("! cat /dev/zero > $DATA/../filling", "rm $DATA/../filling")),
     ("StorageFault", "inodes", Shell("mkdir $DATA/../many; cd $DATA/../many; ! seq $(stat -fc %c .) | xargs touch 2> /dev/null", "rm -r $DATA/../many")),
     ("StorageFault", "its disk is read-only", Shell("nsenter -t $PID -m mount --bind -o ro $DATA $DATA", "nsenter -t $PID -m umount $DATA")),
@@ -52,6 +62,10 @@ pub const ALL: &[(&str, &str, Fault)] = &[
     ("NftCrashes", "signal 11", Shell("touch $DATA/../../crash; nft flush ruleset", "rm $DATA/../../crash")),
     ("DiskRefusesWrites", "no answer", Shell("fsfreeze --freeze $DATA/..", "fsfreeze --unfreeze $DATA/..")),
     ("DiskRefusesWrites", "not permitted", Shell("chattr +i $DATA", "chattr -i $DATA")),
+];
+
+#[rustfmt::skip]
+pub const NODES: &[Case] = &[
     ("NodeUnreachable", "does not answer", Shell("kill -STOP $PID", "kill -CONT $PID")),
     ("VotersUnreachable", "If one more fails", Fault::RaftEnds),
     ("NodeUnreachable", "does not answer", Kill(|_| vec![AGENT])),

@@ -13,8 +13,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 tests![
-    each_fault_is_named_and_called_once =
-        || in_mount_namespace(each_fault_is_named_and_called_once),
+    faults_of_networks_are_named_and_called_once =
+        || in_mount_namespace(|| each_fault_is_named_and_called_once(faults::NETWORKS)),
+    faults_of_nodes_are_named_and_called_once =
+        || in_mount_namespace(|| each_fault_is_named_and_called_once(faults::NODES)),
+    faults_of_hosts_are_named_and_called_once =
+        || in_mount_namespace(|| each_fault_is_named_and_called_once(faults::HOSTS)),
+    faults_of_objects_are_named_and_called_once =
+        || in_mount_namespace(|| each_fault_is_named_and_called_once(faults::OBJECTS)),
     all_views_show_a_problem_and_its_message_outlives_the_link_and_the_server,
     without_a_quorum_answers_come_at_once,
     broken_paths_are_named_until_they_are_mended = paths::named_until_mended,
@@ -58,7 +64,7 @@ fn urgent(node: &TestNode) -> Vec<Value> {
     seen(problems)
 }
 
-fn each_fault_is_named_and_called_once() {
+fn each_fault_is_named_and_called_once(cases: &[faults::Case]) {
     let (mut lab, manifests) = (Lab::new(), tempfile::tempdir().unwrap());
     lab.options = vec![format!("--apply-dir={}", manifests.path().display())];
     lab.start_first_server();
@@ -87,7 +93,7 @@ fn each_fault_is_named_and_called_once() {
         .must();
     roll_out(&lab.nodes[0]);
 
-    for (round, (code, words, fault)) in faults::ALL.iter().enumerate() {
+    for (round, (code, words, fault)) in cases.iter().enumerate() {
         let undo = fault.cause(&mut lab, manifests.path());
         let began = Instant::now();
         let down: Vec<usize> = (0..=AGENT)
