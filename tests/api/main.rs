@@ -55,7 +55,7 @@ pub fn import_busybox(node: &TestNode, name: &str) {
 }
 
 fn main() -> ExitCode {
-    SHARED.run(&groups![
+    let groups = groups![
         applications,
         python,
         access,
@@ -67,5 +67,7 @@ fn main() -> ExitCode {
         node_writes,
         policies,
         workloads,
-    ])
+    ];
+    // The node's profile has no room for the pods of more tests.
+    SHARED.run(3, &groups)
 }

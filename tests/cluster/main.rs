@@ -61,13 +61,16 @@ fn main() -> std::process::ExitCode {
     if std::env::var_os(operators::IS_OPERATOR).is_some() {
         coracle_test_operator::main().unwrap();
     }
-    let all = groups![
-        // First, because one of its tests takes ten minutes.
+    let basic = groups![volumes, overlay, certificates, joining, failures];
+    let extended = groups![
+        // The slowest come first, so that none of them runs alone at the end.
         health,
         release_trials,
         releases,
         thin_links,
         backups,
+        volume_recovery,
+        volume_sizes,
         access,
         agents,
         alerts,
@@ -75,11 +78,8 @@ fn main() -> std::process::ExitCode {
         identities,
         hosts,
         hub,
-        certificates,
         claim_restores,
         clocks,
-        joining,
-        failures,
         containment,
         witness,
         upgrades,
@@ -90,7 +90,6 @@ fn main() -> std::process::ExitCode {
         tls,
         tokens,
         outside,
-        overlay,
         replacing,
         removal,
         restores,
@@ -100,12 +99,16 @@ fn main() -> std::process::ExitCode {
         remote,
         console,
         images,
-        volumes,
-        volume_recovery,
-        volume_sizes,
     ];
-    // The tests mostly wait. Each has a network of its own, because their labs may have the same addresses.
-    common::suite::run(&all, 3, |test| {
+    let chosen = match std::env::var("CLUSTER_TESTS").as_deref() {
+        Ok("basic") => basic.to_vec(),
+        Ok("extended") => extended.to_vec(),
+        Ok(other) => panic!("CLUSTER_TESTS is {other}, not basic or extended"),
+        Err(_) => [&extended[..], &basic[..]].concat(),
+    };
+
+    // Each test has a network of its own, because their labs may have the same addresses.
+    common::suite::run(&chosen, common::suite::threads(), |test| {
         common::network::isolate();
         test();
     })

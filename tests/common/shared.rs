@@ -8,9 +8,6 @@ use std::cell::RefCell;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
-/// Parallel tests. They mostly wait: for kubectl, for pods, for a CronJob's next minute.
-const THREADS: usize = 3;
-
 thread_local! {
     /// Namespaces that the test on this thread has created.
     static SPACES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
@@ -61,11 +58,11 @@ impl SharedNode {
     }
 
     /// Runs all tests, then removes the node from the host.
-    pub fn run(&'static self, groups: &[TestGroup]) -> ExitCode {
+    pub fn run(&'static self, threads: usize, groups: &[TestGroup]) -> ExitCode {
         if super::is_root() {
             super::network::isolate();
         }
-        let code = suite::run(groups, THREADS, move |test| {
+        let code = suite::run(groups, threads, move |test| {
             SPACES.take();
             test();
             self.delete_namespaces();

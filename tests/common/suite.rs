@@ -40,6 +40,15 @@ pub fn cannot_run(reason: impl Into<String>) -> ! {
     resume_unwind(Box::new(CannotRun(reason)))
 }
 
+/// The number of parallel tests. They wait about half of their time: for pods, elections, or a CronJob's next minute.
+pub fn threads() -> usize {
+    /// All nodes share one disk, and the kernel's limit of 128 inotify instances.
+    const THREADS_MAX: usize = 6;
+
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (2 * cores).min(THREADS_MAX)
+}
+
 /// Runs each test through `around`, `threads` at a time unless `--test-threads` says otherwise.
 pub fn run(
     groups: &[TestGroup],

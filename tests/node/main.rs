@@ -117,7 +117,7 @@ pub fn import_busybox(node: &TestNode) {
 }
 
 fn main() -> ExitCode {
-    SHARED.run(&groups![
+    let groups = groups![
         cron_jobs,
         jobs,
         lifecycle,
@@ -190,5 +190,6 @@ fn main() -> ExitCode {
         expectations,
         runtime_classes,
         board_image,
-    ])
+    ];
+    SHARED.run(common::suite::threads(), &groups)
 }
