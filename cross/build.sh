@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
 # Builds the static, stripped binaries for one board architecture:
 #
-#   cross/build.sh [--quick|--check|--doc] aarch64|armv7|armv6|riscv64|x86_64 [PROGRAM…]     or the name of a profile: pi-4, pi-zero, …
+#   cross/build.sh [--quick] aarch64|armv7|armv6|riscv64|x86_64 [PROGRAM…]     or the name of a profile: pi-4, pi-zero, …
 #
-# --quick skips the size optimisations, which takes a third of the time: for checks.
-# --check only checks the types, as `cargo check` does. --doc builds the crates' documentation, and fails on a warning.
+# --quick skips the size optimisations: for trials during development.
 # Writes dist/coracle-<arch>, and dist/coracle-witness-<arch> for boards that are too small for it; or only the named programs.
 #
 # Needs: cargo, patch, python3 with venv and pip (for the zig C compiler, which brings musl for every target).
@@ -12,12 +11,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-build=board verb=zigbuild
-case ${1:-} in
-  --quick) build=board-quick; shift ;;
-  --check) build=board-check verb=check; shift ;;
-  --doc) build=board-check verb=doc; shift ;;
-esac
+build=release
+[ "${1:-}" != --quick ] || { build=board-quick; shift; }
 
 # A firmware profile has its board's target.
 profile=firmware-profiles/${1:-}.toml
@@ -29,7 +24,7 @@ case $wanted in
   armv6|arm-*) arch=armv6 target=arm-unknown-linux-musleabihf ;;
   riscv64|riscv64gc-*) arch=riscv64 target=riscv64gc-unknown-linux-musl ;;
   x86_64|x86_64-*) arch=x86_64 target=x86_64-unknown-linux-musl ;;
-  *) echo "usage: cross/build.sh [--quick|--check|--doc] aarch64|armv7|armv6|riscv64|x86_64, or a profile of firmware-profiles/" >&2; exit 2 ;;
+  *) echo "usage: cross/build.sh [--quick] aarch64|armv7|armv6|riscv64|x86_64, or a profile of firmware-profiles/" >&2; exit 2 ;;
 esac
 programs=("${@:2}")
 [ ${#programs[@]} -gt 0 ] || programs=(coracle coracle-witness)
@@ -54,36 +49,21 @@ flags="'-Cforce-unwind-tables=no', '-Clink-self-contained=no', '-Cstrip=none', '
 # A panic unwinds, so that it ends only one request or worker. One in a destructor aborts, which spares every drop a cleanup path.
 flags+=", '-Zpanic-in-drop=abort'"
 # A second pass finds repeated instructions in what the first one has left.
-[ "$build" != board ] || flags+=", '-Cllvm-args=-machine-outliner-reruns=1'"
+[ "$build" != release ] || flags+=", '-Cllvm-args=-machine-outliner-reruns=1'"
 # The outliner does not count the 28 bytes of unwind tables that each of its functions takes on these. A higher threshold
 # would hardly shrink the file further, and would enlarge the code that a node keeps in memory.
-case $build-$arch in board-aarch64 | board-riscv64) flags+=", '-Cllvm-args=-outliner-benefit-threshold=20'" ;; esac
+case $build-$arch in release-aarch64 | release-riscv64) flags+=", '-Cllvm-args=-outliner-benefit-threshold=20'" ;; esac
 
 overrides=()
-case $arch in armv*)
-  # The patched copy is created once: cargo would recompile newer files and everything that depends on them.
-  mended=$tools/libcontainer-0.7.0
-  if [ ! -d "$mended" ]; then
-    cargo fetch --locked
-    rm -rf --one-file-system "$mended.new"
-    cp -r "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/libcontainer-0.7.0 "$mended.new"
-    patch --quiet -p1 -d "$mended.new" < cross/libcontainer-32-bit.patch
-    mv "$mended.new" "$mended"
-  fi
-  overrides=(--config "paths = ['$mended']") ;;
-esac
+case $arch in armv*) overrides=(--config "$(cross/patch-libcontainer.sh "$tools")") ;; esac
 
 # Tells builds of one version apart: the time of the newest commit. Upgrades from a folder compare it.
 CORACLE_BUILD=${CORACLE_BUILD:-$(TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd 2>/dev/null || true)}
 export CORACLE_BUILD
 
-selection=("${programs[@]/#/--bin=}")
-[ "$verb" != doc ] || selection=(--lib --no-deps --document-private-items --keep-going --config "build.rustdocflags = ['-Dwarnings', '-Arustdoc::private_intra_doc_links']")
-
-cargo-zigbuild "$verb" --locked --profile "$build" --features coracle-cli/witness "${selection[@]}" --target "$target" \
+cargo-zigbuild zigbuild --locked --profile "$build" --features coracle-cli/witness "${programs[@]/#/--bin=}" --target "$target" \
   -Zbuild-std=std,panic_unwind -Zbuild-std-features=optimize_for_size,panic-unwind \
   "${overrides[@]}" --config "target.$target.rustflags = [$flags]"
-[ "$verb" = zigbuild ] || exit 0
 sysroot=$(rustc --print sysroot)
 objcopy=("$sysroot"/lib/rustlib/*/bin/rust-objcopy)
 mkdir -p dist

@@ -7,14 +7,14 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 case "${1:-}" in
-  aarch64|armv7) triple="$1-*" ;;
+  aarch64|armv7) triple="$1-*-musl*" ;;
   armv6) triple="arm-*" ;;
   riscv64) triple="riscv64gc-*" ;;
   x86_64) triple="x86_64-*-musl" ;;
   *) echo "usage: cross/sizes.sh aarch64|armv7|armv6|riscv64|x86_64 [COUNT]" >&2; exit 2 ;;
 esac
 # shellcheck disable=SC2206 # The triple is a pattern.
-binaries=(target/$triple/board/coracle)
+binaries=(target/$triple/release/coracle)
 [ -e "${binaries[0]}" ] || { echo "there is no ${binaries[0]}: build it with cross/build.sh $1" >&2; exit 2; }
 nm --print-size --demangle --radix=d "${binaries[0]}" |
   awk '$3 ~ /[tTwWrR]/ {
