@@ -31,6 +31,12 @@ fn unknown(cause: &dyn std::fmt::Display) -> Answer {
     Answer::Refused(Refusal::Unknown(cause.to_string()))
 }
 
+/// Finishes `work` even if the request is dropped, because the file's operations go on anyway. Otherwise the file would
+/// have bytes that are not counted, or the next transfer would overwrite it while it is installed.
+async fn run_to_end(work: impl Future<Output = Answer> + Send + 'static) -> Answer {
+    tokio::spawn(work).await.unwrap_or_else(|e| unknown(&e))
+}
+
 impl SnapshotReceiver {
     pub fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> SnapshotReceiver {
         SnapshotReceiver {
@@ -42,24 +48,29 @@ impl SnapshotReceiver {
 
     /// Starts or continues a transfer; answers with the offset to send from.
     pub async fn begin(&self, meta: SnapshotMeta) -> Answer {
-        let mut part = self.part.lock().await;
+        let mut part = Arc::clone(&self.part).lock_owned().await;
         if let Some(part) = &*part
             && part.meta == meta
         {
             return Answer::SnapshotFrom { offset: part.bytes };
         }
         *part = None;
-        match SnapshotStream::incoming(&self.disk, &self.dir).await {
-            Ok(data) => {
-                *part = Some(PartialSnapshot {
-                    meta,
-                    bytes: 0,
-                    data,
-                });
-                Answer::SnapshotFrom { offset: 0 }
+
+        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        run_to_end(async move {
+            match SnapshotStream::incoming(&disk, &dir).await {
+                Ok(data) => {
+                    *part = Some(PartialSnapshot {
+                        meta,
+                        bytes: 0,
+                        data,
+                    });
+                    Answer::SnapshotFrom { offset: 0 }
+                }
+                Err(e) => unknown(&e),
             }
-            Err(e) => unknown(&e),
-        }
+        })
+        .await
     }
 
     pub async fn chunk(
@@ -72,46 +83,44 @@ impl SnapshotReceiver {
         done: bool,
     ) -> Answer {
         let mut slot = Arc::clone(&self.part).lock_owned().await;
-        let Some(part) = slot.as_mut().filter(|part| part.meta == meta) else {
-            return Answer::Refused(Refusal::Unfit(
-                "no transfer of this snapshot was started".to_owned(),
-            ));
-        };
-        if part.bytes != offset {
-            return Answer::Refused(Refusal::Unfit("chunks are out of order".to_owned()));
-        }
-        let written = async {
-            part.data.write_all(&data).await?;
-            part.data.flush().await
-        };
-        if let Err(e) = written.await {
-            *slot = None;
-            return unknown(&e);
-        }
-        part.bytes += data.len() as u64;
-        if !done {
-            return Answer::SnapshotKept { vote };
-        }
-        let Some(part) = slot.take() else {
-            return Answer::Refused(Refusal::Busy);
-        };
-        let snapshot = Snapshot {
-            meta: part.meta,
-            snapshot: part.data,
-        };
-
-        // The lock outlives a dropped request, or the next transfer would overwrite the file while it is installed.
         let raft = raft.clone();
-        let installing = tokio::spawn(async move {
-            let _locked = slot;
-            raft.install_full_snapshot(vote, snapshot).await
-        });
-        match installing.await {
-            Ok(Ok(response)) => Answer::SnapshotKept {
-                vote: response.vote,
-            },
-            Ok(Err(e)) => unknown(&e),
-            Err(e) => unknown(&e),
-        }
+        run_to_end(async move {
+            let Some(part) = slot.as_mut().filter(|part| part.meta == meta) else {
+                return Answer::Refused(Refusal::Unfit(
+                    "no transfer of this snapshot was started".to_owned(),
+                ));
+            };
+            if part.bytes != offset {
+                return Answer::Refused(Refusal::Unfit("chunks are out of order".to_owned()));
+            }
+
+            let written = async {
+                part.data.write_all(&data).await?;
+                part.data.flush().await
+            };
+            if let Err(e) = written.await {
+                *slot = None;
+                return unknown(&e);
+            }
+            part.bytes += data.len() as u64;
+            if !done {
+                return Answer::SnapshotKept { vote };
+            }
+
+            let Some(part) = slot.take() else {
+                return Answer::Refused(Refusal::Busy);
+            };
+            let snapshot = Snapshot {
+                meta: part.meta,
+                snapshot: part.data,
+            };
+            match raft.install_full_snapshot(vote, snapshot).await {
+                Ok(response) => Answer::SnapshotKept {
+                    vote: response.vote,
+                },
+                Err(e) => unknown(&e),
+            }
+        })
+        .await
     }
 }

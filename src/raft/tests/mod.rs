@@ -6,6 +6,7 @@ mod net;
 mod pipeline;
 mod purge;
 mod slow_disks;
+mod snapshot_transfer;
 
 use super::log::encode;
 use super::log::segments::Segments;
