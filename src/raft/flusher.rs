@@ -1,5 +1,6 @@
 //! Writes the applied state to the engine in the background.
 
+use crate::log::disk_stall::DiskStall;
 use coracle_store::Applier;
 use coracle_store::digest_engine::DigestEngine;
 use coracle_store::disk::{Disk, blocking};
@@ -14,6 +15,7 @@ pub async fn run(
     disk: Arc<dyn Disk>,
     applier: Arc<Applier>,
     rows: Arc<DigestEngine>,
+    stall: Arc<DiskStall>,
     wait: Duration,
     stop: CancellationToken,
 ) {
@@ -26,6 +28,8 @@ pub async fn run(
                     () = applier.half_full(), if !has_failed => {}
                     () = tokio::time::sleep(wait) => {}
                 }
+                // Reads block their threads until a batch is written, so on a stalled disk it would stop the whole node.
+                stall.await_current_flush().await;
                 true
             }
         };

@@ -240,6 +240,7 @@ impl Raft {
                 Arc::clone(&disk),
                 Arc::clone(&applier),
                 Arc::clone(&rows),
+                Arc::clone(&core.peers.disk_stall),
                 Duration::from_millis(profile.flush_ms),
                 stop.clone(),
             )),

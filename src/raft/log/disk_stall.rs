@@ -5,7 +5,7 @@
 
 use parking_lot::{Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -32,6 +32,7 @@ struct History {
 #[derive(Debug, Default)]
 pub struct DiskStall {
     since: Mutex<Option<Instant>>,
+    flush_ended: Notify,
     history: Mutex<Option<History>>,
     /// Whether the disk is full and the flush waits for space.
     full: watch::Sender<bool>,
@@ -52,6 +53,14 @@ impl DiskStall {
     /// How long the current flush has taken; zero if there is none.
     pub fn current_flush(&self) -> Duration {
         self.since().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Waits for the end of the current flush, if there is one.
+    pub async fn await_current_flush(&self) {
+        let ended = self.flush_ended.notified();
+        if self.since().is_some() {
+            ended.await;
+        }
     }
 
     /// Whether the current flush cannot be expected to end. A leader then falls silent, so that it is replaced.
@@ -130,5 +139,6 @@ impl Drop for FlushGuard<'_> {
             ended: Instant::now(),
         });
         *self.0.since() = None;
+        self.0.flush_ended.notify_waiters();
     }
 }

@@ -4,7 +4,7 @@ use super::net::{Cluster, create, has, put};
 use crate::NodeId;
 use coracle_store::disk::{Disk, DiskFile, DiskPool, IncomingFile, Lock};
 use coracle_store::engine::{Engine, EngineError};
-use coracle_store::{Expect, StdDisk};
+use coracle_store::{Expect, StdDisk, object_key};
 use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -222,5 +222,24 @@ async fn a_leader_with_a_stuck_disk_is_replaced_without_a_transfer() {
     let _ = tokio::time::timeout(Duration::from_secs(5), reading).await;
 
     assert_ne!(cluster.leader().await, 11);
+    cluster.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_state_is_not_written_while_the_log_waits_for_the_disk() {
+    let cluster = cluster_with([&[1]; 3]).await;
+    let member = &cluster[12];
+    let is_written = || member.rows.get(&object_key("a")).unwrap().is_some();
+    let interval = Duration::from_millis(cluster.profile.flush_ms);
+    sleep(interval * 2).await;
+    create(member, "a").await;
+
+    let flushing = member.core.peers.disk_stall.begin();
+    sleep(interval * 2).await;
+    assert!(!is_written());
+
+    drop(flushing);
+    sleep(interval / 10).await;
+    assert!(is_written());
     cluster.close().await;
 }
