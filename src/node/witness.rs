@@ -5,7 +5,7 @@
 //! (`raft::membership`); it serves no requests meanwhile.
 
 use super::data_dir::private_directory;
-use super::membership::raft_member::{await_rejoin, follow_members};
+use super::membership::raft_member::{await_rejoin, follow_members, store_failure};
 use super::membership::{ClusterMembership, JoinPlan, MembershipConfig, persist_mesh_state};
 use super::membership::{removal, server_discovery};
 use super::network::addresses;
@@ -185,7 +185,10 @@ impl Witness {
             stop.child_token(),
         );
         witness.run("certificate", renewing);
-        await_rejoin(&witness.raft, &data_dir.join("store")).await;
+        if let Err(error) = await_rejoin(&witness.raft, &data_dir.join("store")).await {
+            witness.stop().await;
+            return Err(error);
+        }
         let status = control.status();
         let is_member = status
             .members
@@ -218,15 +221,9 @@ impl Witness {
     /// Returns the reason when the witness cannot continue because its disk failed. Nothing else would report an idle
     /// witness.
     pub async fn failed(&self) -> String {
-        let (control, store) = (self.raft.control(), self.raft.scrub());
-        loop {
-            if let Some(why) = store.failure() {
-                return why;
-            }
-            tokio::select! {
-                () = control.changed() => {}
-                words = self.mesh.refused_as_clone() => return super::clone_refusal(&words),
-            }
+        tokio::select! {
+            why = store_failure(&self.raft) => why,
+            words = self.mesh.refused_as_clone() => super::clone_refusal(&words),
         }
     }
 

@@ -42,7 +42,8 @@ impl Node {
         membership
             .mesh
             .serve(Service::Raft, Arc::new(RaftHandler(raft.message_handler())));
-        await_rejoin(&raft, &dir).await;
+        // A failed store is not closed, because it may never finish a flush.
+        await_rejoin(&raft, &dir).await?;
         // A joined server is a member by its own store; one that has not joined yet must not create a new cluster.
         let is_member = raft
             .status()
@@ -76,8 +77,30 @@ impl Node {
 }
 
 /// Waits until a member that has lost data has it again. There is no timeout: a slow link may need long, and only the other
-/// servers can help.
-pub(crate) async fn await_rejoin(raft: &Raft, store: &Path) {
+/// servers can help. Returns an error if the store fails meanwhile, because nothing else watches it yet.
+pub(crate) async fn await_rejoin(raft: &Raft, store: &Path) -> Result<(), anyhow::Error> {
+    tokio::select! {
+        biased;
+        () = advise_until_rejoined(raft, store) => Ok(()),
+        why = store_failure(raft) => anyhow::bail!(
+            "{}: the store failed while it got its data from the other servers: {why}; the next start tries again",
+            store.display()
+        ),
+    }
+}
+
+/// Waits until the store works again only after a restart, and returns why.
+pub(crate) async fn store_failure(raft: &Raft) -> String {
+    let (control, store) = (raft.control(), raft.scrub());
+    loop {
+        if let Some(why) = store.failure() {
+            return why;
+        }
+        control.changed().await;
+    }
+}
+
+async fn advise_until_rejoined(raft: &Raft, store: &Path) {
     while tokio::time::timeout(REJOIN_ADVICE_INTERVAL, raft.rejoined())
         .await
         .is_err()
@@ -163,5 +186,36 @@ pub(crate) async fn follow_members(
             () = control.changed() => {}
             () = stop.cancelled() => return,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[tokio::test]
+    async fn the_wait_for_a_rejoin_ends_when_the_store_fails() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = dir.path();
+        let profile = coracle_profile::named("generic-aarch64").unwrap().store;
+        let raft = Raft::open_single_node(store, &profile).await.unwrap();
+        let me = LocalMember {
+            number: raft.status().number,
+            member: Member::default(),
+        };
+        raft.close().await;
+        fs::write(store.join("rejoin"), "").unwrap();
+        let peers = Arc::new(coracle_raft::SingleNode);
+        let raft = Raft::open(store, &profile, me, peers).await.unwrap();
+
+        let mut waiting = std::pin::pin!(await_rejoin(&raft, store));
+        assert!(futures::FutureExt::now_or_never(&mut waiting).is_none());
+        coracle_host::remove_dir_all(store.join("log")).unwrap();
+        let damage = raft.scrub().verify_files(false, &|_| {}).unwrap_err();
+
+        let ended = tokio::time::timeout(Duration::from_mins(1), waiting).await;
+        let error = ended.expect("it still waits").unwrap_err().to_string();
+        assert!(error.contains(&damage.0), "{error}");
     }
 }
