@@ -1,10 +1,11 @@
 //! Voters that die, and voters whose disk stalls or is full.
 
-use crate::common::eventually;
+use crate::common::{eventually, seen};
 use crate::lab::Lab;
 use crate::load::{Load, client};
 use crate::pod::Pod;
-use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::core::v1::{Namespace, Node};
+use kube::api::ListParams;
 use std::time::{Duration, Instant};
 
 tests![
@@ -73,6 +74,7 @@ fn a_leader_with_a_stalled_disk_is_replaced() {
     assert_eq!(lab.await_voters(0, 3), 0);
     let load = Load::begin(&lab, &[1, 2]);
     let namespaces = kube::Api::<Namespace>::all(load.runtime.block_on(client(&lab.nodes[0])));
+    let nodes = kube::Api::<Node>::all(load.runtime.block_on(client(&lab.nodes[0])));
     let frozen = lab.nodes[0].freeze();
     let start = Instant::now();
     // These begin before the server knows of the stall, which takes a second.
@@ -87,11 +89,15 @@ fn a_leader_with_a_stalled_disk_is_replaced() {
     let moved = eventually(|| lab.leader(1).is_some_and(|leader| leader != 0));
     let after = start.elapsed();
     // The stalled server cannot write its raft log, and must still answer through the new leader.
-    lab.nodes[0].kubectl(&["get", "nodes"]).must();
+    // It may hear of that leader later than the other server does.
+    let list_nodes = || load.runtime.block_on(nodes.list(&ListParams::default()));
+    assert!(eventually(|| seen(list_nodes()).is_ok()));
     assert!(
         start.elapsed() < STALL,
         "the request had to wait for the disk; new leader after {after:?}"
     );
+    // Not timed, because kubectl's start takes seconds on a busy machine. The disk is still frozen.
+    lab.nodes[0].kubectl(&["get", "nodes"]).must();
     load.await_writes(&[1, 2], "while a disk stalls");
     std::thread::sleep(STALL.saturating_sub(start.elapsed()));
     drop(frozen);
