@@ -1,37 +1,49 @@
 # shellcheck shell=bash
 # Runs the steps of `./dev release-check`, remembers those that have passed, and prints the table.
 #
-# A step NAME is declared with `step`, and is the function `check_NAME`. The caller also defines `build INPUT`, and
-# `files_of INPUT`, which prints the paths of what was built, the main binary first. Each runs under `set -e`.
+# A step NAME is declared with `step`, and is the function `check_NAME`. The caller also defines `build INPUT`,
+# `files_of INPUT`, which prints the paths of what was built, the main binary first, and `recipe_of INPUT`, which prints
+# what the build depends on. Each runs under `set -e`.
+
+# shellcheck source=tests/release/sources.sh
+. "$(dirname "${BASH_SOURCE[0]}")/sources.sh"
 
 STATE=target/release-check
 steps=()
-declare -A inputs_of summary_of
+declare -A inputs_of summary_of paths_of
 
-# step NAME INPUTS SUMMARY: a step without inputs depends on the outside world, and is never skipped.
+# step NAME INPUTS SUMMARY [PATH…]: the paths are those that it uses without naming them; see sources.sh.
+# A step with neither inputs nor paths depends on the outside world, and is never skipped.
 step() {
   steps+=("$1")
-  inputs_of[$1]=$2 summary_of[$1]=$3
+  inputs_of[$1]=$2 summary_of[$1]=$3 paths_of[$1]=${*:4}
 }
 
-# Covers the commit, changes that are not committed, and new files.
-sources_checksum() {
-  {
-    git rev-parse HEAD
-    git diff --no-ext-diff --binary HEAD
-    git ls-files -z --others --exclude-standard | xargs -0r sha256sum --
-  } | sha256sum
-}
+sources_checksum() { checksum_without; }
 
-# fingerprint INPUT…: the checksums of the sources and of the built files.
-fingerprint() {
+# built_checksums INPUT…
+built_checksums() {
   local input file
-  sources_checksum
   for input; do
     files_of "$input" | while IFS= read -r file; do
       if [ -e "$file" ]; then sha256sum "$file"; else echo "absent $file"; fi
     done
   done
+}
+
+build_fingerprint() {
+  recipe_of "$1"
+  built_checksums "$1"
+}
+
+# step_fingerprint NAME INPUT…
+step_fingerprint() {
+  local paths unused
+  read -ra paths <<< "${paths_of[$1]}"
+  unused=$(unused_by "check_${1//-/_}" "${paths[@]}")
+  read -ra paths <<< "$unused"
+  checksum_without "${paths[@]}"
+  built_checksums "${@:2}"
 }
 
 # is_recorded FILE FINGERPRINT
@@ -46,13 +58,13 @@ require_same() {
 
 ensure_built() {
   local record=$STATE/$1.built now
-  now=$(fingerprint "$1")
+  now=$(build_fingerprint "$1")
   ! is_recorded "$record" "$now" || return 0
 
   rm -f "$record"
   (build "$1")
   require_same "$sources" sources_checksum
-  now=$(fingerprint "$1")
+  now=$(build_fingerprint "$1")
   ! grep '^absent ' <<< "$now" || exit 1
   echo "$now" > "$record"
 }
@@ -62,11 +74,12 @@ attempt() {
   local input before
   require_same "$sources" sources_checksum
   for input in "${@:2}"; do ensure_built "$input"; done
-  before=$(fingerprint "${@:2}")
+  before=$(step_fingerprint "$@")
   tee "$STATE/$1.tested" <<< "$before"
 
   ("check_${1//-/_}")
-  require_same "$before" fingerprint "${@:2}"
+  require_same "$sources" sources_checksum
+  require_same "$before" step_fingerprint "$@"
 }
 
 # tested_binaries NAME INPUT…: the start of the checksum of each input's main binary.
@@ -83,11 +96,15 @@ row() { printf '%-14s %-14s %8s  %-25s  %s\n' "$@"; }
 
 # Adds a row to `table`. NAME.passed is written last, so a step that was killed has none.
 run_step() {
-  local name=$1 inputs now result='passed before' seconds log code began=$SECONDS
+  local name=$1 input inputs built now result='passed before' seconds log code began=$SECONDS
   read -ra inputs <<< "${inputs_of[$name]}"
-  now=$(fingerprint "${inputs[@]}")
+  now=$(step_fingerprint "$name" "${inputs[@]}")
+  for input in "${inputs[@]}"; do
+    built=$(build_fingerprint "$input")
+    is_recorded "$STATE/$input.built" "$built" || now=outdated
+  done
 
-  if [[ ${#inputs[@]} -gt 0 && -s $STATE/$name.passed ]] && is_recorded "$STATE/$name.tested" "$now"; then
+  if [[ -n ${inputs_of[$name]}${paths_of[$name]} && -s $STATE/$name.passed ]] && is_recorded "$STATE/$name.tested" "$now"; then
     read -r seconds log < "$STATE/$name.passed"
   else
     rm -f "$STATE/$name".{passed,tested}

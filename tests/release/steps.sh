@@ -18,11 +18,23 @@ files_of() {
   fi
 }
 
+recipe_of() {
+  if [ "$1" = last-release ]; then last_release; else product_checksum; fi
+  declare -f build build_product build_last_release
+}
+
 build() {
   [[ $1 != last-release || -z ${CORACLE_LAST_RELEASE:-} ]] || return 0
   install_packages "${BUILD_PACKAGES[@]}" "${CROSS_PACKAGES[@]}"
   install_rust
-  if [ "$1" = last-release ]; then build_last_release; else cross/build.sh "$1"; fi
+  if [ "$1" = last-release ]; then build_last_release; else build_product "$1"; fi
+}
+
+# All architectures get the same version, even if the manual or a test changes between their builds.
+build_product() {
+  local committed
+  committed=$(TZ=UTC last_product_commit --date=format-local:%Y%m%d%H%M%S --format=%cd)
+  CORACLE_BUILD=$committed cross/build.sh "$1"
 }
 
 version_of() { git show "$1:Cargo.toml" | sed -n '0,/^version = /s///p'; }
@@ -50,16 +62,21 @@ build_last_release() {
 
 privileged() { as_root env "PATH=$PATH" "$@"; }
 
+privileged_with_rust() {
+  privileged "CARGO_HOME=${CARGO_HOME:-$HOME/.cargo}" "RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}" \
+    ${RUSTUP_TOOLCHAIN:+"RUSTUP_TOOLCHAIN=$RUSTUP_TOOLCHAIN"} "$@"
+}
+
 install_helm() {
   local helm=$PWD/target/tools/helm
   [ -x "$helm/bin/helm" ] || micromamba create --quiet --yes --prefix "$helm" --channel conda-forge kubernetes-helm
   PATH=$helm/bin:$PATH
 }
 
-# in_lab SUITE COMMAND
+# in_lab DIRECTORY COMMAND
 in_lab() {
   install_packages "${BUILD_PACKAGES[@]}" "${NODE_PACKAGES[@]}" "${ENDURANCE_PACKAGES[@]}" xz-utils
-  privileged python3 -B "tests/$1" "$2" "$SHIPPED" --logs "$(mktemp -d "$STATE/$1-$2-XXX")"
+  privileged python3 -B "$1" "$2" "$SHIPPED" --logs "$(mktemp -d "$STATE/${1##*/}-$2-XXX")"
 }
 
 step advisories '' 'known faults of the dependencies; needs the network, and is never skipped'
@@ -95,8 +112,8 @@ check_packages() {
   privileged unshare --net sh -ec "ip link set lo up; $STATE/unpacked/usr/bin/coracle demo --once"
 }
 
-step compatibility "$HOST" 'the data, snapshots, volumes, channels and flags of earlier releases'
-check_compatibility() { in_lab compatibility check; }
+step compatibility "$HOST" 'the data, snapshots, volumes, channels and flags of earlier releases' tests/endurance
+check_compatibility() { in_lab tests/compatibility check; }
 
 step upgrade "$HOST last-release" 'a rolling upgrade from the last release; CORACLE_LAST_RELEASE may name its binary'
 check_upgrade() {
@@ -126,7 +143,7 @@ check_releases() {
   privileged tests/applications/releases_upgrade.sh "$(files_of last-release)" "$SHIPPED"
 }
 
-step fleet "$HOST" 'a hub of three and ten sites behind NAT, with kubectl, Helm and a browser; needs micromamba'
+step fleet "$HOST" 'a hub of three and ten sites behind NAT, with kubectl, Helm and a browser; needs micromamba' tests/fleet
 check_fleet() {
   local runner=()
   install_packages "${BUILD_PACKAGES[@]}" "${NODE_PACKAGES[@]}" busybox-static chromium iproute2 python3-venv tinyproxy-bin
@@ -138,17 +155,17 @@ check_fleet() {
     cargo test --locked "${runner[@]}" --test fleet
 }
 
-step storm "$HOST" 'ten rounds of overlapping faults; needs x86_64, and cgroup v1 for its slow cards'
-check_storm() { in_lab endurance storm; }
+step storm "$HOST" 'ten rounds of overlapping faults; needs x86_64'
+check_storm() { in_lab tests/endurance storm; }
 
 step census "$HOST" 'repeated operations, after which nothing may have grown'
 check_census() {
   install_restic
-  in_lab endurance census
+  in_lab tests/endurance census
 }
 
 step spoil "$HOST" '200 spoiled applications, about which status must agree with a real client'
-check_spoil() { in_lab endurance spoil; }
+check_spoil() { in_lab tests/endurance spoil; }
 
 step board-cards aarch64 'three emulated boards form a cluster from their SD cards alone'
 check_board_cards() {
@@ -164,7 +181,7 @@ check_board_volumes() {
   privileged cross/board/volumes.sh
 }
 
-step hil 'aarch64 armv7' 'installation, faults and removal on three emulated boards, over SSH'
+step hil 'aarch64 armv7' 'installation, faults and removal on three emulated boards, over SSH' tests/hil
 check_hil() {
   install_packages "${BOARD_PACKAGES[@]}" openssh-client
   install_rust
@@ -177,8 +194,38 @@ check_system() {
   install_packages dnsmasq-base e2fsprogs iproute2 mmdebstrap qemu-system-x86
   install_rust
   # The package's licence notices come from the user's Rust.
-  privileged "CARGO_HOME=${CARGO_HOME:-$HOME/.cargo}" "RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}" \
-    ${RUSTUP_TOOLCHAIN:+"RUSTUP_TOOLCHAIN=$RUSTUP_TOOLCHAIN"} cross/system/test.sh
+  privileged_with_rust cross/system/test.sh
+}
+
+step fresh-debian '' 'the demo and the tests, as an ordinary user of a fresh Debian' .
+check_fresh_debian() {
+  local changes
+  changes=$(git status --porcelain)
+  [ -z "$changes" ] || fail "this step tests a clone of HEAD; commit your changes first"
+  install_packages debian-archive-keyring mmdebstrap
+  install_rust
+  privileged_with_rust "CORACLE_DEBIAN_ROOTS=${CORACLE_DEBIAN_ROOTS:-}" tests/release/debian/fresh.sh
+}
+
+# compile_suite SUITE: prints the path of its program.
+compile_suite() {
+  cargo test --locked --no-run --message-format json-render-diagnostics --test "$1" |
+    sed -n 's|.*"executable":"\([^"]*/deps/[^"/]*\)".*|\1|p'
+}
+
+step debian-kernel x86_64 "the suites runtime and node on Debian's kernel, with cgroup v2 and AppArmor" tests/{node,runtime}
+check_debian_kernel() {
+  local suite program
+  install_packages "${BUILD_PACKAGES[@]}" debian-archive-keyring e2fsprogs mmdebstrap python3-venv qemu-system-x86
+  install_rust
+  install_kubectl
+  for suite in runtime node; do
+    program=$(compile_suite "$suite")
+    # The skipped test links and packages the binary, and the guest has no compiler.
+    privileged "CORACLE_DEBIAN_ROOTS=${CORACLE_DEBIAN_ROOTS:-}" CORACLE_BIN=dist/coracle-x86_64 CORACLE_TESTS_STRICT=1 \
+      tests/release/debian/kernel.sh --limit 4h "$program" --include-ignored --test-threads 2 \
+      --skip demo_runs_with_each_installed_program
+  done
 }
 
 step all-packages "${ARCHITECTURES[*]}" 'the archives and Debian packages of all architectures'

@@ -13,12 +13,15 @@ set -euo pipefail
 . "$DRIVER"
 files_of() { echo "target/$1"; }
 build() { echo "build-$1" >> target/ran; eval "${BUILD:-}"; echo "${CONTENT:-same}" > "target/$1"; }
+recipe_of() { product_checksum; }
 step one arm first
-check_one() { echo one >> target/ran; eval "${ONE:-}"; true; }
-step two x86 second
+check_one() { echo one >> target/ran; eval "${ONE:-}"; true cross/board/boot.sh; }
+step two x86 second tests/hil
 check_two() { echo two >> target/ran; }
 step outside '' third
 check_outside() { echo outside >> target/ran; }
+step whole '' fourth .
+check_whole() { echo whole >> target/ran; }
 release_check "$@"
 TOY
 mkdir target
@@ -43,7 +46,7 @@ expect() {
 }
 
 expect 'an unknown step starts nothing' 2 '' one absent
-ONE=false expect 'a failed command ends its step, and only that' 1 'build-arm one build-x86 two outside'
+ONE=false expect 'a failed command ends its step, and only that' 1 'build-arm one build-x86 two outside whole'
 shows '^one +FAILED'
 ONE=no-such-program expect 'a step that cannot run fails' 1 one one
 ONE='kill -9 $$' expect 'the driver is killed' 137 one one
@@ -61,6 +64,38 @@ BUILD=false expect 'a new file counts, and a failed build tests no old binary' 1
 BUILD='rm target/arm; exit' expect 'a build without a binary fails' 1 build-arm one
 ONE='echo more >> new' expect 'sources that change during a step fail it' 1 'build-arm one' one
 ONE='echo more >> target/arm' expect 'a binary that changes during a step fails it' 1 'build-arm one' one
+
+# append FILE [LINE]
+append() { mkdir -p "$(dirname "$1")" && echo "${2:-line}" >> "$1"; }
+# repeats DESCRIPTION WHAT_RUNS
+repeats() { expect "$1" 0 "$2" one two whole; }
+everything='build-arm one build-x86 two whole'
+
+append src/main.rs
+repeats 'the sources count for everything' "$everything"
+commit
+repeats 'a binary names the commit of its sources' 'build-arm one build-x86 two'
+append README.md
+commit
+repeats 'a commit to the manual keeps builds and passes' whole
+append cross/board/boot.sh '# See tests/endurance.'
+repeats 'a script counts for the step that names it' 'one whole'
+commit
+repeats 'committing a tested script repeats nothing' ''
+append tests/hil/main.rs
+repeats 'a declared path counts' 'two whole'
+append tests/endurance/lab.py
+repeats 'a path in a comment does not count' whole
+
+append cross/board/boot.sh '. tests/applications/cluster.sh'
+append tests/applications/cluster.sh 'python3 ../endurance/lab.py'
+repeats 'a script starts to use others' 'one whole'
+chmod +x tests/endurance/lab.py
+repeats 'scripts count that are used indirectly, and so do modes' 'one whole'
+rm cross/board/boot.sh
+repeats 'a removed script counts' 'one whole'
+append tests/unlisted/helper.sh
+repeats 'a directory that no list has counts for everything' "$everything"
 
 # record_release VERSION DAY: prints the commit.
 record_release() {
