@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The steps of `./dev release-check`, for driver.sh. `dev` has the functions that install what they need.
+# The steps of `./dev release-check`, for driver.sh. tests/runner/tools.sh has the functions that install what they need.
 
 HOST=$(uname -m)
 SHIPPED=dist/coracle-$HOST

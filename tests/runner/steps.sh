@@ -7,6 +7,7 @@ PROGRESS_INTERVAL=30
 # A CI service may keep only the end of the output.
 FAILURE_LINES_MAX=120
 
+shopt -s nullglob
 lanes=()
 
 note() { printf '[%2d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*"; }
@@ -69,7 +70,6 @@ progress_of() {
 
 show_progress() {
   local file name line
-  shopt -s nullglob
   while sleep $PROGRESS_INTERVAL; do
     line=''
     for file in "$logs"/*.running; do
