@@ -292,21 +292,21 @@ fn suspended_and_resumed() {
 }
 
 fn a_deadline_stops_running_pods() {
-    let node = namespace("deadline");
+    let node = namespace("job-deadline");
     apply(
         &node,
-        "deadline",
+        "job-deadline",
         &job("slow", "  activeDeadlineSeconds: 2\n", "sleep 3600"),
     );
-    wait(&node, "deadline", "failed", "slow");
+    wait(&node, "job-deadline", "failed", "slow");
     let reason = "{.status.conditions[?(@.type==\"Failed\")].reason}";
     assert_eq!(
-        node.value("deadline", "job/slow", reason),
+        node.value("job-deadline", "job/slow", reason),
         "DeadlineExceeded"
     );
     assert_eq!(
         node.value(
-            "deadline",
+            "job-deadline",
             "job/slow",
             "{.status.active}/{.status.terminating}"
         ),

@@ -205,7 +205,7 @@ fn an_init_container_that_fails_shows_as_such() {
 }
 
 fn the_active_deadline_ends_a_pod() {
-    let node = namespace("deadline");
+    let node = namespace("pod-deadline");
     let manifest = pod(
         "late",
         &format!(
@@ -217,13 +217,13 @@ fn the_active_deadline_ends_a_pod() {
             )
         ),
     );
-    node.kubectl_input(&["-n", "deadline", "apply", "-f", "-"], &manifest)
+    node.kubectl_input(&["-n", "pod-deadline", "apply", "-f", "-"], &manifest)
         .must();
-    node.wait_for("deadline", "pod/late", "{.status.phase}", "Running");
+    node.wait_for("pod-deadline", "pod/late", "{.status.phase}", "Running");
     let patch = |seconds: u32| {
         node.kubectl(&[
             "-n",
-            "deadline",
+            "pod-deadline",
             "patch",
             "pod",
             "late",
@@ -234,16 +234,16 @@ fn the_active_deadline_ends_a_pod() {
     patch(200_000).must_fail_with("must be less than or equal to previous value");
     patch(1).must();
     node.wait_for(
-        "deadline",
+        "pod-deadline",
         "pod/late",
         "{.status.phase}/{.status.reason}",
         "Failed/DeadlineExceeded",
     );
     // As in upstream's printer, STATUS shows how the container ended.
-    node.kubectl(&["-n", "deadline", "get", "pod", "late"])
+    node.kubectl(&["-n", "pod-deadline", "get", "pod", "late"])
         .must_say("Completed");
     assert!(eventually(|| node
-        .kubectl(&["-n", "deadline", "get", "events"])
+        .kubectl(&["-n", "pod-deadline", "get", "events"])
         .stdout
         .contains(
             "Pod was active on the node longer than the specified deadline"
