@@ -50,6 +50,18 @@ impl ObjectReader {
         Some(self.get(&uri).map(text).unwrap_or_default())
     }
 
+    /// Sends a request that only prepares a test or cleans up after it.
+    pub fn send(
+        &self,
+        method: Method,
+        uri: &str,
+        content: Option<(&str, &Value)>,
+    ) -> Result<Value, ClientError> {
+        let answer = self.client.send_value(method, uri, content);
+        let answer = async { tokio::time::timeout(WAIT_TIMEOUT, answer).await };
+        self.runtime.block_on(answer).expect("an answer in time")
+    }
+
     /// `None` if the server does not answer.
     fn discovery(&self) -> Option<&'static Discovery> {
         if DISCOVERY.get().is_none() {

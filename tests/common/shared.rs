@@ -3,10 +3,15 @@
 #![allow(dead_code, clippy::unwrap_used)]
 
 use super::TestNode;
+use super::object_reader::ObjectReader;
 use super::suite::{self, TestGroup};
+use http::Method;
+use serde_json::json;
 use std::cell::RefCell;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
+
+const NAMESPACES: &str = "/api/v1/namespaces";
 
 thread_local! {
     /// Namespaces that the test on this thread has created.
@@ -39,9 +44,14 @@ impl SharedNode {
     /// Creates a namespace and returns the node.
     pub fn namespace(&self, name: &str) -> Arc<TestNode> {
         let node = self.node();
-        node.apply(&format!(
-            "apiVersion: v1\nkind: Namespace\nmetadata: {{name: {name}}}\n"
-        ));
+        let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
+        let uri = format!("{NAMESPACES}/{name}?fieldManager=tests");
+        let content = Some(("application/apply-patch+yaml", &object));
+        ObjectReader::new(&node)
+            .unwrap()
+            .send(Method::PATCH, &uri, content)
+            .unwrap();
+
         SPACES.with_borrow_mut(|spaces| spaces.push(name.to_owned()));
         node
     }
@@ -52,16 +62,18 @@ impl SharedNode {
         if spaces.is_empty() {
             return;
         }
-        let mut arguments = vec!["delete", "namespace", "--wait=false", "--ignore-not-found"];
-        arguments.extend(spaces.iter().map(String::as_str));
-        self.node().kubectl(&arguments).must();
+
+        let api = ObjectReader::new(&self.node()).unwrap();
+        for name in spaces {
+            if let Err(error) = api.send(Method::DELETE, &format!("{NAMESPACES}/{name}"), None) {
+                assert!(error.is_not_found(), "{error}");
+            }
+        }
     }
 
     /// Runs all tests, then removes the node from the host.
     pub fn run(&'static self, threads: usize, groups: &[TestGroup]) -> ExitCode {
-        if super::is_root() {
-            super::network::isolate();
-        }
+        super::network::isolate();
         let code = suite::run(groups, threads, move |test| {
             SPACES.take();
             test();
