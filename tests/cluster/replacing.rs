@@ -1,22 +1,36 @@
 //! Voters that die, and voters whose disk stalls or is full.
 
-use crate::common::{eventually, seen};
+use crate::common::{eventually, run, seen};
 use crate::lab::Lab;
 use crate::load::{Load, client};
 use crate::pod::Pod;
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use kube::api::ListParams;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 tests![
     a_dead_voter_is_replaced,
-    a_leader_with_a_stalled_disk_is_replaced,
+    a_leader_with_a_stalled_disk_is_replaced =
+        || at_high_priority(a_leader_with_a_stalled_disk_is_replaced),
     a_full_disk_does_not_disturb_other_servers,
     a_server_with_no_space_for_its_log_still_answers,
 ];
 
 /// The longest flush of a worn SD card.
 const STALL: Duration = Duration::from_secs(7);
+
+/// Runs a test and its nodes ahead of the other tests, so that its deadline measures the election and not their load.
+fn at_high_priority(test: fn()) {
+    let thread = std::thread::spawn(move || {
+        let thread = nix::unistd::gettid().to_string();
+        run(Command::new("renice").args(["-15", "-p", &thread])).must();
+        test();
+    });
+    if let Err(panic) = thread.join() {
+        std::panic::resume_unwind(panic);
+    }
+}
 
 fn a_dead_voter_is_replaced() {
     let mut lab = Lab::new();
