@@ -40,7 +40,7 @@ def parse_arguments() -> argparse.Namespace:
     options.add_argument(
         "--plan", type=plan.parse, action="append", default=[], help="FAULT:TARGET:SECONDS,…; may be repeated"
     )
-    options.add_argument("--fast-cards", action="store_true", help="for a machine without cgroup v1")
+    options.add_argument("--fast-cards", action="store_true", help="for a machine whose cgroups cannot limit I/O")
     clocks = options.add_mutually_exclusive_group()
     clocks.add_argument("--clocks", type=clock.parse_offsets, default=[], help="such as --clocks=-2h,+3m,+40d,-8y")
     clocks.add_argument("--same-clocks", action="store_true", help="for a machine other than x86_64")

@@ -51,7 +51,7 @@ try_overlayfs() {
 }
 
 try_nftables() { isolated nft add table inet trial; }
-try_cgroup2() { isolated mount -t cgroup2 trial "$1"; }
+try_cgroup2() { grep -q ' /sys/fs/cgroup[^ ]* cgroup2 ' /proc/mounts || { echo "it is not mounted"; false; }; }
 try_bpf() { grep -qw bpf /proc/filesystems || { echo "the kernel has no CONFIG_BPF_SYSCALL"; false; }; }
 try_fuse() { as_root sh -c ': <> /dev/fuse'; }
 try_loop() { as_root env "PATH=$PATH" sh -c 'losetup --find | xargs test -b && : <> /dev/loop-control'; }
@@ -59,7 +59,7 @@ try_containers() { true; }
 
 declare -A PREREQUISITES=(
   [namespaces]=root [cgroups]=root [containers]='namespaces cgroups overlayfs nftables'
-  [overlayfs]=namespaces [nftables]=namespaces [cgroup2]=namespaces [bpf]=namespaces [fuse]=namespaces [loop]=namespaces
+  [overlayfs]=namespaces [nftables]=namespaces [cgroup2]=cgroups [bpf]=namespaces [fuse]=namespaces [loop]=namespaces
 )
 # The reason for each feature that the host lacks, and an empty text for each that it has.
 declare -A lack

@@ -113,7 +113,8 @@ end_steps() {
 
   for log in "$logs"/*.log; do
     name=$(basename "$log" .log)
-    sed -n "s/^test \([^ ]*\) .*\.\.\. ignored,\? *\(.*\)/\2\t$name: \1/p" "$log" >> "$logs/not-run"
+    # libtest prints "ignored, REASON", and libtest-mimic "ignored (REASON)".
+    sed -En "s/^test ([^ ]*) +\.\.\. ignored(, (.*)| \((.*)\))?/\3\4\t$name: \1/p" "$log" >> "$logs/not-run"
     ! passed "$name" || continue
     show_failure "$name"
     failed+=("$name")
