@@ -253,6 +253,7 @@ fn a_single_server_loses_writes_only_when_told_to() {
 
 /// sled stores such a page in a file of its own.
 fn a_store_that_cannot_write_a_large_page_recovers_by_itself() {
+    crate::common::host::require_programs(&["chattr"]);
     let lab = Lab::cluster(1, 0);
     let node = &lab.nodes[0];
     create(node, "early");
