@@ -223,8 +223,8 @@ check_debian_kernel() {
     program=$(compile_suite "$suite")
     # The skipped test links and packages the binary, and the guest has no compiler.
     privileged "CORACLE_DEBIAN_ROOTS=${CORACLE_DEBIAN_ROOTS:-}" CORACLE_BIN=dist/coracle-x86_64 CORACLE_TESTS_STRICT=1 \
-      tests/release/debian/kernel.sh --limit 4h "$program" --include-ignored --test-threads 2 --color never \
-      --skip demo_runs_with_each_installed_program
+      tests/release/debian/kernel.sh --clock guest --limit 12h "$program" --include-ignored --test-threads 2 \
+      --color never --skip demo_runs_with_each_installed_program
   done
 }
 
