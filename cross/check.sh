@@ -2,13 +2,14 @@
 # Checks the product for a 32-bit board with musl, without the features that tests add to its dependencies:
 #
 #   cross/check.sh types     as `cargo check` does
-#   cross/check.sh doc       builds the crates' documentation, and fails on a warning
+#   cross/check.sh doc       checks the crates' documentation, and fails on a warning
 #
 # Unlike build.sh it uses stable flags and the profile `dev`, so it shares macros and build scripts with the tests' build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 TARGET=armv7-unknown-linux-musleabihf
 tools=${CORACLE_CROSS_TOOLS:-$PWD/target/cross-tools}
+export RUSTDOC=$PWD/cross/rustdoc-check.sh
 
 # Puts the metadata of the standard library into `sysroot`, by checking an empty crate.
 make_sysroot() {

@@ -123,7 +123,7 @@ first_builds() {
   step clippy cargo test --locked --no-run --lib --tests --benches
 }
 
-# The documentation is built from what the check has compiled.
+# Rustdoc uses what the check of types has compiled.
 cross_checks() {
   unset RUSTC_WORKSPACE_WRAPPER
   step armv7-types cross/check.sh types
