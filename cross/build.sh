@@ -61,6 +61,10 @@ case $arch in armv*) overrides=(--config "$(cross/patch-libcontainer.sh "$tools"
 CORACLE_BUILD=${CORACLE_BUILD:-$(TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd 2>/dev/null || true)}
 export CORACLE_BUILD
 
+# One compiler takes up to 2.5 GiB, so a laptop may have more cores than its memory can serve.
+jobs=$(awk -v cores="$(nproc)" '$1 == "MemAvailable:" { fit = int($2 / 2^20 / 2.5); print fit < 1 ? 1 : fit < cores ? fit : cores }' /proc/meminfo)
+export CARGO_BUILD_JOBS=${CARGO_BUILD_JOBS:-$jobs}
+
 cargo-zigbuild zigbuild --locked --profile "$build" --features coracle-cli/witness "${programs[@]/#/--bin=}" --target "$target" \
   -Zbuild-std=std,panic_unwind -Zbuild-std-features=optimize_for_size,panic-unwind \
   "${overrides[@]}" --config "target.$target.rustflags = [$flags]"
