@@ -29,7 +29,7 @@ step() {
   note "$name …"
   TIMEFORMAT="%R %U %S $name"
   # In a subshell, or the time would include background jobs that end meanwhile.
-  if (time ("${@:2}") < /dev/null > "$logs/$name.log" 2>&1) 2>> "$logs/times"; then
+  if (time "${@:2}" < /dev/null > "$logs/$name.log" 2>&1) 2>> "$logs/times"; then
     touch "$logs/$name.passed"
     result=ok
   fi

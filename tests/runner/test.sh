@@ -39,6 +39,7 @@ CORACLE_TESTS_STRICT=1 expect 'a strict run needs all steps' 1 "step_unless 'nee
 
 expect 'a failure does not stop its lane' 1 'both() { step one false; step two true; }; lane both'
 shows 'two: ok'
+grep -Eq '^ +[0-9]+ +[0-9]+  two$' output || fail 'the table lacks the times of a step'
 shows 'FAILED: one'
 expect 'a lane that ends early fails' 1 'broken() { false; step one true; }; lane broken; lane true'
 shows 'lane 0 was cut short'
