@@ -66,7 +66,8 @@ install_basic() {
 # The suites with nodes have deadlines, so whatever only computes takes the time that they leave.
 computing_suites() {
   step build-unit-tests at_low_priority cargo test --locked --no-run --lib
-  at_low_priority suite simulation --seeds 100 &
+  # The unit tests use less than one core.
+  { suite store; at_low_priority suite simulation --seeds 100; } &
   ! passed build-unit-tests || step unit-tests with_tests unit-tests cargo test --locked --no-fail-fast --lib \
     --config "target.$HOST.runner = ['tests/runner/program.sh', '15m']"
   wait
@@ -75,7 +76,7 @@ computing_suites() {
 other_suites() {
   local name
   CLUSTER_TESTS=basic suite cluster --test-threads "$(nproc)"
-  for name in api runtime network image store; do suite "$name"; done
+  for name in api runtime network image; do suite "$name"; done
 }
 
 basic() {
