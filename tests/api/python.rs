@@ -27,9 +27,9 @@ fn script(name: &str) {
     let namespace = format!("python-{name}");
     let node = crate::namespace(&namespace);
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/api/python");
-    // Without bytecode files: the scripts are in the source tree.
+    // Bytecode files stay out of the source tree.
     run(Command::new(python)
-        .arg("-B")
+        .env("PYTHONPYCACHEPREFIX", python.with_file_name("bytecode"))
         .arg(directory.join(format!("{name}.py")))
         .env("KUBECONFIG", node.kubeconfig())
         .env("NAMESPACE", &namespace)
@@ -66,6 +66,8 @@ fn install() -> Result<PathBuf, String> {
         "--quiet",
         "--no-input",
         "--disable-pip-version-check",
+        // The client has over 100 MB, and the scripts import a small part of it.
+        "--no-compile",
         CLIENT,
     ]))?;
     std::fs::write(&mark, CLIENT).map_err(describe)?;
