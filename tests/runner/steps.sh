@@ -64,7 +64,9 @@ progress_of() {
        /^running [0-9]+ test/ { all += $2 }
        /^test .* \.\.\. ok$|^ok$/ { ok++ }
        /^test .* \.\.\. FAILED$|^FAILED$/ { failed++ }
-       END { if (all) printf " (%d of %d tests%s)", ok, all, failed ? ", " failed " FAILED" : ""
+       /^test .* \.\.\. ignored/ { ignored++ }
+       END { others = (failed ? ", " failed " FAILED" : "") (ignored ? ", " ignored " cannot run" : "")
+             if (all || ignored) printf " (%d of %d tests%s)", ok, all, others
              else if (crates) printf " (%d crates)", crates }' "$logs/$1.log"
 }
 

@@ -27,7 +27,7 @@ expect() {
 
 toy="lane step toy \"\$RUNNER/program.sh\" 1m ./toy"
 expect 'tests run if the host has their needs' 0 "$toy"
-shows 'toy: ok (2 of 2 tests)'
+shows 'toy: ok (2 of 2 tests, 2 cannot run)'
 shows $'  needs loop (no device)\n      toy: mounts\n  needs no-such-program\n      toy: calls\n\n'
 CORACLE_TESTS_STRICT=1 expect 'a strict run needs all tests' 1 "$toy"
 HOST_FEATURES=$'root none\nfuse \nloop ' expect 'an ignored test can fail' 1 "$toy"
