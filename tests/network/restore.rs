@@ -35,7 +35,32 @@ async fn await_restored(config: &NetworkConfig, after: &str) {
 #[test]
 #[ignore = "needs namespaces, busybox, ip and nft"]
 fn what_others_remove_comes_back_as_root() {
-    in_own_namespace(|| async {
+    check_restored_after(&[
+        "nft delete table inet coracle",
+        "nft flush ruleset",
+        "nft flush chain inet coracle pods-leaving",
+        "ip link del cor0",
+        "ip addr flush dev cor0",
+        "ip link set cor0 down",
+        "ip route flush dev $(ip -o link | grep -o 'veth[0-9a-f]*' | head -n 1)",
+        "ip link del $(ip -o link | grep -o 'veth[0-9a-f]*' | head -n 1)",
+        "echo 0 > /proc/sys/net/ipv4/ip_forward",
+    ]);
+}
+
+/// In another PID namespace the node cannot tell its own transactions from others', and only counts the rules.
+#[test]
+#[ignore = "needs namespaces, host_pids, busybox, ip and nft"]
+fn a_flushed_map_is_filled_again_as_root() {
+    // After the first repair the node is known to watch the rules.
+    check_restored_after(&[
+        "nft flush chain inet coracle pods-leaving",
+        "nft flush map inet coracle port-any",
+    ]);
+}
+
+fn check_restored_after(harms: &'static [&'static str]) {
+    in_own_namespace(move || async move {
         let dir = tempfile::tempdir().unwrap();
         let config = config(&dir);
         let network = Network::open(config.clone()).await.unwrap();
@@ -51,18 +76,7 @@ fn what_others_remove_comes_back_as_root() {
         await_restored(&config, "at first").await;
         let rules = || shell("nft list ruleset").unwrap();
         let before = rules();
-        for harm in [
-            "nft delete table inet coracle",
-            "nft flush ruleset",
-            "nft flush chain inet coracle pods-leaving",
-            "nft flush map inet coracle port-any",
-            "ip link del cor0",
-            "ip addr flush dev cor0",
-            "ip link set cor0 down",
-            "ip route flush dev $(ip -o link | grep -o 'veth[0-9a-f]*' | head -n 1)",
-            "ip link del $(ip -o link | grep -o 'veth[0-9a-f]*' | head -n 1)",
-            "echo 0 > /proc/sys/net/ipv4/ip_forward",
-        ] {
+        for harm in harms {
             shell(harm).unwrap();
             let start = Instant::now();
             // The state check does not cover elements of maps, so compare the printed rules.

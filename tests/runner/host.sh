@@ -2,6 +2,8 @@
 # Finds out what this host lacks, by trying it. `dev` calls this before it builds anything.
 
 CAP_NET_ADMIN=12
+# linux/proc_ns.h
+PROC_PID_INIT_INO=$((0xEFFFFFFC))
 
 has() { command -v "$1" > /dev/null; }
 
@@ -55,10 +57,11 @@ try_cgroup2() { grep -q ' /sys/fs/cgroup[^ ]* cgroup2 ' /proc/mounts || { echo "
 try_bpf() { grep -qw bpf /proc/filesystems || { echo "the kernel has no CONFIG_BPF_SYSCALL"; false; }; }
 try_fuse() { as_root sh -c ': <> /dev/fuse'; }
 try_loop() { as_root env "PATH=$PATH" sh -c 'losetup --find | xargs test -b && : <> /dev/loop-control'; }
+try_host_pids() { [ "$(stat -Lc %i /proc/self/ns/pid)" = $PROC_PID_INIT_INO ] || { echo "this is a container's PID namespace"; false; }; }
 try_containers() { true; }
 
 declare -A PREREQUISITES=(
-  [namespaces]=root [cgroups]=root [containers]='namespaces cgroups overlayfs nftables'
+  [namespaces]=root [cgroups]=root [host_pids]=namespaces [containers]='namespaces cgroups overlayfs nftables'
   [overlayfs]=namespaces [nftables]=namespaces [cgroup2]=cgroups [bpf]=namespaces [fuse]=namespaces [loop]=namespaces
 )
 # The reason for each feature that the host lacks, and an empty text for each that it has.
