@@ -3,6 +3,7 @@
 pub mod back_off;
 mod directory_lock;
 mod directory_watch;
+pub mod folder_watch;
 mod io_priority;
 mod memory;
 pub mod mirror;
@@ -12,6 +13,7 @@ mod page_cache;
 pub mod processes;
 mod remove;
 mod replace;
+pub mod writers;
 
 pub use directory_lock::{DirectoryLock, LockError, lock_directory};
 pub use directory_watch::{DirectoryWatch, WatchState};

@@ -1,10 +1,10 @@
 //! Reads a folder. Each file or directory in it is an entry, whose objects are applied and removed together.
 
 use crate::manifest::ObjectId;
-use crate::writers;
 use crate::{charts, documents};
 use anyhow::{Context, anyhow, ensure};
 use coracle_host::mounts;
+use coracle_host::writers;
 use coracle_kustomize::{self as kustomize, Budget, Found};
 use coracle_object::{json_fields, names, text};
 use data_encoding::HEXLOWER;

@@ -17,8 +17,6 @@ pub mod objects;
 pub mod other_kinds;
 mod sync;
 pub mod warnings;
-pub mod watch;
-pub mod writers;
 
 pub use folder::checksum;
 

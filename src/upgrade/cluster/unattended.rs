@@ -5,7 +5,7 @@ use super::{ClusterError, ClusterUpgrade};
 use crate::binary::{Binary, BinaryError};
 use crate::version::Version;
 use coracle_client::Client;
-use coracle_manifests::watch::Watch;
+use coracle_host::folder_watch::Watch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;

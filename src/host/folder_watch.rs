@@ -2,7 +2,7 @@
 //! nothing.
 #![allow(unsafe_code)] // The event loop wants a promise about the descriptor.
 
-use coracle_host::{DirectoryWatch, WatchState, mounts};
+use crate::{DirectoryWatch, WatchState, mounts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::PathBuf;
@@ -151,7 +151,7 @@ mod tests {
         std::fs::write(folder.join("a.yaml"), "x").unwrap();
         watch.changed().await;
         assert!(watch.set(all()));
-        coracle_host::remove_dir_all(&folder).unwrap();
+        crate::remove_dir_all(&folder).unwrap();
         std::fs::create_dir(&folder).unwrap();
         watch.changed().await;
         assert!(!watch.set(all()));
