@@ -4,7 +4,7 @@ use crate::authz::rbac::Attributes;
 use crate::status::ApiResult;
 use crate::tokens::{Claims, TokenError};
 use crate::{Api, User};
-use coracle_path_checks::{AccountRefusal, Observation, Streak};
+use coracle_node_health::path_checks::{AccountRefusal, Observation, Streak};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use tokio::time::Instant;

@@ -4,7 +4,7 @@
 use crate::Api;
 use crate::outbound::{JsonClient, OutboundError};
 use crate::status::ApiResult;
-use coracle_path_checks::{Check, FailedCalls, Observation, Streak, WebhookFailure};
+use coracle_node_health::path_checks::{Check, FailedCalls, Observation, Streak, WebhookFailure};
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use std::sync::Arc;

@@ -17,6 +17,7 @@
 
 mod archive;
 pub mod archive_contents;
+pub mod archive_folders;
 mod artifact;
 mod buffers;
 mod compat32;

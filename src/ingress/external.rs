@@ -6,9 +6,9 @@
 use super::dns_cache::DnsCache;
 use super::endpoints::{Destination, Endpoint, Unavailable, app_protocol, service_port};
 use super::error_response::ForwardError;
-use coracle_annotations::ingress;
 use coracle_ingress_rules::upstream::Port;
 use coracle_network::catalog::{Kind, ServiceEndpoints, View};
+use coracle_records::annotations::ingress;
 use http::{HeaderMap, HeaderName};
 use parking_lot::RwLock;
 use std::io;

@@ -5,7 +5,7 @@ use super::external::ExternalError;
 use coracle_ingress_rules::upstream::Backend;
 use coracle_network::catalog::{Catalog, Kind, Protocol};
 use coracle_network::port_checks::trial;
-use coracle_path_checks::{Check, Observation, RequestFailure, Streak};
+use coracle_node_health::path_checks::{Check, Observation, RequestFailure, Streak};
 use futures::future::{BoxFuture, join_all};
 use http::StatusCode;
 use parking_lot::RwLock;

@@ -51,14 +51,14 @@ mod variables;
 #[cfg(test)]
 mod tests;
 
-pub use coracle_annotations::RUNS_INGRESS as ANNOTATION;
+pub use coracle_records::annotations::RUNS_INGRESS as ANNOTATION;
 pub use metrics::write_metrics;
 pub use port::ListenPort;
 pub use upstream::codec;
 
 use coracle_client::Client;
 use coracle_network::catalog::Catalog;
-use coracle_path_checks::offer;
+use coracle_node_health::path_checks::offer;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

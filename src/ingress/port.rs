@@ -1,6 +1,6 @@
 //! A port of the ingress. While another program has it, the node runs without it and says so.
 
-use coracle_path_checks::{Check, Observation};
+use coracle_node_health::path_checks::{Check, Observation};
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use std::io;

@@ -1,9 +1,9 @@
 //! Writes the address of the ingress's Service into the Ingresses' status, or else those of its nodes.
 
-use coracle_annotations::RUNS_INGRESS;
 use coracle_client::{Client, PatchType};
 use coracle_network::catalog::{Catalog, ServiceEndpoints, View};
 use coracle_object::json_fields::{list, text};
+use coracle_records::annotations::RUNS_INGRESS;
 use k8s_openapi::api::networking::v1::Ingress;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -181,7 +181,7 @@ impl Node {
         }));
 
         // Only now is the API configured. Earlier connections have waited in the listener's queue.
-        let webhooks = coracle_path_checks::offer(Arc::new(api.clone()));
+        let webhooks = coracle_node_health::path_checks::offer(Arc::new(api.clone()));
         self.run_until_stop("check of webhooks", webhooks);
         self.serve_api("API server", &api, listener, &tls);
         self.serve_kubelet_port(config.kubelet_listen, &config.node_name, &api, &tls);
@@ -213,7 +213,7 @@ impl Node {
         let annotations = BTreeMap::from([
             (coracle_ingress::ANNOTATION.to_owned(), takes_ingress),
             (
-                coracle_annotations::API_ADDRESS.to_owned(),
+                coracle_records::annotations::API_ADDRESS.to_owned(),
                 api_address.unwrap_or_default(),
             ),
         ]);

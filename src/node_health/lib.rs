@@ -11,5 +11,6 @@ pub mod duties;
 pub mod forecast;
 mod host_code;
 pub mod host_problems;
+pub mod path_checks;
 
 pub use host_code::HostCode;

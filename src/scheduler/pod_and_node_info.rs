@@ -205,7 +205,7 @@ impl PodInfo {
         let rules = PodConstraints::read(&pod);
         let annotations = pod.metadata.annotations.as_ref();
         let is_backup = annotations
-            .is_some_and(|all| all.contains_key(coracle_claim_backup::PAUSING_CONTAINER));
+            .is_some_and(|all| all.contains_key(coracle_records::claim_backup::PAUSING_CONTAINER));
         let owners = pod.metadata.owner_references.into_iter().flatten();
         let owner = owners
             .into_iter()

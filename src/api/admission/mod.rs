@@ -34,10 +34,10 @@ use super::kinds::{Kind, Subresource, fields, pod_is_mirror};
 use super::status::{ApiError, ApiResult, qualified};
 use super::{Api, Call, flow_control, sites};
 use crate::authn::certificate_requests;
-use coracle_annotations::API_ADDRESS_CLASS;
 use coracle_object::footprint::Footprint;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_object::{json_text, topology};
+use coracle_records::annotations::API_ADDRESS_CLASS;
 use coracle_store::Key;
 use serde_json::Value;
 

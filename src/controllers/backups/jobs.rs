@@ -1,11 +1,11 @@
 //! The Jobs that run restic. Each claim has a repository of its own, so no backup waits for another one's lock.
 
-use coracle_claim_backup::{
+use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
+use coracle_object::storage::INSPECTS_VOLUME;
+use coracle_records::claim_backup::{
     EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME, PAUSE_SECONDS, PAUSING_CONTAINER,
     schedule_name,
 };
-use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
-use coracle_object::storage::INSPECTS_VOLUME;
 use serde_json::{Value, json};
 
 const COMMON: &str = include_str!("scripts/common.sh");

@@ -19,11 +19,11 @@ use crate::job::end_condition;
 use crate::node::readiness;
 use crate::runner::Controller;
 use crate::storage::uses_claim;
-use coracle_claim_backup::{
-    BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, EXIT_DAMAGED, PAUSING_CONTAINER, Wait, schedule_name,
-};
 use coracle_client::recorder::Kind;
 use coracle_object::json_fields::FieldsMut;
+use coracle_records::claim_backup::{
+    BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, EXIT_DAMAGED, PAUSING_CONTAINER, Wait, schedule_name,
+};
 use coracle_replication::Record;
 use jiff::Timestamp;
 use k8s_openapi::Resource;

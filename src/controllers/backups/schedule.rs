@@ -4,7 +4,7 @@ use super::jobs::{set_variable, update_scripts};
 use crate::cluster_state::{ClusterState, key};
 use crate::job::end_condition;
 use crate::node::readiness;
-use coracle_claim_backup::{
+use coracle_records::claim_backup::{
     BACKUP_OF, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME, FILLED_VOLUME, PAUSING_CONTAINER,
     Wait, final_exit_code,
 };

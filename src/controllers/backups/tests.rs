@@ -4,8 +4,8 @@ use super::jobs::UNMARKED_SCRIPTS;
 use super::*;
 use crate::cron_job::CronJobs;
 use crate::storage::ReplicatedVolumes;
-use coracle_claim_backup::FILLED_VOLUME;
 use coracle_object::json_fields::{list, text};
+use coracle_records::claim_backup::FILLED_VOLUME;
 use coracle_replication::{ANNOTATION, CopyState, DRIVER};
 
 const EARLY: &str = "2030-01-01T00:00:00Z";

@@ -2,8 +2,8 @@
 
 use super::{POOL, POOL_KEY, allocated_addresses, announcer, is_api_address, is_ours, sharing};
 use crate::cluster_state::{ClusterState, key};
-use coracle_annotations::RUNS_INGRESS;
 use coracle_object::address_pool::{AddressPool, AddressPoolError};
+use coracle_records::annotations::RUNS_INGRESS;
 use k8s_openapi::api::core::v1::{Node, Service};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};

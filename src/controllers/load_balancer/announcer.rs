@@ -2,7 +2,7 @@
 
 use crate::cluster_state::{ClusterState, key};
 use crate::endpoints::SERVICE_NAME;
-use coracle_annotations::{ANNOUNCED_BY, API_ADDRESS};
+use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS};
 use k8s_openapi::api::core::v1::{Node, Service};
 use sha2::{Digest, Sha256};
 use std::cmp::Reverse;

@@ -3,7 +3,7 @@ use super::{LoadBalancers, POOL, POOL_KEY};
 use crate::action::Action;
 use crate::cluster_state::ClusterState;
 use crate::runner::Controller;
-use coracle_annotations::{ANNOUNCED_BY, STANDBYS};
+use coracle_records::annotations::{ANNOUNCED_BY, STANDBYS};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

@@ -36,7 +36,7 @@ pub fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
 fn failover(metadata: &ObjectMeta) -> &str {
     let annotations = metadata.annotations.as_ref();
     annotations
-        .and_then(|all| all.get(coracle_annotations::FAILOVER))
+        .and_then(|all| all.get(coracle_records::annotations::FAILOVER))
         .map_or("", String::as_str)
 }
 

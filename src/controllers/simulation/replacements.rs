@@ -10,9 +10,9 @@ use crate::replacement::{
     temporary_name,
 };
 use crate::runner::NextPlan;
-use coracle_claim_backup::FILLED_VOLUME;
 use coracle_object::json_fields::{present, text};
 use coracle_object::storage::{LOCAL_PATH_CLASS, RESERVED_FOR_JOB};
+use coracle_records::claim_backup::FILLED_VOLUME;
 use http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::{Code, ObjectName, Problem, Severity};
 use crate::cause::Cause;
 use crate::gather::fetch;
 use coracle_client::Client;
-use coracle_path_checks::{AccountRefusal, Observation};
+use coracle_node_health::path_checks::{AccountRefusal, Observation};
 use std::collections::BTreeMap;
 
 /// As many as a status shows.

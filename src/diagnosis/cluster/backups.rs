@@ -3,14 +3,14 @@
 use super::objects::{is_ignored, name_of};
 use super::{Code, Problem, Severity};
 use crate::cause::Cause;
-use coracle_claim_backup::{
-    BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME,
-    Wait, final_exit_code,
-};
 use coracle_object::conditions::condition;
 use coracle_object::cron::{Cron, local_time_zone};
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, text};
 use coracle_object::time::age;
+use coracle_records::claim_backup::{
+    BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME,
+    Wait, final_exit_code,
+};
 use serde_json::Value;
 
 /// How long after its time a backup may be missing: enough for a reboot or a failover.

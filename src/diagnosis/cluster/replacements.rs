@@ -3,7 +3,6 @@
 use super::objects::name_of;
 use super::{Code, ObjectName, Problem, Severity};
 use crate::cause::Cause;
-use coracle_claim_backup::FILLED_VOLUME;
 use coracle_controllers::replacement::{
     LABEL, NAMESPACE, NEW_VOLUME_FOR, OBSTACLE, Operation, PROGRESS, Phase, Request, Source,
     legacy, temporary_name,
@@ -11,6 +10,7 @@ use coracle_controllers::replacement::{
 use coracle_object::clock::age_seconds;
 use coracle_object::json_fields::{Fields, text};
 use coracle_object::time::{human_duration, unix_seconds};
+use coracle_records::claim_backup::FILLED_VOLUME;
 use serde_json::Value;
 use std::collections::BTreeSet;
 

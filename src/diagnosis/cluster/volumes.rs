@@ -1,10 +1,10 @@
 //! The copies and backups of claims, for `coracle volume ls`, `why`, `doctor`, the console and metrics.
 
 use super::reader::each;
-use coracle_claim_backup::BACKUP_OF;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_object::json_fields::{Fields, text};
 use coracle_object::time::{age, human_duration};
+use coracle_records::claim_backup::BACKUP_OF;
 use coracle_replication::{ANNOTATION, CopyState, Record};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -9,7 +9,7 @@ use crate::variables::{Variables, authority};
 use axum::body::{Body, to_bytes};
 use coracle_ingress_rules::guards::{SignIn, SignInUrl};
 use coracle_ingress_rules::route::{Listener, Route};
-use coracle_path_checks::{Check, Observation, Streak};
+use coracle_node_health::path_checks::{Check, Observation, Streak};
 use futures::future::{BoxFuture, join_all};
 use http::response::Parts;
 use http::{HeaderMap, Method, Request, StatusCode, Uri};

@@ -3,9 +3,9 @@
 //! Nobody has asked for that address, so every other Service comes first, also one that is created later.
 
 use super::state::{State, has_our_name};
-use coracle_annotations::API_ADDRESS_CLASS;
-use coracle_annotations::ingress::CHOSEN_ADDRESSES;
 use coracle_object::json_fields::{Fields, list, text};
+use coracle_records::annotations::API_ADDRESS_CLASS;
+use coracle_records::annotations::ingress::CHOSEN_ADDRESSES;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::{AddrParseError, IpAddr};

@@ -3,8 +3,10 @@
 use super::address::{AddressChoice, has_spare_address, requested};
 use super::state::{FAMILIES, State, is_ready, node_of, slice_name};
 use super::write::{SERVICES, SLICES, Write};
-use coracle_annotations::ingress::{CHOSEN_ADDRESSES, MANAGER, MANAGER_LABEL, NAME_LABEL, SERVICE};
 use coracle_object::json_fields::{Fields, FieldsMut, list, map, present, text};
+use coracle_records::annotations::ingress::{
+    CHOSEN_ADDRESSES, MANAGER, MANAGER_LABEL, NAME_LABEL, SERVICE,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

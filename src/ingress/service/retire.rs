@@ -3,10 +3,10 @@
 use super::plan::other_owners;
 use super::state::{FAMILIES, slice_name};
 use super::write::{SERVICES, SLICES, Write};
-use coracle_annotations::ingress::SERVICE;
 use coracle_client::back_off::BackOff;
 use coracle_client::{Client, ClientError, DeleteParams};
 use coracle_object::json_fields::{list, text};
+use coracle_records::annotations::ingress::SERVICE;
 use http::Method;
 use serde_json::{Value, json};
 

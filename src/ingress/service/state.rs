@@ -1,12 +1,12 @@
 //! The objects on which the Service depends.
 
 use super::write::SLICES;
-use coracle_annotations::ingress::{NAMESPACE, SERVICE};
 use coracle_client::Client;
 use coracle_client::cache::ObjectCache;
 use coracle_client::informer::{Event, Scope, informer_at};
 use coracle_object::address_pool::{AddressPool, POOL, POOL_KEY};
 use coracle_object::json_fields::{Fields, boolean, text};
+use coracle_records::annotations::ingress::{NAMESPACE, SERVICE};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use serde_json::{Value, json};

@@ -20,7 +20,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_ingress_rules::upstream::{Backend, Port};
 use coracle_network::catalog::{Catalog, ServiceEndpoints, View};
-use coracle_path_checks::{Check, Observation};
+use coracle_node_health::path_checks::{Check, Observation};
 use http::{Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};

@@ -51,7 +51,7 @@ pub async fn report(State(server): State<Server>, request: Request<Body>) -> Res
             .await
             .err()
     };
-    let checking = flag(&query, "paths").then(coracle_path_checks::observe);
+    let checking = flag(&query, "paths").then(coracle_node_health::path_checks::observe);
     let (sample, probed, late_write, paths) = tokio::join!(
         server.stats.rates(),
         probing,

@@ -10,7 +10,7 @@ use crate::events::{Kind, RecordEvents};
 use crate::manager::PodView;
 use crate::spec::resources::cgroup;
 use crate::volumes::VolumePath;
-use coracle_claim_backup::{
+use coracle_records::claim_backup::{
     AFTER_HOOK, BEFORE_HOOK, PAUSE_SECONDS, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX,
     PAUSING_CONTAINER,
 };

@@ -121,7 +121,7 @@ impl Service {
 /// JSON form. Invalid fields are ignored, so that one bad object does not hide the others.
 mod raw {
     use super::{AFFINITY_DEFAULT_S, Kind, OTHER_PROXY, Port, Protocol};
-    use coracle_annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS, ingress};
+    use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS, ingress};
     use serde::Deserialize;
     use std::collections::BTreeMap;
     use std::net::IpAddr;

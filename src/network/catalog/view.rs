@@ -1,7 +1,7 @@
 //! A snapshot of all Services, with look-up by name and by address.
 
 use super::{Endpoint, Service, Slice};
-use coracle_annotations::ingress;
+use coracle_records::annotations::ingress;
 use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;

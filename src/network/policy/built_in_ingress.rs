@@ -3,7 +3,7 @@
 use super::fields::{PodFields, Protocol};
 use super::network_policy::{Namespaces, Peer, Ports, Rule};
 use crate::catalog::View;
-use coracle_annotations::ingress::{NAME_LABEL, NAMESPACE, SERVICE};
+use coracle_records::annotations::ingress::{NAME_LABEL, NAMESPACE, SERVICE};
 use std::net::IpAddr;
 
 /// A port of the ingress on one server.

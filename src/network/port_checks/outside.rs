@@ -5,7 +5,7 @@ use crate::catalog::{Catalog, Protocol, View};
 use crate::ping::{Echo, ping};
 use crate::reachability::lans;
 use crate::services::announced_addresses;
-use coracle_path_checks::{Check, Observation, PortFailure};
+use coracle_node_health::path_checks::{Check, Observation, PortFailure};
 use futures::future::{BoxFuture, join_all};
 use ipnet::IpNet;
 use parking_lot::Mutex;

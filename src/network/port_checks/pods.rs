@@ -4,7 +4,7 @@ use super::sockets::{self, Listener, suspicion};
 use super::{TRIALS_MAX, serving_ports, trial};
 use crate::Network;
 use crate::catalog::{Catalog, Protocol};
-use coracle_path_checks::{Check, Observation, PortFailure, PortFault};
+use coracle_node_health::path_checks::{Check, Observation, PortFailure, PortFault};
 use futures::future::{BoxFuture, join_all};
 use nix::sched::{CloneFlags, setns};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Reads the listening sockets of a network namespace from `/proc/net`, which every kernel has.
 
 use crate::catalog::Protocol;
-use coracle_path_checks::PortFault;
+use coracle_node_health::path_checks::PortFault;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};

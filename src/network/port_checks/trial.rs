@@ -1,6 +1,6 @@
 //! Tries a port without disturbing the program behind it.
 
-use coracle_path_checks::PortFault;
+use coracle_node_health::path_checks::PortFault;
 use socket2::{Domain, Socket, Type};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;

@@ -3,13 +3,13 @@
 
 use super::{API_SERVICE, NAMESPACE};
 use crate::membership::server_discovery::servers;
-use coracle_annotations::{ANNOUNCED_BY, STANDBYS};
 use coracle_client::{Client, ClientError, PatchType};
 use coracle_mesh::rpc::{self, Message, Router};
 use coracle_mesh::{Mesh, Peer};
 use coracle_network::reachability::is_on_lan;
 use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
+use coracle_records::annotations::{ANNOUNCED_BY, STANDBYS};
 use k8s_openapi::api::core::v1::{Node, Service};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

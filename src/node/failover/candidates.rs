@@ -1,10 +1,10 @@
 //! Decides which nodes fast failover gives up: those that are silent or have shut down, whatever their state was before.
 
 use super::FAILED_AFTER;
-use coracle_annotations::FAILED_REASON;
 use coracle_client::informer::Event;
 use coracle_kubelet::SHUTDOWN_MESSAGE;
 use coracle_network::reachability::Outages;
+use coracle_records::annotations::FAILED_REASON;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use std::collections::BTreeMap;
 use tokio::time::Instant;

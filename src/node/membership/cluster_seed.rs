@@ -7,8 +7,8 @@
 use crate::data_dir::private_file;
 use anyhow::Context;
 use coracle_client::Client;
-use coracle_join_token::{JoinToken, NAMESPACE};
 use coracle_mesh::identity::{Authority, Credential};
+use coracle_records::join_token::{JoinToken, NAMESPACE};
 use k8s_openapi::api::core::v1::Secret;
 use serde::{Deserialize, Serialize};
 use std::path::Path;

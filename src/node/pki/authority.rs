@@ -42,11 +42,11 @@ pub async fn rotate(client: &Client, authority: &Authority) -> Result<(), Rotati
         return Err(RotationError::UnderWay);
     }
     let tokens = ListParams {
-        field_selector: Some(format!("type={}", coracle_join_token::TYPE)),
+        field_selector: Some(format!("type={}", coracle_records::join_token::TYPE)),
         ..ListParams::default()
     };
     let (tokens, _) = client
-        .list::<Secret>(Some(coracle_join_token::NAMESPACE), &tokens)
+        .list::<Secret>(Some(coracle_records::join_token::NAMESPACE), &tokens)
         .await?;
     let names = tokens.into_iter().filter_map(|token| token.metadata.name);
     let names = names.collect::<Vec<_>>().join(",");
@@ -64,7 +64,8 @@ pub async fn finish_rotation(client: &Client, authority: &Authority) -> Result<(
     }
     for name in stored.iter().flat_map(previous_tokens) {
         let params = DeleteParams::default();
-        let deleted = client.delete::<Secret>(Some(coracle_join_token::NAMESPACE), &name, &params);
+        let deleted =
+            client.delete::<Secret>(Some(coracle_records::join_token::NAMESPACE), &name, &params);
         if let Err(error) = deleted.await
             && !error.is_not_found()
         {

@@ -51,7 +51,7 @@ use coracle_client::Client;
 use coracle_client::back_off::BackOff;
 use coracle_diagnosis::cluster::release::CONFIG_MAP;
 use coracle_diagnosis::health::Health;
-use coracle_image_archives::ImageArchives;
+use coracle_image::archive_folders::ImageArchives;
 use coracle_node_health::{HostCode, host_problems};
 use coracle_upgrade::cluster::Upgrader;
 use follower::channel_duty;

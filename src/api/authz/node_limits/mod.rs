@@ -198,8 +198,9 @@ fn is_cluster_secret(store: &Store, secret: &Resource) -> ApiResult<bool> {
         return Ok(true);
     }
     let stored = store.get(&Key(format!("secrets/kube-system/{}", secret.name)))?;
-    Ok(stored
-        .is_some_and(|stored| json_text::text(&stored.json, "/type") == coracle_join_token::TYPE))
+    Ok(stored.is_some_and(|stored| {
+        json_text::text(&stored.json, "/type") == coracle_records::join_token::TYPE
+    }))
 }
 
 /// The key of the claim that a PersistentVolume refers to.

@@ -352,7 +352,7 @@ async fn no_pod_gives_its_node_the_clusters_secrets() {
     for (name, kind, code) in [
         ("coracle-token-keys", "Opaque", 403),
         ("coracle-alerts", "Opaque", 403),
-        ("join-token-a", coracle_join_token::TYPE, 403),
+        ("join-token-a", coracle_records::join_token::TYPE, 403),
         ("coracle-of-a-user", "Opaque", 200),
     ] {
         let secret = json!({"metadata": {"name": name}, "type": kind});

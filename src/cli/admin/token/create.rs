@@ -3,7 +3,6 @@
 use super::tokens;
 use anyhow::Context;
 use coracle_client::{Client, DeleteParams};
-use coracle_join_token::{JoinToken, NAMESPACE};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_mesh::identity::{certificates, fingerprint};
@@ -11,6 +10,7 @@ use coracle_mesh::join::Token;
 use coracle_node::membership::cluster_seed::ClusterSeed;
 use coracle_object::duration::parse_non_negative_ms;
 use coracle_object::json_fields::integer;
+use coracle_records::join_token::{JoinToken, NAMESPACE};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
 use std::path::PathBuf;
@@ -38,7 +38,7 @@ pub struct CreateArgs {
 }
 
 /// The cluster remembers at most this many nodes per token.
-const USES_MAX: i64 = coracle_join_token::ADMITTED_MAX as i64;
+const USES_MAX: i64 = coracle_records::join_token::ADMITTED_MAX as i64;
 /// Ten years.
 const TTL_MAX: SignedDuration = SignedDuration::from_hours(24 * 3660);
 

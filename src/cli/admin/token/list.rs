@@ -1,11 +1,11 @@
 //! `coracle token list`.
 
 use super::tokens;
-use coracle_join_token::JoinToken;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::print::table::render;
 use coracle_object::time::human_duration;
+use coracle_records::join_token::JoinToken;
 use jiff::Timestamp;
 use std::process::ExitCode;
 

@@ -7,9 +7,9 @@ mod revoke;
 pub(super) use list::expiry;
 
 use coracle_client::{Client, ClientError, ListParams};
-use coracle_join_token::{JoinToken, NAMESPACE, TYPE};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
+use coracle_records::join_token::{JoinToken, NAMESPACE, TYPE};
 use k8s_openapi::api::core::v1::Secret;
 
 #[derive(Debug, clap::Args)]

@@ -1,9 +1,9 @@
 //! `coracle token revoke`.
 
 use coracle_client::DeleteParams;
-use coracle_join_token::{JoinToken, NAMESPACE};
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::{Outcome, error};
+use coracle_records::join_token::{JoinToken, NAMESPACE};
 use k8s_openapi::api::core::v1::Secret;
 
 #[derive(Debug, clap::Args)]

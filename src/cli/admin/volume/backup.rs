@@ -4,14 +4,14 @@ use super::job::{CLAIM, CRON_JOB, IMAGE, JOB, Objects, POD, SECRET, VOLUME, owne
 use super::rest_server;
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
-use coracle_claim_backup::{
-    BACKUP_OF, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX, object_name, schedule_name,
-};
 use coracle_client::{ClientError, ListParams};
 use coracle_controllers::backups::{self, current_job_spec, nodes_with_data, set_variable};
 use coracle_diagnosis::gather::events;
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
+use coracle_records::claim_backup::{
+    BACKUP_OF, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX, object_name, schedule_name,
+};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

@@ -9,9 +9,9 @@ use super::{OBSTACLE, Replacement, annotation, patch, volume_name, volume_named,
 use crate::action::{Action, Plan, Target};
 use crate::cluster_state::{Key, key};
 use crate::storage::is_bound;
-use coracle_claim_backup::{BACKUP_WAITS, FILLED_VOLUME, Wait, schedule_name};
 use coracle_object::json_fields::{FieldsMut, text};
 use coracle_object::storage::RESERVED_FOR_JOB;
+use coracle_records::claim_backup::{BACKUP_WAITS, FILLED_VOLUME, Wait, schedule_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::{Value, json};
 

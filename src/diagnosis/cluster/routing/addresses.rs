@@ -7,7 +7,7 @@ use crate::cause::Cause;
 use crate::cluster::nodes::is_ready;
 use crate::cluster::objects::name_of;
 use crate::cluster::{Code, Problem, Severity};
-use coracle_path_checks::Observation;
+use coracle_node_health::path_checks::Observation;
 use serde_json::Value;
 
 pub fn problem(facts: &Facts, service: &Service) -> Option<Problem> {

@@ -5,7 +5,7 @@ use super::ingress::{Backend, Ingress};
 use super::service::Service;
 use crate::cause::Cause;
 use crate::cluster::{Code, ObjectName, Problem, Severity};
-use coracle_path_checks::Observation;
+use coracle_node_health::path_checks::Observation;
 use std::collections::BTreeMap;
 
 /// Fewer failures in a row may be those of one odd request.

@@ -9,14 +9,14 @@ use super::webhooks;
 use crate::cluster::reader::each;
 use crate::cluster::{ObjectName, Problem};
 use crate::gather::{events, fetch};
-use coracle_annotations::{RUNS_INGRESS, ingress};
 use coracle_client::{Client, ClientError, object_path};
 use coracle_ingress_rules::guards::PasswordSecret;
 use coracle_ingress_rules::passwords::{Passwords, PasswordsError};
+use coracle_node_health::path_checks::Observation;
 use coracle_object::address_pool::{AddressPool, POOL, POOL_KEY};
 use coracle_object::clock::age_seconds;
 use coracle_object::json_fields::{Fields, list, text};
-use coracle_path_checks::Observation;
+use coracle_records::annotations::{RUNS_INGRESS, ingress};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

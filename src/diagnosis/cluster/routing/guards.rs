@@ -7,7 +7,7 @@ use crate::cause::Cause;
 use crate::cluster::{Code, ObjectName, Problem, Severity};
 use coracle_ingress_rules::guards::SignInUrl;
 use coracle_ingress_rules::passwords::PasswordsError;
-use coracle_path_checks::Observation;
+use coracle_node_health::path_checks::Observation;
 
 /// The time that a sign-in service has to restart.
 const RESTART_SECONDS: u64 = 30;

@@ -13,9 +13,9 @@ use coracle_ingress_rules::annotations::SERVE_UNPROTECTED;
 use coracle_ingress_rules::classes::{
     CLASS, CONTROLLER, OTHER_CLASSES, can_take_over, other_classes,
 };
+use coracle_node_health::path_checks::Observation;
 use coracle_object::json_fields::text;
 use coracle_object_status::STEP_SECONDS;
-use coracle_path_checks::Observation;
 use serde_json::Value;
 
 fn problem(code: Code, ingress: &Ingress, cause: Cause) -> Problem {

@@ -6,7 +6,7 @@ use super::service::{Port, Service};
 use super::{APPLY_SECONDS, act_if, endpoints};
 use crate::cause::Cause;
 use crate::cluster::{Code, Problem};
-use coracle_path_checks::{Observation, PortFailure, PortFault};
+use coracle_node_health::path_checks::{Observation, PortFailure, PortFault};
 use std::collections::BTreeMap;
 
 /// A pod without a probe is ready before it listens.

@@ -5,8 +5,8 @@ use super::{APPLY_SECONDS, act_if, time_at};
 use crate::cause::Cause;
 use crate::cluster::objects::is_ignored;
 use crate::cluster::{Code, ObjectName, Problem};
+use coracle_node_health::path_checks::{Observation, WebhookFailure};
 use coracle_object::json_fields::{at, list, text};
-use coracle_path_checks::{Observation, WebhookFailure};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,7 +12,7 @@ use super::findings::Finding;
 use super::routes;
 use crate::Context;
 use crate::manager::PodView;
-use coracle_annotations::IGNORE_HEALTH;
+use coracle_records::annotations::IGNORE_HEALTH;
 use coracle_runtime::cgroups::{self, Layout};
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeMap;

@@ -5,11 +5,11 @@ use super::{AnnouncementStatus, RemovedNode, RemovedNodes, RemovedNodesList, sec
 use crate::membership::join_policy::KEY_ANNOTATION;
 use crate::pki::{AUTHORITY, TOKEN_KEYS};
 use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType};
-use coracle_join_token::JoinToken;
 use coracle_mesh::PeerId;
 use coracle_mesh::join::Role;
 use coracle_mesh::token_keys::TokenKeys;
 use coracle_raft::{MemberError, MemberStatus, MembershipControl};
+use coracle_records::join_token::JoinToken;
 use coracle_replica::references;
 use k8s_openapi::api::core::v1::{Node, Pod, Secret};
 use serde_json::json;
@@ -208,10 +208,10 @@ impl NodeRemover {
     /// Servers and witnesses knew all join tokens, an agent only its own.
     async fn revoke_join_tokens(&self, removed: &[RemovedNode]) -> Result<(), ClientError> {
         let params = ListParams {
-            field_selector: Some(format!("type={}", coracle_join_token::TYPE)),
+            field_selector: Some(format!("type={}", coracle_records::join_token::TYPE)),
             ..ListParams::default()
         };
-        let namespace = Some(coracle_join_token::NAMESPACE);
+        let namespace = Some(coracle_records::join_token::NAMESPACE);
         let (secrets, _) = self.client.list::<Secret>(namespace, &params).await?;
         for secret in secrets {
             let Some(token) = JoinToken::read(&secret) else {
@@ -307,7 +307,7 @@ impl NodeRemover {
 
 /// Types of Secrets managed by the cluster, which users need not replace.
 const MANAGED_SECRET_TYPES: &[&str] = &[
-    coracle_join_token::TYPE,
+    coracle_records::join_token::TYPE,
     secret::TYPE,
     AUTHORITY.kind,
     TOKEN_KEYS.kind,

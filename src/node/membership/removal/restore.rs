@@ -10,12 +10,12 @@ use crate::{ClusterConfig, KEY_ANNOTATION};
 use anyhow::Context;
 use coracle_backup::Amendments;
 use coracle_hub::restore::HubSnapshot;
-use coracle_join_token::JoinToken;
 use coracle_mesh::identity::{Authority, NodeIdentity, NodeSubject};
 use coracle_mesh::join::Role;
 use coracle_mesh::token_keys::TokenKeys;
 use coracle_mesh::{PeerId, TimeFloor};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
+use coracle_records::join_token::JoinToken;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,7 +101,8 @@ impl SnapshotAccess {
         } else if let Some(name) = key.strip_prefix("secrets/kube-system/") {
             if [AUTHORITY.name, TOKEN_KEYS.name].contains(&name) {
                 self.key_secrets.push(key.to_owned());
-            } else if name == secret::NAME || text(&object()?, "/type") == coracle_join_token::TYPE
+            } else if name == secret::NAME
+                || text(&object()?, "/type") == coracle_records::join_token::TYPE
             {
                 let found: Secret = serde_json::from_slice(json).with_context(unreadable)?;
                 if name == secret::NAME {

@@ -3,9 +3,9 @@
 //!
 //! Single archives, such as those of a release, are imported on request and kept in the same way.
 
+use crate::{ImageError, Images};
 use coracle_host::folder_watch::Watch;
 use coracle_host::writers;
-use coracle_image::{ImageError, Images};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
 //! The list `paths` in a node's report.
 
-use crate::FailedCalls;
+use crate::path_checks::FailedCalls;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 

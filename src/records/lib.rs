@@ -1,0 +1,5 @@
+//! Coracle's own records in Kubernetes objects, which one crate writes and another reads.
+
+pub mod annotations;
+pub mod claim_backup;
+pub mod join_token;
