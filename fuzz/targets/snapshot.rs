@@ -1,6 +1,6 @@
 //! Snapshot files given to a restore: any bytes, and arbitrary content with valid checksums.
 
-use coracle_backup::{SnapshotHeader, Writer, verify_stream};
+use coracle_snapshots::{SnapshotHeader, Writer, verify_stream};
 use std::io::Write;
 
 pub fn run(bytes: &[u8]) {

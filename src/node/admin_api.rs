@@ -8,13 +8,13 @@ use axum::body::Body;
 use bytes::Bytes;
 use coracle_api::AdminApi;
 use coracle_api::status::{ApiError, json_response};
-use coracle_backup::Source;
 use coracle_diagnosis::cluster::Checks;
 use coracle_diagnosis::health::{Health, PROBING};
 use coracle_exposition::TextEncoder;
 use coracle_hub::overview::{self, Overview};
 use coracle_mesh::PeerId;
 use coracle_raft::{EncryptionAtRest, MembershipControl};
+use coracle_snapshots::Source;
 use coracle_store::engine::EngineError;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, header};
@@ -165,7 +165,7 @@ impl AdminApi for ServerAdminApi {
 
 /// The snapshots on this server, the newest first.
 fn snapshots(directory: &Path) -> Response<Body> {
-    let mut found = match coracle_backup::list(directory) {
+    let mut found = match coracle_snapshots::list(directory) {
         Ok(found) => found,
         Err(why) => return ApiError::internal(why.to_string()).into_response(),
     };

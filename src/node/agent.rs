@@ -10,6 +10,8 @@ use super::transport::api_gateway::{ServerDialer, forward_connections};
 use super::transport::kubelet_proxy::{KubeletHandler, LocalKubelet};
 use super::{ClusterRanges, Node, NodeConfig, bind, pki};
 use anyhow::Context;
+use coracle_agent_cache::Replica;
+use coracle_agent_cache::transport::ReplicaTransport;
 use coracle_api::bootstrap::SERVICE_NETWORK;
 use coracle_client::Client;
 use coracle_client::https::HttpsTransport;
@@ -18,8 +20,6 @@ use coracle_mesh::identity::NodeIdentity;
 use coracle_mesh::rpc::Router;
 use coracle_mesh::{MeshIdentity, Service};
 use coracle_network::CLUSTER_CIDR;
-use coracle_replica::Replica;
-use coracle_replica::transport::ReplicaTransport;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -162,7 +162,7 @@ impl Node {
         servers: HttpsTransport,
         mesh: coracle_mesh::Mesh,
     ) -> Result<Client, anyhow::Error> {
-        let directory = coracle_replica::directory(&config.data_dir);
+        let directory = coracle_agent_cache::directory(&config.data_dir);
         let of = directory.clone();
         let replica = tokio::task::spawn_blocking(move || Replica::open(&of)).await?;
         let replica =
@@ -172,10 +172,10 @@ impl Node {
             replica.clone().run_flusher(self.stop.child_token()),
         );
         self.watch_storage(config, ObjectStore::Replica(replica.clone()))?;
-        let listener = coracle_replica::local::listen(&directory)
+        let listener = coracle_agent_cache::local::listen(&directory)
             .with_context(|| format!("{}: its socket", directory.display()))?;
-        let view = coracle_replica::local::view(replica.clone(), &config.data_dir);
-        let reading = coracle_replica::local::serve(listener, view, self.stop.child_token());
+        let view = coracle_agent_cache::local::view(replica.clone(), &config.data_dir);
+        let reading = coracle_agent_cache::local::serve(listener, view, self.stop.child_token());
         self.run("replica socket", reading);
         let count_connected = move || super::transport::api_gateway::servers(&mesh).count();
         let client = Client::new(ReplicaTransport::new(servers, count_connected, replica).await);

@@ -423,12 +423,12 @@ impl Node {
         overview: Arc<Overview>,
         (report, removal, announcements): (CertificatesApi, NodeRemover, AnnouncementStatus),
     ) {
-        let source = coracle_backup::Source {
+        let source = coracle_snapshots::Source {
             store: raft.store.clone(),
             pki: pki_dir(&config.data_dir),
             node: config.node_name.clone(),
         };
-        let directory = coracle_backup::directory(&config.data_dir);
+        let directory = coracle_snapshots::directory(&config.data_dir);
         api.set_admin_api(Arc::new(admin_api::ServerAdminApi::new(
             (source.clone(), directory.clone()),
             raft.encryption_at_rest(),
@@ -456,7 +456,7 @@ impl Node {
         self.run("announcing memory budgets", sharing);
         let stop = self.stop.child_token();
         let snapshots =
-            coracle_backup::run(source, directory, coracle_object::clock::now, stop.clone());
+            coracle_snapshots::run(source, directory, coracle_object::clock::now, stop.clone());
         self.run("snapshots", snapshots);
         self.run(
             "encryption key cleanup",

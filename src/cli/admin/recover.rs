@@ -3,8 +3,8 @@
 use super::host;
 use super::up::node_args;
 use anyhow::Context;
-use coracle_backup::REVISION_BUMP;
 use coracle_kubectl::Outcome;
+use coracle_snapshots::REVISION_BUMP;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;

@@ -56,7 +56,7 @@ pub(super) fn migrate(data_dir: &Path) -> Result<(), anyhow::Error> {
         if store.try_exists()? {
             coracle_raft::mark_for_migration(&store)?;
         }
-        coracle_replica::mark_for_migration(data_dir)?;
+        coracle_agent_cache::mark_for_migration(data_dir)?;
         for path in small_files::all(data_dir)? {
             mirror::forget_copy(&path)?;
         }

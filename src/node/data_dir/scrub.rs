@@ -268,7 +268,7 @@ fn verify_stopped(
     let of_store = |disk: Arc<dyn Disk>| coracle_raft::verify_stopped(disk, &store, profile);
     let damage = match config.role {
         Role::Agent => Vec::from_iter(
-            coracle_replica::verify_stopped(data_dir)
+            coracle_agent_cache::verify_stopped(data_dir)
                 .err()
                 .map(|error| error.0),
         ),

@@ -1,10 +1,10 @@
 //! Watches the disk of the data directory and the store on it, and takes the node out of service while one fails. The
 //! checks write nothing.
 
+use coracle_agent_cache::Replica;
 use coracle_client::{Client, PatchType};
 use coracle_containment::storage::{self, Fault, Reason};
 use coracle_raft::{FREE_BYTES_MIN, StoreScrub};
-use coracle_replica::Replica;
 use coracle_store::disk::Disk;
 use coracle_store::{StdDisk, is_out_of_inodes};
 use k8s_openapi::api::core::v1::Node;

@@ -79,7 +79,7 @@ pub fn check_may_create(data_dir: &Path) -> Result<(), anyhow::Error> {
     let has_others = member_record::MemberRecord::read(data_dir)
         .is_some_and(|record| record.addresses.len() > 1);
     anyhow::ensure!(
-        !has_joined && !has_others && !has(&coracle_replica::directory(data_dir))?,
+        !has_joined && !has_others && !has(&coracle_agent_cache::directory(data_dir))?,
         "{}: this file and its second copy are lost, and this node was in a cluster. To join again, start it with --join, a new --token and its --role; its volumes and images stay",
         data_dir.join(cluster_config::FILE).display()
     );

@@ -16,8 +16,8 @@ pub fn run(args: &ListArgs, data_dir: &Path) -> Outcome {
     let directory = args
         .dir
         .clone()
-        .unwrap_or_else(|| coracle_backup::directory(data_dir));
-    let found = coracle_backup::list(&directory)?;
+        .unwrap_or_else(|| coracle_snapshots::directory(data_dir));
+    let found = coracle_snapshots::list(&directory)?;
     if found.is_empty() {
         eprintln!("No snapshots found in {}.", directory.display());
         return Ok(ExitCode::SUCCESS);

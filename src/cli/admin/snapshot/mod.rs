@@ -6,9 +6,9 @@ mod save;
 mod schedule;
 
 use clap::Subcommand;
-use coracle_backup::{Passphrase, SnapshotKey};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
+use coracle_snapshots::{Passphrase, SnapshotKey};
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Args)]

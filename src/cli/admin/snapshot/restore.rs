@@ -51,9 +51,10 @@ pub struct RestoreArgs {
 pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
     let passphrase = super::passphrase(args.passphrase_file.as_deref())?;
     let mut access = SnapshotAccess::default();
-    let (head, objects) = coracle_backup::inspect(&args.path, passphrase.as_ref(), |key, json| {
-        access.add(key, json, &args.stolen)
-    })?;
+    let (head, objects) =
+        coracle_snapshots::inspect(&args.path, passphrase.as_ref(), |key, json| {
+            access.add(key, json, &args.stolen)
+        })?;
     if args.check {
         println!(
             "{} is intact: {objects} objects at revision {}",
@@ -72,7 +73,7 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
     coracle_node::data_dir::check_format(data_dir)?;
     let amendments = access.revoke(&revocations, data_dir)?;
     coracle_node::data_dir::private_directory::make_private(data_dir)?;
-    let restored = coracle_backup::restore(
+    let restored = coracle_snapshots::restore(
         &args.path,
         passphrase.as_ref(),
         data_dir,

@@ -1,10 +1,10 @@
 //! `coracle snapshot save`.
 
 use crate::admin::up::node_args::parse_file_name;
-use coracle_backup::{BackupError, SnapshotHeader, SnapshotKey};
 use coracle_client::Client;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, get};
+use coracle_snapshots::{BackupError, SnapshotHeader, SnapshotKey};
 use futures::TryStreamExt;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -42,7 +42,7 @@ pub async fn run(args: SaveArgs, client: ClientArgs) -> Outcome {
             "{} does not exist, so this host has no node; give the file or directory to save to",
             client.data_dir.display()
         );
-        let directory = coracle_backup::directory(&client.data_dir);
+        let directory = coracle_snapshots::directory(&client.data_dir);
         create_directory(&directory)?;
         directory
     };
@@ -120,17 +120,17 @@ async fn save(
     let done = tokio::task::spawn_blocking(move || {
         let named = |head: &SnapshotHeader| {
             if destination.is_dir() {
-                coracle_backup::Destination::Directory {
+                coracle_snapshots::Destination::Directory {
                     directory: destination,
                     base,
                     node: head.node.clone(),
                     created: head.created,
                 }
             } else {
-                coracle_backup::Destination::File(destination)
+                coracle_snapshots::Destination::File(destination)
             }
         };
-        coracle_backup::copy(reader, "the server's snapshot", named, lock.as_ref())
+        coracle_snapshots::copy(reader, "the server's snapshot", named, lock.as_ref())
     });
     Ok(done.await??)
 }

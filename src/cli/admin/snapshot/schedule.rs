@@ -2,11 +2,13 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use coracle_backup::{RETENTION, SCHEDULE, SECRET_NAME, SECRET_NAMESPACE, SECRET_TYPE, Schedule};
 use coracle_client::Client;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_object::json_fields::{FieldsMut, text};
+use coracle_snapshots::{
+    RETENTION, SCHEDULE, SECRET_NAME, SECRET_NAMESPACE, SECRET_TYPE, Schedule,
+};
 use http::Method;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};

@@ -4,13 +4,13 @@
 use super::{AnnouncementStatus, RemovedNode, RemovedNodes, RemovedNodesList, secret};
 use crate::membership::join_policy::KEY_ANNOTATION;
 use crate::pki::{AUTHORITY, TOKEN_KEYS};
+use coracle_agent_cache::references;
 use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType};
 use coracle_mesh::PeerId;
 use coracle_mesh::join::Role;
 use coracle_mesh::token_keys::TokenKeys;
 use coracle_raft::{MemberError, MemberStatus, MembershipControl};
 use coracle_records::join_token::JoinToken;
-use coracle_replica::references;
 use k8s_openapi::api::core::v1::{Node, Pod, Secret};
 use serde_json::json;
 use std::collections::BTreeSet;
