@@ -1,7 +1,7 @@
 //! What the kubelet computes for a pod: specifications, volumes, probes, and a life from start to deletion.
 
 #[allow(dead_code, clippy::unwrap_used)]
-#[path = "../../src/kubelet/pod/tests/simulation.rs"]
+#[path = "../../src/worker/kubelet/pod/tests/simulation.rs"]
 mod simulation;
 
 use coracle_image::ImageConfig;

@@ -7,7 +7,7 @@ pub mod server;
 // Shared with the API's own tests.
 #[allow(dead_code)]
 #[allow(clippy::unwrap_used)]
-#[path = "../../src/api/standalone_server.rs"]
+#[path = "../../src/control/api/standalone_server.rs"]
 mod standalone_server;
 
 use coracle_api::{Api, Identity, NodeTransport, bootstrap};

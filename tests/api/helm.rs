@@ -179,7 +179,7 @@ fn a_job_takes_no_error_for_an_answer() {
         closed.local_addr().expect("its address")
     );
     let (away, refused) = (away.as_str(), "--kube-as-user=nobody");
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/helm_charts/release.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/addons/helm_charts/release.sh");
     // The server rejects the ConfigMap with the second name.
     let (good, bad) = ("--set=name=site", "--set=name=Not_Valid");
     let (installed, absent) = (true, false);

@@ -7,7 +7,12 @@ use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// After a panic in these sources the replicated state may be half changed.
-const FATAL_SOURCES: [&str; 4] = ["src/store/", "src/raft/", SLED, "/openraft-"];
+const FATAL_SOURCES: [&str; 4] = [
+    "src/cluster/store/",
+    "src/cluster/raft/",
+    SLED,
+    "/openraft-",
+];
 const SLED: &str = "/sled-";
 
 static IS_INSTALLED: AtomicBool = AtomicBool::new(false);

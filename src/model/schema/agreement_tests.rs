@@ -203,7 +203,7 @@ fn every_literal_pointer_names_a_field() {
         collect_types(of, &mut types);
     }
     let mut pointers = BTreeSet::new();
-    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).unwrap() {
+    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")).unwrap() {
         collect_pointers(&entry.unwrap().path(), &mut pointers);
     }
     assert!(pointers.len() > 1000, "{}", pointers.len());

@@ -37,7 +37,7 @@ export function takeTokenFromAddress() {
 
 /**
  * Rebuilds the token from the parts that differ between tokens, which keep the QR code small. `coracle console` only
- * makes such a link if this gives exactly its token (src/cli/console.rs).
+ * makes such a link if this gives exactly its token (src/app/cli/console.rs).
  */
 export function unpack(packed) {
   const [account, rest = ''] = packed.split('.');

@@ -6,15 +6,15 @@ use std::path::Path;
 
 /// The files of `firmware-profiles/`, compiled in. The profile with the longest matching model prefix wins.
 const PROFILE_FILES: [&str; 9] = [
-    include_str!("../../firmware-profiles/pi-zero.toml"),
-    include_str!("../../firmware-profiles/pi-zero-2-w.toml"),
-    include_str!("../../firmware-profiles/pi-3.toml"),
-    include_str!("../../firmware-profiles/pi-4.toml"),
-    include_str!("../../firmware-profiles/pi-5.toml"),
-    include_str!("../../firmware-profiles/generic-armv7.toml"),
-    include_str!("../../firmware-profiles/generic-aarch64.toml"),
-    include_str!("../../firmware-profiles/generic-riscv64.toml"),
-    include_str!("../../firmware-profiles/generic-x86_64.toml"),
+    include_str!("../../../firmware-profiles/pi-zero.toml"),
+    include_str!("../../../firmware-profiles/pi-zero-2-w.toml"),
+    include_str!("../../../firmware-profiles/pi-3.toml"),
+    include_str!("../../../firmware-profiles/pi-4.toml"),
+    include_str!("../../../firmware-profiles/pi-5.toml"),
+    include_str!("../../../firmware-profiles/generic-armv7.toml"),
+    include_str!("../../../firmware-profiles/generic-aarch64.toml"),
+    include_str!("../../../firmware-profiles/generic-riscv64.toml"),
+    include_str!("../../../firmware-profiles/generic-x86_64.toml"),
 ];
 
 /// File with the board's model name, relative to the root directory.

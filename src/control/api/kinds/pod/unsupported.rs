@@ -151,14 +151,14 @@ mod tests {
     ];
     /// The parts that act on pods. Validation does not count.
     const ACTORS: [&str; 8] = [
-        "api/admission",
-        "api/kinds/pod/defaults.rs",
-        "api/kinds/pod/scheduling/mod.rs",
-        "controllers",
-        "kubelet",
-        "network",
-        "object",
-        "scheduler",
+        "control/api/admission",
+        "control/api/kinds/pod/defaults.rs",
+        "control/api/kinds/pod/scheduling/mod.rs",
+        "control/controllers",
+        "worker/kubelet",
+        "worker/network",
+        "model/object",
+        "control/scheduler",
     ];
 
     fn product_code(path: &std::path::Path) -> String {
@@ -213,7 +213,7 @@ mod tests {
     /// A field counts as acted on if the code of an actor names it. What it then does is for the node tests to show.
     #[test]
     fn each_field_of_a_pod_is_acted_on_refused_or_listed() {
-        let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let code: String = ACTORS
             .iter()
             .map(|actor| product_code(&sources.join(actor)))

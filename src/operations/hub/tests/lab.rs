@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::task::AbortOnDropHandle;
 
-#[path = "../../api/standalone_server.rs"]
+#[path = "../../../control/api/standalone_server.rs"]
 pub mod standalone_server;
 use standalone_server::StandaloneServer;
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 #[allow(dead_code)]
-#[path = "../../../mesh/tests/cluster.rs"]
+#[path = "../../../../cluster/mesh/tests/cluster.rs"]
 mod cluster;
 use coracle_mesh as mesh;
 

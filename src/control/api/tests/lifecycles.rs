@@ -8,9 +8,9 @@ use http::Request;
 use serde_json::{Value, json};
 
 const SEEDS: [&str; 3] = [
-    include_str!("../../../fuzz/objects/cluster.yaml"),
-    include_str!("../../../fuzz/objects/network.yaml"),
-    include_str!("../../../fuzz/objects/storage.yaml"),
+    include_str!("../../../../fuzz/objects/cluster.yaml"),
+    include_str!("../../../../fuzz/objects/network.yaml"),
+    include_str!("../../../../fuzz/objects/storage.yaml"),
 ];
 const SELECTOR: &str = "labelSelector=step";
 
