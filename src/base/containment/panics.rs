@@ -77,3 +77,17 @@ pub fn catch<T>(code: impl FnOnce() -> T) -> Result<T, Panicked> {
     IS_CAUGHT.set(outer);
     result.map_err(|_| Panicked)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+
+    #[test]
+    fn fatal_sources_name_existing_crates() {
+        let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
+        for source in FATAL_SOURCES.iter().filter(|path| !path.starts_with('/')) {
+            assert!(checkout.join(source).join("lib.rs").exists(), "{source}");
+        }
+    }
+}
