@@ -6,23 +6,19 @@
 //! the number of open streams.
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
-#[path = "../tests/common/busybox.rs"]
-mod busybox;
 #[path = "../tests/common/mod.rs"]
 mod common;
 #[path = "gauge/mod.rs"]
 mod gauge;
-#[path = "../tests/cluster/lab.rs"]
-#[allow(dead_code)]
-mod lab;
 
+use common::busybox;
+use common::lab::Lab;
 use common::{CommandResult, TestNode};
 use coracle_client::https::HttpsTransport;
 use coracle_client::kubeconfig::{self, Sources};
 use coracle_client::{Client, ClientError};
 use gauge::{Rows, cpu_ticks, mib, peak_bytes, rss_bytes, seconds};
 use http::Method;
-use lab::Lab;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};

@@ -5,14 +5,13 @@
 
 #![allow(clippy::indexing_slicing, clippy::string_slice)]
 
-#[path = "../tests/common/busybox.rs"]
-mod busybox;
 #[path = "../tests/common/mod.rs"]
 mod common;
 #[path = "gauge/mod.rs"]
 mod gauge;
 
 use common::TestNode;
+use common::busybox;
 use gauge::{anonymous_bytes, cpu_ticks, mib, millis, private_bytes, written_bytes};
 use std::time::{Duration, Instant};
 

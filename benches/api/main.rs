@@ -5,8 +5,6 @@
 //! `idle`, `definitions`, `ten-thousand`, `size`.
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
-#[path = "../../tests/common/busybox.rs"]
-mod busybox;
 #[path = "../../tests/common/mod.rs"]
 mod common;
 mod connection;
@@ -20,6 +18,7 @@ mod server;
 mod upstream;
 mod watches;
 
+use common::busybox;
 use gauge::Rows;
 use server::Server;
 

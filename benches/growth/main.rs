@@ -4,8 +4,6 @@
 //! part: `objects`, `services`, `pods`, `image`, `logs`.
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
-#[path = "../../tests/common/busybox.rs"]
-mod busybox;
 #[path = "../../tests/common/mod.rs"]
 mod common;
 #[allow(dead_code)]
@@ -16,6 +14,7 @@ mod meter;
 mod objects;
 mod operations;
 
+use common::busybox;
 use gauge::Rows;
 use meter::{Cost, Meter};
 

@@ -3,24 +3,17 @@
 //! `HUB_IDLE_SECONDS` shortens the idle time. A site's bytes need a multiple of its keep-alive interval.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used)]
 
-#[path = "../../tests/common/busybox.rs"]
-mod busybox;
 #[path = "../../tests/common/mod.rs"]
 mod common;
 #[path = "../gauge/mod.rs"]
 mod gauge;
-#[allow(dead_code)]
-#[path = "../../tests/cluster/lab.rs"]
-mod lab;
-#[path = "../../tests/fleet/setup/mod.rs"]
-mod setup;
 mod sites;
 
+use common::fleet::Fleet;
+use common::nat::Uplink;
 use coracle_hub::protocol::{KEEP_ALIVE_SECONDS, KEEP_ALIVE_SECONDS_MAX};
 use gauge::{Rows, mib, seconds};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use setup::Fleet;
-use setup::nat::Uplink;
 use sites::Group;
 use std::collections::BTreeSet;
 use std::thread::sleep;

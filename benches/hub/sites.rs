@@ -1,7 +1,7 @@
 //! Simulated sites: the real dialler and channel client, each with its own key and socket, without a node.
 
-use crate::setup::Fleet;
-use crate::setup::nat::{Nat, Uplink};
+use crate::common::fleet::Fleet;
+use crate::common::nat::{Nat, Uplink};
 use coracle_hub::channel::ChannelClient;
 use coracle_hub::report::{Report, Verdict};
 use coracle_hub::rollout::{ReleaseId, ReleaseReport};

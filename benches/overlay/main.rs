@@ -12,9 +12,6 @@
 mod common;
 #[path = "../gauge/mod.rs"]
 mod gauge;
-#[path = "../../tests/cluster/lab.rs"]
-#[allow(dead_code)]
-mod lab;
 mod load;
 mod paths;
 #[path = "../../tests/cluster/pod.rs"]
@@ -22,6 +19,7 @@ mod paths;
 mod pod;
 mod wireguard;
 
+use common::lab;
 use gauge::{Comparison, Rows, mib};
 use load::{Figures, measure};
 use paths::Path;

@@ -18,13 +18,11 @@ mod fleet;
 #[path = "../gauge/mod.rs"]
 mod gauge;
 mod idle;
-#[path = "../../tests/cluster/lab.rs"]
-#[allow(dead_code)]
-mod lab;
 mod snapshot;
 mod write_client;
 mod writes;
 
+use common::lab;
 use gauge::Rows;
 use tokio::runtime::Runtime;
 

@@ -6,18 +6,14 @@
 //! takes half an hour on two cores, and up to 15 GiB.
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
-#[path = "../../tests/common/busybox.rs"]
-mod busybox;
 #[path = "../../tests/common/mod.rs"]
 mod common;
 mod echo;
 #[path = "../gauge/mod.rs"]
 mod gauge;
-#[path = "../../tests/cluster/lab.rs"]
-#[allow(dead_code)]
-mod lab;
 mod priority;
 
+use common::{busybox, lab};
 use gauge::{Rows, mib, seconds};
 use lab::Lab;
 use nix::sys::signal::{Signal, kill};

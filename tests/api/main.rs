@@ -7,9 +7,6 @@
 #[path = "../common/mod.rs"]
 mod common;
 
-#[path = "../common/busybox.rs"]
-mod busybox;
-
 mod access;
 mod applications;
 mod health;
@@ -23,6 +20,7 @@ mod python;
 mod workloads;
 
 use common::TestNode;
+use common::busybox;
 use common::shared::SharedNode;
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -1,10 +1,7 @@
 //! A hub and one site behind NAT. `tests/fleet` has ten sites and faults.
 
-#[path = "../fleet/setup/mod.rs"]
-mod setup;
-
+use crate::common::fleet::{Fleet, SitePlan, retry};
 use crate::common::{eventually, wait_for_output};
-use setup::{Fleet, SitePlan, retry};
 
 tests![a_site_is_served_from_its_approval_to_its_revocation];
 

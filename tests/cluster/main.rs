@@ -10,8 +10,6 @@ mod access;
 mod agents;
 mod alerts;
 mod backups;
-#[path = "../common/busybox.rs"]
-mod busybox;
 mod cards;
 mod certificates;
 mod claim_restores;
@@ -27,7 +25,6 @@ mod hub;
 mod identities;
 mod images;
 mod joining;
-mod lab;
 mod load;
 #[path = "../common/memory_cap.rs"]
 mod memory_cap;
@@ -55,6 +52,8 @@ mod volume_sizes;
 mod volumes;
 mod watching;
 mod witness;
+
+use common::{busybox, lab};
 
 fn main() -> std::process::ExitCode {
     let _ = rustls::crypto::ring::default_provider().install_default();

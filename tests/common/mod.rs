@@ -1,12 +1,17 @@
-//! Runs real nodes as child processes, with helpers for kubectl and for conditions.
+//! The rig of the Rust suites and benches. A [`TestNode`] is a real node in a child process, a [`lab::Lab`] joins
+//! several by a bridge, and a [`fleet::Fleet`] is a lab with a hub and its sites.
 
 #![allow(dead_code, clippy::unwrap_used)]
 
 #[macro_use]
 pub mod suite;
 
+pub mod busybox;
+pub mod fleet;
 pub mod host;
+pub mod lab;
 pub mod leaks;
+pub mod nat;
 pub mod network;
 pub mod object_reader;
 mod ports;

@@ -1,8 +1,8 @@
 //! Which cluster counts as which site.
 
 use crate::THREE_SERVERS;
+use crate::common::fleet::{Background, Fleet, Site, SitePlan, json, retry};
 use crate::common::{eventually, wait_for_output};
-use crate::setup::{Background, Fleet, Site, SitePlan, json, retry};
 use serde_json::Value;
 
 fn record(fleet: &Fleet, site: &Site) -> Value {

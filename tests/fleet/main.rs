@@ -11,11 +11,6 @@ mod common;
 #[allow(dead_code)]
 #[path = "../cluster/console/browser.rs"]
 mod browser;
-#[path = "../common/busybox.rs"]
-mod busybox;
-#[allow(dead_code)]
-#[path = "../cluster/lab.rs"]
-mod lab;
 #[allow(dead_code)]
 #[path = "../cluster/health/receiver.rs"]
 mod receiver;
@@ -24,10 +19,9 @@ mod access;
 mod identity;
 mod monitoring;
 mod rollouts;
-mod setup;
 
-use setup::nat::Uplink;
-use setup::{Fleet, SitePlan};
+use common::fleet::{Fleet, SitePlan};
+use common::nat::Uplink;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,9 +1,9 @@
 //! The hub's lists, metrics, alerts and console.
 
 use crate::browser::Browser;
+use crate::common::fleet::{Fleet, REPORT_DELAY};
 use crate::common::{eventually_after, seen, wait_for_output};
 use crate::receiver::Receiver;
-use crate::setup::{Fleet, REPORT_DELAY};
 
 const SILENT_SITES: usize = 3;
 

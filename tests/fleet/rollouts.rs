@@ -1,8 +1,8 @@
 //! Releases go out in waves. The sites' own ReplicaSets prove who had which release, and when.
 
+use crate::common::fleet::{Fleet, Quality, REPORT_DELAY, STABLE_SECONDS, Site, json};
 use crate::common::{eventually_after, wait_for_output};
 use crate::monitoring::{await_alert, receive_alerts};
-use crate::setup::{Fleet, Quality, REPORT_DELAY, STABLE_SECONDS, Site, json};
 
 const SOAK_SECONDS: i64 = 5;
 

@@ -6,9 +6,6 @@
 #[path = "../common/mod.rs"]
 mod common;
 
-#[path = "../common/busybox.rs"]
-mod busybox;
-
 mod adoption;
 mod applied_manifests;
 mod attach;
@@ -89,6 +86,7 @@ mod volumes;
 mod websockets;
 
 use common::TestNode;
+use common::busybox;
 use common::shared::SharedNode;
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! A headless browser, driven by the DevTools protocol over a pipe.
 //! <https://chromedevtools.github.io/devtools-protocol/>
 
+use crate::common::lab::NetworkNamespace;
 use crate::common::seen;
 use crate::common::{WAIT_TIMEOUT, eventually, is_root};
-use crate::lab::NetworkNamespace;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::io::{BufRead, BufReader, Write};

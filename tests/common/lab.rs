@@ -1,7 +1,7 @@
 //! Real nodes, each in its own network namespace, joined by a bridge.
 
-use crate::common::host::{Need, require};
-use crate::common::{TestNode, WAIT_TIMEOUT, eventually, run, run_with_input};
+use super::host::{Need, require};
+use super::{TestNode, WAIT_TIMEOUT, eventually, run, run_with_input};
 use std::fmt::Write;
 use std::fs::File;
 use std::net::Ipv4Addr;

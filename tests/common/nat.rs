@@ -1,8 +1,8 @@
 //! A router with NAT between the lab's switch and a LAN. All LANs have the same addresses, and no connection leads in.
 
-use super::Background;
-use crate::common::run;
-use crate::lab::{Lab, NetworkNamespace};
+use super::fleet::Background;
+use super::lab::{Lab, NetworkNamespace};
+use super::run;
 use std::net::Ipv4Addr;
 use std::path::Path;
 

@@ -1,13 +1,9 @@
 //! A real hub with a release channel, and real sites behind NAT.
 
-#![allow(dead_code)] // The fleet test, the cluster suite and the hub's bench each use a part.
-
-pub mod nat;
-
-use crate::busybox;
-use crate::common::{CommandResult, coracle, eventually, eventually_after, program, run, seen};
-use crate::lab::Lab;
-use nat::{LAN, Nat, Uplink};
+use super::busybox;
+use super::lab::Lab;
+use super::nat::{LAN, Nat, Uplink};
+use super::{CommandResult, coracle, eventually, eventually_after, program, run, seen};
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
