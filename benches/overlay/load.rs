@@ -1,11 +1,12 @@
 //! Measures a path: TCP and UDP throughput with iperf3, round trips with an echo server.
 
+use crate::common::background::Background;
 use crate::common::{eventually, run};
 use crate::gauge;
 use crate::paths::Path;
 use std::io::{BufRead, BufReader, Read};
 use std::net::{SocketAddr, UdpSocket};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 const SECONDS: &str = "3";
@@ -108,7 +109,7 @@ fn udp(path: &Path) -> f64 {
 
 /// An iperf3 server that ends after its only client, or when dropped.
 struct Server {
-    process: Child,
+    _process: Background,
     /// Kept open but not read: iperf3 would end if its output were closed.
     _said: BufReader<ChildStdout>,
 }
@@ -123,18 +124,11 @@ impl Server {
         let mut lines = output.by_ref().lines().map_while(Result::ok);
         let listens = lines.any(|line| line.contains("listening"));
         let server = Server {
-            process,
+            _process: Background(process),
             _said: output,
         };
         assert!(listens, "iperf3 does not listen");
         server
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

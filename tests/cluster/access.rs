@@ -1,6 +1,7 @@
 //! Clients without credentials, streams whose credentials end, and agents that ask for too much.
 
 use crate::busybox::{self, IMAGE};
+use crate::common::background::Background;
 use crate::common::seen;
 use crate::common::{eventually, run};
 use crate::lab::Lab;
@@ -10,7 +11,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,7 +115,7 @@ fn strangers_get_no_room_no_files_and_no_addresses() {
 }
 
 /// A running `kubectl` that has printed its first line.
-struct Stream(Child);
+struct Stream(Background);
 
 impl Stream {
     fn open(mut kubectl: Command, arguments: &[&str]) -> Stream {
@@ -123,22 +124,15 @@ impl Stream {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
-        let mut stream = Stream(piped.spawn().unwrap());
-        let mut output = BufReader::new(stream.0.stdout.as_mut().unwrap());
+        let mut process = Background::spawn(piped);
+        let mut output = BufReader::new(process.0.stdout.as_mut().unwrap());
         let printed = output.read_line(&mut String::new()).unwrap();
         assert!(printed > 0, "{arguments:?} printed nothing");
-        stream
+        Stream(process)
     }
 
     fn is_open(&mut self) -> bool {
-        self.0.try_wait().unwrap().is_none()
-    }
-}
-
-impl Drop for Stream {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        !self.0.has_ended()
     }
 }
 

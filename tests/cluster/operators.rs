@@ -1,5 +1,6 @@
 //! A user's operator works on while servers are killed, and one of its copies takes over from the other.
 
+use crate::common::background::Background;
 use crate::common::{TestNode, eventually, tail};
 use crate::lab::Lab;
 use crate::load::client;
@@ -9,7 +10,7 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, ResourceExt};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use tokio::runtime::Runtime;
 
@@ -20,7 +21,7 @@ pub const IS_OPERATOR: &str = "CORACLE_TEST_OPERATOR";
 
 /// A copy of the operator in its own process.
 struct Operator {
-    process: Child,
+    process: Background,
     log: tempfile::NamedTempFile,
 }
 
@@ -38,7 +39,10 @@ impl Operator {
             .stderr(log.reopen().unwrap())
             .spawn()
             .unwrap();
-        Operator { process, log }
+        Operator {
+            process: Background(process),
+            log,
+        }
     }
 
     fn log(&self) -> String {
@@ -46,15 +50,8 @@ impl Operator {
     }
 
     fn kill_hard(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
-    }
-}
-
-impl Drop for Operator {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.0.kill().unwrap();
+        self.process.0.wait().unwrap();
     }
 }
 

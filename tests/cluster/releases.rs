@@ -1,12 +1,13 @@
 //! Sites that follow one channel: on a web server, in a registry and on a stick. `RELEASE_SITES` sets their number.
 
 use crate::cluster_upgrades::{STAMP, small_program};
+use crate::common::background::Background;
 use crate::common::host::require_programs;
 use crate::common::{CommandResult, TestNode, eventually, program, run, seen};
 use crate::health::receiver::Receiver;
 use crate::lab::Lab;
 use std::fs;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 tests![
     releases_go_out_in_waves_and_a_bad_one_is_undone,
@@ -31,15 +32,6 @@ kind: PersistentVolumeClaim
 metadata: {name: data-VERSION, namespace: default}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 ";
-
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 fn number(site: &TestNode) -> String {
     site.value("kube-system", "configmap/coracle-release", "{.data.number}")
@@ -90,14 +82,12 @@ fn releases_go_out_in_waves_and_a_bad_one_is_undone() {
         format!("python3 -m http.server --bind {host} --directory channel 8000"),
     ]
     .map(|line| {
-        Server(
+        Background::spawn(
             Command::new("sh")
                 .args(["-c", &format!("exec {line}")])
                 .current_dir(files.path())
                 .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .unwrap(),
+                .stderr(Stdio::null()),
         )
     });
     assert!(eventually(

@@ -1,6 +1,7 @@
 //! exec, attach, cp, port-forward and the API's proxies, to pods on every node and through every node.
 
 use crate::busybox::{self, IMAGE};
+use crate::common::background::Background;
 use crate::common::seen;
 use crate::common::{CommandResult, TestNode, coracle, eventually, run, run_with_input, tail};
 use crate::lab::Lab;
@@ -8,7 +9,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 tests![
@@ -93,15 +94,8 @@ spec:
 
 /// A running port-forward and its local port.
 struct Forward {
-    child: Child,
+    _process: Background,
     port: u16,
-}
-
-impl Drop for Forward {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Forward {
@@ -116,7 +110,7 @@ impl Forward {
         std::thread::spawn(move || std::io::copy(&mut output, &mut std::io::sink()));
         Forward {
             port: port.unwrap_or_else(|| panic!("{line:?}")),
-            child,
+            _process: Background(child),
         }
     }
 

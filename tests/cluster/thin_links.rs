@@ -1,5 +1,6 @@
 //! Agents behind firewalls, proxies and metered links.
 
+use crate::common::background::Background;
 use crate::common::host::require_programs;
 use crate::common::{eventually, program, run, seen};
 use crate::health::receiver::Receiver;
@@ -14,15 +15,6 @@ tests![
     an_idle_agent_is_quiet
 ];
 
-struct Proxy(std::process::Child);
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 fn an_agent_without_udp_goes_through_a_proxy() {
     require_programs(&["tinyproxy"]);
     let (mut lab, files) = (Lab::cluster(1, 1), tempfile::tempdir().unwrap());
@@ -33,13 +25,11 @@ fn an_agent_without_udp_goes_through_a_proxy() {
     )
     .unwrap();
     let start_proxy = || {
-        Proxy(
+        Background::spawn(
             Command::new("tinyproxy")
                 .arg("-dc")
                 .arg(&settings)
-                .stdout(Stdio::null())
-                .spawn()
-                .unwrap(),
+                .stdout(Stdio::null()),
         )
     };
     let (mut proxy, boat, token) = (start_proxy(), lab.add_node(), lab.token(&[]));

@@ -3,11 +3,11 @@
 use super::busybox;
 use super::lab::Lab;
 use super::nat::{LAN, Nat, Uplink};
-use super::{CommandResult, coracle, eventually, eventually_after, program, run, seen};
+use super::{CommandResult, coracle, eventually_after, program, run, seen};
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 /// The time for which a site watches a release before it keeps it.
@@ -32,45 +32,6 @@ spec:
         env: [{name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
         command: [sh, -c, 'echo release `cat /etc/mark` on $NODE | tee /index.html; exec PROGRAM']
 ";
-
-/// A process that ends when this is dropped.
-pub struct Background(pub Child);
-
-impl Background {
-    pub fn start(command: &mut Command) -> Background {
-        Background(
-            command
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .spawn()
-                .unwrap(),
-        )
-    }
-
-    /// Returns when the process has printed its first line, or has ended.
-    pub fn with_first_line(command: &mut Command) -> (Background, String) {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let output = || fs::read_to_string(&file).unwrap();
-        let mut process = Background(command.stdout(file.reopen().unwrap()).spawn().unwrap());
-
-        assert!(eventually(|| output().contains('\n') || process.has_ended()));
-        (
-            process,
-            output().lines().next().unwrap_or_default().to_owned(),
-        )
-    }
-
-    pub fn has_ended(&mut self) -> bool {
-        self.0.try_wait().unwrap().is_some()
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 #[derive(Clone, Copy)]
 pub enum Quality {

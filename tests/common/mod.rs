@@ -6,6 +6,7 @@
 #[macro_use]
 pub mod suite;
 
+pub mod background;
 pub mod busybox;
 pub mod fleet;
 pub mod host;

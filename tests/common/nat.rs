@@ -1,6 +1,6 @@
 //! A router with NAT between the lab's switch and a LAN. All LANs have the same addresses, and no connection leads in.
 
-use super::fleet::Background;
+use super::background::Background;
 use super::lab::{Lab, NetworkNamespace};
 use super::run;
 use std::net::Ipv4Addr;

@@ -1,6 +1,7 @@
 //! Unmodified clients reach the sites through the hub.
 
-use crate::common::fleet::{Background, Fleet, retry};
+use crate::common::background::Background;
+use crate::common::fleet::{Fleet, retry};
 use crate::common::{eventually, run, run_with_input};
 use crate::{REPORTS_ONLY, THREE_SERVERS, VIEW_ONLY};
 use std::fs;

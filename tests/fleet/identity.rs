@@ -1,7 +1,8 @@
 //! Which cluster counts as which site.
 
 use crate::THREE_SERVERS;
-use crate::common::fleet::{Background, Fleet, Site, SitePlan, json, retry};
+use crate::common::background::Background;
+use crate::common::fleet::{Fleet, Site, SitePlan, json, retry};
 use crate::common::{eventually, wait_for_output};
 use serde_json::Value;
 

@@ -1,11 +1,12 @@
 //! `kubectl attach` and `kubectl run -it`.
 
+use crate::common::background::Background;
 use crate::common::host::require_programs;
 use crate::common::seen;
 use crate::common::{TestNode, WAIT_TIMEOUT, eventually};
 use crate::namespace;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -38,15 +39,8 @@ fn pod(node: &TestNode, namespace: &str, name: &str, script: &str, fields: &str)
 }
 
 struct Client {
-    child: Child,
+    child: Background,
     lines: mpsc::Receiver<String>,
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Client {
@@ -58,7 +52,10 @@ impl Client {
             .spawn()
             .expect("a client");
         let lines = lines(child.stdout.take().expect("piped"));
-        Client { child, lines }
+        Client {
+            child: Background(child),
+            lines,
+        }
     }
 
     fn attach(node: &TestNode, namespace: &str, arguments: &[&str]) -> Client {
@@ -68,7 +65,7 @@ impl Client {
     }
 
     fn send(&mut self, text: &str) {
-        let input = self.child.stdin.as_mut().expect("piped");
+        let input = self.child.0.stdin.as_mut().expect("piped");
         input
             .write_all(text.as_bytes())
             .expect("the client listens");
@@ -100,16 +97,17 @@ impl Client {
 
     #[track_caller]
     fn wait(mut self) -> (Option<i32>, String) {
-        drop(self.child.stdin.take());
+        drop(self.child.0.stdin.take());
         let mut status = None;
         let ended = eventually(|| {
-            status = self.child.try_wait().expect("a child");
+            status = self.child.0.try_wait().expect("a child");
             status.is_some()
         });
         assert!(ended, "the client does not end");
         let mut errors = String::new();
         let _ = self
             .child
+            .0
             .stderr
             .take()
             .expect("piped")
@@ -232,7 +230,7 @@ fn a_stuck_client_blocks_no_other_client() {
     pod(&node, "attach-slow", "talker", script, "    stdin: true\n");
     let stuck = Client::attach(&node, "attach-slow", &["talker"]);
     let mut good = Client::attach(&node, "attach-slow", &["-i", "talker"]);
-    let pid = nix::unistd::Pid::from_raw(stuck.child.id() as i32);
+    let pid = nix::unistd::Pid::from_raw(stuck.child.0.id() as i32);
     // Both clients must be attached before the output begins.
     assert!(eventually(|| {
         good.send("hello\n");

@@ -1,6 +1,7 @@
 //! Images from a registry and from archives.
 
 use crate::busybox;
+use crate::common::background::Background;
 use crate::common::host::require_programs;
 use crate::common::seen;
 use crate::common::{
@@ -9,7 +10,7 @@ use crate::common::{
 use crate::{namespace, shared};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 tests![
     a_pod_runs_an_image_pulled_from_a_registry,
@@ -28,7 +29,7 @@ const HTPASSWD: &str = "tester:$2y$05$PTDQVH1sGtA3co0vMXKvCub2PTXiVJQviDid4w2OQd
 
 /// Debian's docker-registry on a loopback port.
 pub struct Registry {
-    process: Child,
+    _process: Background,
     pub address: String,
     pub directory: tempfile::TempDir,
 }
@@ -81,7 +82,7 @@ impl Registry {
             "the registry does not listen"
         );
         Registry {
-            process,
+            _process: Background(process),
             address,
             directory,
         }
@@ -105,13 +106,6 @@ impl Registry {
                 format!("docker://{}/{name}", self.address),
             ]))
         .must()
-    }
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -1,12 +1,13 @@
 //! `kubectl port-forward`.
 
+use crate::common::background::Background;
 use crate::common::seen;
 use crate::common::{TestNode, WAIT_TIMEOUT, eventually};
 use crate::lifecycle::script_pod;
 use crate::namespace;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc;
 
 tests![
@@ -19,16 +20,9 @@ tests![
 ];
 
 struct Forward {
-    child: Child,
+    _process: Background,
     port: u16,
     errors: mpsc::Receiver<String>,
-}
-
-impl Drop for Forward {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Forward {
@@ -61,7 +55,7 @@ impl Forward {
         // Read and drop the messages about connections, so that the pipe does not fill.
         std::thread::spawn(move || std::io::copy(&mut output, &mut std::io::sink()));
         Forward {
-            child,
+            _process: Background(child),
             port,
             errors: receiver,
         }

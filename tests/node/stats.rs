@@ -1,13 +1,14 @@
 //! Resource usage of pods: the kubelet's summary, Prometheus metrics and `kubectl top`.
 
 use crate::busybox::IMAGE;
+use crate::common::background::Background;
 use crate::common::host::require_programs;
 use crate::common::seen;
 use crate::common::{TestNode, eventually, free_port, run};
 use crate::namespace;
 use base64::Engine;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 tests![
     the_summary_agrees_with_the_cgroup,
@@ -194,7 +195,7 @@ fn kubectl_top() {
 
 /// Debian's prometheus, stopped on drop.
 struct Prometheus {
-    process: Child,
+    _process: Background,
     address: String,
     directory: tempfile::TempDir,
 }
@@ -219,7 +220,7 @@ impl Prometheus {
             .spawn()
             .expect("prometheus");
         Prometheus {
-            process,
+            _process: Background(process),
             address,
             directory,
         }
@@ -243,13 +244,6 @@ impl Prometheus {
 
     fn log(&self) -> String {
         std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
-    }
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -1,11 +1,12 @@
 //! WebSocket clients other than kubectl, such as browsers and older libraries, with every subprotocol and without one.
 
 use crate::common::TestNode;
+use crate::common::background::Background;
 use crate::lifecycle::script_pod;
 use crate::namespace;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{Message, WebSocket, client};
 
@@ -19,15 +20,8 @@ tests![
 
 /// `kubectl proxy`, which authenticates the requests.
 struct Proxy {
-    child: Child,
+    _process: Background,
     port: u16,
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Proxy {
@@ -46,7 +40,7 @@ impl Proxy {
             .and_then(|port| port.parse().ok());
         Proxy {
             port: port.unwrap_or_else(|| panic!("{line:?}")),
-            child,
+            _process: Background(child),
         }
     }
 

@@ -1,13 +1,14 @@
 //! A headless browser, driven by the DevTools protocol over a pipe.
 //! <https://chromedevtools.github.io/devtools-protocol/>
 
+use crate::common::background::Background;
 use crate::common::lab::NetworkNamespace;
 use crate::common::seen;
 use crate::common::{WAIT_TIMEOUT, eventually, is_root};
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, Stdio};
+use std::process::{ChildStdin, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
 const PROGRAM: &str = "chromium";
@@ -35,7 +36,7 @@ const PRESS: &str = r"(() => {
 })()";
 
 pub struct Browser {
-    child: Child,
+    _process: Background,
     _profile: tempfile::TempDir,
     input: RefCell<ChildStdin>,
     messages: Receiver<Value>,
@@ -44,13 +45,6 @@ pub struct Browser {
     session: String,
     /// Errors of scripts that nobody caught.
     exceptions: RefCell<Vec<String>>,
-}
-
-impl Drop for Browser {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Browser {
@@ -76,7 +70,7 @@ impl Browser {
         });
         let mut browser = Browser {
             input: RefCell::new(child.stdin.take().unwrap()),
-            child,
+            _process: Background(child),
             _profile: profile,
             messages,
             requests: Cell::new(0),
