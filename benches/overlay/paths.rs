@@ -1,8 +1,9 @@
 //! The compared paths between two network namespaces.
 
+use crate::common::network::NetworkNamespace;
 use crate::common::run;
 use crate::gauge;
-use crate::lab::{Lab, NetworkNamespace};
+use crate::lab::Lab;
 use crate::load::is_installed;
 use crate::pod::Pod;
 use crate::wireguard::Wireguard;

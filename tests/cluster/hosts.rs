@@ -19,7 +19,7 @@ tests![
 const RECOVERY_MAX: Duration = Duration::from_secs(20);
 
 fn shell(lab: &Lab, node: usize, script: &str) -> CommandResult {
-    run(lab.command_in(node, "sh").args(["-ec", script]))
+    lab.network_namespace(node).shell(script)
 }
 
 /// Runs `coracle` on a node.

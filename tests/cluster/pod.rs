@@ -1,9 +1,9 @@
 //! Pods on the lab's nodes, and commands in their network namespaces.
 
+use crate::common::network::NetworkNamespace;
 use crate::common::{CommandResult, eventually, run};
-use crate::lab::{Lab, NetworkNamespace};
+use crate::lab::Lab;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
 
 pub struct Pod {
     pub name: String,
@@ -26,7 +26,7 @@ impl Pod {
         let process = container_process(&value("{.metadata.uid}"));
         Pod {
             address: value("{.status.podIP}").parse().unwrap(),
-            space: NetworkNamespace(PathBuf::from(format!("/proc/{process}/ns/net"))),
+            space: NetworkNamespace::of_process(process),
             name,
         }
     }

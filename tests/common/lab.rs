@@ -1,14 +1,12 @@
 //! Real nodes, each in its own network namespace, joined by a bridge.
 
-use super::host::{Need, require};
+use super::network::NetworkNamespace;
 use super::{TestNode, WAIT_TIMEOUT, eventually, run, run_with_input};
 use std::fmt::Write;
-use std::fs::File;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::thread::JoinHandle;
 use std::time::Instant;
 
 /// Counts the labs of this process, so that each gets its own subnet.
@@ -28,36 +26,6 @@ pub struct Lab {
 struct Wire {
     space: String,
     address: Ipv4Addr,
-}
-
-/// A network namespace, named by its file.
-pub struct NetworkNamespace(pub PathBuf);
-
-impl NetworkNamespace {
-    /// A command that runs a program of the host in this namespace.
-    pub fn command(&self, program: &str) -> Command {
-        if !program.contains('/') {
-            require(Need::Program(program));
-        }
-
-        let mut command = Command::new("nsenter");
-        command
-            .arg(format!("--net={}", self.0.display()))
-            .arg(program);
-        command
-    }
-
-    /// Runs `work` on a thread in this namespace.
-    pub fn spawn<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> JoinHandle<T> {
-        let net = File::open(&self.0).unwrap();
-        std::thread::spawn(move || {
-            nix::sched::setns(net, nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
-            work()
-        })
-    }
 }
 
 fn ip(line: &str) {
@@ -91,7 +59,7 @@ impl Lab {
         wire.map_or_else(|| self.first_address(node), |wire| wire.address)
     }
 
-    /// The node's address until [`Lab::relocate`] changes it.
+    /// The node's address until [`Lab::change_address`] changes it.
     fn first_address(&self, node: usize) -> Ipv4Addr {
         Ipv4Addr::new(10, 98, self.net, node as u8 + 1)
     }
@@ -127,13 +95,10 @@ impl Lab {
         ));
         ip(&format!("link set {end} master {name} up"));
         ip(&format!("-n {space} link set lo up"));
-        ip(&format!("-n {space} addr add {address}/24 dev eth0"));
         ip(&format!("-n {space} link set eth0 up"));
-        ip(&format!(
-            "-n {space} route add default via 10.98.{}.254",
-            self.net
-        ));
-        let mut node = TestNode::prepare_in_network_namespace(space);
+        self.assign_address(number);
+
+        let mut node = TestNode::prepare_in_network_namespace(self.network_namespace(number));
         node.options.clone_from(&self.options);
         self.nodes.push(node);
         number
@@ -162,15 +127,14 @@ impl Lab {
 
     /// Joins nodes until the cluster has this many.
     pub fn join_nodes(&mut self, servers: usize, agents: usize) {
-        let lab = self;
-        let token = lab.token(&[]);
+        let token = self.token(&[]);
         for number in 1..servers + agents {
-            lab.add_node();
+            self.add_node();
             let role = if number < servers { "server" } else { "agent" };
-            lab.join(number, 0, &token, role);
+            self.join(number, 0, &token, role);
         }
         for number in 1..servers + agents {
-            lab.await_ready(number);
+            self.await_ready(number);
         }
     }
 
@@ -321,16 +285,16 @@ impl Lab {
 
     /// The same, with the last byte of the new address.
     pub fn change_address_to(&mut self, node: usize, host: u8) {
-        let old = self.address(node);
-        let new = Ipv4Addr::new(10, 98, self.net, host);
-        let space = self.wires[node].space.clone();
-        ip(&format!("-n {space} addr del {old}/24 dev eth0"));
-        ip(&format!("-n {space} addr add {new}/24 dev eth0"));
-        ip(&format!(
-            "-n {space} route add default via 10.98.{}.254",
-            self.net
-        ));
-        self.wires[node].address = new;
+        let Wire { space, address } = &mut self.wires[node];
+        ip(&format!("-n {space} addr del {address}/24 dev eth0"));
+        *address = Ipv4Addr::new(10, 98, self.net, host);
+        self.assign_address(node);
+    }
+
+    fn assign_address(&self, node: usize) {
+        let Wire { space, address } = &self.wires[node];
+        ip(&format!("-n {space} addr add {address}/24 dev eth0"));
+        ip(&format!("-n {space} route add default via {}", self.host()));
     }
 }
 

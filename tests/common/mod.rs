@@ -23,11 +23,11 @@ pub mod times;
 mod wait;
 
 use host::{Need, require, require_programs};
+use network::NetworkNamespace;
 use object_reader::ObjectReader;
 pub use ports::free_port;
 #[allow(unused_imports)] // not every test binary runs commands with input
 pub use ran::{CommandResult, run, run_with_input};
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -58,7 +58,7 @@ pub struct TestNode {
     /// Mount point of a separate file system for the data directory.
     disk: Option<PathBuf>,
     /// Network namespace of the node; `None` is the test's own.
-    network_namespace: Option<String>,
+    network_namespace: Option<NetworkNamespace>,
     /// Executable to start instead of the one under test.
     pub binary: Option<PathBuf>,
     /// Start it as a witness.
@@ -111,7 +111,7 @@ impl TestNode {
     }
 
     /// Creates a node in its own network namespace, with the default ports, without starting it.
-    pub fn prepare_in_network_namespace(namespace: String) -> TestNode {
+    pub fn prepare_in_network_namespace(namespace: NetworkNamespace) -> TestNode {
         let mut node = TestNode::prepare();
         node.port = 6443;
         node.kubelet_port = 10250;
@@ -120,16 +120,10 @@ impl TestNode {
     }
 
     /// A command that runs `program` in the node's network namespace.
-    fn command_in_namespace(&self, program: impl AsRef<OsStr>) -> Command {
+    fn command_in_namespace(&self, program: &str) -> Command {
         match &self.network_namespace {
             None => Command::new(program),
-            Some(namespace) => {
-                let mut command = Command::new("nsenter");
-                command
-                    .arg(format!("--net=/run/netns/{namespace}"))
-                    .arg(program);
-                command
-            }
+            Some(namespace) => namespace.command(program),
         }
     }
 
@@ -417,7 +411,7 @@ impl TestNode {
     pub fn reset(&mut self) -> CommandResult {
         self.stop();
         run(self
-            .command_in_namespace(program())
+            .command_in_namespace(&program().to_string_lossy())
             .env_remove("KUBECONFIG")
             .args(["reset", "--force", "--destroy-volumes", "--data-dir"])
             .arg(self.data_dir())

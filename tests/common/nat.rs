@@ -1,8 +1,8 @@
 //! A router with NAT between the lab's switch and a LAN. All LANs have the same addresses, and no connection leads in.
 
 use super::background::Background;
-use super::lab::{Lab, NetworkNamespace};
-use super::run;
+use super::lab::Lab;
+use super::network::NetworkNamespace;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
@@ -23,12 +23,6 @@ pub struct Nat {
     pub public_address: Ipv4Addr,
     namespace: NetworkNamespace,
     proxy: Option<Background>,
-}
-
-fn shell(namespace: &NetworkNamespace, script: &str) -> String {
-    run(namespace.command("sh").args(["-ec", script]))
-        .must()
-        .stdout
 }
 
 impl Nat {
@@ -59,7 +53,7 @@ impl Nat {
                 }}
             }}'"
         );
-        shell(&namespace, &script);
+        namespace.shell(&script).must();
 
         let proxy = (uplink == Uplink::ProxyOnly).then(|| {
             let settings = directory.join(format!("proxy-{router}.conf"));
@@ -85,11 +79,10 @@ impl Nat {
             ip address add {LAN}.{host}/24 dev eth0
             ip route add default via {LAN}.254"
         );
-        shell(&lab.network_namespace(board), &script);
-        shell(
-            &self.namespace,
-            &format!("ip link set port{host} up master lan"),
-        );
+        lab.network_namespace(board).shell(&script).must();
+        self.namespace
+            .shell(&format!("ip link set port{host} up master lan"))
+            .must();
 
         if self.proxy.is_some() {
             lab.nodes[board].environment.extend([
@@ -106,8 +99,12 @@ impl Nat {
 
     /// The IP packets of both directions, which is what a provider counts.
     pub fn forwarded_bytes(&self) -> u64 {
-        let counter = shell(&self.namespace, "nft list counter ip router uplink");
+        let counter = self
+            .namespace
+            .shell("nft list counter ip router uplink")
+            .must();
         let mut words = counter
+            .stdout
             .split_whitespace()
             .skip_while(|word| *word != "bytes");
         words.nth(1).unwrap().parse().unwrap()

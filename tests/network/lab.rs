@@ -1,45 +1,39 @@
 //! Network namespaces for the tests, and programs that run in them.
 
+use crate::common::background::Background;
+use crate::common::network::NetworkNamespace;
 use coracle_network::NetworkConfig;
 use std::future::Future;
-use std::io::{BufRead, BufReader};
 use std::net::IpAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 /// A process in its own network namespace, which the network code attaches like a pod.
-pub struct Sandbox(Child);
+pub struct Sandbox {
+    process: Background,
+}
 
 impl Sandbox {
     pub fn start() -> Sandbox {
-        let mut child = Command::new("unshare")
-            .args(["-n", "sh", "-c", "echo ready; exec sleep 1000"])
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap())
-            .read_line(&mut line)
-            .unwrap();
-        assert_eq!(line, "ready\n");
-        Sandbox(child)
+        let arguments = ["-n", "sh", "-c", "echo ready; exec sleep 1000"];
+        let (process, line) = Background::with_first_line(Command::new("unshare").args(arguments));
+        assert_eq!(line, "ready");
+        Sandbox { process }
     }
 
     pub fn pid(&self) -> i32 {
-        i32::try_from(self.0.id()).unwrap()
+        i32::try_from(self.process.0.id()).unwrap()
     }
 
     /// Runs a command in the namespace. Returns its output, or the output of a failed command as an error.
     pub fn run(&self, command: &str) -> Result<String, String> {
-        shell(&format!("nsenter -t {} -n {command}", self.0.id()))
+        shell(&format!("nsenter -t {} -n {command}", self.pid()))
     }
 
     /// Serves the namespace's list of connections to every client of `port`.
-    pub fn serve_connections(&self, port: u16) -> BackgroundProcess {
-        let command = format!(
-            "exec nsenter -t {} -n busybox nc -ll -p {port} -e busybox netstat -tn",
-            self.0.id()
-        );
-        let server = Command::new("sh").args(["-c", &command]).spawn().unwrap();
+    pub fn serve_connections(&self, port: u16) -> Background {
+        let line = format!("nc -ll -p {port} -e busybox netstat -tn");
+        let mut busybox = NetworkNamespace::of_process(self.pid()).command("busybox");
+        let server = Background::spawn(busybox.args(line.split(' ')));
         while !self
             .run("busybox netstat -ltn")
             .unwrap()
@@ -47,40 +41,18 @@ impl Sandbox {
         {
             std::thread::yield_now();
         }
-        BackgroundProcess(server)
+        server
     }
 
     /// Runs `work` on a thread in this namespace.
     pub fn inside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let net = std::fs::File::open(format!("/proc/{}/ns/net", self.0.id())).unwrap();
-        let inside = std::thread::spawn(move || {
-            nix::sched::setns(net, nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
-            work()
-        });
-        inside.join().unwrap()
+        NetworkNamespace::of_process(self.pid()).inside(work)
     }
 
     pub fn reaches(&self, address: impl Into<IpAddr>) -> bool {
         let address = address.into();
         self.run(&format!("busybox ping -c 1 -W 3 {address}"))
             .is_ok()
-    }
-}
-
-/// A process that is killed when dropped.
-pub struct BackgroundProcess(Child);
-
-impl Drop for BackgroundProcess {
-    fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
-    }
-}
-
-impl Drop for Sandbox {
-    fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
     }
 }
 

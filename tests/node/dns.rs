@@ -1,10 +1,10 @@
 //! Cluster DNS as pods see it: names of the cluster, and forwarding to an upstream resolver that the test runs.
 
 use crate::busybox::IMAGE;
+use crate::common::network::NetworkNamespace;
 use crate::common::{TestNode, WAIT_TIMEOUT, eventually, run};
 use crate::import_busybox;
 use std::net::{Ipv4Addr, UdpSocket};
-use std::panic::resume_unwind;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -99,14 +99,7 @@ pub fn find_sleep_process(seconds: u32) -> i32 {
 
 /// Runs `work` in the network namespace of process `pid`.
 pub fn in_network_of<T: Send>(pid: i32, work: impl FnOnce() -> T + Send) -> T {
-    let namespace = std::fs::File::open(format!("/proc/{pid}/ns/net")).unwrap();
-    std::thread::scope(|scope| {
-        let thread = scope.spawn(|| {
-            nix::sched::setns(&namespace, nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
-            work()
-        });
-        thread.join().unwrap_or_else(|panic| resume_unwind(panic))
-    })
+    NetworkNamespace::of_process(pid).inside(work)
 }
 
 fn dig(pid: i32, line: &str) -> String {

@@ -2,7 +2,7 @@
 //! <https://chromedevtools.github.io/devtools-protocol/>
 
 use crate::common::background::Background;
-use crate::common::lab::NetworkNamespace;
+use crate::common::network::NetworkNamespace;
 use crate::common::seen;
 use crate::common::{WAIT_TIMEOUT, eventually, is_root};
 use serde_json::{Value, json};
