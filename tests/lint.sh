@@ -48,7 +48,7 @@ lint_python() {
   while IFS= read -r directory; do
     modules=()
     for file in "${typed[@]}"; do [ "$(dirname "$file")" != "$directory" ] || modules+=("$file"); done
-    MYPYPATH=tests/endurance lint "mypy in $directory" \
+    MYPYPATH=tests/rig lint "mypy in $directory" \
       "$python" -m mypy --strict --scripts-are-modules --cache-dir target/mypy "${modules[@]}"
   done < <(dirname "${typed[@]}" | sort -u)
 }

@@ -5,7 +5,7 @@ import sys
 from functools import partial
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parent.with_name("endurance")))
+sys.path.append(str(Path(__file__).resolve().parent / "../rig"))
 
 import recorder
 import runner

@@ -1,4 +1,4 @@
-"""A board of the endurance lab that can run any release, at a fixed date."""
+"""A board that can run any release, at a fixed date."""
 
 import os
 import shutil

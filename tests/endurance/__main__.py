@@ -5,6 +5,8 @@ import sys
 from functools import partial
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parent / "../rig"))
+
 import ageing
 import clock
 import lab

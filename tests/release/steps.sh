@@ -112,7 +112,7 @@ check_packages() {
   privileged unshare --net sh -ec "ip link set lo up; $STATE/unpacked/usr/bin/coracle demo --once"
 }
 
-step compatibility "$HOST" 'the data, snapshots, volumes, channels and flags of earlier releases' tests/endurance
+step compatibility "$HOST" 'the data, snapshots, volumes, channels and flags of earlier releases'
 check_compatibility() { in_lab tests/compatibility check; }
 
 step upgrade "$HOST last-release" 'a rolling upgrade from the last release; CORACLE_LAST_RELEASE may name its binary'

@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 TIMEOUT_SECONDS = 120
 
-log = logging.getLogger("endurance")
+log = logging.getLogger("rig")
 
 
 class CheckError(Exception):
