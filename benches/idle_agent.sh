@@ -17,15 +17,7 @@ for node in $(seq 2 "$servers"); do join_node "$node" server; done
 kubectl create deployment web --image coracle.local/hello --replicas 3 > /dev/null
 kubectl expose deployment web --port 80 --target-port 8080 > /dev/null
 echo 1 > /proc/sys/net/ipv4/ip_forward
-for node in 8 9; do
-  ip netns add "node$node"
-  ip link add "link$node" up type veth peer name eth0 netns "node$node"
-  ip address add "10.98.24$node.254/24" dev "link$node"
-  ip -n "node$node" -batch - <<< "link set lo up
-    link set eth0 up
-    address add 10.98.24$node.1/24 dev eth0
-    route add default via 10.98.24$node.254"
-done
+for node in 8 9; do wire "$node" --subnet "10.98.24$node"; done
 join_node 8 agent
 join_node 9 agent --metered
 kubectl cordon node8 node9 > /dev/null

@@ -1,9 +1,9 @@
 # shellcheck shell=bash
-# Nodes on a switch, for scripts that run in a network and mount namespace of their own. Needs $coracle. Everything is
+# Nodes on the rig's switch, for scripts that run in a network and mount namespace of their own. Needs $coracle. Everything is
 # removed when the script ends; after a failure its function `diagnose` is called first.
 # shellcheck disable=SC2154
 
-NET=10.98.230
+RIG=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../rig")
 work=$(mktemp -d /var/tmp/coracle-cluster.XXXX)
 export KUBECONFIG=$work/1/data/admin.kubeconfig
 
@@ -23,14 +23,8 @@ eventually() {
 in_node() { nsenter "--net=/run/netns/node$1" "${@:2}"; }
 token() { "$coracle" token create --role "$1" 2> /dev/null | tail -1; }
 
-wire() {
-  ip netns add "node$1"
-  ip link add "link$1" up master switch type veth peer name eth0 address "$(printf 02:00:00:00:00:%02x "$1")" netns "node$1"
-  ip -n "node$1" -batch - <<< "link set lo up
-    link set eth0 up
-    address add $NET.$1/24 dev eth0
-    route add default via $NET.254"
-}
+# wire NUMBER [--subnet A.B.C]
+wire() { python3 -B "$RIG" wire "$@"; }
 
 # give_card NUMBER [COMMAND...]: the node's data will be on ext4 on a loop device, whose name is in `cards`. Its run directory is
 # in memory. The command may mount another file over the card's image, whose path it gets.
@@ -124,6 +118,4 @@ nodes=()
 trap finish EXIT
 mkdir -p /run/netns
 mount -t tmpfs none /run/netns
-ip -batch - <<< "link set lo up
-  link add switch up address 02:00:00:00:00:fe type bridge
-  address add $NET.254/24 dev switch"
+NET=$(python3 -B "$RIG" switch)

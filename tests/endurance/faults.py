@@ -7,7 +7,7 @@ from board import Board
 from card import WORN
 from checks import eventually, log, shell
 from cluster import Cluster
-from lab import NETWORK
+from network import NETWORK
 from plan import OFFSETS
 
 DAMAGED_FILES = [

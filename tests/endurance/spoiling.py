@@ -15,7 +15,8 @@ import shop
 from api import Json
 from checks import CheckError, eventually, log, require
 from cluster import Cluster
-from lab import GATEWAY, Lab
+from lab import Lab
+from network import GATEWAY
 from spoiled_case import Case
 
 AGREEMENT_PERCENT_MIN = 95

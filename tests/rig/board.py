@@ -10,10 +10,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import cgroups
+import network
 from card import FAST, Card
 from checks import TIMEOUT_SECONDS, require, shell
 from clock import Clock
-from lab import GATEWAY, NETWORK, Lab
+from lab import Lab
 
 INIT = Path(__file__).resolve().with_name("init.sh")
 EXT4_IOC_SHUTDOWN = 0x8004587D
@@ -26,7 +27,7 @@ class Board:
         self.number = number
         self.role = role
         self.name = f"node{number}"
-        self.address = f"{NETWORK}.{number}"
+        self.address = f"{network.NETWORK}.{number}"
         self.cgroup = f"{lab.name}-{number}"
         self.log = lab.logs / f"{self.name}.log"
         self.card = Card(lab.work / f"card{number}", self.cgroup, cleanup)
@@ -50,6 +51,10 @@ class Board:
     def data(self) -> Path:
         return self.root / "var/lib/coracle"
 
+    @property
+    def network_namespace(self) -> str:
+        return f"/proc/{self._init_pid}/ns/net"
+
     def node_pid(self) -> str:
         return (self.root / "run/node.pid").read_text().strip()
 
@@ -64,12 +69,7 @@ class Board:
         self.run(f"sh -c 'kill -{name} $(cat /run/node.pid)'", check=False)
 
     def configure_link(self) -> None:
-        self.run(f"""ip -batch - <<END
-            link set lo up
-            link set eth0 up
-            address flush eth0 scope global
-            address add {self.address}/24 dev eth0
-            route replace default via {GATEWAY}\nEND""")
+        network.set_address(self.network_namespace, self.address)
 
     def node_command(self) -> str:
         return f"""{self.lab.binary} up --node-name {self.name} --cgroup-root {self.cgroup} --profile {self.profile}
@@ -95,8 +95,7 @@ class Board:
 
         cgroups.account_memory(self.cgroup, self._init_pid)
         self.clock.attach(self.root)
-        peer = f"eth0 address 02:00:00:00:00:{self.number:02x} netns {self._init_pid}"
-        shell(f"ip link add {self.name} up master switch type veth peer {peer}")
+        network.connect(self.network_namespace, self.number, self.name)
         self.configure_link()
 
         before_start()

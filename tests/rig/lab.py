@@ -9,10 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import images
+import network
 from checks import shell
-
-NETWORK = "10.98.213"
-GATEWAY = f"{NETWORK}.254"
 
 CLONE_NEWNS = 0x0002_0000
 CLONE_NEWNET = 0x4000_0000
@@ -49,11 +47,8 @@ def enter(binary: Path, logs: Path) -> Iterator[Lab]:
     os.environ["HOME"] = str(work)
     shell(f"mount --make-rprivate /; mount -t tmpfs none {work}")
     try:
-        shell(f"""
-            mkdir {work}/images
-            ip link set lo up
-            ip link add switch up address 02:00:00:00:00:fe type bridge
-            ip address add {GATEWAY}/24 dev switch""")
+        network.create_switch()
+        (work / "images").mkdir()
         (work / "images/shell.tar").write_bytes(images.archive(images.SHELL_TAGS, images.shell_files()))
 
         # A build may replace the binary during a long run.

@@ -11,7 +11,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import images
 from checks import log, shell
-from lab import GATEWAY, Lab
+from lab import Lab
+from network import GATEWAY
 
 PORT = 5000
 HOST = f"{GATEWAY}:{PORT}"
