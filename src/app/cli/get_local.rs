@@ -11,8 +11,7 @@ pub fn session(args: &ClientArgs) -> Result<Session, anyhow::Error> {
         args.kubeconfig.is_none() && args.context.is_none(),
         "--local reads from the node on this host (--data-dir) and cannot be combined with --kubeconfig or --context"
     );
-    let (client, certificate_authority) = match coracle_agent_cache::local::connect(&args.data_dir)?
-    {
+    let (client, certificate_authority) = match coracle_node::local_view::connect(&args.data_dir)? {
         Some(client) => (client, None),
         None => own_store(args)?,
     };

@@ -172,10 +172,10 @@ impl Node {
             replica.clone().run_flusher(self.stop.child_token()),
         );
         self.watch_storage(config, ObjectStore::Replica(replica.clone()))?;
-        let listener = coracle_agent_cache::local::listen(&directory)
+        let listener = crate::local_view::listen(&directory)
             .with_context(|| format!("{}: its socket", directory.display()))?;
-        let view = coracle_agent_cache::local::view(replica.clone(), &config.data_dir);
-        let reading = coracle_agent_cache::local::serve(listener, view, self.stop.child_token());
+        let view = crate::local_view::view(replica.clone(), &config.data_dir);
+        let reading = crate::local_view::serve(listener, view, self.stop.child_token());
         self.run("replica socket", reading);
         let count_connected = move || super::transport::api_gateway::servers(&mesh).count();
         let client = Client::new(ReplicaTransport::new(servers, count_connected, replica).await);

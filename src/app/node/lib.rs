@@ -11,6 +11,7 @@ mod failover;
 mod hub;
 mod hub_rollouts;
 mod leadership;
+pub mod local_view;
 pub mod membership;
 pub mod network;
 mod pki;

@@ -4,7 +4,7 @@
 //! [`transport`] sits between the kubelet and the servers and stores what passes: this node's pods, Services,
 //! EndpointSlices, NetworkPolicies, Namespaces, and every object and token that the kubelet requests by name. If no
 //! server answers, it responds from the replica. Events are stored until a server accepts them ([`events`]). `coracle
-//! get --local` reads the replica ([`view`], through the socket of [`local`]).
+//! get --local` reads the replica through the node's `local_view`.
 //!
 //! - Servers' answers always have priority over the replica and update it.
 //! - Only reads that accept an old state (`resourceVersion=0`, single objects) are answered from the replica; a request
@@ -18,16 +18,14 @@
 
 mod buffered_engine;
 mod events;
-pub mod local;
 pub mod references;
 mod request;
-mod responses;
+pub mod responses;
 mod rows;
 mod stream;
 mod tokens;
 pub mod transport;
 mod urgency;
-pub mod view;
 
 pub use rows::Lookup;
 
@@ -136,7 +134,7 @@ impl Replica {
     }
 
     /// Looks up an object.
-    async fn find(&self, key: &Key) -> Lookup {
+    pub async fn find(&self, key: &Key) -> Lookup {
         let key = key.clone();
         self.run_blocking(move |rows| rows.get(&key))
             .await
@@ -144,13 +142,13 @@ impl Replica {
     }
 
     /// Objects whose keys start with `prefix`, sorted by key. `None`: they cannot be read.
-    async fn list(&self, prefix: impl Into<String>) -> Option<Vec<(Key, Bytes)>> {
+    pub async fn list(&self, prefix: impl Into<String>) -> Option<Vec<(Key, Bytes)>> {
         let prefix = prefix.into();
         self.run_blocking(move |rows| rows.list(&prefix)).await
     }
 
     /// Stores an object; `None`: it does not exist.
-    async fn store(&self, key: Key, json: Option<Bytes>) {
+    pub async fn store(&self, key: Key, json: Option<Bytes>) {
         self.update(move |rows| rows.put(&[(key, json)], Urgency::Now))
             .await;
     }

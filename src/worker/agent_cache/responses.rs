@@ -1,14 +1,20 @@
 //! API responses made from the replica.
 
 use axum::body::Body;
+use axum::response::IntoResponse;
 use bytes::Bytes;
-use coracle_api::status::json_response;
 use coracle_store::Key;
-use http::Response;
+use http::{Response, StatusCode, header};
 use serde_json::json;
 
-pub fn object(code: u16, json: Bytes) -> Response<Body> {
-    json_response(code, json)
+pub fn object(code: u16, json: impl Into<Body>) -> Response<Body> {
+    let status = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    (
+        status,
+        [(header::CONTENT_TYPE, "application/json")],
+        json.into(),
+    )
+        .into_response()
 }
 
 /// A list response from stored objects.
@@ -25,33 +31,29 @@ pub fn list(version: &str, objects: impl Iterator<Item = Bytes>) -> Response<Bod
         text.extend_from_slice(&json);
     }
     text.extend_from_slice(b"]}");
-    json_response(200, text)
+    object(200, text)
 }
 
-fn status(code: u16, reason: &str, message: &str) -> Response<Body> {
+pub fn refused(code: u16, reason: &str, message: &str) -> Response<Body> {
     let status = json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "message": message, "reason": reason, "code": code,
     });
-    json_response(code, status.to_string())
+    object(code, status.to_string())
 }
 
 pub fn not_found(key: &Key) -> Response<Body> {
     let mut parts = key.0.split('/');
     let (plural, name) = (parts.next().unwrap_or_default(), parts.next_back());
     let message = format!("{plural} {:?} not found", name.unwrap_or_default());
-    status(404, "NotFound", &message)
+    refused(404, "NotFound", &message)
 }
 
 /// Makes the client list again before it watches.
 pub fn expired() -> Response<Body> {
     let message =
         "the list came from this node's replica; servers are available again, list from them";
-    status(410, "Expired", message)
-}
-
-pub fn refused(code: u16, reason: &str, message: &str) -> Response<Body> {
-    status(code, reason, message)
+    refused(410, "Expired", message)
 }
 
 #[cfg(test)]

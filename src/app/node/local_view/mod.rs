@@ -1,10 +1,12 @@
-//! Local access to the replica: through a socket in its directory while the node runs, otherwise from the disk.
+//! Local access to an agent's replica: through a socket in its directory while the node runs, otherwise from the disk.
 //! Only the directory's owner has access (0700), because it contains Secrets.
 
-use super::view::ReplicaView;
-use super::{Replica, directory};
+mod api;
+
 use anyhow::Context;
+use api::ReplicaView;
 use axum::body::Body;
+use coracle_agent_cache::{Replica, directory};
 use coracle_client::https::{ConnectionUse, Dial, HttpsTransport, Stream};
 use coracle_client::kubeconfig::Endpoint;
 use coracle_client::{Client, ClientError, Transport};

@@ -1,10 +1,9 @@
 //! A small read-only API for the replica, used by `coracle get --local`.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/>
 
-use super::rows::Lookup;
-use super::{Replica, responses};
 use axum::body::Body;
 use bytes::Bytes;
+use coracle_agent_cache::{Lookup, Replica, responses};
 use coracle_api::kinds::{self, Kind};
 use coracle_api::table::{IncludeObject, table};
 use coracle_client::{ClientError, Transport};
