@@ -57,7 +57,6 @@ mod runner_tests;
 #[cfg(test)]
 mod simulation;
 
-pub use daemon_set::may_run_on;
 pub use pod_garbage_collector::{Capacity, CapacitySource};
 pub use storage::replacement;
 

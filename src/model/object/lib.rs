@@ -21,6 +21,7 @@ pub mod json_path;
 pub mod json_text;
 pub mod names;
 pub mod node_selector;
+pub mod placement;
 pub mod pod;
 pub mod quantity;
 pub mod quota;

@@ -13,8 +13,6 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-pub use nodes::may_run_on;
-
 use super::action::{Action, Plan, Target};
 use super::cluster_state::{self, Change, ClusterState, Key, ObjectId, controller, key};
 use super::controller_revisions::{self, LABEL, NewestRevision};

@@ -1,27 +1,11 @@
 //! Decides which nodes need a pod of a DaemonSet, and maps its pods to nodes.
 
-use crate::cluster_state::{self, ClusterState, PodView};
-use coracle_object::node_selector;
-use coracle_object::taint::is_tolerated;
+use crate::cluster_state::{ClusterState, PodView};
+use coracle_object::placement::{daemon_tolerations, should_run_on};
 use k8s_openapi::api::apps::v1::DaemonSet;
-use k8s_openapi::api::core::v1::{Node, PodSpec, Toleration};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// Tolerations that every DaemonSet pod gets, so that it stays on nodes with problems.
-/// <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/#taints-and-tolerations>
-const DEFAULT_TOLERATIONS: [(&str, &str); 6] = [
-    ("node.kubernetes.io/not-ready", "NoExecute"),
-    ("node.kubernetes.io/unreachable", "NoExecute"),
-    ("node.kubernetes.io/disk-pressure", "NoSchedule"),
-    ("node.kubernetes.io/memory-pressure", "NoSchedule"),
-    ("node.kubernetes.io/pid-pressure", "NoSchedule"),
-    ("node.kubernetes.io/unschedulable", "NoSchedule"),
-];
-/// Pods with host networking can also run before the pod network is ready.
-const HOST_NETWORK_TOLERATION: (&str, &str) =
-    ("node.kubernetes.io/network-unavailable", "NoSchedule");
 
 /// One node and the set's pods on it.
 #[derive(Debug, Default)]
@@ -58,7 +42,7 @@ impl DaemonNodes {
 
 pub fn daemon_nodes(state: &ClusterState, set: &DaemonSet, pods: &[Arc<PodView>]) -> DaemonNodes {
     let spec = set.spec.template.spec.clone().unwrap_or_default();
-    let tolerations = tolerations(&spec);
+    let tolerations = daemon_tolerations(&spec);
     let mut nodes = DaemonNodes::default();
     for node in state.nodes.iter() {
         let (runs, stays) = should_run_on(&spec, &tolerations, node);
@@ -102,75 +86,4 @@ fn order(pod: &PodView) -> (Reverse<bool>, Option<jiff::Timestamp>, &str) {
         created,
         pod.metadata.name.as_deref().unwrap_or_default(),
     )
-}
-
-/// Whether the node's name, labels and taints allow a new pod. A DaemonSet's pods tolerate more than their template says.
-pub fn may_run_on(spec: &PodSpec, is_daemon: bool, node: &Node) -> bool {
-    let tolerations = if is_daemon {
-        tolerations(spec)
-    } else {
-        spec.tolerations.clone().unwrap_or_default()
-    };
-    should_run_on(spec, &tolerations, node).0
-}
-
-/// Whether the node should run a pod, and whether an existing pod may continue (upstream's `nodeShouldRunDaemonPod`).
-fn should_run_on(spec: &PodSpec, tolerations: &[Toleration], node: &Node) -> (bool, bool) {
-    let name = node.metadata.name.as_deref().unwrap_or_default();
-    let labels = cluster_state::labels(&node.metadata);
-    let named = spec.node_name.as_deref().unwrap_or_default();
-    let selected = spec.node_selector.iter().flatten();
-    let mut selected = selected.into_iter();
-    let affinity = spec
-        .affinity
-        .as_ref()
-        .and_then(|a| a.node_affinity.as_ref());
-    let required = affinity.and_then(|a| {
-        a.required_during_scheduling_ignored_during_execution
-            .as_ref()
-    });
-    let is_selected = (named.is_empty() || named == name)
-        && selected.all(|(key, value)| labels.get(key) == Some(value))
-        && required.is_none_or(|selector| node_selector::matches(selector, name, labels));
-    if !is_selected {
-        return (false, false);
-    }
-    let taints = node.spec.iter().flat_map(|s| s.taints.iter().flatten());
-    let minded: Vec<&str> = taints
-        .filter(|taint| !is_tolerated(taint, tolerations))
-        .map(|taint| taint.effect.as_str())
-        .collect();
-    let runs = !minded
-        .iter()
-        .any(|e| matches!(*e, "NoSchedule" | "NoExecute"));
-    (runs, !minded.contains(&"NoExecute"))
-}
-
-/// The template's tolerations, and those added to every DaemonSet pod.
-pub fn tolerations(spec: &PodSpec) -> Vec<Toleration> {
-    let mut all = spec.tolerations.clone().unwrap_or_default();
-    let network = Some(HOST_NETWORK_TOLERATION).filter(|_| spec.host_network == Some(true));
-    for (key, effect) in DEFAULT_TOLERATIONS.into_iter().chain(network) {
-        let toleration = Toleration {
-            key: Some(key.to_owned()),
-            operator: Some("Exists".to_owned()),
-            effect: Some(effect.to_owned()),
-            ..Toleration::default()
-        };
-        let is_same = |t: &&mut Toleration| {
-            let value = t.value.as_deref().unwrap_or_default();
-            (&t.key, &t.operator, &t.effect, value)
-                == (
-                    &toleration.key,
-                    &toleration.operator,
-                    &toleration.effect,
-                    "",
-                )
-        };
-        match all.iter_mut().find(is_same) {
-            Some(same) => *same = toleration,
-            None => all.push(toleration),
-        }
-    }
-    all
 }

@@ -1,12 +1,12 @@
 //! The pods of a DaemonSet: their creation and availability.
 
-use super::nodes;
 use crate::action::{Action, ERROR, NAME, Target};
 use crate::cluster_state::PodView;
 use crate::controller_revisions::LABEL;
 use crate::owner_references;
 use crate::replacement_back_off::FAILURES_ANNOTATION;
 use coracle_client::recorder::Kind;
+use coracle_object::placement::daemon_tolerations;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{
@@ -26,7 +26,7 @@ pub fn create(set: &DaemonSet, node: &str, hash: &str, failures: u32) -> Action 
         annotations.insert(FAILURES_ANNOTATION.to_owned(), failures.to_string());
     }
     let mut spec = set.spec.template.spec.clone().unwrap_or_default();
-    spec.tolerations = Some(nodes::tolerations(&spec));
+    spec.tolerations = Some(daemon_tolerations(&spec));
     pin_to_node(&mut spec, node);
     let object = json!({
         "metadata": {

@@ -79,6 +79,6 @@ impl Placement {
     }
 
     pub fn allows(&self, node: &Node) -> bool {
-        coracle_controllers::may_run_on(&self.spec, self.is_daemon, node)
+        coracle_object::placement::may_run_on(&self.spec, self.is_daemon, node)
     }
 }

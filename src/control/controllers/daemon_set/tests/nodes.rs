@@ -1,8 +1,8 @@
 //! Which nodes get a pod, and how finished pods are replaced.
 
 use super::*;
-use crate::daemon_set::nodes::tolerations;
 use crate::replacement_back_off::FAILURES_ANNOTATION;
+use coracle_object::placement::daemon_tolerations;
 use k8s_openapi::api::core::v1::PodSpec;
 
 #[test]
@@ -198,7 +198,7 @@ fn a_new_leader_replaces_finished_pods_and_keeps_their_count_of_failures() {
 fn default_tolerations() {
     let keys = |spec: Value| -> Vec<String> {
         let spec = PodSpec::deserialize(spec).unwrap();
-        let all = tolerations(&spec).into_iter();
+        let all = daemon_tolerations(&spec).into_iter();
         all.map(|t| {
             let key = t.key.unwrap();
             format!(
