@@ -13,6 +13,7 @@ mod page_cache;
 pub mod processes;
 mod remove;
 mod replace;
+pub mod tar_entries;
 pub mod writers;
 
 pub use directory_lock::{DirectoryLock, LockError, lock_directory};

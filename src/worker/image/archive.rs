@@ -9,7 +9,7 @@ use super::decompress::decompress;
 use super::digest::{Digest, HashingReader};
 use super::durable::TempDir;
 use super::manifest::DOCUMENT_BYTES_MAX;
-use super::tar_entries::HeaderLimit;
+use coracle_host::tar_entries::HeaderLimit;
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -59,7 +59,7 @@ impl Spool {
         let plain =
             decompress(stream).map_err(|error| invalid_archive(innermost_message(&error)))?;
         let limit = HeaderLimit::default();
-        let mut archive = limit.archive(plain);
+        let mut archive = tar::Archive::new(limit.reader(plain));
         let mut total = 0;
         let mut entries = archive
             .entries()

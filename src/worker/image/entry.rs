@@ -5,8 +5,8 @@
 //! [`check_device`].
 
 use super::sparse::{self, SparseFile};
-use super::tar_entries::{HeaderLimit, LimitedReader};
 use super::tree::{LayerPath, PATH_BYTES_MAX};
+use coracle_host::tar_entries::{HeaderLimit, LimitedReader};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -111,7 +111,7 @@ pub(super) fn for_each_entry<R: Read>(
     mut act: impl FnMut(&PlannedEntry, &mut Data<'_, '_, R>) -> Result<(), UnpackError>,
 ) -> Result<(), UnpackError> {
     let limit = HeaderLimit::default();
-    let mut archive = limit.archive(stream);
+    let mut archive = tar::Archive::new(limit.reader(stream));
     let mut entries = archive.entries().map_err(UnpackError::Source)?;
     let mut count = 0;
     loop {

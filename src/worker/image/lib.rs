@@ -49,7 +49,6 @@ mod shared_libraries;
 mod slots;
 mod sources;
 mod sparse;
-pub mod tar_entries;
 mod tar_record;
 mod tree;
 mod types;

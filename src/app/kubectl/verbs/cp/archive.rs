@@ -31,8 +31,8 @@ pub fn unpack(input: impl Read, source: &str, destination: &Path) -> io::Result<
         Some(name) if destination.is_dir() => destination.join(name),
         _ => destination.to_owned(),
     };
-    let limit = coracle_image::tar_entries::HeaderLimit::default();
-    let mut archive = limit.archive(input);
+    let limit = coracle_host::tar_entries::HeaderLimit::default();
+    let mut archive = tar::Archive::new(limit.reader(input));
     let mut found = false;
     let mut entries = archive.entries()?;
     while let Some(entry) = limit.next(&mut entries) {

@@ -17,14 +17,14 @@ impl Default for HeaderLimit {
 }
 
 impl HeaderLimit {
-    pub fn archive<R: Read>(&self, stream: R) -> tar::Archive<LimitedReader<'_, R>> {
-        tar::Archive::new(LimitedReader {
+    pub fn reader<R: Read>(&self, stream: R) -> LimitedReader<'_, R> {
+        LimitedReader {
             inner: stream,
             left: &self.0,
-        })
+        }
     }
 
-    /// The next entry of [`HeaderLimit::archive`]. Unread data of the entry before counts as headers.
+    /// The next entry of an archive on [`HeaderLimit::reader`]. Unread data of the entry before counts as headers.
     pub fn next<T>(&self, entries: &mut impl Iterator<Item = T>) -> Option<T> {
         self.0.set(HEADER_BYTES_MAX);
         let entry = entries.next();
