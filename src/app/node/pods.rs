@@ -201,6 +201,7 @@ impl Node {
             catalog,
             replicated_volumes,
             heartbeat: role.heartbeat,
+            node_metrics: crate::transport::metrics::encode,
         };
         let node_ip = self.follow_addresses(config.mesh_listen, ranges.cluster.v6.is_some());
         let kubelet_config = KubeletConfig {

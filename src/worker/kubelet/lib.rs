@@ -41,6 +41,7 @@ use ::http::{Request, Response};
 use axum::body::Body;
 use coracle_client::Client;
 use coracle_containment::Work;
+use coracle_exposition::TextEncoder;
 use coracle_image::Images;
 use coracle_network::catalog::Catalog;
 use coracle_network::policy::Policies;
@@ -127,12 +128,15 @@ pub struct KubeletDeps {
     pub catalog: Catalog,
     pub replicated_volumes: Arc<coracle_volumes::Volumes>,
     pub heartbeat: Heartbeat,
+    /// Adds the metrics of the node's other parts to `/metrics`.
+    pub node_metrics: fn(&mut TextEncoder),
 }
 
 /// Shared by all workers.
 struct Context {
     /// This node pays for its bytes.
     is_metered: bool,
+    node_metrics: fn(&mut TextEncoder),
     node_name: String,
     client: Client,
     runtime: Arc<Runtime>,
@@ -289,6 +293,7 @@ impl Kubelet {
         ));
         let ctx = Arc::new(Context {
             is_metered: parts.heartbeat.interval.is_some(),
+            node_metrics: parts.node_metrics,
             exclusive_claims: volumes::exclusive::ExclusiveClaims::default(),
             local_volumes: health::local_volumes::LocalVolumes::default(),
             pauses: volumes::claim_pause::Pauses::new(parts.runtime.limiter(), &dirs.run),

@@ -6,5 +6,6 @@ pub(crate) mod http_message;
 pub(crate) mod kubelet_port;
 pub(crate) mod kubelet_proxy;
 pub(crate) mod leader_forwarding;
+pub(crate) mod metrics;
 pub(crate) mod neighbours;
 pub(crate) mod raft;

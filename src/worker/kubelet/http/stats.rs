@@ -161,18 +161,7 @@ pub async fn metrics(State(server): State<Server>) -> Response<Body> {
         "Crashes of the node process since the boot or the last upgrade",
     )
     .sample(&[], report.crashes);
-    text.family(
-        "coracle_mesh_bytes_total",
-        Counter,
-        "Bytes between this node and others, by purpose",
-    );
-    for (purpose, bytes) in coracle_mesh::usage::by_purpose() {
-        text.sample(&[("purpose", &purpose), ("direction", "sent")], bytes.sent);
-        text.sample(
-            &[("purpose", &purpose), ("direction", "received")],
-            bytes.received,
-        );
-    }
+    (server.ctx.node_metrics)(&mut text);
     let volumes = measure_claims(&server).await;
     claims::encode(&mut text, &volumes);
     exposition::process(&mut text);
