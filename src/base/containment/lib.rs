@@ -15,7 +15,6 @@ pub mod planted;
 mod record_file;
 mod runaway;
 mod signals;
-pub mod storage;
 mod work;
 
 #[cfg(test)]
@@ -23,7 +22,7 @@ mod tests;
 
 pub use faults::{Cause, Fault, PAUSE, Report};
 pub use history::{open, report};
-pub use panics::{Panicked, install_panic_hook};
+pub use panics::{MarkOnPanic, Panicked, install_panic_hook};
 pub use record_file::remove;
 pub use runaway::count_allocation;
 pub use work::{Kind, Work, current_part, inherit, object_version, spawn_blocking, task};

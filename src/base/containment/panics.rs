@@ -2,8 +2,10 @@
 
 use crate::faults::Cause;
 use crate::{history, notes, signals};
+use parking_lot::Mutex;
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, resume_unwind};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// After a panic in these sources the replicated state may be half changed.
@@ -15,6 +17,7 @@ const FATAL_SOURCES: [&str; 4] = [
 ];
 const SLED: &str = "/sled-";
 
+static PANIC_MARK: Mutex<Option<PathBuf>> = Mutex::new(None);
 static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
@@ -43,7 +46,7 @@ pub fn install_panic_hook() {
                 .location()
                 .is_some_and(|place| place.file().contains(SLED))
             {
-                crate::storage::mark_panic();
+                mark_panic();
             }
             signals::mark(Cause::Panic, notes::held_slot());
             std::process::abort();
@@ -78,10 +81,34 @@ pub fn catch<T>(code: impl FnOnce() -> T) -> Result<T, Panicked> {
     result.map_err(|_| Panicked)
 }
 
+/// While it exists, a panic that aborts the process creates a file first. sled panics over some damaged files, also on
+/// its own threads; the file tells the next process so.
+#[derive(Debug)]
+pub struct MarkOnPanic(());
+
+impl MarkOnPanic {
+    pub fn new(path: &Path) -> MarkOnPanic {
+        *PANIC_MARK.lock() = Some(path.to_owned());
+        MarkOnPanic(())
+    }
+}
+
+impl Drop for MarkOnPanic {
+    fn drop(&mut self) {
+        *PANIC_MARK.lock() = None;
+    }
+}
+
+fn mark_panic() {
+    if let Some(path) = &*PANIC_MARK.lock() {
+        // Without the file, the next process panics here again.
+        let _ = std::fs::write(path, "");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::path::Path;
 
     #[test]
     fn fatal_sources_name_existing_crates() {

@@ -12,5 +12,6 @@ pub mod forecast;
 mod host_code;
 pub mod host_problems;
 pub mod path_checks;
+pub mod storage;
 
 pub use host_code::HostCode;

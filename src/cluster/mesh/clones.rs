@@ -8,7 +8,7 @@ use super::service::Service;
 use super::state::{MeshState, PeerEntry};
 use super::wire::CloseCode;
 use bytes::Bytes;
-use coracle_containment::storage::report_problem;
+use coracle_node_health::storage::report_problem;
 use quinn::{Connection, ConnectionError};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -6,7 +6,7 @@ use super::disk::Disk;
 use super::engine::{Batch, Engine, EngineError, Rows};
 use super::key_filter::KeyFilter;
 use bytes::Bytes;
-use coracle_containment::storage::MarkOnPanic;
+use coracle_containment::MarkOnPanic;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

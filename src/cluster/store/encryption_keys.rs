@@ -10,7 +10,7 @@ use super::key_encryption_key::KeyEncryptionKey;
 use bytes::Bytes;
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
-use coracle_containment::storage::report_repair;
+use coracle_node_health::storage::report_repair;
 use data_encoding::HEXLOWER;
 use parking_lot::RwLock;
 use ring::rand::{SecureRandom, SystemRandom};

@@ -30,7 +30,7 @@ mod urgency;
 pub use rows::Lookup;
 
 use bytes::Bytes;
-use coracle_containment::storage::report_repair;
+use coracle_node_health::storage::report_repair;
 use coracle_store::disk::Disk;
 use coracle_store::engine::EngineError;
 use coracle_store::{Key, StdDisk, encryption_keys};

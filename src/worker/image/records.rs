@@ -6,8 +6,8 @@
 use super::digest::Digest;
 use super::durable::sync_parent;
 use super::{Image, ImageConfig, ImageError};
-use coracle_containment::storage::report_repair;
 use coracle_host::mirror;
+use coracle_node_health::storage::report_repair;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

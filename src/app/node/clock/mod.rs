@@ -7,11 +7,11 @@ mod decide;
 mod system;
 
 use super::membership::server_discovery::servers;
-use coracle_containment::storage::report_problem;
 use coracle_host::back_off::exponential;
 use coracle_mesh::rpc::{self, Message, Router};
 use coracle_mesh::time_floor::UnixSeconds;
 use coracle_mesh::{CallError, Mesh, Peer, PeerId, PeerState, Reason, Service};
+use coracle_node_health::storage::report_problem;
 use coracle_object::clock;
 use coracle_raft::MembershipControl;
 use decide::{Clocks, Source, TOLERANCE_MS, is_within};

@@ -2,8 +2,8 @@
 
 use super::host_record::HostRecord;
 use super::reserve;
-use coracle_containment::storage::report_repair;
 use coracle_host::lock_directory;
+use coracle_node_health::storage::report_repair;
 use coracle_raft::FREE_BYTES_MIN;
 use coracle_runtime::cgroups::{layout, limits::Limiter};
 use coracle_store::StdDisk;
@@ -132,7 +132,7 @@ fn thaw(record: &HostRecord) {
     if let Err(error) = thawed {
         let message =
             format!("pods that were paused for a start on a full disk cannot be resumed: {error}");
-        coracle_containment::storage::report_problem(
+        coracle_node_health::storage::report_problem(
             message,
             "restart the node",
             Duration::from_hours(24),

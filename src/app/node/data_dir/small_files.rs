@@ -1,7 +1,7 @@
 //! The small files that have a second copy.
 
-use coracle_containment::storage::{report_problem, report_repair};
 use coracle_host::mirror;
+use coracle_node_health::storage::{report_problem, report_repair};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 
 use coracle_agent_cache::Replica;
 use coracle_client::{Client, PatchType};
-use coracle_containment::storage::{self, Fault, Reason};
+use coracle_node_health::storage::{self, Fault, Reason};
 use coracle_raft::{FREE_BYTES_MIN, StoreScrub};
 use coracle_store::disk::Disk;
 use coracle_store::{StdDisk, is_out_of_inodes};

@@ -1,6 +1,5 @@
 //! Gets the cluster's keys from another server when both copies are lost here.
 
-use coracle_containment::storage::report_repair;
 use coracle_host::mirror;
 use coracle_mesh::identity::{
     AUTHORITY_FILES, Authority, IdentityError, KeyFiles, collect_keys, install_keys,
@@ -8,6 +7,7 @@ use coracle_mesh::identity::{
 use coracle_mesh::rpc::{self, Message, Router};
 use coracle_mesh::token_keys::{TOKEN_KEY_FILES, TokenKeys};
 use coracle_mesh::{Mesh, Peer, PeerId, Reason, Refusal, Service};
+use coracle_node_health::storage::report_repair;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -10,7 +10,7 @@
 
 use super::notify;
 use anyhow::Context;
-use coracle_containment::storage::{self, Fault, Reason};
+use coracle_node_health::storage::{self, Fault, Reason};
 use nix::sys::statvfs::{FsFlags, statvfs};
 use std::fs::File;
 use std::io::Write;

@@ -22,7 +22,7 @@ use super::membership::takeover::LEGACY_MEMBER;
 use super::snapshot::{local, stream};
 use super::state_machine::Progress;
 use super::{FREE_BYTES_MIN, NodeId, OpenError};
-use coracle_containment::storage::report_repair;
+use coracle_node_health::storage::report_repair;
 use coracle_profile::StoreProfile;
 use coracle_store::digest_engine::{DigestEngine, Trust};
 use coracle_store::disk::Disk;

@@ -5,7 +5,7 @@ use crate::log::segments::Segments;
 use crate::snapshot::local::LocalSnapshot;
 use crate::transport::wire::{Answer, Request};
 use crate::{NodeId, Raft, status};
-use coracle_containment::storage::report_repair;
+use coracle_node_health::storage::report_repair;
 use coracle_store::digest_engine::{Digest, DigestEngine};
 use coracle_store::encryption_keys::EncryptionKeys;
 use coracle_store::engine::{Engine, EngineError};

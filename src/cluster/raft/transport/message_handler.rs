@@ -10,7 +10,7 @@ use crate::snapshot::receiver::SnapshotReceiver;
 use crate::types::Vote;
 use crate::{NodeId, Types, WriteError};
 use bytes::Bytes;
-use coracle_containment::storage::report_repair;
+use coracle_node_health::storage::report_repair;
 use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest, VoteResponse};
 use std::sync::Arc;
 use tokio::sync::Semaphore;

@@ -4,7 +4,7 @@
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, Call};
 use axum::body::Body;
-use coracle_containment::storage;
+use coracle_node_health::storage;
 use coracle_raft::ReadError;
 use coracle_store::{Key, Page, Revision, Stored};
 use http::{HeaderValue, Response, StatusCode, Uri, header};

@@ -2,7 +2,7 @@
 
 use super::{Code, ObjectName, Problem, Severity};
 use crate::cause::Cause;
-use coracle_containment::storage::{Notice, Reason, Report};
+use coracle_node_health::storage::{Notice, Reason, Report};
 
 pub fn storage_problems(node: &str, report: &Report) -> Vec<Problem> {
     let problem = |code, severity, cause| {

@@ -71,7 +71,7 @@ impl Disks {
 
             let shortage = disk.room.by_level_and_trend(&usable, Instant::now());
             let is_named =
-                ctx.pressure.borrow().disk || coracle_containment::storage::fault().is_some();
+                ctx.pressure.borrow().disk || coracle_node_health::storage::fault().is_some();
             let problem = shortage.filter(|_| !is_named).map(|shortage| HostProblem {
                 predicate: format!("{} on its {name} disk, and evicts pods before that is quite full", shortage.predicate),
                 remedy: format!(

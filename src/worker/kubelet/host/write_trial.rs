@@ -1,9 +1,9 @@
 //! Tries whether the disk takes a write. That wears a card, so it only happens on request, and after a failure.
 
 use crate::stats::daily_writes::written_sectors;
-use coracle_containment::storage;
 use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
+use coracle_node_health::storage;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;

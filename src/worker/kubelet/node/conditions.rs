@@ -3,8 +3,8 @@
 use crate::eviction::Pressure;
 use crate::host::power_status::PowerStatus;
 use crate::pod::status::time;
-use coracle_containment::storage::Fault;
 use coracle_node_health::host_problems;
+use coracle_node_health::storage::Fault;
 use k8s_openapi::api::core::v1::NodeCondition;
 
 /// A condition's type, and its reason and message when true and when false.

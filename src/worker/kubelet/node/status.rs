@@ -13,9 +13,9 @@ use crate::host::power_status::{PowerStatus, Sensors};
 use crate::manager::Pods;
 use coracle_client::informer::{Scope, informer};
 use coracle_client::{Client, ClientError, PatchType};
-use coracle_containment::storage::{self, Fault};
 use coracle_image::Images;
 use coracle_node_health::host_problems;
+use coracle_node_health::storage::{self, Fault};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{
     ContainerImage, DaemonEndpoint, Node, NodeAddress, NodeDaemonEndpoints, NodeFeatures, NodeSpec,

@@ -445,7 +445,7 @@ impl Volumes {
                     .delete::<Pod>(pod.namespace.as_deref(), &name, &params)
                     .await
                     .map_err(|error| error.to_string())?;
-                coracle_containment::storage::report_repair(format!(
+                coracle_node_health::storage::report_repair(format!(
                     "the mount of the volume {} has failed, so the pod {name} was deleted",
                     copy.name
                 ));

@@ -4,7 +4,6 @@
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -51,7 +50,6 @@ pub struct Report {
 static FAULT: LazyLock<watch::Sender<Option<Fault>>> = LazyLock::new(watch::Sender::default);
 /// Each with the end of its display.
 static NOTICES: Mutex<Vec<(Notice, Instant)>> = Mutex::new(Vec::new());
-static PANIC_MARK: Mutex<Option<PathBuf>> = Mutex::new(None);
 
 pub fn fault() -> Option<Fault> {
     FAULT.borrow().clone()
@@ -115,30 +113,5 @@ pub fn report() -> Report {
     Report {
         fault: fault(),
         notices: shown.map(|(notice, _)| notice.clone()).collect(),
-    }
-}
-
-/// While it exists, a panic that aborts the process creates a file first. sled panics over some damaged files, also on
-/// its own threads; the file tells the next process so.
-#[derive(Debug)]
-pub struct MarkOnPanic(());
-
-impl MarkOnPanic {
-    pub fn new(path: &Path) -> MarkOnPanic {
-        *PANIC_MARK.lock() = Some(path.to_owned());
-        MarkOnPanic(())
-    }
-}
-
-impl Drop for MarkOnPanic {
-    fn drop(&mut self) {
-        *PANIC_MARK.lock() = None;
-    }
-}
-
-pub(crate) fn mark_panic() {
-    if let Some(path) = &*PANIC_MARK.lock() {
-        // Without the file, the next process panics here again.
-        let _ = std::fs::write(path, "");
     }
 }
