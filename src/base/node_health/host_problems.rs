@@ -1,9 +1,10 @@
 //! Problems of this node's host and of its place in the cluster, while they last. `coracle status` shows them.
 
-use crate::{HostCode, duties};
-use parking_lot::Mutex;
+use crate::HostCode;
+use crate::registry::REGISTRY;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -18,8 +19,6 @@ pub struct HostProblem {
 /// By code, as `coracle status` shows it. A code with several subjects has `CODE/SUBJECT` for each.
 pub type Report = BTreeMap<String, HostProblem>;
 
-static PROBLEMS: Mutex<Report> = Mutex::new(BTreeMap::new());
-
 /// Replaces the problem with this code, and logs a new one.
 pub fn set(code: HostCode, problem: HostProblem) {
     insert(code.as_str(), problem);
@@ -30,7 +29,7 @@ pub fn set_for(code: HostCode, subject: &str, problem: Option<HostProblem>) {
     let key = key(code, subject);
     match problem {
         Some(problem) => insert(&key, problem),
-        None => drop(PROBLEMS.lock().remove(&key)),
+        None => drop(REGISTRY.problems.lock().remove(&key)),
     }
 }
 
@@ -52,7 +51,7 @@ pub(crate) fn key(code: HostCode, subject: &str) -> String {
 }
 
 fn insert(key: &str, problem: HostProblem) {
-    let mut problems = PROBLEMS.lock();
+    let mut problems = REGISTRY.problems.lock();
     if problems.get(key) == Some(&problem) {
         return;
     }
@@ -70,17 +69,17 @@ fn insert(key: &str, problem: HostProblem) {
 }
 
 pub fn clear(code: HostCode) {
-    PROBLEMS.lock().remove(code.as_str());
+    REGISTRY.problems.lock().remove(code.as_str());
 }
 
 /// Whether [`set`] has stored a problem with this code.
 pub fn has(code: HostCode) -> bool {
-    PROBLEMS.lock().contains_key(code.as_str())
+    REGISTRY.problems.lock().contains_key(code.as_str())
 }
 
 /// All problems, with the duties that are overdue now.
 pub fn report() -> Report {
-    let mut report = duties::overdue();
-    report.extend(PROBLEMS.lock().clone());
+    let mut report = REGISTRY.duties.lock().overdue(Instant::now());
+    report.extend(REGISTRY.problems.lock().clone());
     report
 }

@@ -2,9 +2,8 @@
 //!
 //! Any part may report here. The node's conditions, `/readyz`, the watchdogs and `coracle status` read it.
 
-use parking_lot::Mutex;
+use crate::registry::REGISTRY;
 use serde::{Deserialize, Serialize};
-use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -47,21 +46,17 @@ pub struct Report {
     pub notices: Vec<Notice>,
 }
 
-static FAULT: LazyLock<watch::Sender<Option<Fault>>> = LazyLock::new(watch::Sender::default);
-/// Each with the end of its display.
-static NOTICES: Mutex<Vec<(Notice, Instant)>> = Mutex::new(Vec::new());
-
 pub fn fault() -> Option<Fault> {
-    FAULT.borrow().clone()
+    REGISTRY.fault.borrow().clone()
 }
 
 pub fn fault_changes() -> watch::Receiver<Option<Fault>> {
-    FAULT.subscribe()
+    REGISTRY.fault.subscribe()
 }
 
 /// Logs changes.
 pub fn set_fault(fault: Option<Fault>) {
-    FAULT.send_if_modified(|current| {
+    REGISTRY.fault.send_if_modified(|current| {
         if *current == fault {
             return false;
         }
@@ -89,7 +84,7 @@ pub fn report_problem(message: String, remedy: &str, shown: Duration) {
 
 fn add(notice: Notice, shown: Duration) {
     let now = Instant::now();
-    let mut notices = NOTICES.lock();
+    let mut notices = REGISTRY.notices.lock();
     notices.retain(|(_, until)| *until > now);
     let is_repeated = notices
         .extract_if(.., |(known, _)| *known == notice)
@@ -108,7 +103,7 @@ fn add(notice: Notice, shown: Duration) {
 }
 
 pub fn report() -> Report {
-    let (notices, now) = (NOTICES.lock(), Instant::now());
+    let (notices, now) = (REGISTRY.notices.lock(), Instant::now());
     let shown = notices.iter().filter(|(_, until)| *until > now);
     Report {
         fault: fault(),

@@ -97,6 +97,7 @@ fn is_same_error(old: &str, new: &str) -> bool {
     without_counts(old) == without_counts(new)
 }
 
+#[derive(Default)]
 pub struct Ledger {
     entries: BTreeMap<String, Entry>,
     /// Of duties that are not registered yet.
@@ -104,13 +105,6 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    pub const fn new() -> Ledger {
-        Ledger {
-            entries: BTreeMap::new(),
-            inherited: BTreeMap::new(),
-        }
-    }
-
     fn entry(&mut self, duty: &Duty) -> &mut Entry {
         let entry = self.entries.entry(key(duty.code, &duty.subject));
         entry

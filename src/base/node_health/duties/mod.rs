@@ -1,20 +1,16 @@
 //! Recurring work that must succeed in time. A duty that is overdue is a problem, also if its loop hangs or has ended.
 
-mod ledger;
+pub(crate) mod ledger;
 #[cfg(test)]
 mod tests;
 
 use crate::HostCode;
-use crate::host_problems::Report;
-use ledger::Ledger;
-use parking_lot::Mutex;
+use crate::registry::REGISTRY;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
-
-static LEDGER: Mutex<Ledger> = Mutex::new(Ledger::new());
 
 /// Describes a duty. Its code and subject identify it, and the first call of a method registers it.
 #[derive(Debug, Clone)]
@@ -35,7 +31,7 @@ pub struct Duty {
 impl Duty {
     /// The next run begins after `delay`. Only a success puts off a time that was set earlier.
     pub fn due_in(&self, delay: Duration) {
-        LEDGER.lock().due_in(self, delay, Instant::now());
+        REGISTRY.duties.lock().due_in(self, delay, Instant::now());
     }
 
     /// A run begins now.
@@ -45,12 +41,12 @@ impl Duty {
 
     /// Nothing is due until the next call of another method.
     pub fn succeeded(&self) {
-        LEDGER.lock().succeeded(self, Instant::now());
+        REGISTRY.duties.lock().succeeded(self, Instant::now());
     }
 
     pub fn failed(&self, error: &dyn Display) {
         let error = format!("{error:#}");
-        LEDGER.lock().failed(self, &error, Instant::now());
+        REGISTRY.duties.lock().failed(self, &error, Instant::now());
     }
 
     pub fn record<T, E: Display>(&self, result: &Result<T, E>) {
@@ -62,7 +58,7 @@ impl Duty {
 
     /// The node no longer has this duty.
     pub fn retire(&self) {
-        LEDGER.lock().retire(self);
+        REGISTRY.duties.lock().retire(self);
     }
 }
 
@@ -93,19 +89,15 @@ pub struct Delay {
 pub type Delays = BTreeMap<String, Delay>;
 
 pub fn list() -> Vec<DutyStatus> {
-    LEDGER.lock().list(Instant::now())
+    REGISTRY.duties.lock().list(Instant::now())
 }
 
 /// Empty while all duties are on time. It changes ever more rarely while one is late, so it can be kept on disk.
 pub fn delays() -> Delays {
-    LEDGER.lock().delays(Instant::now())
+    REGISTRY.duties.lock().delays(Instant::now())
 }
 
 /// Takes over the [`delays`] of the previous process. Call it before any duty is registered.
 pub fn inherit(delays: Delays) {
-    LEDGER.lock().inherited = delays;
-}
-
-pub(crate) fn overdue() -> Report {
-    LEDGER.lock().overdue(Instant::now())
+    REGISTRY.duties.lock().inherited = delays;
 }

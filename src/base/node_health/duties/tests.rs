@@ -1,3 +1,4 @@
+use super::ledger::Ledger;
 use super::*;
 
 const MINUTE: Duration = Duration::from_mins(1);
@@ -13,7 +14,7 @@ const DUTY: Duty = Duty {
 
 #[test]
 fn a_loop_that_hangs_or_only_reschedules_is_overdue() {
-    let mut ledger = Ledger::new();
+    let mut ledger = Ledger::default();
     let start = Instant::now();
     ledger.due_in(&DUTY, MINUTE * 10, start);
     ledger.due_in(&DUTY, MINUTE * 10, start + MINUTE * 60);
@@ -36,7 +37,7 @@ fn a_loop_that_hangs_or_only_reschedules_is_overdue() {
 
 #[test]
 fn a_lasting_failure_keeps_its_text_whatever_other_subjects_do() {
-    let mut ledger = Ledger::new();
+    let mut ledger = Ledger::default();
     let start = Instant::now();
     ledger.failed(&DUTY, "file-1: full", start);
     assert!(ledger.overdue(start + MINUTE * 29).is_empty());
@@ -71,7 +72,7 @@ fn restarts_hide_neither_a_failure_nor_a_hang() {
         let mut delays = Delays::new();
         let start = Instant::now();
         let named_in = (1..20).find(|_| {
-            let mut ledger = Ledger::new();
+            let mut ledger = Ledger::default();
             ledger.inherited = std::mem::take(&mut delays);
             ledger.due_in(&DUTY, Duration::ZERO, start);
             if let Some(error) = error {

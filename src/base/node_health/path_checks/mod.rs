@@ -13,8 +13,8 @@ pub use observation::{
 };
 pub use streak::{FailedCalls, Streak};
 
+use crate::registry::REGISTRY;
 use futures::future::{BoxFuture, join_all};
-use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -37,18 +37,24 @@ pub trait Check: Send + Sync {
     fn observe(&self) -> BoxFuture<'_, Vec<Observation>>;
 }
 
-static CHECKS: Mutex<Vec<Weak<dyn Check>>> = Mutex::new(Vec::new());
-
 /// Makes a check a part of [`observe`] until this future is dropped. It never ends.
 pub async fn offer(check: Arc<dyn Check>) {
-    CHECKS.lock().retain(|check| check.strong_count() > 0);
-    CHECKS.lock().push(Arc::downgrade(&check));
+    REGISTRY
+        .checks
+        .lock()
+        .retain(|check| check.strong_count() > 0);
+    REGISTRY.checks.lock().push(Arc::downgrade(&check));
     std::future::pending::<()>().await;
 }
 
 /// Runs all checks of this node.
 pub async fn observe() -> Vec<Observation> {
-    let checks: Vec<_> = CHECKS.lock().iter().filter_map(Weak::upgrade).collect();
+    let checks: Vec<_> = REGISTRY
+        .checks
+        .lock()
+        .iter()
+        .filter_map(Weak::upgrade)
+        .collect();
     let mut running = Vec::new();
     for check in checks {
         running.push(observe_within_limits(check));
