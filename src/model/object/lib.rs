@@ -20,6 +20,7 @@ pub mod json_fields;
 pub mod json_path;
 pub mod json_text;
 pub mod names;
+pub mod network_policy;
 pub mod node_selector;
 pub mod placement;
 pub mod pod;

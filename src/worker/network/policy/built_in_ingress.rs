@@ -1,8 +1,8 @@
 //! The built-in ingress as a peer of policies. Selectors see it as a pod, although it runs in the servers' processes.
 
-use super::fields::{PodFields, Protocol};
-use super::network_policy::{Namespaces, Peer, Ports, Rule};
 use crate::catalog::View;
+use coracle_object::network_policy::fields::{PodFields, Protocol};
+use coracle_object::network_policy::{Namespaces, Peer, Ports, Rule};
 use coracle_records::annotations::ingress::{NAME_LABEL, NAMESPACE, SERVICE};
 use std::net::IpAddr;
 

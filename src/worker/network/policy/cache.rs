@@ -2,13 +2,13 @@
 
 use super::built_in_ingress::{Listener, listeners};
 use super::compile::{compile, needs_others, relevant, vni_of};
-use super::fields::{ListedPod, Metadata, NamespaceFields, PodFields};
 use super::local_pods::LocalPods;
-use super::network_policy::Policy;
 use super::rules::Rules;
 use crate::catalog::View;
 use coracle_client::cache::ObjectCache;
 use coracle_client::informer::Event;
+use coracle_object::network_policy::Policy;
+use coracle_object::network_policy::fields::{ListedPod, Metadata, NamespaceFields, PodFields};
 use coracle_object::vni;
 use serde::Deserialize;
 use serde_json::Value;

@@ -3,7 +3,7 @@
 //! Like the pods and their rules, the files outlive the node process and disappear at a reboot. So the next process
 //! knows from the start whose rules it must keep.
 
-use super::fields::{Labels, PodFields};
+use coracle_object::network_policy::fields::{Labels, PodFields};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;

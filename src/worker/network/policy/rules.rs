@@ -1,9 +1,9 @@
 //! One node's policy rules as data: address sets, chains that allow traffic, and for each isolated pod the chain that
 //! decides about its packets.
 
-use super::fields::Protocol;
-use super::ranges::Ranges;
 use coracle_object::ip_family::IpFamily;
+use coracle_object::network_policy::fields::Protocol;
+use coracle_object::network_policy::ranges::Ranges;
 use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};

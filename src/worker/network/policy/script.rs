@@ -2,11 +2,11 @@
 //!
 //! Without isolated pods the table is empty, and packets are not inspected.
 
-use super::ranges::Ranges;
 use super::rules::{Chain, Direction, Elements, PeerMatch, PortMatch, Rules, Set, Step};
 use crate::family::FamilySyntax;
 use crate::ingress_tag::DSCP;
 use coracle_object::ip_family::IpFamily;
+use coracle_object::network_policy::ranges::Ranges;
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
 use std::net::IpAddr;

@@ -1,7 +1,6 @@
 //! The task that applies the cluster's policies to this node's rules.
 
 use super::cache::{ListedNamespace, PolicyCache};
-use super::fields::ListedPod;
 use super::rules::Rules;
 use super::script::{Leftovers, change};
 use super::{Command, PolicyError};
@@ -10,6 +9,7 @@ use crate::duties;
 use crate::{NetworkError, nft};
 use coracle_client::Client;
 use coracle_client::informer::{Event, Scope, informer_at};
+use coracle_object::network_policy::fields::ListedPod;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use serde_json::Value;

@@ -1,8 +1,8 @@
 //! The built-in ingress as a peer.
 
-use super::super::fields::NamespaceFields;
 use super::super::script::change;
 use super::*;
+use coracle_object::network_policy::fields::NamespaceFields;
 use serde_json::{Value, json};
 
 /// The script for a pod of the namespace `shop`, with a server that listens on 8080.

@@ -3,11 +3,13 @@
 //! Only policies that select a pod of this node produce rules. Their peers may be on any node.
 
 use super::built_in_ingress::{self, Listener};
-use super::fields::{PodFields, Protocol};
-use super::network_policy::{NamespaceMatch, Namespaces, Peer, PodSelector, Policy, Ports, Rule};
-use super::ranges::Ranges;
 use super::rules::{Chain, Direction, Elements, PeerMatch, PortMatch, Rules, Set, Step, name_of};
 use coracle_object::ip_family::IpFamily;
+use coracle_object::network_policy::fields::{PodFields, Protocol};
+use coracle_object::network_policy::ranges::Ranges;
+use coracle_object::network_policy::{
+    NamespaceMatch, Namespaces, Peer, PodSelector, Policy, Ports, Rule,
+};
 use coracle_object::vni;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,7 +1,7 @@
-use super::super::fields::NamedPort;
 use super::super::rules::Step;
 use super::super::script::{Leftovers, change};
 use super::*;
+use coracle_object::network_policy::fields::NamedPort;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use serde_json::{Value, json};
@@ -82,7 +82,7 @@ fn labels(pairs: &[&str]) -> Labels {
         .collect()
 }
 
-use super::super::fields::{Labels, NamespaceFields};
+use coracle_object::network_policy::fields::{Labels, NamespaceFields};
 
 fn pod(namespace: &str, label: &str, address: &str, web: u16) -> PodFields {
     PodFields {

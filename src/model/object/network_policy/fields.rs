@@ -1,6 +1,6 @@
 //! The fields of pods and namespaces that policies need.
 
-use coracle_object::vni;
+use crate::vni;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -138,7 +138,7 @@ struct PodIp {
 impl ListedPod {
     /// `None`: the pod has no address of its own (not yet, not any more, or it uses its node's network).
     pub fn fields(self) -> Option<PodFields> {
-        let is_over = coracle_object::pod::is_finished(&self.status.phase);
+        let is_over = crate::pod::is_finished(&self.status.phase);
         if self.spec.host_network || is_over || self.status.pod_ips.is_empty() {
             return None;
         }

@@ -1,10 +1,13 @@
 //! A parsed NetworkPolicy. Absent and empty fields, which differ in meaning, are distinguished here.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/policy-resources/network-policy-v1/>
 
-use super::fields::{NamespaceFields, PodFields, Protocol};
-use super::ranges::Block;
-use coracle_object::json_fields::{list, present, text};
-use coracle_object::selector::LabelSelector;
+pub mod fields;
+pub mod ranges;
+
+use crate::json_fields::{list, present, text};
+use crate::selector::LabelSelector;
+use fields::{NamespaceFields, PodFields, Protocol};
+use ranges::Block;
 use serde_json::Value;
 use std::collections::BTreeMap;
 

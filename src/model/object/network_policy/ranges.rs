@@ -1,6 +1,6 @@
 //! Address blocks without their exceptions, as ranges that do not overlap, as nftables requires.
 
-use coracle_object::ip_family::IpFamily;
+use crate::ip_family::IpFamily;
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
