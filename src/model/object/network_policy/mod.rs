@@ -6,7 +6,7 @@ pub mod ranges;
 
 use crate::json_fields::{list, present, text};
 use crate::selector::LabelSelector;
-use fields::{NamespaceFields, PodFields, Protocol};
+use fields::{Labels, NamespaceFields, PodFields, Protocol};
 use ranges::Block;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -60,17 +60,42 @@ pub enum Ports {
     Named(Protocol, String),
 }
 
-impl PodSelector {
-    pub fn matches(&self, pod: &PodFields, namespaces: &Namespaces) -> bool {
-        let in_namespace = match &self.home {
-            NamespaceMatch::Named(name) => pod.namespace == *name,
-            NamespaceMatch::Labelled(any) if any.is_empty() => true,
-            // A pod matches only once its namespace's labels are known.
-            NamespaceMatch::Labelled(selector) => namespaces
-                .get(&pod.namespace)
-                .is_some_and(|space| selector.matches(&space.labels)),
+impl Rule {
+    /// `has_name` tells whether the receiver gives this port a name.
+    pub fn allows_port(
+        &self,
+        protocol: Protocol,
+        number: u16,
+        has_name: impl Fn(&str) -> bool,
+    ) -> bool {
+        let matches = |ports: &Ports| match ports {
+            Ports::Numbers(of, first, last) => {
+                *of == protocol && (*first..=*last).contains(&number)
+            }
+            Ports::Named(of, name) => *of == protocol && has_name(name),
         };
-        in_namespace && self.pods.matches(&pod.labels)
+        self.ports
+            .as_ref()
+            .is_none_or(|all| all.iter().any(matches))
+    }
+}
+
+impl NamespaceMatch {
+    /// `None`: it depends on the namespace's labels, which are unknown.
+    pub fn matches(&self, namespace: &str, labels: Option<&Labels>) -> Option<bool> {
+        match self {
+            NamespaceMatch::Named(name) => Some(name == namespace),
+            NamespaceMatch::Labelled(any) if any.is_empty() => Some(true),
+            NamespaceMatch::Labelled(selector) => labels.map(|labels| selector.matches(labels)),
+        }
+    }
+}
+
+impl PodSelector {
+    /// A pod matches only once its namespace's labels are known.
+    pub fn matches(&self, pod: &PodFields, namespaces: &Namespaces) -> bool {
+        let labels = namespaces.get(&pod.namespace).map(|space| &space.labels);
+        self.home.matches(&pod.namespace, labels) == Some(true) && self.pods.matches(&pod.labels)
     }
 }
 

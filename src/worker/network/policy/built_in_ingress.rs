@@ -2,7 +2,7 @@
 
 use crate::catalog::View;
 use coracle_object::network_policy::fields::{PodFields, Protocol};
-use coracle_object::network_policy::{Namespaces, Peer, Ports, Rule};
+use coracle_object::network_policy::{Namespaces, Peer, Rule};
 use coracle_records::annotations::ingress::{NAME_LABEL, NAMESPACE, SERVICE};
 use std::net::IpAddr;
 
@@ -47,15 +47,6 @@ pub fn is_selected(rule: &Rule, namespaces: &Namespaces) -> bool {
 impl Listener {
     /// Egress rules name the Service's ports, so that they do not depend on each server's flags.
     pub fn is_allowed_by(&self, rule: &Rule) -> bool {
-        let matches = |ports: &Ports| match ports {
-            Ports::Numbers(Protocol::Tcp, first, last) => {
-                (*first..=*last).contains(&self.service_port)
-            }
-            Ports::Named(Protocol::Tcp, name) => **name == *self.name,
-            _ => false,
-        };
-        rule.ports
-            .as_ref()
-            .is_none_or(|all| all.iter().any(matches))
+        rule.allows_port(Protocol::Tcp, self.service_port, |name| *name == *self.name)
     }
 }

@@ -5,44 +5,38 @@
 use super::act_if;
 use super::facts::Facts;
 use super::index::Pod;
-use super::service::{Labels, Port, Service, protocol_of};
+use super::service::{Labels, Port, Service};
 use crate::cause::Cause;
 use crate::cluster::node_reports::gateway;
-use crate::cluster::objects::{is_ignored, name_of};
-use crate::cluster::{Code, ObjectName, Problem};
-use coracle_object::json_fields::{at, integer, list, present, text};
-use coracle_object::selector::LabelSelector;
+use crate::cluster::objects::is_ignored;
+use crate::cluster::{Code, Problem};
+use coracle_object::json_fields::text;
+use coracle_object::network_policy::fields::Protocol;
+use coracle_object::network_policy::ranges::Ranges;
+use coracle_object::network_policy::{self, NamespaceMatch, Peer, PodSelector};
 use coracle_records::annotations::ingress::{NAME_LABEL, NAMESPACE, SERVICE};
-use ipnet::IpNet;
 use serde_json::Value;
 use std::net::IpAddr;
 
 /// A policy that limits incoming connections.
 pub struct Policy {
-    name: ObjectName,
-    pods: LabelSelector,
-    rules: Vec<Value>,
+    parsed: network_policy::Policy,
     is_ignored: bool,
 }
 
 impl Policy {
     pub fn new(policy: &Value) -> Option<Policy> {
-        list(policy, "/spec/policyTypes")
-            .iter()
-            .find(|kind| *kind == "Ingress")?;
-        Some(Policy {
-            name: name_of("NetworkPolicy", policy),
-            pods: LabelSelector::from_json(at(policy, "/spec/podSelector").unwrap_or(&Value::Null))
-                .ok()?,
-            rules: list(policy, "/spec/ingress").to_vec(),
+        let parsed = network_policy::Policy::parse(policy);
+        parsed.ingress.is_some().then(|| Policy {
+            parsed,
             is_ignored: is_ignored(policy),
         })
     }
 
     fn selects(&self, pod: &Pod) -> bool {
-        self.name.namespace == pod.workload.namespace
+        self.parsed.namespace == pod.workload.namespace
             && !pod.is_on_host_network
-            && self.pods.matches(&pod.labels)
+            && self.parsed.selects.matches(&pod.labels)
     }
 }
 
@@ -54,7 +48,7 @@ struct Isolated<'a> {
 
 impl Isolated<'_> {
     /// Whether a rule for this port allows everybody, or has a peer that `is_client`.
-    fn admits(&self, port: &Port, is_client: &dyn Fn(&Value) -> bool) -> bool {
+    fn admits(&self, port: &Port, is_client: &dyn Fn(&Peer) -> bool) -> bool {
         let Some(endpoint) = port
             .endpoints
             .iter()
@@ -62,27 +56,20 @@ impl Isolated<'_> {
         else {
             return true;
         };
-        let number = i64::from(endpoint.port());
-        let is_port = |entry: &Value| {
-            let first = integer(entry, "/port");
-            protocol_of(entry) == port.protocol
-                && match at(entry, "/port") {
-                    None => true,
-                    Some(Value::String(name)) => {
-                        self.pod.port(name, &port.protocol) == Some(number)
-                    }
-                    Some(_) => (first..=integer(entry, "/endPort").max(first)).contains(&number),
-                }
+        let Some(protocol) = Protocol::parse(&port.protocol.to_uppercase()) else {
+            return true;
         };
+        let number = endpoint.port();
+        let has_name = |name: &str| self.pod.port(name, &port.protocol) == Some(number.into());
 
         self.policies
             .iter()
-            .flat_map(|policy| &policy.rules)
+            .flat_map(|policy| policy.parsed.ingress.iter().flatten())
+            .filter(|rule| rule.allows_port(protocol, number, has_name))
             .any(|rule| {
-                let ports = list(rule, "/ports");
-                let peers = list(rule, "/from");
-                (ports.is_empty() || ports.iter().any(is_port))
-                    && (peers.is_empty() || peers.iter().any(is_client))
+                rule.peers
+                    .as_ref()
+                    .is_none_or(|peers| peers.iter().any(is_client))
             })
     }
 
@@ -90,62 +77,34 @@ impl Isolated<'_> {
         // Its connections come from the node's address on the pod network, never from that on the LAN.
         let source = gateway(node).map(|(_, address)| IpAddr::from(address));
         self.pod.node == text(node, "/metadata/name")
-            || self.admits(port, &|peer| {
-                selects_ingress(facts, &self.pod.workload.namespace, peer)
-                    || source.is_some_and(|address| has_address(peer, address))
+            || self.admits(port, &|peer| match peer {
+                Peer::Pods(selector) => selects_ingress(facts, selector),
+                Peer::Block { whole, except } => {
+                    source.is_some_and(|address| Ranges::without(*whole, except).contains(address))
+                }
             })
     }
 }
 
 /// Selectors see the built-in ingress as a pod.
-fn selects_ingress(facts: &Facts, own_namespace: &str, peer: &Value) -> bool {
-    let matches = |selector, labels: &Labels| {
-        LabelSelector::from_json(selector).is_ok_and(|selector| selector.matches(labels))
-    };
+fn selects_ingress(facts: &Facts, PodSelector { home, pods }: &PodSelector) -> bool {
     let labels = Labels::from([(NAME_LABEL.to_owned(), SERVICE.to_owned())]);
-    let namespace = facts.ingress_namespace.as_ref();
-    let is_in_namespace = match at(peer, "/namespaceSelector") {
-        Some(selector) => namespace.is_none_or(|labels| matches(selector, labels)),
-        None => own_namespace == NAMESPACE && !present(peer, "/ipBlock"),
-    };
-    is_in_namespace && at(peer, "/podSelector").is_none_or(|selector| matches(selector, &labels))
+    home.matches(NAMESPACE, facts.ingress_namespace.as_ref()) != Some(false)
+        && pods.matches(&labels)
 }
 
-fn has_address(peer: &Value, address: IpAddr) -> bool {
-    let contains = |range: &str| {
-        range
-            .parse::<IpNet>()
-            .is_ok_and(|range| range.contains(&address))
+/// Whether a peer may match a client: an address, a pod or a workload's template.
+fn has_members(facts: &Facts, peer: &Peer) -> bool {
+    let Peer::Pods(PodSelector { home, pods }) = peer else {
+        return true;
     };
-    contains(text(peer, "/ipBlock/cidr"))
-        && !list(peer, "/ipBlock/except")
-            .iter()
-            .filter_map(Value::as_str)
-            .any(contains)
-}
-
-/// Whether a peer of a policy in `own_namespace` may match a client: an address, a pod or a workload's template.
-fn has_members(facts: &Facts, own_namespace: &str, peer: &Value) -> bool {
-    let selector =
-        |pointer| at(peer, pointer).and_then(|selector| LabelSelector::from_json(selector).ok());
-    let namespaces = selector("/namespaceSelector");
-    let pods = selector("/podSelector");
-    if present(peer, "/ipBlock") || namespaces.is_some() && facts.namespaces.is_empty() {
+    if matches!(home, NamespaceMatch::Labelled(_)) && facts.namespaces.is_empty() {
         return true;
     }
 
     facts.routing.labels.iter().any(|(namespace, all)| {
-        let is_selected = match &namespaces {
-            Some(selector) => facts
-                .namespaces
-                .get(namespace)
-                .is_none_or(|labels| selector.matches(labels)),
-            None => namespace == own_namespace,
-        };
-        is_selected
-            && pods
-                .as_ref()
-                .is_none_or(|selector| all.iter().any(|labels| selector.matches(labels)))
+        home.matches(namespace, facts.namespaces.get(namespace)) != Some(false)
+            && (pods.is_empty() || all.iter().any(|labels| pods.matches(labels)))
     })
 }
 
@@ -180,7 +139,7 @@ fn pod_problem(facts: &Facts, service: &Service, isolated: &Isolated) -> Option<
         let names: Vec<&str> = isolated
             .policies
             .iter()
-            .map(|policy| policy.name.name.as_str())
+            .map(|policy| policy.parsed.name.as_str())
             .collect();
         let cause = Cause::new(format!(
             "a NetworkPolicy keeps {clients} from Service {}",
@@ -200,7 +159,7 @@ fn pod_problem(facts: &Facts, service: &Service, isolated: &Isolated) -> Option<
             cause,
         ))
     };
-    let admits = |is_client: &dyn Fn(&Value) -> bool| {
+    let admits = |is_client: &dyn Fn(&Peer) -> bool| {
         service
             .ports
             .iter()
@@ -232,10 +191,10 @@ fn pod_problem(facts: &Facts, service: &Service, isolated: &Isolated) -> Option<
         }
     }
 
-    if service.is_exposed && !admits(&|peer| present(peer, "/ipBlock")) {
+    if service.is_exposed && !admits(&|peer| matches!(peer, Peer::Block { .. })) {
         return problem("all outside clients", "no `from`, or an ipBlock", true);
     }
-    if has_ingress || admits(&|peer| has_members(facts, &service.name.namespace, peer)) {
+    if has_ingress || admits(&|peer| has_members(facts, peer)) {
         return None;
     }
     // A Service that is not exposed may be locked on purpose.
