@@ -1,14 +1,12 @@
 //! Reads the facts about an object other than a pod from the API.
 
+use super::{Collection, Session};
+use crate::cause::Cause;
+use crate::gather::{events, fetch, gather, items, replicated_volume, volume_nodes};
+use crate::jobs::newest_job;
+use crate::object_facts::ObjectFacts;
+use crate::pod::diagnose;
 use coracle_client::{ClientError, object_path};
-use coracle_diagnosis::cause::Cause;
-use coracle_diagnosis::gather::{events, fetch, gather, replicated_volume, volume_nodes};
-use coracle_diagnosis::jobs::newest_job;
-use coracle_diagnosis::object_facts::ObjectFacts;
-use coracle_diagnosis::pod::diagnose;
-use coracle_kubectl::connect::{Session, items};
-use coracle_kubectl::discovery::{Discovery, Resource};
-use coracle_kubectl::object_ref::ObjectRef;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{at, boolean, list as list_at, text};
 use coracle_object::selector::LabelSelector;
@@ -18,43 +16,33 @@ use serde_json::Value;
 const REMAINING_MAX: usize = 50;
 
 pub async fn gather_object(
-    session: &Session,
-    discovery: &Discovery,
-    resource: &Resource,
-    name: &str,
-) -> Result<ObjectFacts, anyhow::Error> {
-    let reference = ObjectRef {
-        resource: resource.clone(),
-        namespace: session.namespace.clone(),
-        name: name.to_owned(),
-    };
-    let object = reference.fetch(session, None).await?;
-    let namespace = if resource.namespaced {
-        session.namespace.as_str()
-    } else {
-        "default"
+    session: &Session<'_>,
+    kind: &str,
+    mut case: ObjectFacts,
+    collections: &[Collection],
+) -> Result<ObjectFacts, ClientError> {
+    let object = case.object.take();
+    let name = text(&object, "/metadata/name");
+    let namespace = match text(&object, "/metadata/namespace") {
+        "" => "default",
+        namespace => namespace,
     };
     let about = format!(
-        "involvedObject.kind={},involvedObject.name={name},involvedObject.uid={}",
-        resource.kind,
+        "involvedObject.kind={kind},involvedObject.name={name},involvedObject.uid={}",
         text(&object, "/metadata/uid")
     );
-    let mut case = ObjectFacts {
-        kind_name: resource.singular.clone(),
-        events: events(&session.client, namespace, &about).await,
-        now: coracle_object::clock::now().as_second(),
-        ..ObjectFacts::default()
-    };
-    match resource.kind.as_str() {
-        "Namespace" => case.remaining = remaining_objects(session, discovery, name).await,
+    case.events = events(session.client, namespace, &about).await;
+
+    match kind {
+        "Namespace" => case.remaining = remaining_objects(session, collections).await,
         "PersistentVolumeClaim" => {
             case.users = pods_using_claim(session, name).await?;
             case.class = storage_class(session, &object).await;
-            case.volume_nodes = volume_nodes(&session.client, &object).await;
-            case.replicated_volume = replicated_volume(&session.client, &object).await?;
+            case.volume_nodes = volume_nodes(session.client, &object).await;
+            case.replicated_volume = replicated_volume(session.client, &object).await?;
             if !case.volume_nodes.is_empty() || case.replicated_volume.is_some() {
                 let path = object_path("", "v1", "nodes", None, None, None);
-                case.nodes = items(fetch(&session.client, &path, &[]).await?);
+                case.nodes = items(fetch(session.client, &path, &[]).await?);
             }
         }
         "CronJob" => {
@@ -83,14 +71,14 @@ pub async fn gather_object(
 
 /// Objects of the session's namespace that `owner` controls.
 async fn owned(
-    session: &Session,
+    session: &Session<'_>,
     group: &str,
     plural: &str,
     owner: &Value,
 ) -> Result<Vec<Value>, ClientError> {
     let path = format!("{group}/namespaces/{}/{plural}", session.namespace);
     let uid = text(owner, "/metadata/uid");
-    let all = items(fetch(&session.client, &path, &[]).await?);
+    let all = items(fetch(session.client, &path, &[]).await?);
     Ok(all
         .into_iter()
         .filter(|object| {
@@ -103,9 +91,9 @@ async fn owned(
 
 /// The newest pod that matches the object's selector and is not healthy, with the causes.
 async fn unhealthy_pod(
-    session: &Session,
+    session: &Session<'_>,
     object: &Value,
-) -> Result<Option<(String, Vec<Cause>)>, anyhow::Error> {
+) -> Result<Option<(String, Vec<Cause>)>, ClientError> {
     let selector = at(object, "/spec/selector").unwrap_or_default();
     // A ReplicationController's selector is a plain map of labels.
     let selector =
@@ -121,7 +109,7 @@ async fn unhealthy_pod(
         return Ok(None);
     }
     let path = format!("/api/v1/namespaces/{}/pods", session.namespace);
-    let mut pods: Vec<Value> = items(fetch(&session.client, &path, &[]).await?)
+    let mut pods: Vec<Value> = items(fetch(session.client, &path, &[]).await?)
         .into_iter()
         .filter(|pod| selector.matches_object(pod))
         .collect();
@@ -135,7 +123,7 @@ async fn unhealthy_pod(
             continue;
         }
         let name = text(&pod, "/metadata/name").to_owned();
-        match gather(&session.client, &session.namespace, &name).await {
+        match gather(session.client, session.namespace, &name).await {
             Ok(facts) => {
                 let causes = diagnose(&facts);
                 if !causes.is_empty() {
@@ -144,7 +132,7 @@ async fn unhealthy_pod(
             }
             // The pod was deleted in the meantime.
             Err(cause) if cause.is_not_found() => {}
-            Err(cause) => return Err(cause.into()),
+            Err(cause) => return Err(cause),
         }
     }
     Ok(None)
@@ -152,20 +140,13 @@ async fn unhealthy_pod(
 
 /// Objects left in a namespace. Kinds that cannot be listed are skipped.
 async fn remaining_objects(
-    session: &Session,
-    discovery: &Discovery,
-    namespace: &str,
+    session: &Session<'_>,
+    collections: &[Collection],
 ) -> Vec<(String, Vec<String>)> {
     let mut found = Vec::new();
-    for resource in &discovery.resources {
-        let listed = resource.verbs.iter().any(|verb| verb == "list");
-        let view = resource.group == "events.k8s.io" || resource.plural == "events";
-        if !resource.namespaced || !listed || view {
-            continue;
-        }
-        let path = resource.path(Some(namespace), None);
+    for Collection { plural, path } in collections {
         let query = [("limit", REMAINING_MAX.to_string())];
-        let Ok(answer) = fetch(&session.client, &path, &query).await else {
+        let Ok(answer) = fetch(session.client, path, &query).await else {
             continue;
         };
         for object in items(answer) {
@@ -174,7 +155,7 @@ async fn remaining_objects(
                 .filter_map(|finalizer| finalizer.as_str().map(str::to_owned))
                 .collect();
             let name = text(&object, "/metadata/name");
-            let label = format!("{} {name:?}", resource.plural);
+            let label = format!("{plural} {name:?}");
             // Several versions of a group return the same objects.
             if !found.iter().any(|(existing, _)| *existing == label) {
                 found.push((label, finalizers));
@@ -185,9 +166,9 @@ async fn remaining_objects(
 }
 
 /// The pods that use a claim.
-async fn pods_using_claim(session: &Session, claim: &str) -> Result<Vec<String>, ClientError> {
+async fn pods_using_claim(session: &Session<'_>, claim: &str) -> Result<Vec<String>, ClientError> {
     let path = format!("/api/v1/namespaces/{}/pods", session.namespace);
-    let pods = items(fetch(&session.client, &path, &[]).await?);
+    let pods = items(fetch(session.client, &path, &[]).await?);
     Ok(pods
         .iter()
         .filter(|pod| {
@@ -199,7 +180,7 @@ async fn pods_using_claim(session: &Session, claim: &str) -> Result<Vec<String>,
         .collect())
 }
 
-async fn storage_class(session: &Session, claim: &Value) -> Option<Value> {
+async fn storage_class(session: &Session<'_>, claim: &Value) -> Option<Value> {
     let name = text(claim, "/spec/storageClassName");
     if name.is_empty() {
         return None;
@@ -212,7 +193,7 @@ async fn storage_class(session: &Session, claim: &Value) -> Option<Value> {
         Some(name),
         None,
     );
-    match fetch(&session.client, &path, &[]).await {
+    match fetch(session.client, &path, &[]).await {
         Ok(class) => Some(class),
         Err(cause) if cause.is_not_found() => Some(Value::Null),
         Err(_) => None,

@@ -1,0 +1,127 @@
+//! `coracle why <kind>/<name>`: explains why an object is not healthy and how to fix it.
+//!
+//! Exit code 0 if nothing is wrong, 1 otherwise.
+
+use anyhow::Context;
+use coracle_diagnosis::cause::report;
+use coracle_diagnosis::cluster;
+use coracle_diagnosis::object_facts::ObjectFacts;
+use coracle_diagnosis::why::{Collection, Explanation, Subject, explain};
+use coracle_hub::overview::{self, LiveState};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::{ClientArgs, Session};
+use coracle_kubectl::discovery::Discovery;
+use coracle_kubectl::object_ref::ObjectRef;
+use coracle_kubectl::resource_args;
+use coracle_object::json_fields::text;
+use std::process::ExitCode;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Exit code: 0 if nothing is wrong, 1 if something is wrong or the object cannot be read."
+)]
+pub struct WhyArgs {
+    /// Object to explain: a pod (`web`, `pod/web` or `pod web`), or `KIND/NAME` of any other kind. Custom resources are judged
+    /// by their conditions.
+    #[arg(value_name = "OBJECT")]
+    object: String,
+    #[arg(hide = true)]
+    name: Option<String>,
+}
+
+pub async fn run(args: WhyArgs, client: ClientArgs) -> Outcome {
+    let session = client.connect()?;
+    let object = match &args.name {
+        Some(name) => format!("{}/{name}", args.object),
+        None => args.object,
+    };
+    let explanation = match object.split_once('/') {
+        None => explain_pod(&session, &object).await?,
+        Some(("pod" | "pods" | "po", name)) => explain_pod(&session, name).await?,
+        Some(_) => explain_object(&session, &object).await?,
+    };
+    let (report, causes) = match explanation {
+        Explanation::Judged { report, causes } => (report, causes),
+        Explanation::NotJudged { title } => anyhow::bail!(
+            "`why` cannot judge {title}, because it has no conditions; try `coracle describe {object}`"
+        ),
+    };
+
+    print!("{report}");
+    Ok(if causes.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
+}
+
+async fn explain_pod(session: &Session, name: &str) -> Result<Explanation, anyhow::Error> {
+    anyhow::ensure!(
+        !name.is_empty(),
+        "the pod's name is empty: type `coracle why pod/NAME`"
+    );
+    Ok(explain(&session.client, &session.namespace, Subject::Pod(name)).await?)
+}
+
+async fn explain_object(session: &Session, typed: &str) -> Result<Explanation, anyhow::Error> {
+    let discovery = Discovery::load(&session.client).await?;
+    let targets = resource_args::parse(&[typed.to_owned()])?;
+    let resolved = resource_args::resolve(&discovery, &targets)?;
+    let target = resolved
+        .into_iter()
+        .next()
+        .context("no object given: type `coracle why KIND/NAME`")?;
+    let name = target
+        .name
+        .context("the object's name is missing: type `coracle why KIND/NAME`")?;
+    let reference = ObjectRef {
+        resource: target.resource.clone(),
+        namespace: session.namespace.clone(),
+        name,
+    };
+    let case = ObjectFacts {
+        kind_name: target.resource.singular.clone(),
+        object: reference.fetch(session, None).await?,
+        now: coracle_object::clock::now().as_second(),
+        ..ObjectFacts::default()
+    };
+
+    let kind = target.resource.kind.as_str();
+    let api_version = text(&case.object, "/apiVersion");
+    if (api_version, kind) == ("coracle.dev/v1", cluster::sites::KIND) {
+        return explain_site(session, &case).await;
+    }
+
+    let subject = Subject::Object {
+        kind,
+        collections: collections(&discovery, case.name()),
+        facts: Box::new(case),
+    };
+    Ok(explain(&session.client, &session.namespace, subject).await?)
+}
+
+/// The collections in a namespace, without its events.
+fn collections(discovery: &Discovery, namespace: &str) -> Vec<Collection> {
+    discovery
+        .resources
+        .iter()
+        .filter(|resource| resource.namespaced && resource.verbs.iter().any(|verb| verb == "list"))
+        .filter(|resource| resource.group != "events.k8s.io" && resource.plural != "events")
+        .map(|resource| Collection {
+            plural: resource.plural.clone(),
+            path: resource.path(Some(namespace), None),
+        })
+        .collect()
+}
+
+async fn explain_site(session: &Session, case: &ObjectFacts) -> Result<Explanation, anyhow::Error> {
+    let site = serde_json::from_slice(case.object.to_string().as_bytes())?;
+    let live = LiveState::fetch(&session.client).await?;
+    let causes = overview::causes(&site, live.as_ref());
+
+    let note = live
+        .is_none()
+        .then(|| "This is by its last report: you may not see whether it is connected.".to_owned());
+    let report = report(&case.headline(&causes), &causes, Vec::from_iter(note));
+    Ok(Explanation::Judged { report, causes })
+}

@@ -1,0 +1,184 @@
+//! Explains one object: first by the diagnosis of its kind, and then by what `coracle status` finds for it.
+
+mod gather_object;
+
+use crate::cause::{Cause, pod_report, report};
+use crate::cluster::{self, Code, ObjectName, Problem, Severity};
+use crate::kinds::diagnosis_for;
+use crate::object_facts::ObjectFacts;
+use crate::pod::{diagnose, finished};
+use crate::{conditions, gather, jobs};
+use coracle_client::{Client, ClientError};
+use coracle_object::json_fields::text;
+use coracle_object_status::assess;
+use coracle_object_status::kinds::is_known;
+
+pub enum Subject<'a> {
+    Pod(&'a str),
+    Object {
+        kind: &'a str,
+        /// The object, the name of its kind and the time. The other facts are read here.
+        facts: Box<ObjectFacts>,
+        /// For a namespace: the collections that it may contain.
+        collections: Vec<Collection>,
+    },
+}
+
+pub struct Collection {
+    pub plural: String,
+    pub path: String,
+}
+
+pub enum Explanation {
+    Judged {
+        report: String,
+        causes: Vec<Cause>,
+    },
+    /// The object has no conditions, and its kind has no diagnosis.
+    NotJudged {
+        title: String,
+    },
+}
+
+struct Session<'a> {
+    client: &'a Client,
+    namespace: &'a str,
+}
+
+pub async fn explain(
+    client: &Client,
+    namespace: &str,
+    subject: Subject<'_>,
+) -> Result<Explanation, ClientError> {
+    let session = Session { client, namespace };
+    match subject {
+        Subject::Pod(name) => explain_pod(&session, name).await,
+        Subject::Object {
+            kind,
+            facts,
+            collections,
+        } => {
+            let facts = gather_object::gather_object(&session, kind, *facts, &collections).await?;
+            explain_object(&session, kind, facts).await
+        }
+    }
+}
+
+async fn explain_pod(session: &Session<'_>, name: &str) -> Result<Explanation, ClientError> {
+    let facts = gather::gather(session.client, session.namespace, name).await?;
+    let mut causes = diagnose(&facts);
+    if causes.is_empty() && !finished(&facts) {
+        // Its node may see more than its status says.
+        let case = ObjectFacts {
+            object: facts.pod.clone(),
+            now: facts.now,
+            ..ObjectFacts::default()
+        };
+        causes = as_in_status(
+            session,
+            &ObjectName::new("Pod", facts.namespace(), name),
+            &case,
+        )
+        .await?;
+    }
+    let report = pod_report(&facts, &causes);
+    Ok(Explanation::Judged { report, causes })
+}
+
+async fn explain_object(
+    session: &Session<'_>,
+    kind: &str,
+    case: ObjectFacts,
+) -> Result<Explanation, ClientError> {
+    let api_version = text(&case.object, "/apiVersion");
+    let is_built_in = is_known(api_version, kind);
+    let diagnosis = diagnosis_for(api_version, kind);
+    let is_route = is_built_in && ["Service", "Ingress"].contains(&kind);
+    let own = ObjectName::new(kind, text(&case.object, "/metadata/namespace"), case.name());
+
+    let mut causes = match diagnosis {
+        Some(diagnose) => diagnose(&case),
+        None if is_route => causes_about(
+            &own,
+            cluster::routing_problems(session.client, session.namespace).await,
+        ),
+        None if is_built_in && kind == "Node" => {
+            causes_about(&own, cluster::ask(session.client, true).await?.problems)
+        }
+        None => conditions::any_kind(&case),
+    };
+    if causes.is_empty() && kind != "Node" {
+        causes = as_in_status(session, &own, &case).await?;
+    }
+    if causes.is_empty() && diagnosis.is_none() && !is_route && !conditions::has_any(&case) {
+        return Ok(Explanation::NotJudged {
+            title: case.title(),
+        });
+    }
+
+    let notes = match kind {
+        "CronJob" => jobs::notes(&case),
+        // Users of one namespace may not read volumes.
+        "PersistentVolumeClaim" => match cluster::volume_states(session.client, case.now).await {
+            Err(error) if error.code() == Some(403) => Vec::new(),
+            states => states?
+                .iter()
+                .filter(|state| state.namespace == session.namespace && state.claim == case.name())
+                .map(|state| state.summary(case.now))
+                .collect(),
+        },
+        _ => Vec::new(),
+    };
+    let report = report(&case.headline(&causes), &causes, notes);
+    Ok(Explanation::Judged { report, causes })
+}
+
+/// What `coracle status` finds for an object, and for those of a Manifest. A user who may not see that gets the object's own
+/// assessment.
+async fn as_in_status(
+    session: &Session<'_>,
+    own: &ObjectName,
+    case: &ObjectFacts,
+) -> Result<Vec<Cause>, ClientError> {
+    let status = match cluster::ask(session.client, false).await {
+        Err(error) if error.code() == Some(403) => {
+            let assessment = assess(&own.kind, &case.object, case.now);
+            let cause = case.because_of_pod(Cause::new(&assessment.message));
+            return Ok(Vec::from_iter(assessment.has_failed().then_some(cause)));
+        }
+        status => status?,
+    };
+    let mut problems = status.problems;
+
+    let mut objects = vec![own.clone()];
+    if own.kind == "Manifest" {
+        objects.extend(cluster::listed_objects(&case.object));
+    }
+    problems.retain(|problem| {
+        let is_urgent = problem.severity == Severity::Act || problem.silenced_until.is_some();
+        is_urgent && objects.iter().any(|object| problem.concerns(object))
+    });
+
+    // Its clients get errors already, while `status` still allows time for a restart.
+    let recent = status
+        .in_progress
+        .into_iter()
+        .filter(|progress| own.kind == "Ingress" && progress.object == *own);
+    let recent = recent.map(|progress| {
+        Cause::new(progress.title.trim_end_matches('.'))
+            .mend("wait; `coracle status` gives the cause if it lasts")
+    });
+    Ok(problems
+        .into_iter()
+        .map(Problem::into_cause)
+        .chain(recent)
+        .collect())
+}
+
+/// The problems of one object, and the checks that could not be made.
+fn causes_about(object: &ObjectName, mut problems: Vec<Problem>) -> Vec<Cause> {
+    problems.retain(|problem| {
+        problem.concerns(object) || (problem.object.is_none() && problem.code == Code::Unknown)
+    });
+    problems.into_iter().map(Problem::into_cause).collect()
+}
