@@ -398,6 +398,16 @@ mod tests {
     }
 
     #[test]
+    fn every_listing_verb_has_both_spellings() {
+        let mut commands = vec![Cli::command()];
+        while let Some(command) = commands.pop() {
+            let verb = |name| command.find_subcommand(name).map(clap::Command::get_name);
+            assert_eq!(verb("ls"), verb("list"), "{command}");
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
+
+    #[test]
     fn command_lines_of_kubectl_users_are_understood() {
         for line in [
             "coracle get pods -o wide -w",

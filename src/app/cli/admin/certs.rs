@@ -17,6 +17,7 @@ pub struct CertsArgs {
 #[derive(Debug, Subcommand)]
 enum CertsVerb {
     /// List the CA and every node's certificate with its expiry (default).
+    #[command(visible_alias = "list")]
     Ls,
     /// Create a new CA. The old one stays trusted until `--finish`, so nothing stops working meanwhile.
     RotateCa {

@@ -16,6 +16,7 @@ pub struct ProfileArgs {
 #[derive(Debug, Subcommand)]
 enum ProfileVerb {
     /// List the profiles; `*` marks the one for this machine.
+    #[command(visible_alias = "list")]
     Ls,
     /// Print a profile's settings [default: those of the profile for this machine].
     Show {

@@ -35,6 +35,7 @@ enum ImageVerb {
         archives: Vec<PathBuf>,
     },
     /// List images.
+    #[command(visible_alias = "list")]
     Ls {
         /// Do not shorten IDs and digests.
         #[arg(long)]

@@ -27,6 +27,7 @@ pub enum Verb {
         channel: ChannelArgs,
     },
     /// List the releases and keys of a channel, and verify its files.
+    #[command(visible_alias = "ls")]
     List(list::ListArgs),
     /// Remove a release from a channel. Sites that run it go back.
     Withdraw {

@@ -43,6 +43,7 @@ pub enum SiteVerb {
     /// Remove a site with its values and secrets.
     Remove(SiteArgs),
     /// List the sites, their values, and the names that they lack.
+    #[command(visible_alias = "ls")]
     List(list::ListArgs),
 }
 

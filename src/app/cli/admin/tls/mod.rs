@@ -36,7 +36,7 @@ enum TlsVerb {
         domain: Vec<String>,
     },
     /// List the TLS Secrets of Ingresses in all namespaces, and say why a certificate is missing.
-    #[command(alias = "list")]
+    #[command(visible_alias = "list")]
     Ls(TableArgs),
     /// Get a new certificate now, or retry a failed order. Rate limits still apply.
     Renew {
