@@ -1,7 +1,7 @@
 //! Reads and writes this crate's Secrets and ConfigMaps. A missing object is null.
 
 use crate::Error;
-use coracle_client::{Client, ClientError, ListParams, PatchType, encode_segment};
+use coracle_client::{Client, ClientError, ListParams, PatchType, encode_segment, optional};
 use coracle_ingress_rules::issuance::{REPORT_KEY, REPORT_NAME, Report};
 use coracle_object::json_fields::{Fields, text};
 use data_encoding::{BASE64, HEXLOWER};
@@ -17,13 +17,8 @@ fn path(collection: &str, name: &str) -> String {
 }
 
 pub async fn get(client: &Client, collection: &str, name: &str) -> Result<Value, ClientError> {
-    match client
-        .send_value(Method::GET, &path(collection, name), None)
-        .await
-    {
-        Err(error) if error.is_not_found() => Ok(Value::Null),
-        read => read,
-    }
+    let path = path(collection, name);
+    Ok(optional(client.send_value(Method::GET, &path, None).await)?.unwrap_or_default())
 }
 
 pub(crate) async fn list(
@@ -96,16 +91,8 @@ pub(crate) async fn set_keys(
 /// Removes keys from one of our own Secrets.
 pub async fn remove_keys(client: &Client, name: &str, keys: &[&str]) -> Result<(), ClientError> {
     let data: Value = keys.iter().map(|key| (*key, Value::Null)).collect();
-    match patch(
-        client,
-        OWN_SECRETS,
-        &json!({"metadata": {"name": name}, "data": data}),
-    )
-    .await
-    {
-        Err(error) if error.is_not_found() => Ok(()),
-        patched => patched.map(drop),
-    }
+    let object = json!({"metadata": {"name": name}, "data": data});
+    optional(patch(client, OWN_SECRETS, &object).await).map(drop)
 }
 
 pub(crate) async fn delete(
@@ -113,13 +100,8 @@ pub(crate) async fn delete(
     collection: &str,
     name: &str,
 ) -> Result<(), ClientError> {
-    match client
-        .send_value(Method::DELETE, &path(collection, name), None)
-        .await
-    {
-        Err(error) if error.is_not_found() => Ok(()),
-        deleted => deleted.map(drop),
-    }
+    let path = path(collection, name);
+    optional(client.send_value(Method::DELETE, &path, None).await).map(drop)
 }
 
 /// `None` until the leader has written a readable one.

@@ -15,6 +15,7 @@ pub mod recorder;
 pub mod resolve;
 pub mod server_time;
 pub mod status_texts;
+pub mod stored;
 pub mod token_bucket;
 pub mod unverified_tls;
 pub mod verified_tls;
@@ -105,6 +106,14 @@ impl ClientError {
         let details = status.details.as_ref();
         let mut causes = details.into_iter().flat_map(|d| d.causes.iter().flatten());
         causes.any(|cause| cause.reason.as_deref() == Some("NamespaceTerminating"))
+    }
+}
+
+/// Turns the error for a missing object into `None`.
+pub fn optional<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(error) if error.is_not_found() => Ok(None),
+        result => result.map(Some),
     }
 }
 

@@ -1,11 +1,14 @@
 //! The Secrets with a cluster's options and keys. The API lets only the servers write them, and snapshots have them.
 
+use crate::options::ClusterOptions;
 use crate::protocol::{Key, KeyError};
-use coracle_client::{Client, ClientError};
+use coracle_client::stored::{self, DataObject, Document};
+use coracle_client::{Client, ClientError, optional};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 
-pub const NAMESPACE: &str = "kube-system";
+pub use stored::NAMESPACE;
+
 /// The Secret has the flags and keys of a hub or site.
 /// - On: Secret in `kube-system` (type)
 /// - Set by: Servers
@@ -39,6 +42,19 @@ pub enum StateError {
     NoHub,
 }
 
+impl Document for ClusterOptions {
+    type Object = Secret;
+    type Error = StateError;
+
+    const NAME: &str = OPTIONS;
+    const KEY: &str = CONTENT;
+    const SECRET_TYPE: &str = STATE_TYPE;
+
+    fn damaged(_: serde_json::Error) -> StateError {
+        StateError::Damaged(OPTIONS.to_owned())
+    }
+}
+
 pub(crate) fn new(name: &str, kind: &str, content: &[u8]) -> Secret {
     let mut secret = Secret::default();
     secret.metadata.name = Some(name.to_owned());
@@ -52,7 +68,7 @@ pub(crate) fn name(secret: &Secret) -> &str {
 }
 
 pub(crate) fn field<'a>(secret: &'a Secret, field: &str) -> Option<&'a [u8]> {
-    Some(&secret.data.as_ref()?.get(field)?.0)
+    secret.value(field)
 }
 
 pub(crate) fn set(secret: &mut Secret, field: &str, value: &[u8]) {
@@ -73,21 +89,12 @@ pub(crate) fn key(secret: &Secret) -> Result<Key, StateError> {
 }
 
 pub(crate) async fn get(client: &Client, name: &str) -> Result<Option<Secret>, ClientError> {
-    match client.get(Some(NAMESPACE), name).await {
-        Err(error) if error.is_not_found() => Ok(None),
-        found => found.map(Some),
-    }
+    optional(client.get(Some(NAMESPACE), name).await)
 }
 
 /// Creates the Secret, or replaces the version that was read.
 pub(crate) async fn write(client: &Client, secret: &Secret) -> Result<(), ClientError> {
-    match secret.metadata.resource_version {
-        Some(_) => client
-            .replace(Some(NAMESPACE), name(secret), secret)
-            .await
-            .map(drop),
-        None => client.create(Some(NAMESPACE), secret).await.map(drop),
-    }
+    stored::write(client, secret).await.map(drop)
 }
 
 /// Reads [`HUB_KEY`] or [`SITE_KEY`].

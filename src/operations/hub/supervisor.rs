@@ -12,6 +12,7 @@ use coracle_client::Client;
 use coracle_client::back_off::BackOff;
 use coracle_client::cache::ObjectCache;
 use coracle_client::informer::{Scope, informer};
+use coracle_client::stored::Stored;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Secret;
@@ -122,11 +123,8 @@ impl Supervisor {
         let had_options = marker.try_exists()?;
         let has_options = self.options != Options::default();
 
-        let before: ClusterOptions = stored
-            .get(OPTIONS)
-            .map(secrets::json)
-            .transpose()?
-            .unwrap_or_default();
+        let mut saved = Stored::<ClusterOptions>::parse(&self.client, stored.get(OPTIONS))?;
+        let before = saved.state();
         let mut options = before.clone();
         if has_options || had_options {
             let others: Vec<String> = self.hub.members().others.into_values().collect();
@@ -144,12 +142,8 @@ impl Supervisor {
         // Before any write, so that a lowered ceiling holds without a quorum.
         self.assign_roles(&options, stored, roles)?;
 
-        if options != before {
-            let mut secret = secrets::new(OPTIONS, STATE_TYPE, &serde_json::to_vec(&options)?);
-            secret.metadata.resource_version = stored
-                .get(OPTIONS)
-                .and_then(|old| old.metadata.resource_version.clone());
-            return Ok(secrets::write(&self.client, &secret).await?);
+        if options != *before {
+            return saved.replace(options).await;
         }
         if has_options && !had_options {
             coracle_host::replace_durably(&marker, b"")?;

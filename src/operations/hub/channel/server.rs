@@ -86,7 +86,7 @@ impl ChannelServer {
         let mut states = Stored::watch(&self.client);
         while let Some(stored) = states.next().await {
             let state = stored
-                .map(|stored| stored.state)
+                .map(Stored::into_state)
                 .map_err(|_| Unavailable::NoChannel);
             self.state.send_replace(Some(state));
         }

@@ -71,11 +71,11 @@ async fn decide(hub: &Hub, client: &Client) {
             steady: began.elapsed(),
             unix_seconds: clock::now().as_second(),
         };
-        let mut state = stored.state.clone();
+        let mut state = stored.state().clone();
         let mut next_timers = timers.clone();
         advance(&mut state, &mut next_timers, &observed, now);
 
-        match stored.replace(client, state).await {
+        match stored.replace(state).await {
             Ok(()) => {
                 timers = next_timers;
                 back_off.reset();

@@ -2,13 +2,10 @@
 
 use super::state::RolloutState;
 use coracle_client::back_off::BackOff;
-use coracle_client::informer::{Event, Scope, informer};
+use coracle_client::stored::{self, Document, NAMESPACE};
 use coracle_client::{Client, ClientError};
-use futures::{Stream, StreamExt};
 use k8s_openapi::api::core::v1::ConfigMap;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-const NAMESPACE: &str = "kube-system";
 pub const NAME: &str = "coracle-hub-rollout";
 pub const KEY: &str = "state";
 const CONFLICTS_MAX: u32 = 6;
@@ -23,88 +20,24 @@ pub enum StateError {
     Api(#[from] ClientError),
 }
 
-#[derive(Default)]
-pub(crate) struct Stored {
-    /// `None`: the ConfigMap does not exist.
-    version: Option<String>,
-    pub state: RolloutState,
-}
+pub(crate) type Stored = stored::Stored<RolloutState>;
 
-impl Stored {
-    fn parse(config_map: ConfigMap) -> Result<Stored, StateError> {
-        let json = config_map
-            .data
-            .unwrap_or_default()
-            .remove(KEY)
-            .unwrap_or_default();
-        Ok(Stored {
-            version: config_map.metadata.resource_version,
-            state: serde_json::from_str(&json)?,
-        })
-    }
+impl Document for RolloutState {
+    type Object = ConfigMap;
+    type Error = StateError;
 
-    async fn load(client: &Client) -> Result<Stored, StateError> {
-        match client.get(Some(NAMESPACE), NAME).await {
-            Err(error) if error.is_not_found() => Ok(Stored::default()),
-            found => Stored::parse(found?),
-        }
-    }
+    const NAME: &str = NAME;
+    const KEY: &str = KEY;
 
-    /// The present state, and each later one.
-    pub fn watch(
-        client: &Client,
-    ) -> impl Stream<Item = Result<Stored, StateError>> + Unpin + use<> {
-        let scope = Scope {
-            namespace: Some(NAMESPACE.to_owned()),
-            field_selector: Some(format!("metadata.name={NAME}")),
-            label_selector: None,
-        };
-        informer(client, scope).map(|event| {
-            let found = match event {
-                Event::Restarted(mut all) => all.pop(),
-                Event::Applied(config_map) => Some(config_map),
-                Event::Deleted(_) => None,
-            };
-            found.map_or_else(|| Ok(Stored::default()), Stored::parse)
-        })
-    }
-
-    /// Writes only if `state` differs.
-    pub async fn replace(
-        &mut self,
-        client: &Client,
-        state: RolloutState,
-    ) -> Result<(), StateError> {
-        if state == self.state {
-            return Ok(());
-        }
-
-        let config_map = ConfigMap {
-            metadata: ObjectMeta {
-                name: Some(NAME.to_owned()),
-                namespace: Some(NAMESPACE.to_owned()),
-                resource_version: self.version.clone(),
-                ..ObjectMeta::default()
-            },
-            data: Some([(KEY.to_owned(), serde_json::to_string(&state)?)].into()),
-            ..ConfigMap::default()
-        };
-        let written = match self.version {
-            Some(_) => client.replace(Some(NAMESPACE), NAME, &config_map).await?,
-            None => client.create(Some(NAMESPACE), &config_map).await?,
-        };
-        *self = Stored {
-            version: written.metadata.resource_version,
-            state,
-        };
-        Ok(())
+    fn damaged(cause: serde_json::Error) -> StateError {
+        StateError::Damaged(cause)
     }
 }
 
 impl RolloutState {
     /// `None`: the cluster has no `--hub-channel`.
     pub async fn fetch(client: &Client) -> Result<Option<RolloutState>, StateError> {
-        let state = Stored::load(client).await?.state;
+        let state = Stored::load(client).await?.into_state();
         Ok((!state.source.is_empty()).then_some(state))
     }
 
@@ -117,13 +50,11 @@ impl RolloutState {
         let mut conflicts = 0;
         loop {
             let mut stored = Stored::load(client).await?;
-            let mut state = stored.state.clone();
-            let result = change(&mut state);
-            match stored.replace(client, state).await {
+            match stored.update(&change).await {
                 Err(StateError::Api(error)) if error.is_conflict() && conflicts < CONFLICTS_MAX => {
                     conflicts += 1;
                 }
-                written => return written.map(|()| result),
+                written => return written,
             }
             tokio::time::sleep(back_off.next_pause()).await;
         }

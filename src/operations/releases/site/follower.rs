@@ -7,7 +7,7 @@ use super::report::{self, Hindrance};
 use super::requests::{self, Requests};
 use super::settings::Settings;
 use super::state::{Attempt, Nodes, State, Verdict};
-use super::store::{CONFIG_MAPS, Stored, named};
+use super::store::{CONFIG_MAPS, Stored, named, write_plan};
 use super::upgrade::Binaries;
 use super::{Site, holds, inventory, migration, nodes, trial, upgrade};
 use crate::index::{self, IndexError, Verified};
@@ -277,7 +277,7 @@ impl Follower<'_> {
                     return Err(SiteError::Outdated);
                 }
 
-                let plan = stored.write_plan(&prepared.plan).await?;
+                let plan = write_plan(stored, &prepared.plan).await?;
                 attempt.release = prepared.release;
                 stored.update(|state| state.begin(attempt, plan)).await?;
                 tracing::info!("trying release {number}");

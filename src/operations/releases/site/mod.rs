@@ -97,7 +97,7 @@ impl Site {
         let mut back_off = BackOff::default();
         if self.options.is_none() && !self.data_dir.join(OPTIONS_MARKER).exists() {
             channel_duty(&Settings::default()).retire();
-            Stored::until(&self.client, State::is_active).await;
+            store::until(&self.client, State::is_active).await;
         }
 
         loop {
@@ -146,7 +146,7 @@ impl Site {
             };
             tokio::select! {
                 () = Box::pin(follower::follow(self, &settings)) => {}
-                () = Stored::until(&self.client, has_ended) => {}
+                () = store::until(&self.client, has_ended) => {}
             }
             return Ok(());
         }
@@ -169,7 +169,7 @@ impl Site {
         }
         tokio::select! {
             () = nodes::changed(&self.client, &nodes), if state.is_active() => {}
-            () = Stored::until(&self.client, |now| now != state) => {}
+            () = store::until(&self.client, |now| now != state) => {}
         }
         Ok(())
     }

@@ -6,21 +6,23 @@ use super::state::State;
 use crate::index::TrustedKeys;
 use crate::keys::PublicKey;
 use coracle_client::informer::{self, Scope};
-use coracle_client::{Client, ClientError};
-use coracle_object::json_fields::{Fields, FieldsMut, text};
+use coracle_client::stored::{self, DataObject, Document, NAMESPACE};
+use coracle_client::{Client, ClientError, optional};
 use data_encoding::BASE64;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use futures::StreamExt;
 use http::Method;
+use k8s_openapi::api::core::v1::Secret;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
-use std::io::{self, BufReader, Read, Write};
+use std::io::{BufReader, Read, Write};
 
 pub const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 const NAME: &str = "coracle-release-state";
+const KEY: &str = "content";
 /// The Secret has a site's state.
 /// - On: Secret in `kube-system` (type)
 /// - Set by: The server that follows a channel
@@ -37,10 +39,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 const PLAN_BYTES_MAX: u64 = 128 << 20;
 
 pub async fn get(client: &Client, path: &str) -> Result<Option<Value>, ClientError> {
-    match client.send_value(Method::GET, path, None).await {
-        Err(error) if error.is_not_found() => Ok(None),
-        found => found.map(Some),
-    }
+    optional(client.send_value(Method::GET, path, None).await)
 }
 
 pub async fn send(
@@ -55,17 +54,8 @@ pub async fn send(
 }
 
 pub async fn delete(client: &Client, path: &str) -> Result<(), ClientError> {
-    match send(
-        client,
-        Method::DELETE,
-        path,
-        &json!({"propagationPolicy": "Background"}),
-    )
-    .await
-    {
-        Err(error) if !error.is_not_found() => Err(error),
-        _ => Ok(()),
-    }
+    let options = json!({"propagationPolicy": "Background"});
+    optional(send(client, Method::DELETE, path, &options).await).map(drop)
 }
 
 /// The collection of the object at `path`.
@@ -81,21 +71,9 @@ pub fn named(name: &str) -> Scope {
     }
 }
 
-fn secret(name: &str, kind: &str, content: &[u8]) -> Value {
-    json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "type": kind, "data": {"content": BASE64.encode(content)}})
-}
-
-fn content(secret: &Value) -> io::Result<Vec<u8>> {
-    let encoded = secret
-        .field(["data", "content"])
-        .as_str()
-        .unwrap_or_default();
-    BASE64.decode(encoded.as_bytes()).map_err(io::Error::other)
-}
-
 /// The release keys that this cluster trusts now. `None`: it follows no channel.
 pub async fn trusted_keys(client: &Client) -> Result<Option<Vec<PublicKey>>, SiteError> {
-    let state = Stored::load(client).await?.state;
+    let state = Stored::load(client).await?.into_state();
     let Some(settings) = &state.settings else {
         return Ok(None);
     };
@@ -105,150 +83,79 @@ pub async fn trusted_keys(client: &Client) -> Result<Option<Vec<PublicKey>>, Sit
     Ok(Some(keys.trusted))
 }
 
-/// The state at one version. Every write is conditional on that version.
-pub struct Stored {
-    client: Client,
-    /// `None`: the cluster has no state.
-    version: Option<String>,
-    state: State,
+/// The follower calls `confirm` before it changes objects.
+pub type Stored = stored::Stored<State>;
+
+impl Document for State {
+    type Object = Secret;
+    type Error = SiteError;
+
+    const NAME: &str = NAME;
+    const KEY: &str = KEY;
+    const SECRET_TYPE: &str = STATE_TYPE;
+
+    fn damaged(cause: serde_json::Error) -> SiteError {
+        SiteError::State(cause)
+    }
+
+    fn outdated(_: ClientError) -> SiteError {
+        SiteError::Outdated
+    }
 }
 
-impl Stored {
-    pub async fn load(client: &Client) -> Result<Stored, SiteError> {
-        let mut stored = Stored {
-            client: client.clone(),
-            version: None,
-            state: State::default(),
-        };
-        if let Some(secret) = get(client, &format!("{SECRETS}/{NAME}")).await? {
-            stored.state = serde_json::from_slice(&content(&secret)?).map_err(SiteError::State)?;
-            stored.version = Some(text(&secret, "/metadata/resourceVersion").to_owned());
-        }
-        Ok(stored)
-    }
-
-    /// Waits until this server's copy of the state meets the condition, or cannot be read.
-    pub async fn until(client: &Client, condition: impl Fn(&State) -> bool) {
-        let client = client.clone().with_cached_reads();
-        let mut changes =
-            informer::informer_at::<IgnoredAny>(&client, SECRETS.to_owned(), named(NAME));
-        while changes.next().await.is_some()
-            && Stored::load(&client)
-                .await
-                .is_ok_and(|stored| !condition(&stored.state))
-        {}
-    }
-
-    pub fn exists(&self) -> bool {
-        self.version.is_some()
-    }
-
-    pub fn state(&self) -> &State {
-        &self.state
-    }
-
-    /// Writes only if something changes.
-    pub async fn update<T>(
-        &mut self,
-        change: impl FnOnce(&mut State) -> T,
-    ) -> Result<T, SiteError> {
-        let mut state = self.state.clone();
-        let result = change(&mut state);
-        if state != self.state {
-            self.write(state).await?;
-        }
-        Ok(result)
-    }
-
-    async fn write(&mut self, state: State) -> Result<(), SiteError> {
-        let mut object = secret(
-            NAME,
-            STATE_TYPE,
-            &serde_json::to_vec(&state).map_err(SiteError::State)?,
-        );
-        let written = if let Some(version) = &self.version {
-            object.set(["metadata", "resourceVersion"], version.as_str());
-            send(
-                &self.client,
-                Method::PUT,
-                &format!("{SECRETS}/{NAME}"),
-                &object,
-            )
+/// Waits until this server's copy of the state meets the condition, or cannot be read.
+pub async fn until(client: &Client, condition: impl Fn(&State) -> bool) {
+    let client = client.clone().with_cached_reads();
+    let mut changes = informer::informer_at::<IgnoredAny>(&client, SECRETS.to_owned(), named(NAME));
+    while changes.next().await.is_some()
+        && Stored::load(&client)
             .await
-        } else {
-            send(&self.client, Method::POST, SECRETS, &object).await
+            .is_ok_and(|stored| !condition(stored.state()))
+    {}
+}
+
+/// Returns the names of its Secrets.
+pub async fn write_plan(stored: &Stored, plan: &Plan) -> Result<Vec<String>, SiteError> {
+    remove_plans(stored).await?;
+
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(&serde_json::to_vec(plan).map_err(SiteError::State)?)?;
+    let packed = encoder.finish()?;
+
+    let mut names = Vec::new();
+    for chunk in packed.chunks(CHUNK_BYTES) {
+        let name = format!("{NAME}-{:016x}", rand::random::<u64>());
+        let secret = json!({
+            "apiVersion": "v1", "kind": "Secret", "metadata": {"name": name},
+            "type": PLAN_TYPE, "data": {KEY: BASE64.encode(chunk)},
+        });
+        send(stored.client(), Method::POST, SECRETS, &secret).await?;
+        names.push(name);
+    }
+    Ok(names)
+}
+
+/// `None`: somebody has deleted or damaged it.
+pub async fn read_plan(stored: &Stored, names: &[String]) -> Result<Option<Plan>, SiteError> {
+    let mut packed = Vec::new();
+    for name in names {
+        let found = stored.client().get::<Secret>(Some(NAMESPACE), name).await;
+        let Some(secret) = optional(found)? else {
+            return Ok(None);
         };
-
-        let written = written.map_err(|error| {
-            if error.is_conflict() {
-                SiteError::Outdated
-            } else {
-                error.into()
-            }
-        })?;
-        self.version = Some(text(&written, "/metadata/resourceVersion").to_owned());
-        self.state = state;
-        Ok(())
+        packed.extend(secret.value(KEY).unwrap_or_default());
     }
 
-    /// Fails without a quorum, and after another server has changed the state. It precedes changes of objects.
-    pub async fn confirm(&self) -> Result<(), SiteError> {
-        let client = self.client.clone().with_metadata_only();
-        let secret = get(&client, &format!("{SECRETS}/{NAME}")).await?;
-        let version = secret
-            .as_ref()
-            .map(|secret| text(secret, "/metadata/resourceVersion"));
-        if version == self.version.as_deref() {
-            Ok(())
-        } else {
-            Err(SiteError::Outdated)
-        }
-    }
+    let json = GzDecoder::new(packed.as_slice()).take(PLAN_BYTES_MAX);
+    Ok(serde_json::from_reader(BufReader::new(json)).ok())
+}
 
-    /// Returns the names of its Secrets.
-    pub async fn write_plan(&self, plan: &Plan) -> Result<Vec<String>, SiteError> {
-        self.remove_plans().await?;
-
-        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-        encoder.write_all(&serde_json::to_vec(plan).map_err(SiteError::State)?)?;
-        let packed = encoder.finish()?;
-
-        let mut names = Vec::new();
-        for chunk in packed.chunks(CHUNK_BYTES) {
-            let name = format!("{NAME}-{:016x}", rand::random::<u64>());
-            send(
-                &self.client,
-                Method::POST,
-                SECRETS,
-                &secret(&name, PLAN_TYPE, chunk),
-            )
-            .await?;
-            names.push(name);
-        }
-        Ok(names)
-    }
-
-    /// `None`: somebody has deleted or damaged it.
-    pub async fn read_plan(&self, names: &[String]) -> Result<Option<Plan>, SiteError> {
-        let mut packed = Vec::new();
-        for name in names {
-            let Some(secret) = get(&self.client, &format!("{SECRETS}/{name}")).await? else {
-                return Ok(None);
-            };
-            packed.extend(content(&secret)?);
-        }
-
-        let json = GzDecoder::new(packed.as_slice()).take(PLAN_BYTES_MAX);
-        Ok(serde_json::from_reader(BufReader::new(json)).ok())
-    }
-
-    /// For a state without a trial.
-    pub async fn remove_plans(&self) -> Result<(), SiteError> {
-        self.confirm().await?;
-        Ok(delete(
-            &self.client,
-            &format!("{SECRETS}?fieldSelector=type%3D{PLAN_TYPE}"),
-        )
-        .await?)
-    }
+/// For a state without a trial.
+pub async fn remove_plans(stored: &Stored) -> Result<(), SiteError> {
+    stored.confirm().await?;
+    Ok(delete(
+        stored.client(),
+        &format!("{SECRETS}?fieldSelector=type%3D{PLAN_TYPE}"),
+    )
+    .await?)
 }

@@ -11,7 +11,7 @@ use super::report::{self, Hindrance};
 use super::requests::Requests;
 use super::stage::{INTERVAL, Stage};
 use super::state::Verdict;
-use super::store::Stored;
+use super::store::{Stored, read_plan, remove_plans};
 use super::{Site, claims, inventory, migration, prepare, removal};
 use crate::channel::Release;
 use coracle_manifests::manifest::{ObjectId, Progress};
@@ -38,7 +38,7 @@ pub async fn run(
     let Some(trial) = stored.state().trial.clone() else {
         return Ok(());
     };
-    let Some(plan) = stored.read_plan(&trial.plan).await? else {
+    let Some(plan) = read_plan(stored, &trial.plan).await? else {
         return stored
             .update(|state| state.abandon("the record of its trial was deleted"))
             .await;
@@ -95,7 +95,7 @@ pub async fn run(
     }
 
     // The files of an undone release serve its retry, and the deltas of the mended one.
-    stored.remove_plans().await?;
+    remove_plans(stored).await?;
     let kept = stored
         .state()
         .running
