@@ -3,3 +3,4 @@
 pub mod annotations;
 pub mod claim_backup;
 pub mod join_token;
+pub mod server_options;

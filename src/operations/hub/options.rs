@@ -2,6 +2,7 @@
 
 use crate::protocol::{KEEP_ALIVE_SECONDS, PORT};
 use crate::site::Access;
+use coracle_records::server_options;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -135,19 +136,7 @@ impl<T: Clone + PartialEq> Shared<T> {
         }
 
         self.servers.retain(|name, _| others.contains(name));
-        if let Some(options) = options {
-            self.servers.insert(server.to_owned(), options.clone());
-            self.current = Some(options.clone());
-            return;
-        }
-
-        if !self
-            .servers
-            .values()
-            .any(|kept| Some(kept) == self.current.as_ref())
-        {
-            self.current = self.servers.values().next().cloned();
-        }
+        server_options::record(&mut self.current, &mut self.servers, server, options);
     }
 }
 

@@ -6,6 +6,7 @@ use super::settings::Settings;
 use crate::channel::{Channel, Release};
 use crate::index::Seen;
 use coracle_manifests::manifest::ObjectId;
+use coracle_records::server_options;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -162,27 +163,13 @@ impl State {
 
     /// Takes a server's options if they are new, so that servers with different options do not fight.
     pub fn configure(&mut self, server: &str, options: &Settings) {
-        if self
-            .servers
-            .insert(server.to_owned(), options.clone())
-            .as_ref()
-            != Some(options)
-        {
-            self.settings = Some(options.clone());
-        }
+        server_options::record(&mut self.settings, &mut self.servers, server, Some(options));
     }
 
     /// For a server whose options were removed.
     pub fn unconfigure(&mut self, server: &str, nodes: &Nodes) {
-        self.servers
-            .retain(|name, _| name != server && nodes.contains_key(name));
-        if !self
-            .servers
-            .values()
-            .any(|options| Some(options) == self.settings.as_ref())
-        {
-            self.settings = self.servers.values().next().cloned();
-        }
+        self.servers.retain(|name, _| nodes.contains_key(name));
+        server_options::record(&mut self.settings, &mut self.servers, server, None);
     }
 
     /// A trial is finished even after the options were removed.
