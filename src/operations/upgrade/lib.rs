@@ -8,6 +8,7 @@
 
 mod binary;
 pub mod cluster;
+mod lease_lock;
 pub mod node;
 mod version;
 

@@ -1,10 +1,10 @@
 //! Lets only one process upgrade the cluster: it renews a Lease. Others compare no clocks, but see whether it changes.
 
 use super::ClusterError;
-use super::step::NAMESPACE;
-use coracle_client::{Client, ClientError, DeleteParams};
+use crate::lease_lock::LeaseLock;
+use coracle_client::{Client, ClientError};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -16,7 +16,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct Lock {
-    client: Client,
+    lease: LeaseLock,
     holder: String,
 }
 
@@ -31,16 +31,15 @@ impl Lock {
         report: &(dyn Fn(&str) + Send + Sync),
     ) -> Result<Lock, ClusterError> {
         let lock = Lock {
-            client: client.clone(),
+            lease: LeaseLock::new(client, NAME),
             holder: format!("{node} {}", std::process::id()),
         };
         let mut seen: Option<(Lease, Instant)> = None;
         loop {
-            let created = client.create(Some(NAMESPACE), &lock.lease(None)).await;
-            let there = match created {
-                Ok(_) => return Ok(lock),
+            let there = match lock.take(None).await {
+                Ok(()) => return Ok(lock),
                 Err(error) if !error.is_conflict() => return Err(error.into()),
-                Err(_) => match client.get::<Lease>(Some(NAMESPACE), NAME).await {
+                Err(_) => match lock.lease.read().await {
                     Err(error) if error.is_not_found() => continue,
                     there => there?,
                 },
@@ -58,9 +57,8 @@ impl Lock {
                 None => Instant::now(),
             };
             if is_gone(holder, &lock.holder) || since.elapsed() >= SILENCE_MAX {
-                let own = lock.lease(there.metadata.resource_version.clone());
-                match client.replace(Some(NAMESPACE), NAME, &own).await {
-                    Ok(_) => return Ok(lock),
+                match lock.take(Some(&there)).await {
+                    Ok(()) => return Ok(lock),
                     Err(error) if !error.is_conflict() => return Err(error.into()),
                     Err(_) => seen = None,
                 }
@@ -78,48 +76,34 @@ impl Lock {
         }
     }
 
-    fn lease(&self, resource_version: Option<String>) -> Lease {
-        Lease {
-            metadata: ObjectMeta {
-                name: Some(NAME.to_owned()),
-                namespace: Some(NAMESPACE.to_owned()),
-                resource_version,
-                ..ObjectMeta::default()
-            },
-            spec: Some(LeaseSpec {
-                holder_identity: Some(self.holder.clone()),
-                lease_duration_seconds: i32::try_from(SILENCE_MAX.as_secs()).ok(),
-                renew_time: Some(MicroTime(coracle_object::clock::now())),
-                ..LeaseSpec::default()
-            }),
-        }
+    async fn take(&self, seen: Option<&Lease>) -> Result<(), ClientError> {
+        let spec = LeaseSpec {
+            holder_identity: Some(self.holder.clone()),
+            lease_duration_seconds: i32::try_from(SILENCE_MAX.as_secs()).ok(),
+            renew_time: Some(MicroTime(coracle_object::clock::now())),
+            ..LeaseSpec::default()
+        };
+        self.lease.take(spec, seen).await
     }
 
     /// Renews the lock. Returns only if another process has it.
     pub async fn keep(&self) {
         loop {
             tokio::time::sleep(RENEW_INTERVAL).await;
-            let renewed = async {
-                let there = self.client.get::<Lease>(Some(NAMESPACE), NAME).await?;
-                if holder(&there) != self.holder {
-                    return Ok(false);
-                }
-                let lease = self.lease(there.metadata.resource_version);
-                let replaced = self.client.replace(Some(NAMESPACE), NAME, &lease).await;
-                replaced.map(|_| true)
+            let Ok(there) = self.lease.read().await else {
+                continue;
             };
-            let renewed: Result<bool, ClientError> = renewed.await;
-            if matches!(renewed, Ok(false)) {
+            if holder(&there) != self.holder {
                 return;
             }
+            // A failed renewal is repeated in the next round.
+            let _ = self.take(Some(&there)).await;
         }
     }
 
     /// Without it, the next process waits until the lock expires.
     pub async fn release(self) {
-        let params = DeleteParams::default();
-        let deleted = self.client.delete::<Lease>(Some(NAMESPACE), NAME, &params);
-        if let Err(error) = deleted.await {
+        if let Err(error) = self.lease.release().await {
             tracing::debug!(%error, "cannot delete the lease for upgrades");
         }
     }
@@ -127,7 +111,7 @@ impl Lock {
 
 /// The process that upgrades the cluster now, or did so until it was interrupted: node and process ID.
 pub async fn current_holder(client: &Client) -> Option<String> {
-    let lease = client.get::<Lease>(Some(NAMESPACE), NAME).await.ok()?;
+    let lease = LeaseLock::new(client, NAME).read().await.ok()?;
     Some(holder(&lease).to_owned())
 }
 

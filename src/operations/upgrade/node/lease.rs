@@ -3,17 +3,18 @@
 //! The server that is being upgraded holds a Lease, which expires if it is never released. Agents and witnesses need
 //! none: they have no permission to write it, and agents do not vote.
 
+use crate::lease_lock::LeaseLock;
 use coracle_client::https::{HttpsError, HttpsTransport};
 use coracle_client::kubeconfig::{self, KubeconfigError, Sources};
 use coracle_client::server_time::WithServerTime;
-use coracle_client::{Client, ClientError, DeleteParams, object_path};
+use coracle_client::stored::NAMESPACE;
+use coracle_client::{Client, ClientError};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const NAMESPACE: &str = "kube-system";
 const NAME: &str = crate::cluster::SERVER_LEASE;
 /// Time to delete the Lease: the API of a node that has just become Ready may need a moment.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,7 +42,7 @@ pub enum LeaseError {
 }
 
 /// The lease that allows the restart of a server.
-pub struct UpgradeLease(Client);
+pub struct UpgradeLease(LeaseLock);
 
 /// Acquires the lease for `node` for at most `longest`. `None`: the node on this host is not a server.
 ///
@@ -58,7 +59,7 @@ pub async fn acquire(
     // The Lease has the cluster time. A server that does not answer is reported by the next step.
     let _ = coracle_client::server_time::ask(&client).await;
     acquire_with(&client, node, longest, QUORUM_TIMEOUT).await?;
-    Ok(Some(UpgradeLease(client)))
+    Ok(Some(UpgradeLease(LeaseLock::new(&client, NAME))))
 }
 
 /// An administrator's client of the server on this host. `None`: it is not a server.
@@ -82,28 +83,28 @@ async fn acquire_with(
     longest: Duration,
     timeout: Duration,
 ) -> Result<(), LeaseError> {
+    let lock = LeaseLock::new(client, NAME);
+    let cached = LeaseLock::new(&client.clone().with_cached_reads(), NAME);
     let started = Instant::now();
     loop {
         let now = coracle_object::clock::now();
-        let mut desired = lease(node, longest, now);
-        let Err(refused) = client.create(Some(NAMESPACE), &desired).await else {
+        let desired = spec(node, longest, now);
+        let Err(refused) = lock.take(desired.clone(), None).await else {
             return Ok(());
         };
         // During the restart of another server there may be no leader, so fall back to this server's cached copy.
-        let there = match client.get::<Lease>(Some(NAMESPACE), NAME).await {
+        let there = match lock.read().await {
             Ok(there) => Some(there),
-            Err(_) => cached_lease(client).await,
+            Err(_) => cached.read().await.ok(),
         };
         if let Some(holder) = there.as_ref().and_then(|there| holder(there, node, now)) {
             return Err(LeaseError::Held(holder.to_owned()));
         }
-        if let Some(there) = there.filter(|_| refused.code() == Some(409)) {
-            // With the resourceVersion that was read, only one of two servers can take over an expired lease.
-            desired.metadata.resource_version = there.metadata.resource_version;
-            let replaced = client.replace(Some(NAMESPACE), NAME, &desired).await;
-            if replaced.is_ok() {
-                return Ok(());
-            }
+        if refused.is_conflict()
+            && there.is_some()
+            && lock.take(desired, there.as_ref()).await.is_ok()
+        {
+            return Ok(());
         }
         if started.elapsed() >= timeout {
             return Err(LeaseError::NoQuorum(refused));
@@ -112,30 +113,11 @@ async fn acquire_with(
     }
 }
 
-/// This server's local copy of the Lease, which may be outdated.
-async fn cached_lease(client: &Client) -> Option<Lease> {
-    let path = object_path(
-        "coordination.k8s.io",
-        "v1",
-        "leases",
-        Some(NAMESPACE),
-        Some(NAME),
-        None,
-    );
-    let path = format!("{path}?resourceVersion=0");
-    let lease = client.send_value(http::Method::GET, &path, None).await;
-    serde_json::from_value(lease.ok()?).ok()
-}
-
 impl UpgradeLease {
     /// Deletes the Lease, so that the next server can be upgraded.
     pub async fn release(self, report: fn(&str)) {
         let deleting = async {
-            let params = DeleteParams::default();
-            while let Err(error) = self.0.delete::<Lease>(Some(NAMESPACE), NAME, &params).await {
-                if error.code() == Some(404) {
-                    return;
-                }
+            while self.0.release().await.is_err() {
                 tokio::time::sleep(RETRY).await;
             }
         };
@@ -150,19 +132,12 @@ impl UpgradeLease {
     }
 }
 
-fn lease(node: &str, longest: Duration, now: Timestamp) -> Lease {
-    Lease {
-        metadata: ObjectMeta {
-            name: Some(NAME.to_owned()),
-            namespace: Some(NAMESPACE.to_owned()),
-            ..ObjectMeta::default()
-        },
-        spec: Some(LeaseSpec {
-            holder_identity: Some(node.to_owned()),
-            lease_duration_seconds: i32::try_from(longest.as_secs()).ok(),
-            acquire_time: Some(MicroTime(now)),
-            ..LeaseSpec::default()
-        }),
+fn spec(node: &str, longest: Duration, now: Timestamp) -> LeaseSpec {
+    LeaseSpec {
+        holder_identity: Some(node.to_owned()),
+        lease_duration_seconds: i32::try_from(longest.as_secs()).ok(),
+        acquire_time: Some(MicroTime(now)),
+        ..LeaseSpec::default()
     }
 }
 
@@ -185,7 +160,10 @@ mod tests {
     fn lease_is_held_until_it_expires() {
         let started = Timestamp::UNIX_EPOCH;
         let after = |seconds| started + SignedDuration::from_secs(seconds);
-        let lease = lease("a", Duration::from_mins(1), started);
+        let lease = Lease {
+            spec: Some(spec("a", Duration::from_mins(1), started)),
+            ..Lease::default()
+        };
         for (node, now, want) in [
             ("b", 0, Some("a")),
             ("b", 59, Some("a")),
