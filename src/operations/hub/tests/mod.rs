@@ -9,3 +9,4 @@ mod proxy_faults;
 mod proxy_lab;
 mod rights;
 mod router;
+mod stored_state;
