@@ -20,6 +20,7 @@ mod metrics;
 mod nodes;
 mod policies;
 mod promises;
+mod protocol;
 mod proxy;
 mod removed_nodes;
 mod revisions;

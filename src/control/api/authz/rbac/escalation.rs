@@ -94,8 +94,7 @@ fn grants(rule: &Rule, right: Permission<'_>) -> bool {
             } => {
                 let (parent, part) = resource.split_once('/').unwrap_or((resource, ""));
                 word(&rule.groups, group)
-                    && (rule.resources.iter().any(|held| **held == *resource)
-                        || rule.has_resource(parent, part))
+                    && (rule.has_resource(resource, "") || rule.has_resource(parent, part))
                     && (rule.names.is_empty() || (!name.is_empty() && rule.has_name(name)))
             }
         }

@@ -126,18 +126,16 @@ impl Rule {
         }
     }
 
+    /// Compares the joined name, so `resource` may also be `pods/status`, as in the reviews of some operators.
     pub fn has_resource(&self, resource: &str, subresource: &str) -> bool {
         self.resources.iter().any(|pattern| {
-            if &**pattern == ALL {
-                return true;
-            }
-            match pattern.split_once('/') {
-                None => subresource.is_empty() && &**pattern == resource,
-                Some((ALL, part)) => !subresource.is_empty() && part == subresource,
-                Some((parent, part)) => {
-                    !subresource.is_empty() && parent == resource && part == subresource
-                }
-            }
+            let parent = match subresource {
+                "" => Some(&**pattern),
+                _ => pattern
+                    .strip_suffix(subresource)
+                    .and_then(|rest| rest.strip_suffix('/')),
+            };
+            &**pattern == ALL || parent == Some(ALL) || parent == Some(resource)
         })
     }
 

@@ -1,0 +1,44 @@
+//! Corners of the protocol. The expected answers are those of kube-apiserver 1.34.
+
+use super::{MAPS, PODS, admin, config_map, pod, server};
+use axum::body::Body;
+use http::{Request, header};
+use serde_json::{Value, json};
+
+const REVIEWS: &str = "/apis/authorization.k8s.io/v1";
+
+#[tokio::test]
+async fn a_review_may_join_resource_and_subresource() {
+    let server = server().await;
+    let rbac = "POST /apis/rbac.authorization.k8s.io/v1";
+    let rule =
+        json!({"apiGroups": [""], "resources": ["pods/status", "*/scale"], "verbs": ["get"]});
+    let role = json!({"metadata": {"name": "r"}, "rules": [rule]});
+    server
+        .request_ok(&format!("{rbac}/clusterroles"), role)
+        .await;
+    let binding = json!({
+        "metadata": {"name": "r"}, "subjects": [{"kind": "User", "name": "jo"}],
+        "roleRef": {"kind": "ClusterRole", "name": "r"},
+    });
+    server
+        .request_ok(&format!("{rbac}/clusterrolebindings"), binding)
+        .await;
+
+    for (resource, subresource, allowed) in [
+        ("pods/status", "", true),
+        ("pods", "status", true),
+        ("x", "scale", true),
+        ("x/scale", "", false),
+        ("pods", "", false),
+        ("pods/log", "", false),
+        ("pods/status", "status", false),
+    ] {
+        let about = json!({"verb": "get", "resource": resource, "subresource": subresource});
+        let review = json!({"spec": {"user": "jo", "resourceAttributes": about}});
+        let answer = server
+            .request_ok(&format!("POST {REVIEWS}/subjectaccessreviews"), review)
+            .await;
+        assert_eq!(answer["status"]["allowed"], allowed, "{about}");
+    }
+}
