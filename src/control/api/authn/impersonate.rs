@@ -3,7 +3,7 @@
 
 use crate::authz::rbac::rules::{Attributes, Resource};
 use crate::status::{ApiError, ApiResult};
-use crate::{AUTHENTICATED, Api, User};
+use crate::{AUTHENTICATED, Api, UNAUTHENTICATED, User};
 use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 
@@ -119,11 +119,15 @@ pub fn with_implied_groups(mut user: User) -> User {
         ];
     }
     let implied = if user.name == ANONYMOUS {
-        "system:unauthenticated"
+        UNAUTHENTICATED
     } else {
         AUTHENTICATED
     };
-    if !user.groups.iter().any(|group| group == implied) {
+    if !user
+        .groups
+        .iter()
+        .any(|group| group == implied || group == UNAUTHENTICATED)
+    {
         user.groups.push(implied.to_owned());
     }
     user

@@ -23,28 +23,20 @@ impl Api {
         metadata::match_path(kind, &mut review, call.path.namespace.as_deref(), None)?;
         let user = call.user.ok_or_else(ApiError::unauthorized)?;
         let status = match kind.kind {
-            "TokenReview" => self.token_review(kind, &review)?,
-            "SelfSubjectReview" => json!({"userInfo": user_info(user)}),
+            "TokenReview" => self.token_review(&review)?,
+            "SelfSubjectReview" => {
+                let now = metadata::timestamp(coracle_object::clock::now());
+                review.set(["metadata", "creationTimestamp"], now);
+                json!({"userInfo": user_info(user)})
+            }
             "SelfSubjectAccessReview" => {
-                let requested = attributes(kind, &review)?;
-                self.access_status(user, &requested)?
+                validate_access_review(kind, &review, user)?;
+                self.access_status(user, &attributes(&review))?
             }
-            "SubjectAccessReview" => {
-                let asked = attributes(kind, &review)?;
-                self.access_status(&subject(kind, &review)?, &asked)?
-            }
-            "LocalSubjectAccessReview" => {
-                let asked = attributes(kind, &review)?;
-                let namespace = call.path.namespace.as_deref().unwrap_or_default();
-                if asked.resource.is_none() || asked.namespace() != namespace {
-                    let error = FieldError::invalid(
-                        "spec.resourceAttributes.namespace",
-                        &asked.namespace().into(),
-                        "must match metadata.namespace",
-                    );
-                    return Err(ApiError::invalid(kind, "", &[error]));
-                }
-                self.access_status(&subject(kind, &review)?, &asked)?
+            "SubjectAccessReview" | "LocalSubjectAccessReview" => {
+                let subject = subject(&review);
+                validate_access_review(kind, &review, &subject)?;
+                self.access_status(&subject, &attributes(&review))?
             }
             "SelfSubjectRulesReview" => self.user_rules(user, &review)?,
             _ => return Err(ApiError::method_not_allowed()),
@@ -56,11 +48,12 @@ impl Api {
         Ok(json_response(201, review.to_string()))
     }
 
-    fn token_review(&self, kind: &Kind, review: &Value) -> ApiResult<Value> {
+    fn token_review(&self, review: &Value) -> ApiResult<Value> {
         let token = text(review, "/spec/token");
         if token.is_empty() {
-            let error = FieldError::required("spec.token", "");
-            return Err(ApiError::invalid(kind, "", &[error]));
+            return Err(ApiError::bad_request(
+                "token is required for TokenReview in authentication",
+            ));
         }
         let mut audiences: Vec<String> = list(review, "/spec/audiences")
             .iter()
@@ -138,45 +131,72 @@ fn user_info(user: &User) -> Value {
     info
 }
 
-/// The request that a review asks about: either a resource or a path.
-fn attributes(kind: &Kind, review: &Value) -> ApiResult<Attributes> {
-    let spec = &review["spec"];
-    let refuse = |field: &str, detail: &str| {
-        let error = FieldError::invalid(field, &Value::Null, detail);
-        Err(ApiError::invalid(kind, "", &[error]))
+fn validate_access_review(kind: &Kind, review: &Value, subject: &User) -> ApiResult<()> {
+    let resource = review.field(["spec", "resourceAttributes"]);
+    let path = review.field(["spec", "nonResourceAttributes"]);
+    let mut errors = Vec::new();
+    let mut refuse = |field: &str, value: &Value, detail: &str| {
+        errors.push(FieldError::invalid(field, value, detail));
     };
-    let (resource, path) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
-    match (resource.is_null(), path.is_null()) {
-        (true, true) => refuse(
-            "spec.resourceAttributes",
-            "exactly one of nonResourceAttributes or resourceAttributes must be specified",
-        ),
-        (false, false) => refuse(
-            "spec.nonResourceAttributes",
-            "cannot be specified in combination with resourceAttributes",
-        ),
-        (true, false) => Ok(Attributes::path(text(path, "/verb"), text(path, "/path"))),
-        (false, true) => {
-            // Selectors are accepted, but no RBAC rule depends on them.
-            let value = |field: &str| text(resource, field).to_owned();
-            Ok(Attributes {
-                verb: value("/verb"),
-                resource: Some(Resource {
-                    group: value("/group"),
-                    namespace: value("/namespace"),
-                    resource: value("/resource"),
-                    subresource: value("/subresource"),
-                    name: value("/name"),
-                }),
-                path: String::new(),
-            })
+
+    if resource.is_null() && path.is_null() {
+        let detail = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
+        refuse("spec.resourceAttributes", resource, detail);
+    }
+    if !resource.is_null() && !path.is_null() {
+        let detail = "cannot be specified in combination with resourceAttributes";
+        refuse("spec.nonResourceAttributes", path, detail);
+    }
+    if subject.name.is_empty() && subject.groups.is_empty() {
+        let detail = "at least one of user or group must be specified";
+        refuse("spec.user", &"".into(), detail);
+    }
+
+    if kind.namespaced {
+        let namespace = text(resource, "/namespace");
+        if !resource.is_null() && namespace != text(review, "/metadata/namespace") {
+            let field = "spec.resourceAttributes.namespace";
+            refuse(field, &namespace.into(), "must match metadata.namespace");
         }
+        if !path.is_null() {
+            let detail = "disallowed on this kind of request";
+            refuse("spec.nonResourceAttributes", path, detail);
+        }
+    }
+
+    if errors.is_empty() {
+        Ok(())
+    } else {
+        Err(ApiError::invalid(kind, "", &errors))
     }
 }
 
-fn subject(kind: &Kind, review: &Value) -> ApiResult<User> {
+/// The request that a valid review asks about: either a resource or a path.
+fn attributes(review: &Value) -> Attributes {
+    let path = review.field(["spec", "nonResourceAttributes"]);
+    if !path.is_null() {
+        return Attributes::path(text(path, "/verb"), text(path, "/path"));
+    }
+
+    // Selectors are accepted, but no RBAC rule depends on them.
+    let resource = review.field(["spec", "resourceAttributes"]);
+    let value = |field: &str| text(resource, field).to_owned();
+    Attributes {
+        verb: value("/verb"),
+        resource: Some(Resource {
+            group: value("/group"),
+            namespace: value("/namespace"),
+            resource: value("/resource"),
+            subresource: value("/subresource"),
+            name: value("/name"),
+        }),
+        path: String::new(),
+    }
+}
+
+fn subject(review: &Value) -> User {
     let spec = &review["spec"];
-    let user = User {
+    User {
         name: text(spec, "/user").to_owned(),
         groups: list(spec, "/groups")
             .iter()
@@ -184,14 +204,5 @@ fn subject(kind: &Kind, review: &Value) -> ApiResult<User> {
             .collect(),
         uid: text(spec, "/uid").to_owned(),
         extra: extra_of(spec),
-    };
-    if user.name.is_empty() && user.groups.is_empty() {
-        let error = FieldError::invalid(
-            "spec.user",
-            &"".into(),
-            "at least one of user or group must be specified",
-        );
-        return Err(ApiError::invalid(kind, "", &[error]));
     }
-    Ok(user)
 }

@@ -68,20 +68,14 @@ impl Api {
         let expires = now
             .checked_add(jiff::SignedDuration::from_secs(seconds))
             .unwrap_or(now);
-        request.set(
-            "status",
-            json!({
-                "token": "", "expirationTimestamp": metadata::timestamp(expires),
-            }),
-        );
-        if !call.query.dry_run()? {
-            let token = jwt::sign(
-                &self.inner.identity.token_keys.now().signing,
-                &claims.to_value(),
-            )
+
+        // Tokens are not stored, so a dry run gets one too.
+        let keys = self.inner.identity.token_keys.now();
+        let token = jwt::sign(&keys.signing, &claims.to_value())
             .map_err(|error| ApiError::internal(error.to_string()))?;
-            request.set(["status", "token"], token);
-        }
+        let status = json!({"token": token, "expirationTimestamp": metadata::timestamp(expires)});
+        request.set("status", status);
+        request.set(["metadata", "uid"], text(&account, "/metadata/uid"));
         metadata::metadata_mut(&mut request)
             .insert("creationTimestamp".into(), metadata::timestamp(now).into());
         Ok(json_response(201, request.to_string()))

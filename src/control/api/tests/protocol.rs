@@ -42,3 +42,25 @@ async fn a_review_may_join_resource_and_subresource() {
         assert_eq!(answer["status"]["allowed"], allowed, "{about}");
     }
 }
+
+#[tokio::test]
+async fn invalid_and_unauthenticated_reviews_are_refused() {
+    let server = server().await;
+    let tokens = "POST /apis/authentication.k8s.io/v1/tokenreviews";
+    server.request_error(tokens, json!({"spec": {}}), 400).await;
+
+    let review = json!({"spec": {"nonResourceAttributes": {"verb": "get", "path": "/"}}});
+    let local = format!("POST {REVIEWS}/namespaces/default/localsubjectaccessreviews");
+    let (_, error) = server.request(&local, review.clone()).await;
+    let causes = &error["details"]["causes"];
+    assert_eq!(causes[0]["field"], "spec.user");
+    assert_eq!(causes[1]["field"], "spec.nonResourceAttributes");
+
+    for (group, code) in [("team", 201), ("system:unauthenticated", 403)] {
+        let request = Request::post(format!("{REVIEWS}/selfsubjectaccessreviews"))
+            .header("impersonate-user", "jo")
+            .header("impersonate-group", group)
+            .body(Body::from(review.to_string()));
+        assert_eq!(server.send(request.unwrap()).await.0, code, "{group}");
+    }
+}
