@@ -191,10 +191,8 @@ fn old_revisions_are_gone_after_compaction() {
                 .await
                 .expect("patch");
         }
-        let refusal = match maps.watch(&WatchParams::default().timeout(20), &from).await {
-            Err(error) => format!("{error:?}"),
-            Ok(events) => format!("{:?}", events.boxed().next().await),
-        };
+        let events = maps.watch(&WatchParams::default().timeout(20), &from).await;
+        let refusal = format!("{:?}", events.expect("watch").boxed().next().await);
         assert!(refusal.contains("410"), "{refusal}");
         // A watch from the current revision works again.
         let now = maps

@@ -104,9 +104,14 @@ async fn watches_start_at_the_given_revision() {
             .await;
     }
     server.raft.store.compact(server.raft.store.revision());
-    server
-        .request_error(&format!("GET {from}"), Value::Null, 410)
-        .await;
+    for (path, code) in [
+        (from, 410),
+        (format!("{initial}&resourceVersion=999999"), 504),
+    ] {
+        let events = server.watch(&path, 2).await;
+        assert_eq!(events[0].1["code"], code);
+        assert_eq!(kinds(events), ["ERROR"]);
+    }
     server.raft.close().await;
 }
 

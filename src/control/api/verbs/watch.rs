@@ -69,26 +69,25 @@ struct WatchStream {
 }
 
 impl Api {
+    /// A revision that cannot be served is reported as an event. client-go's RetryWatcher gives up on that event, but
+    /// repeats a refused request for ever.
     pub(crate) async fn watch(&self, call: &Call<'_>) -> ApiResult<Response<Body>> {
+        let is_list = call.query.flag("sendInitialEvents");
+        match self.open_watch(call).await {
+            Err(error) if error.code == 410 || error.code == 504 && is_list => {
+                Ok(json_response(200, value_line("ERROR", &error.to_value())))
+            }
+            other => other,
+        }
+    }
+
+    async fn open_watch(&self, call: &Call<'_>) -> ApiResult<Response<Body>> {
         let (selectors, form) = (Selectors::of(call)?, call.form()?);
         let store = &self.inner.store;
         let prefix = selectors.narrow(call, prefix(call.kind, call.path.namespace.as_deref()));
         let bookmarks = call.query.flag("allowWatchBookmarks");
         let send_initial = call.query.optional_flag("sendInitialEvents");
         let initial_events = send_initial == Some(true);
-        match (call.query.text("resourceVersionMatch"), send_initial) {
-            (None, None) | (Some("NotOlderThan"), Some(_)) => {}
-            (Some(_), None) => {
-                return Err(ApiError::bad_request(
-                    "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
-                ));
-            }
-            (_, Some(_)) => {
-                return Err(ApiError::bad_request(
-                    "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
-                ));
-            }
-        }
         let asked = call.query.revision()?.filter(|revision| revision.0 > 0);
         let current = store.revision();
         if let Some(asked) = asked.filter(|asked| *asked > current) {
