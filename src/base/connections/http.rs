@@ -1,9 +1,9 @@
 //! Serves a connection of HTTP/1.1 or HTTP/2, with or without TLS, with limits and graceful shutdown.
 
 use super::unread_body;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use futures::stream::{FuturesUnordered, StreamExt};
-use http::{Request, Response};
+use http::{Method, Request, Response, Version, header};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -77,6 +77,15 @@ impl<F: Future + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     }
 }
 
+/// The answer to HEAD has no content (RFC 9110, section 9.3.2). hyper ensures that only for HTTP/1.
+fn remove_body(response: &mut Response<Body>) {
+    let body = std::mem::take(response.body_mut());
+    if let Some(length @ 1..) = body.size_hint().exact() {
+        let header = response.headers_mut().entry(header::CONTENT_LENGTH);
+        header.or_insert(length.into());
+    }
+}
+
 /// Answers requests with `answer` until the client closes the connection, `outstayed` completes, or `stop`. After
 /// `outstayed`, running requests are still answered, but watches and other long responses end.
 pub async fn serve<F>(
@@ -93,11 +102,16 @@ where
     let unanswered = TaskTracker::new();
     let service = hyper::service::service_fn(|request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
+        let is_http2_head =
+            request.method() == Method::HEAD && request.version() == Version::HTTP_2;
         let (request, rest) = unread_body::watch(request);
         let answering = answer(request);
         let counted = unanswered.token();
         async move {
-            let response = answering.await;
+            let mut response = answering.await;
+            if is_http2_head {
+                remove_body(&mut response);
+            }
             rest.discard().await;
             drop(counted);
             Ok::<_, Infallible>(response)
@@ -210,6 +224,32 @@ mod tests {
             }
             client.write_all(b"body").await.unwrap();
             assert!(read_response(&mut client).await.starts_with("HTTP/1.1 403"));
+        }
+    }
+
+    #[tokio::test]
+    async fn head_over_http2_gets_no_body() {
+        let (client, server) = tokio::io::duplex(1024);
+        let limits = ConnectionLimits {
+            streams_max: 10,
+            head: None,
+            drain: Duration::ZERO,
+        };
+        let answer = |_: Request<Body>| async { Response::new(Body::from("ok")) };
+        let stop = CancellationToken::new();
+        tokio::spawn(serve(server, limits, answer, std::future::pending(), stop));
+        let connecting =
+            hyper::client::conn::http2::handshake(StreamExecutor, TokioIo::new(client));
+        let (mut sender, connection) = connecting.await.unwrap();
+        tokio::spawn(connection);
+
+        for (method, expected) in [("HEAD", ""), ("GET", "ok")] {
+            let request = Request::builder().method(method).uri("http://a/");
+            let request = request.body(Body::empty()).unwrap();
+            let response = sender.send_request(request).await.unwrap();
+            assert_eq!(response.headers()[header::CONTENT_LENGTH], "2");
+            let body = axum::body::to_bytes(Body::new(response.into_body()), 10);
+            assert_eq!(body.await.unwrap(), expected);
         }
     }
 

@@ -85,8 +85,13 @@ impl Api {
         };
         call.warnings.add(requested.deprecated.map(str::to_owned));
         let answer = if is_read {
-            self.dispatch(&call, part, head.method.clone(), Bytes::new())
-                .await
+            // Upstream allows HEAD only for custom kinds. The connection leaves the body out.
+            let method = if is_custom {
+                Method::GET
+            } else {
+                head.method.clone()
+            };
+            self.dispatch(&call, part, method, Bytes::new()).await
         } else {
             Box::pin(self.dispatch_write(&call, part, head.method.clone(), body)).await
         };
