@@ -64,3 +64,27 @@ async fn invalid_and_unauthenticated_reviews_are_refused() {
         assert_eq!(server.send(request.unwrap()).await.0, code, "{group}");
     }
 }
+
+#[tokio::test]
+async fn deletions_take_their_options_from_the_query() {
+    let server = server().await;
+    server
+        .request_ok(&format!("POST {MAPS}"), config_map("a"))
+        .await;
+    for (query, code) in [
+        ("uid=1", 409),
+        ("resourceVersion=1", 409),
+        ("orphanDependents=true&propagationPolicy=Orphan", 422),
+        ("orphanDependents=True", 200),
+    ] {
+        let request = format!("DELETE {MAPS}/a?{query}");
+        assert_eq!(
+            server.request(&request, Value::Null).await.0,
+            code,
+            "{query}"
+        );
+    }
+
+    let (_, kept) = server.get(&format!("{MAPS}/a")).await;
+    assert_eq!(kept["metadata"]["finalizers"], json!(["orphan"]));
+}

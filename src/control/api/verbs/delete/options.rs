@@ -6,7 +6,7 @@ use crate::request::body;
 use crate::request::options::check_policy;
 use crate::status::{ApiError, ApiResult};
 use coracle_object::json_fields::text;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::DeleteOptions;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, Preconditions};
 use serde_json::{Value, json};
 
 /// Longer grace periods than ten years are cut, which keeps deletion times within the range of timestamps.
@@ -30,14 +30,10 @@ pub(crate) fn read_options(call: &Call<'_>, body: Value) -> ApiResult<(DeleteOpt
             ApiError::bad_request(format!("DeleteOptions cannot be read: {error}"))
         })?;
     }
-    if let Some(seconds) = call.query.number::<i64>("gracePeriodSeconds")? {
-        options.grace_period_seconds = Some(seconds);
-    }
-    if let Some(policy) = call.query.text("propagationPolicy") {
-        options.propagation_policy = Some(policy.to_owned());
-    }
+    add_query_options(call, &mut options)?;
+
     let dry_run = match options.dry_run.as_deref() {
-        None | Some([]) => call.query.dry_run()?,
+        None | Some([]) => false,
         Some(given) if given.iter().all(|policy| policy == "All") => true,
         Some(given) => {
             let given = given.join(",");
@@ -70,6 +66,44 @@ pub(crate) fn read_options(call: &Call<'_>, body: Value) -> ApiResult<(DeleteOpt
     } else {
         Err(ApiError::invalid_options("DeleteOptions", &errors))
     }
+}
+
+/// Takes the options that the body lacks from the query.
+fn add_query_options(call: &Call<'_>, options: &mut DeleteOptions) -> ApiResult<()> {
+    // Names every field, so that a new option cannot be overlooked.
+    let DeleteOptions {
+        api_version: _,
+        kind: _,
+        dry_run,
+        grace_period_seconds,
+        ignore_store_read_error_with_cluster_breaking_potential: ignore_errors,
+        orphan_dependents,
+        preconditions,
+        propagation_policy,
+    } = options;
+    let query = &call.query;
+    let owned = |name: &str| query.text(name).map(str::to_owned);
+
+    if dry_run.as_ref().is_none_or(Vec::is_empty) {
+        *dry_run = owned("dryRun").map(|value| vec![value]);
+    }
+    *grace_period_seconds = grace_period_seconds.or(query.number("gracePeriodSeconds")?);
+    *ignore_errors =
+        ignore_errors.or(query.optional_flag("ignoreStoreReadErrorWithClusterBreakingPotential"));
+    if propagation_policy.is_none() && orphan_dependents.is_none() {
+        *propagation_policy = owned("propagationPolicy");
+        *orphan_dependents = query.optional_flag("orphanDependents");
+    }
+
+    let in_query = Preconditions {
+        uid: owned("uid"),
+        // For a collection, it is the version of the list.
+        resource_version: owned("resourceVersion").filter(|_| call.path.name.is_some()),
+    };
+    if in_query != Preconditions::default() {
+        preconditions.get_or_insert(in_query);
+    }
+    Ok(())
 }
 
 pub(super) fn check_preconditions(
