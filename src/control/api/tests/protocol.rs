@@ -88,3 +88,39 @@ async fn deletions_take_their_options_from_the_query() {
     let (_, kept) = server.get(&format!("{MAPS}/a")).await;
     assert_eq!(kept["metadata"]["finalizers"], json!(["orphan"]));
 }
+
+#[tokio::test]
+async fn a_pod_that_is_removed_at_once_shows_its_deletion_time() {
+    let server = server().await;
+    let created = server.request_ok(&format!("POST {PODS}"), pod("a")).await;
+    let removed = server
+        .request_ok(&format!("DELETE {PODS}/a"), Value::Null)
+        .await;
+    let after = |pod: &Value| {
+        let version = pod["metadata"]["resourceVersion"].as_str().unwrap();
+        format!("{PODS}?watch=1&timeoutSeconds=5&resourceVersion={version}")
+    };
+
+    let events = server.watch(&after(&created), 2).await;
+    assert_eq!([&events[0].0, &events[1].0], ["MODIFIED", "DELETED"]);
+    for pod in [&removed, &events[0].1, &events[1].1] {
+        assert!(pod["metadata"]["deletionTimestamp"].is_string(), "{pod}");
+    }
+    assert_eq!(server.watch(&after(&events[0].1), 2).await[1].0, "DELETED");
+}
+
+#[tokio::test]
+async fn deletions_answer_with_the_marked_object_in_the_accepted_form() {
+    let server = server().await;
+    let held = json!({"metadata": {"name": "a", "finalizers": ["example.com/hold"]}});
+    server.request_ok(&format!("POST {MAPS}"), held).await;
+
+    let request = Request::delete(format!("{MAPS}/a?orphanDependents=false&dryRun=All")).header(
+        header::ACCEPT,
+        "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
+    );
+    let (code, answer) = server.send(request.body(Body::empty()).unwrap()).await;
+    assert_eq!(code, 202);
+    assert_eq!(answer["kind"], "PartialObjectMetadata");
+    assert!(answer["metadata"]["deletionTimestamp"].is_string());
+}

@@ -1,6 +1,7 @@
 //! Handles WATCH: streams changes since a revision as JSON lines.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>
 
+use super::delete::last_state;
 use super::read::{Selectors, needs_conversion};
 use super::watch_events::{EventId, line, value_line};
 use crate::budgets::stored::decode_for_table;
@@ -48,6 +49,8 @@ struct WatchStream {
     /// A Table has its column definitions in the first event only.
     headers_sent: bool,
     bookmarks: bool,
+    /// Whether removed pods are sent in their [`last_state`]. Our own components do not need it.
+    marks_removed_pods: bool,
     watch: Watch,
     ready: VecDeque<Bytes>,
     /// Objects of the initial state that were not sent yet.
@@ -149,6 +152,7 @@ impl Api {
             include: form::include_object(&call.query)?,
             headers_sent: false,
             bookmarks,
+            marks_removed_pods: !call.is_from_component(),
             watch,
             ready: VecDeque::new(),
             initial: initial.into_iter(),
@@ -316,6 +320,7 @@ impl WatchStream {
     /// Sends a change. With selectors, an object that starts to match is sent as added, and one that stops matching as
     /// deleted.
     fn push_change(&mut self, change: Change) {
+        let is_removed = change.after.is_none();
         let chosen = |json: Option<Bytes>| json.filter(|json| self.selectors.match_json(json));
         let (event_type, json) = match (chosen(change.before), chosen(change.after)) {
             (None, Some(after)) => ("ADDED", after),
@@ -323,6 +328,19 @@ impl WatchStream {
             (Some(before), None) => ("DELETED", before),
             (None, None) => return,
         };
+
+        if is_removed
+            && self.marks_removed_pods
+            && let Some(last) = last_state(self.kind, &json)
+        {
+            // A client that resumes between the two events must still get the second.
+            let earlier = Revision(change.revision.0.saturating_sub(1));
+            for (event_type, revision) in [("MODIFIED", earlier), ("DELETED", change.revision)] {
+                self.push_event(event_type, &encode::with_other_revision(&last, revision));
+            }
+            return;
+        }
+
         let encode = || {
             // The last state of a deleted object gets the revision of the deletion.
             let revision = lease_cache::client_revision(self.kind, change.revision);

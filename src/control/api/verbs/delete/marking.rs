@@ -1,9 +1,13 @@
 //! Marks an object as deleted: sets its deletion time, grace period and the finalizers of the propagation policy.
 
 use super::is_core;
+use crate::decode_stored;
+use crate::encoding::encode;
 use crate::kinds::Kind;
 use crate::objects::metadata;
-use coracle_object::json_fields::{FieldsMut, list, text};
+use bytes::Bytes;
+use coracle_object::json_fields::{FieldsMut, integer, list, text};
+use coracle_object::json_text;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::DeleteOptions;
 use serde_json::Value;
@@ -12,6 +16,8 @@ use serde_json::Value;
 /// <https://kubernetes.io/docs/concepts/architecture/garbage-collection/#cascading-deletion>
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
+
+const GRACE_PERIOD: &str = "/metadata/deletionGracePeriodSeconds";
 
 /// Sets the finalizer for the requested propagation policy and removes the others. Without a policy, the object's own
 /// finalizers decide, and otherwise the default of its kind.
@@ -88,6 +94,23 @@ pub(super) fn mark_deleted(
     if is_core(kind, "namespaces") {
         object.set(["status", "phase"], "Terminating");
     }
+}
+
+pub(super) fn is_in_grace_period(object: &Value) -> bool {
+    integer(object, GRACE_PERIOD) > 0
+}
+
+/// A removed pod as clients see it last: with a deletion time and without a grace period. Upstream stores this state
+/// before the removal; we save that write. `None`: clients get the stored state.
+pub(crate) fn last_state(kind: &Kind, stored: &[u8]) -> Option<Bytes> {
+    if !is_core(kind, "pods") || json_text::at(stored, GRACE_PERIOD) == Some(b"0") {
+        return None;
+    }
+
+    // The removal of a pod that is too large to decode must still be reported.
+    let mut pod = decode_stored(stored).ok()?;
+    mark_deleted(kind, &mut pod, Some(0), coracle_object::clock::now());
+    Some(encode::as_stored(&pod))
 }
 
 /// The grace period in seconds. Pods that have ended or have no node need none.

@@ -4,16 +4,16 @@
 mod marking;
 mod options;
 
+pub(crate) use self::marking::last_state;
 pub(crate) use self::options::read_options;
 
-use self::marking::{mark_deleted, set_propagation};
+use self::marking::{is_in_grace_period, mark_deleted, set_propagation};
 use self::options::{check_preconditions, parse_options};
 use super::create::ATTEMPTS_MAX;
 use super::update::is_removable;
 use crate::admission::AdmissionRequest;
 use crate::allocation::{cluster_ip, node_port};
-use crate::encoding::negotiate::Form;
-use crate::encoding::{encode, form};
+use crate::encoding::encode;
 use crate::kinds::{Kind, is_system_priority_class};
 use crate::objects::lease_cache::{LeaseWrite, client_revision};
 use crate::status::{ApiError, ApiResult, json_response, qualified, success};
@@ -58,6 +58,7 @@ impl Api {
     pub(crate) async fn delete(&self, call: &Call<'_>, body: Bytes) -> ApiResult<Response<Body>> {
         let (options, dry_run) = parse_options(call, &body)?;
         let name = call.name()?;
+        call.form()?;
         if let Some(converter) = self.converter(call.kind) {
             // Like upstream, deletes only what the client can read.
             let mut stored = self.read_current(call.kind, &call.key()?, name)?;
@@ -77,9 +78,15 @@ impl Api {
             DeleteOutcome::Removed { uid, .. } if !call.kind.returns_deleted_object => Ok(
                 json_response(200, success(call.kind, name, &uid).to_string()),
             ),
-            DeleteOutcome::Removed { json, .. } | DeleteOutcome::Terminating(json) => {
-                let json = self.converted(call.requested_kind, json).await?;
-                form::object(call.requested_kind, Form::Json, &call.query, 200, json)
+            DeleteOutcome::Removed { json, .. } => {
+                let json = last_state(call.kind, &json).unwrap_or(json);
+                self.object_response(call, 200, json).await
+            }
+            DeleteOutcome::Terminating(json) => {
+                // Upstream answers 202 only for this deprecated option.
+                let cascades = options.orphan_dependents == Some(false);
+                let code = if cascades { 202 } else { 200 };
+                self.object_response(call, code, json).await
             }
         }
     }
@@ -197,13 +204,16 @@ impl Api {
             if custom_kinds::is_definition(kind) {
                 custom_kinds::mark_deleted(&mut object, coracle_object::clock::now());
             } else {
-                set_propagation(kind, options, &mut object);
                 mark_deleted(
                     kind,
                     &mut object,
                     options.grace_period_seconds,
                     coracle_object::clock::now(),
                 );
+                // A repeated deletion that does not shorten the grace period changes nothing.
+                if !is_in_grace_period(&before) || object != before {
+                    set_propagation(kind, options, &mut object);
+                }
             }
             let uid = text(&object, "/metadata/uid").to_owned();
             let finished = is_removable(&object) || charge.is_oversized;
@@ -225,7 +235,7 @@ impl Api {
                         json: old.json,
                     }
                 } else {
-                    DeleteOutcome::Terminating(old.json)
+                    DeleteOutcome::Terminating(encode::as_stored(&object))
                 });
             }
             if finished {
