@@ -290,9 +290,17 @@ impl Kind {
             });
             return problems.unwrap_or_default();
         }
-        self.object_type()
-            .map(|of| coracle_schema::normalize(of, object))
-            .unwrap_or_default()
+
+        // Empty lists are dropped, but this one asks to reset the owners.
+        let owners = object.pointer("/metadata/managedFields");
+        let resets_owners = owners.and_then(Value::as_array).is_some_and(Vec::is_empty);
+        let problems = self
+            .object_type()
+            .map(|of| coracle_schema::normalize(of, object));
+        if resets_owners {
+            object.set(["metadata", "managedFields"], Value::Array(Vec::new()));
+        }
+        problems.unwrap_or_default()
     }
 
     /// Decodes an object from the store and brings it into the form of new ones, so that both can be compared.

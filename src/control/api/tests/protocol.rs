@@ -124,3 +124,45 @@ async fn deletions_answer_with_the_marked_object_in_the_accepted_form() {
     assert_eq!(answer["kind"], "PartialObjectMetadata");
     assert!(answer["metadata"]["deletionTimestamp"].is_string());
 }
+
+#[tokio::test]
+async fn writes_check_version_and_uid() {
+    let server = server().await;
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+    for (method, path, mut metadata, code) in [
+        ("POST", "", json!({"resourceVersion": "7"}), 500),
+        (
+            "POST",
+            "",
+            json!({"resourceVersion": "7", "labels": {"!": ""}}),
+            422,
+        ),
+        ("POST", "", json!({"resourceVersion": "0"}), 201),
+        ("PATCH", "/a", json!({"uid": "1"}), 422),
+        ("PUT", "/a", json!({"uid": "1"}), 409),
+        ("PATCH", "/a", json!({"resourceVersion": "0"}), 422),
+        ("PATCH", "/a", json!({"resourceVersion": ""}), 422),
+        ("PATCH", "/a", json!({"resourceVersion": "1"}), 409),
+        ("PATCH", "/a", json!({}), 200),
+    ] {
+        metadata["name"] = "a".into();
+        let request = format!("{method} {leases}{path}");
+        let (found, _) = server
+            .request(&request, json!({"metadata": metadata}))
+            .await;
+        assert_eq!(found, code, "{method} {metadata}");
+    }
+}
+
+#[tokio::test]
+async fn an_empty_list_resets_the_managers() {
+    let server = server().await;
+    let created = server
+        .request_ok(&format!("POST {MAPS}?fieldManager=one"), config_map("a"))
+        .await;
+    assert!(created["metadata"]["managedFields"].is_array());
+
+    let patch = json!({"metadata": {"managedFields": []}});
+    let patched = server.request_ok(&format!("PATCH {MAPS}/a"), patch).await;
+    assert_eq!(patched["metadata"].get("managedFields"), None);
+}

@@ -109,7 +109,7 @@ pub(crate) fn workload_of(call: &Call<'_>, scale: &Value) -> Value {
     })
 }
 
-/// A uid in the body keeps an apply from creating a deleted object again, and from changing its successor.
+/// A uid in the body keeps an apply from creating a deleted object again, and any patch from changing its successor.
 pub(crate) fn check_uid(call: &Call<'_>, before: Option<&Value>, applied: &Value) -> ApiResult<()> {
     let (name, uid) = (call.name()?, text(applied, "/metadata/uid"));
     match before {

@@ -33,11 +33,6 @@ impl Api {
         // format.
         call.form()?;
         let object = call.decode(&body)?;
-        if !text(&object, "/metadata/resourceVersion").is_empty() {
-            return Err(ApiError::unsupported(
-                "resourceVersion should not be set on objects to be created",
-            ));
-        }
         self.create_object(call, object, None).await
     }
 
@@ -83,6 +78,7 @@ impl Api {
             return Err(error);
         }
         metadata::match_path(kind, &mut object, namespace, None)?;
+        let version = text(&object, "/metadata/resourceVersion").parse::<u64>();
         let generated = metadata::generate_name(&mut object);
         let given = object.field_mut(["metadata", "managedFields"]).take();
         metadata::prepare_create(&mut object, coracle_object::clock::now());
@@ -144,6 +140,12 @@ impl Api {
         self.admit_validating(&request, Some(&object), None).await?;
         let dry_run = call.query.dry_run()?;
         if !dry_run {
+            // Upstream's storage refuses it, after admission.
+            if version.is_ok_and(|version| version > 0) {
+                return Err(ApiError::unsupported(
+                    "resourceVersion should not be set on objects to be created",
+                ));
+            }
             self.approve_kubelet(kind, call.user, &mut object)?;
             self.ensure_class_for(kind, &object).await?;
         }

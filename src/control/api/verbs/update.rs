@@ -68,11 +68,8 @@ impl Api {
                 // Further attempts are rare, so they decode again instead of all making a copy.
                 let object = decoded.take().map_or_else(decode, Ok)?;
                 let old = self.read_current(kind, &key, name)?;
-                if !update_rules::allows_unconditional_update(kind) {
-                    require_version(kind, name, &object)?;
-                }
-                // Without a resourceVersion the update is unconditional.
                 check_revision(kind, name, &object, &old)?;
+                require_version(kind, name, &object)?;
                 let before = self.comparable(kind, &old).await?;
                 let object = (object, None);
                 self.write(call, &key, (&old, before), object, &request, consistency)
@@ -109,9 +106,6 @@ impl Api {
             let attempt = async {
                 let old = self.read_current(kind, &key, name)?;
                 let before = self.comparable(kind, &old).await?;
-                if let Patch::Apply(applied) = &patch {
-                    apply::check_uid(call, Some(&before), applied)?;
-                }
                 let patched = self.with_conversions(call, || patch.apply(call, part, &before));
                 let (mut object, managers) = patched.await??;
                 metadata::match_path(
@@ -120,7 +114,12 @@ impl Api {
                     call.path.namespace.as_deref(),
                     Some(name),
                 )?;
-                check_revision(kind, name, &object, &old)?;
+                // Manifests that earlier releases applied must stay valid.
+                if !call.is_in_process {
+                    require_version(kind, name, &object)?;
+                }
+                check_version(kind, name, &object, &old)?;
+                apply::check_uid(call, Some(&before), &object)?;
                 let object = (object, managers);
                 self.write(call, &key, (&old, before), object, &request, consistency)
                     .await
@@ -131,8 +130,8 @@ impl Api {
                 && part.is_none()
             {
                 apply::require_name(call, applied)?;
-                apply::check_uid(call, None, applied)?;
                 let (object, managers) = apply::apply(call, None, None, applied)?;
+                apply::check_uid(call, None, applied)?;
                 let created = self.create_by_update(call, object, Some(managers)).await;
                 if matches!(&created, Err(error) if error.reason == "AlreadyExists") {
                     // Somebody else was faster: apply to that object.
@@ -435,9 +434,9 @@ fn version(object: &Value) -> &str {
     }
 }
 
-/// Requires a `resourceVersion`, so that the update cannot undo a change that its writer has not seen.
+/// Some kinds require a `resourceVersion`, so that an update cannot undo a change that its writer has not seen.
 fn require_version(kind: &Kind, name: &str, object: &Value) -> ApiResult<()> {
-    if !version(object).is_empty() {
+    if !version(object).is_empty() || update_rules::allows_unconditional_update(kind) {
         return Ok(());
     }
     let detail = "must be specified for an update";
@@ -458,15 +457,9 @@ pub(crate) fn check_revision(
     object: &Value,
     old: &Stored,
 ) -> ApiResult<()> {
-    let (revision, uid) = (version(object), text(object, "/metadata/uid"));
-    if revision.is_empty() && uid.is_empty() {
-        return Ok(());
-    }
-    let stored = |pointer| json_text::text(&old.json, pointer);
-    if !revision.is_empty() && revision != stored("/metadata/resourceVersion") {
-        return Err(ApiError::modified(kind, name));
-    }
-    if !uid.is_empty() && uid != stored("/metadata/uid") {
+    check_version(kind, name, object, old)?;
+    let uid = text(object, "/metadata/uid");
+    if !uid.is_empty() && uid != json_text::text(&old.json, "/metadata/uid") {
         return Err(ApiError::conflict(
             kind,
             name,
@@ -476,6 +469,15 @@ pub(crate) fn check_revision(
         ));
     }
     Ok(())
+}
+
+fn check_version(kind: &Kind, name: &str, object: &Value, old: &Stored) -> ApiResult<()> {
+    let given = version(object);
+    if given.is_empty() || given == json_text::text(&old.json, "/metadata/resourceVersion") {
+        Ok(())
+    } else {
+        Err(ApiError::modified(kind, name))
+    }
 }
 
 fn same_but_revision(before: &Value, object: &Value) -> bool {
