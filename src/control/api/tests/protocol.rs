@@ -166,3 +166,20 @@ async fn an_empty_list_resets_the_managers() {
     let patched = server.request_ok(&format!("PATCH {MAPS}/a"), patch).await;
     assert_eq!(patched["metadata"].get("managedFields"), None);
 }
+
+#[tokio::test]
+async fn annotations_raise_the_generation_of_a_deployment() {
+    let server = server().await;
+    let path = "/apis/apps/v1/namespaces/default/deployments";
+    let deployment = json!({"metadata": {"name": "a"}, "spec": {
+        "selector": {"matchLabels": {"a": "b"}},
+        "template": {"metadata": {"labels": {"a": "b"}}, "spec": pod("a")["spec"]},
+    }});
+    server.request_ok(&format!("POST {path}"), deployment).await;
+
+    for (field, generation) in [("labels", 1), ("annotations", 2), ("annotations", 2)] {
+        let patch = json!({"metadata": {field: {"c": "d"}}});
+        let patched = server.request_ok(&format!("PATCH {path}/a"), patch).await;
+        assert_eq!(patched["metadata"]["generation"], generation, "{field}");
+    }
+}

@@ -7,8 +7,9 @@ mod validate;
 
 use super::fields::{keep_all_but_status, keep_metadata, keep_status, set_or_remove};
 use super::{FieldError, Strategy, Subresource, common_warnings, metadata, pod, status};
-use coracle_object::json_fields::{Fields, integer, list, text};
+use coracle_object::json_fields::{Fields, integer, list, map, text};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Workload {
@@ -90,7 +91,9 @@ impl Strategy for Workload {
         if *self == Workload::DaemonSet {
             defaults::update_template_generation(Some(old), object);
         }
-        let changed = i64::from(old["spec"] != object["spec"]);
+        let is_annotated =
+            *self == Workload::Deployment && copied_annotations(old) != copied_annotations(object);
+        let changed = i64::from(old["spec"] != object["spec"] || is_annotated);
         let generation = integer(old, "/metadata/generation").saturating_add(changed);
         if let Some(metadata) = object.get_mut("metadata") {
             set_or_remove(metadata, "generation", generation.into());
@@ -189,6 +192,14 @@ impl Strategy for Workload {
         errors.extend(validate::validate_update(*self, old, object));
         errors
     }
+}
+
+/// A Deployment's annotations count for its generation, because its controller copies them to the ReplicaSet. The
+/// revision is the controller's own.
+fn copied_annotations(deployment: &Value) -> BTreeMap<&String, &Value> {
+    let all = map(deployment, "/metadata/annotations").iter();
+    all.filter(|(name, _)| *name != "deployment.kubernetes.io/revision")
+        .collect()
 }
 
 /// Upstream's `WarningsForJobSpec`, without those for the template.
