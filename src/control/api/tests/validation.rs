@@ -160,3 +160,27 @@ async fn an_overhead_is_rounded_in_pods_but_not_in_its_class() {
     assert_eq!(pod["spec"]["overhead"]["cpu"], "1m");
     server.raft.close().await;
 }
+
+#[tokio::test]
+async fn resources_of_a_suspended_job_can_change_once_its_pods_are_gone() {
+    let server = server().await;
+    let jobs = "/apis/batch/v1/namespaces/default/jobs";
+    let job = |cpu: &str| {
+        let container = json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": cpu}}});
+        let template = json!({"spec": {"restartPolicy": "Never", "containers": [container]}});
+        json!({"metadata": {"name": "a"}, "spec": {"suspend": true, "template": template}})
+    };
+    server.request_ok(&format!("POST {jobs}"), job("1")).await;
+
+    for (active, code) in [(1, 422), (0, 200)] {
+        let status = json!({"status": {
+            "active": active, "startTime": "2026-01-01T00:00:00Z",
+            "conditions": [{"type": "Suspended", "status": "True"}],
+        }});
+        server
+            .request_ok(&format!("PATCH {jobs}/a/status"), status)
+            .await;
+        let (found, answer) = server.request(&format!("PATCH {jobs}/a"), job("2")).await;
+        assert_eq!(found, code, "{answer}");
+    }
+}

@@ -4,7 +4,8 @@ use super::Workload;
 use crate::kinds::FieldError;
 use crate::kinds::errors::IMMUTABLE;
 use crate::kinds::fields::set_or_remove;
-use coracle_object::json_fields::{boolean, map, present, text};
+use coracle_object::conditions::has_condition;
+use coracle_object::json_fields::{boolean, integer, map, present, text};
 use serde_json::Value;
 
 /// Mutable fields of a StatefulSet, in the order of upstream's message.
@@ -78,8 +79,9 @@ fn job(old: &Value, object: &Value) -> Vec<FieldError> {
     }
     errors.extend(validate_immutable(before, after, &["selector"]));
     let (mut was, mut is) = (before["template"].clone(), after["template"].clone());
-    if boolean(before, "/suspend") && !present(old, "/status/startTime") {
-        // The suspended Job has not created pods yet, so scheduling directives can still change.
+    let has_stopped = has_condition(old, "Suspended") && integer(old, "/status/active") == 0;
+    if boolean(before, "/suspend") && (has_stopped || !present(old, "/status/startTime")) {
+        // The suspended Job has no pods, so scheduling directives and resources can change.
         remove_scheduling_directives(&mut was);
         remove_scheduling_directives(&mut is);
     }
