@@ -2,9 +2,8 @@
 //! <https://kubernetes.io/docs/concepts/policy/resource-quotas/>
 
 use super::formatted_quantity::FormattedQuantity;
-use super::json_fields::{Fields, FieldsMut, integer, list, map, present, text};
+use super::json_fields::{Fields, integer, list, map, present, text};
 use super::pod::{self, ResourceAmounts, pod_resources};
-use super::selector::LabelSelector;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -33,6 +32,8 @@ const STORAGE_RESOURCES: [&str; 4] = [
     "requests.storage",
 ];
 const SERVICE_RESOURCES: [&str; 2] = ["services.nodeports", "services.loadbalancers"];
+/// The only scope that selects claims. The others select pods.
+pub const CLAIM_SCOPE: &str = "VolumeAttributesClass";
 const HUGE_PAGES: &str = "hugepages-";
 const CLASS_SUFFIX: &str = ".storageclass.storage.k8s.io/";
 
@@ -51,8 +52,11 @@ pub fn is_integer(name: &str) -> bool {
     COUNTED_RESOURCES.contains(&name) || SERVICE_RESOURCES.contains(&name) || name.contains('/')
 }
 
-/// Whether a quota with this scope can limit the resource. Scopes only apply to pods.
+/// Whether a quota with this scope can limit the resource.
 pub fn scope_allows(scope: &str, name: &str) -> bool {
+    if scope == CLAIM_SCOPE {
+        return matches!(name, "persistentvolumeclaims" | "requests.storage");
+    }
     name == "pods" || (scope != "BestEffort" && COMPUTE_RESOURCES.contains(&name))
 }
 
@@ -203,14 +207,50 @@ fn in_scope(quota: &Value, group: &str, plural: &str, object: &Value) -> bool {
     let selected = list(quota, "/spec/scopeSelector/matchExpressions")
         .iter()
         .cloned();
-    let mut requirements = scopes.chain(selected).peekable();
-    if requirements.peek().is_none() {
-        return true;
+    scopes
+        .chain(selected)
+        .all(|requirement| match (group, plural) {
+            ("", "pods") => scope_matches(&requirement, object),
+            ("", "persistentvolumeclaims") => claim_scope_matches(&requirement, object),
+            _ => false,
+        })
+}
+
+/// While a claim changes its class, it counts for both.
+fn claim_scope_matches(requirement: &Value, claim: &Value) -> bool {
+    if text(requirement, "/scopeName") != CLAIM_SCOPE {
+        return false;
     }
-    // Scopes only match pods.
-    group.is_empty()
-        && plural == "pods"
-        && requirements.all(|requirement| scope_matches(&requirement, object))
+
+    let mut classes = vec![
+        text(claim, "/spec/volumeAttributesClassName"),
+        text(claim, "/status/currentVolumeAttributesClassName"),
+        text(
+            claim,
+            "/status/modifyVolumeStatus/targetVolumeAttributesClassName",
+        ),
+    ];
+    classes.retain(|class| !class.is_empty());
+    if classes.is_empty() {
+        return class_matches(requirement, "");
+    }
+    classes
+        .iter()
+        .any(|class| class_matches(requirement, class))
+}
+
+/// An empty `class` stands for none.
+fn class_matches(requirement: &Value, class: &str) -> bool {
+    let is_listed = list(requirement, "/values")
+        .iter()
+        .any(|value| value == class);
+    match text(requirement, "/operator") {
+        "Exists" => !class.is_empty(),
+        "DoesNotExist" => class.is_empty(),
+        "In" => !class.is_empty() && is_listed,
+        "NotIn" => class.is_empty() || !is_listed,
+        _ => false,
+    }
 }
 
 fn scope_matches(requirement: &Value, pod: &Value) -> bool {
@@ -224,17 +264,7 @@ fn scope_matches(requirement: &Value, pod: &Value) -> bool {
         "NotTerminating" => !ends,
         "BestEffort" => best_effort,
         "NotBestEffort" => !best_effort,
-        "PriorityClass" => {
-            let class = text(pod, "/spec/priorityClassName");
-            let mut labels = BTreeMap::new();
-            if !class.is_empty() {
-                labels.insert("PriorityClass".to_owned(), class.to_owned());
-            }
-            let mut expression = requirement.clone();
-            expression.set("key", "PriorityClass");
-            LabelSelector::from_json(&json!({"matchExpressions": [expression]}))
-                .is_ok_and(|selector| selector.matches(&labels))
-        }
+        "PriorityClass" => class_matches(requirement, text(pod, "/spec/priorityClassName")),
         "CrossNamespacePodAffinity" => selects_other_namespaces(pod.field(["spec", "affinity"])),
         _ => false,
     }

@@ -109,7 +109,10 @@ impl Api {
                     "failed quota: {of}: must specify {missing}"
                 )));
             }
-            let growth = growth(&hard, &used, used_before.as_ref());
+            // An object that enters the quota's scope is charged in full.
+            let was_charged = before
+                .is_some_and(|before| quota::matches(&limits, kind.group, kind.plural, before));
+            let growth = growth(&hard, &used, used_before.as_ref().filter(|_| was_charged));
             if growth.is_empty() {
                 continue;
             }

@@ -13,13 +13,14 @@ use std::collections::BTreeSet;
 
 pub struct ResourceQuota;
 
-const SCOPES: [&str; 6] = [
+const SCOPES: [&str; 7] = [
     "Terminating",
     "NotTerminating",
     "BestEffort",
     "NotBestEffort",
     "PriorityClass",
     "CrossNamespacePodAffinity",
+    quota::CLAIM_SCOPE,
 ];
 
 impl Strategy for ResourceQuota {
@@ -112,7 +113,8 @@ fn validate_scope(scope: &str, hard: &[&String], field: &str, value: &Value, err
 
 fn validate_operator(one: &Value, scope: &str, at: &str, errors: &mut Errors) {
     let (scope_operator, values) = (text(one, "/operator"), list(one, "/values"));
-    if scope != "PriorityClass" && SCOPES.contains(&scope) && scope_operator != "Exists" {
+    let has_values = matches!(scope, "PriorityClass" | quota::CLAIM_SCOPE);
+    if !has_values && SCOPES.contains(&scope) && scope_operator != "Exists" {
         let detail = "must be 'Exist' when scope is any of ResourceQuotaScopeTerminating, ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or ResourceQuotaScopeCrossNamespacePodAffinity";
         errors.push(FieldError::invalid(
             format!("{at}.operator"),

@@ -183,3 +183,37 @@ async fn annotations_raise_the_generation_of_a_deployment() {
         assert_eq!(patched["metadata"]["generation"], generation, "{field}");
     }
 }
+
+#[tokio::test]
+async fn scoped_quotas_charge_pods_and_claims() {
+    let server = server().await;
+    let create = "POST /api/v1/namespaces/default";
+    let gold = json!({"scopeName": "VolumeAttributesClass", "operator": "In", "values": ["gold"]});
+    for spec in [
+        json!({"hard": {"pods": "1"}, "scopes": ["Terminating"]}),
+        json!({"hard": {"persistentvolumeclaims": "1"}, "scopeSelector": {"matchExpressions": [gold]}}),
+    ] {
+        let quota = json!({"metadata": {"generateName": "q"}, "spec": spec});
+        server
+            .request_ok(&format!("{create}/resourcequotas"), quota)
+            .await;
+    }
+
+    for (name, code) in [("a", 200), ("b", 403)] {
+        server.request_ok(&format!("POST {PODS}"), pod(name)).await;
+        let patch = json!({"spec": {"activeDeadlineSeconds": 60}});
+        let (found, answer) = server.request(&format!("PATCH {PODS}/{name}"), patch).await;
+        assert_eq!(found, code, "{answer}");
+    }
+
+    for (class, code) in [("gold", 201), ("silver", 201), ("gold", 403)] {
+        let claim = json!({"metadata": {"generateName": "c"}, "spec": {
+            "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}},
+            "storageClassName": "driver", "volumeAttributesClassName": class,
+        }});
+        let (found, answer) = server
+            .request(&format!("{create}/persistentvolumeclaims"), claim)
+            .await;
+        assert_eq!(found, code, "{answer}");
+    }
+}
