@@ -5,4 +5,5 @@ pub mod encode;
 pub mod form;
 pub mod gzip;
 pub mod negotiate;
+pub(crate) mod pretty;
 pub mod yaml;

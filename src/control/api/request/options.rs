@@ -22,13 +22,15 @@ pub(crate) fn check(
     applies: bool,
     query: &Query,
 ) -> ApiResult<()> {
-    if let Some(timeout) = query.text("timeout")
-        && coracle_object::duration::parse_ns(timeout).is_none()
-    {
-        return Err(ApiError::bad_request(format!(
-            "invalid timeout specified in the request URL - time: invalid duration {timeout:?}"
-        )));
+    if method == Method::GET && on_object && query.flag("export") {
+        return Err(ApiError::bad_request(
+            "the export parameter, deprecated since v1.14, is no longer supported",
+        ));
     }
+    if method == Method::GET && !on_object {
+        query.number::<i64>("timeoutSeconds")?;
+    }
+
     let (kind, errors) = match *method {
         Method::POST => ("CreateOptions", of_write(query)),
         Method::PUT => ("UpdateOptions", of_write(query)),
@@ -54,7 +56,7 @@ pub(crate) fn check(
 
 fn of_write(query: &Query) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    one_of("dryRun", query.text("dryRun"), DRY_RUNS, &mut errors);
+    one_of("dryRun", query.raw("dryRun"), DRY_RUNS, &mut errors);
     let validation = query.text("fieldValidation");
     one_of("fieldValidation", validation, VALIDATIONS, &mut errors);
     let manager = query.text("fieldManager").unwrap_or_default();
@@ -97,7 +99,7 @@ fn of_patch(applies: bool, query: &Query) -> Vec<FieldError> {
 
 fn of_deletion(query: &Query) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    one_of("dryRun", query.text("dryRun"), DRY_RUNS, &mut errors);
+    one_of("dryRun", query.raw("dryRun"), DRY_RUNS, &mut errors);
     errors.extend(check_policy(query.text("propagationPolicy")));
     errors
 }

@@ -38,10 +38,12 @@ impl Query {
 
     /// The parameter's text. An empty one counts as missing.
     pub fn text(&self, name: &str) -> Option<&str> {
-        self.parameters
-            .get(name)
-            .map(String::as_str)
-            .filter(|value| !value.is_empty())
+        self.raw(name).filter(|value| !value.is_empty())
+    }
+
+    /// The parameter's text, even if it is empty.
+    pub fn raw(&self, name: &str) -> Option<&str> {
+        self.parameters.get(name).map(String::as_str)
     }
 
     pub fn number<N: std::str::FromStr>(&self, name: &str) -> ApiResult<Option<N>> {

@@ -1,9 +1,10 @@
 //! The way of a request: forwarding to the leader, impersonation, flow control and authorization, and then its path's handler.
 
 use super::leader::{accepts_any_revision, without_body};
+use super::timeout;
 use crate::aggregation::AggregatedApi;
 use crate::authz::{authorize, rbac};
-use crate::encoding::{gzip, negotiate, yaml};
+use crate::encoding::{gzip, negotiate, pretty, yaml};
 use crate::monitoring::request_metrics;
 use crate::request::Target;
 use crate::request::query::Query;
@@ -18,6 +19,7 @@ use axum::body::Body;
 use coracle_exposition::TextEncoder;
 use http::{Method, Request, Response, StatusCode};
 use serde_json::Value;
+use std::pin::pin;
 
 /// Whether the client decides how long the request lasts.
 fn is_long_lived(target: &Target, attributes: &rbac::Attributes) -> bool {
@@ -60,7 +62,10 @@ impl Api {
     ) -> Response<Body> {
         let began = std::time::Instant::now();
         let target = Target::parse(request.uri().path());
-        let watches = Query::parse(request.uri().query()).is_ok_and(|query| query.flag("watch"));
+        // The handler reports an invalid query.
+        let query = Query::parse(request.uri().query()).unwrap_or_default();
+        let watches = query.flag("watch");
+        let is_stream = watches || is_forwarded(&target);
         let label = request_metrics::RequestLabels::of(
             self.inner.kinds,
             request.method(),
@@ -77,7 +82,8 @@ impl Api {
             Err(ApiError::not_acceptable())
         } else {
             let classification = info.is_some().then_some(&mut classification);
-            self.try_handle(user, target, request, classification).await
+            let answer = pin!(self.try_handle(user, target, request, classification));
+            timeout::within(query.text("timeout").filter(|_| !is_stream), answer).await
         };
         let answer = match answer {
             Err(error) if error.is_transient() && self.inner.writer.has_lost_quorum() => {
@@ -91,6 +97,8 @@ impl Api {
         let mut response = answer.unwrap_or_else(ApiError::into_response);
         if yaml {
             response = yaml::convert(response).await;
+        } else if query.flag("pretty") && !is_stream {
+            response = pretty::indent(response);
         }
         classification.write_to(response.headers_mut());
         drop(running);

@@ -4,7 +4,7 @@
 //! accepts any state; a number accepts no older state.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#semantics-for-get-and-list>
 
-use crate::status::ApiResult;
+use crate::status::{ApiError, ApiResult};
 use crate::{Api, Call};
 use coracle_store::Revision;
 
@@ -45,7 +45,18 @@ impl Api {
             Some(token) => crate::verbs::read::continue_freshness(token),
             None => Freshness::of(call.query.revision()?),
         };
-        self.ensure_fresh(age).await
+        self.ensure_fresh(age).await?;
+
+        // Lists and watches check this themselves, after their selectors.
+        if let Freshness::NotOlderThan(asked) = age
+            && call.path.name.is_some()
+        {
+            let current = self.inner.store.revision();
+            if asked > current {
+                return Err(ApiError::future_revision(asked.0, current.0));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) async fn ensure_fresh(&self, age: Freshness) -> ApiResult<()> {

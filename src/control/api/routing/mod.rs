@@ -5,3 +5,4 @@ pub(crate) mod dispatch;
 pub(crate) mod freshness;
 pub(crate) mod leader;
 pub(crate) mod route;
+mod timeout;

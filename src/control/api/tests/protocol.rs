@@ -217,3 +217,30 @@ async fn scoped_quotas_charge_pods_and_claims() {
         assert_eq!(found, code, "{answer}");
     }
 }
+
+#[tokio::test]
+async fn query_options_are_not_ignored() {
+    let server = server().await;
+    server
+        .request_ok(&format!("POST {MAPS}"), config_map("a"))
+        .await;
+    for (request, code) in [
+        ("GET /version?timeout=x".to_owned(), 400),
+        (format!("GET {MAPS}?limit=-1"), 200),
+        (format!("GET {MAPS}?timeoutSeconds=x"), 400),
+        (format!("GET {MAPS}/a?resourceVersion=999999"), 504),
+        (format!("GET {MAPS}/a?export=true"), 400),
+        (format!("DELETE {MAPS}/a?dryRun="), 422),
+    ] {
+        assert_eq!(
+            server.request(&request, Value::Null).await.0,
+            code,
+            "{request}"
+        );
+    }
+
+    let request = Request::get(format!("{MAPS}?pretty=true")).body(Body::empty());
+    let response = server.api.handle(Some(admin()), request.unwrap()).await;
+    let text = axum::body::to_bytes(response.into_body(), usize::MAX).await;
+    assert_eq!(text.unwrap(), format!("{:#}", server.get(MAPS).await.1));
+}

@@ -145,7 +145,8 @@ impl Api {
         let prefix = prefix(call.kind, call.path.namespace.as_deref());
         let limit = call
             .query
-            .number::<usize>("limit")?
+            .number::<i64>("limit")?
+            .and_then(|limit| usize::try_from(limit).ok())
             .filter(|&limit| limit > 0);
         let mut remaining = None;
         let options = match call.query.text("continue") {
