@@ -5,11 +5,12 @@ use super::authz::node_limits::node_of;
 use super::status::{ApiError, ApiResult};
 use super::{Api, User};
 use crate::authn::authenticate::{BearerToken, ClientCertificate};
+use crate::request::watch_path;
 use axum::body::Body;
 use axum::body::HttpBody;
 use coracle_connections::http::{ConnectionLimits, handshake, serve as serve_http};
 use coracle_connections::{Connection, ConnectionLimit, Socket, accept, body};
-use http::{Request, Response, StatusCode, Version, header};
+use http::{Method, Request, Response, StatusCode, Version, header};
 use jiff::fmt::rfc2822::DateTimePrinter;
 use parking_lot::Mutex;
 use std::borrow::Cow;
@@ -268,6 +269,12 @@ impl Client {
         let api = &self.api;
         if let Origin::Socket(source) = self.origin {
             request.extensions_mut().insert(source);
+        }
+        if self.interface == Interface::Api
+            && request.method() == Method::GET
+            && let Some(uri) = watch_path::rewrite(request.uri())
+        {
+            *request.uri_mut() = uri;
         }
         api.load_oidc_keys_for(request.headers()).await;
         let user = api.authenticate_connection(&self.certificate, &mut request);

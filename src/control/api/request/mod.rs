@@ -5,6 +5,7 @@ pub mod body;
 pub(crate) mod call;
 pub(crate) mod options;
 pub(crate) mod query;
+pub(crate) mod watch_path;
 
 use percent_encoding::percent_decode_str;
 
