@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// Keys and certificates that all API servers of a cluster share, and the address of this one.
+#[derive(Clone)]
 pub struct Identity {
     pub token_keys: Arc<TokenKeys>,
     /// The trusted CA certificates, for `kube-root-ca.crt`. Called each time, because they can change.

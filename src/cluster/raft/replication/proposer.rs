@@ -143,6 +143,11 @@ impl Writer {
         !self.core.disk_space.is_low()
     }
 
+    /// The term in which this server leads, if it does.
+    pub fn leading_term(&self) -> Option<u64> {
+        (self.core.route() == Route::Local).then(|| self.core.server_metrics().vote.leader_id.term)
+    }
+
     /// Whether this server leads or hears a leader.
     pub fn has_leader(&self) -> bool {
         self.core.route() != Route::NoLeader

@@ -100,8 +100,13 @@ pub fn with_revision(body: &Body, revision: Revision) -> Bytes {
 
 /// A stored object with `revision` as its resourceVersion.
 pub fn with_other_revision(json: &Bytes, revision: Revision) -> Bytes {
-    let new = format!("\"{}\"", revision.0);
-    match json_text::at(json, "/metadata/resourceVersion") {
+    with_text(json, "/metadata/resourceVersion", revision.0)
+}
+
+/// A stored object with another value in an existing field. `text` must need no escaping.
+pub fn with_text(json: &Bytes, pointer: &str, text: impl std::fmt::Display) -> Bytes {
+    let new = format!("\"{text}\"");
+    match json_text::at(json, pointer) {
         Some(old) if old != new.as_bytes() => {
             let start = old.as_ptr().addr() - json.as_ptr().addr();
             #[expect(clippy::indexing_slicing, reason = "`old` is a part of `json`")]

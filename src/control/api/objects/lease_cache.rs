@@ -1,19 +1,20 @@
 //! Caches renewals of Leases in the leader's memory, so that they cost no write to disk.
 //!
 //! An update that changes only a Lease's `spec.renewTime` is acknowledged from memory. GET, LIST and WATCH show it. A
-//! restart loses it, which looks as if the holder had renewed late.
+//! restart or a change of leader loses it, for which [`super::lease_takeover`] makes up.
 //!
-//! Clients see a Lease's resourceVersion as the stored revision plus the number of the renewal, so it only rises.
+//! Clients see a Lease's resourceVersion as the store's revision plus the number of the renewal, so it only rises.
 //! Compare-and-swap stays correct: each renewal has its own resourceVersion, and no renewal is accepted while a write
 //! of the Lease to the store is in progress.
 
-use crate::decode_stored;
+use super::lease_takeover::{Takeover, may_be_lost};
 use crate::encoding::encode::{encode, with_other_revision, with_revision};
 use crate::kinds::Kind;
 use crate::request::ResourcePath;
 use crate::status::ApiResult;
 use bytes::Bytes;
 use coracle_object::json_fields::text;
+use coracle_object::json_text;
 use coracle_store::{Key, Revision, Store, Stored};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
@@ -27,6 +28,9 @@ pub(crate) const NODE_LEASES: &str = "kube-node-lease";
 /// Cached Leases: a few for each node and each elected leader. Renewals of further ones are written to the store.
 const RENEWED_MAX: usize = 1024;
 
+/// Leases that are read from the store at a time.
+const SCAN_ROWS: usize = 100;
+
 /// Marks the resourceVersion of a Lease. The bits below hold the stored revision and the number of the renewal (0: none
 /// yet). It fits a positive `int64`, as which some clients parse it.
 const LEASE_FLAG: u64 = 1 << 62;
@@ -37,6 +41,10 @@ const BASE_REVISIONS: u64 = 1 << (62 - NUMBER_BITS);
 
 fn lease_revision(base: Revision, number: u64) -> Revision {
     Revision(LEASE_FLAG | (base.0 << NUMBER_BITS) | number)
+}
+
+fn renewal_number(version: Revision) -> u64 {
+    version.0 % RENEWAL_NUMBERS
 }
 
 /// Renewal numbers follow the clock in steps of this many milliseconds, so that they also rise from one leader to the
@@ -70,8 +78,8 @@ pub(crate) fn stored_revision(version: u64) -> Revision {
 struct CachedLease {
     /// The revision it was stored at. If the store has another one, this entry is outdated.
     base: Revision,
-    /// The number and JSON of the last renewal.
-    last: Option<(u64, Bytes)>,
+    /// The resourceVersion and JSON of the last renewal.
+    last: Option<(Revision, Bytes)>,
     /// Writes to the store in progress.
     pending_writes: u32,
 }
@@ -81,6 +89,45 @@ struct State {
     leases: BTreeMap<Key, CachedLease>,
     /// The number of the last renewal of any Lease.
     number: u64,
+    takeover: Option<Takeover>,
+}
+
+impl State {
+    fn last_renewal(&self, stored: &Stored) -> Option<&(Revision, Bytes)> {
+        let lease = self.leases.get(&stored.key)?;
+        lease
+            .last
+            .as_ref()
+            .filter(|_| lease.base == stored.revision)
+    }
+
+    /// A stored Lease as clients see it.
+    fn view(&self, kind: &Kind, stored: &Stored) -> Bytes {
+        match (self.last_renewal(stored), &self.takeover) {
+            (Some((_, json)), _) => json.clone(),
+            (None, Some(takeover)) if takeover.applies_to(stored) => takeover.renewed(&stored.json),
+            _ => with_other_revision(&stored.json, client_revision(kind, stored.revision)),
+        }
+    }
+
+    /// The entry of a Lease, unless it was renewed or written since `old` was read.
+    fn entry_if_current(&mut self, kind: &Kind, old: &Stored) -> Option<&mut CachedLease> {
+        const VERSION: &str = "/metadata/resourceVersion";
+        if json_text::at(&self.view(kind, old), VERSION) != json_text::at(&old.json, VERSION) {
+            return None;
+        }
+
+        let lease = self.leases.entry(old.key.clone()).or_insert(CachedLease {
+            base: old.revision,
+            last: None,
+            pending_writes: 0,
+        });
+        if lease.base < old.revision {
+            lease.base = old.revision;
+            lease.last = None;
+        }
+        (lease.base == old.revision).then_some(lease)
+    }
 }
 
 #[derive(Clone)]
@@ -92,9 +139,12 @@ pub(crate) struct LeaseCache {
 
 impl Default for LeaseCache {
     fn default() -> LeaseCache {
-        let (leases, number) = (BTreeMap::new(), next_number(0));
+        let state = State {
+            number: next_number(0),
+            ..State::default()
+        };
         LeaseCache {
-            state: Arc::new(Mutex::new(State { leases, number })),
+            state: Arc::new(Mutex::new(state)),
             renewed: Arc::default(),
         }
     }
@@ -127,21 +177,39 @@ impl RenewalWatch {
     /// The Leases renewed since the last call, in order of renewal, each with its last renewal only.
     pub fn take(&mut self, store: &Store) -> ApiResult<Vec<Bytes>> {
         let mut found = Vec::new();
+        let state = self.cache.state();
+        // The numbers have wrapped, or the client's is from a leader whose numbers were ahead.
+        let last_sent = if state.number < self.last_sent {
+            0
+        } else {
+            self.last_sent
+        };
+
+        // Presumed renewals share one number, so a client at that number may have missed some.
+        if let Some(takeover) = state.takeover
+            && (last_sent..state.number).contains(&renewal_number(takeover.version))
         {
-            let state = self.cache.state();
-            for (key, lease) in &state.leases {
-                if let Some((number, json)) = &lease.last
-                    && (*number > self.last_sent || state.number < self.last_sent)
-                    && key.0.starts_with(&self.prefix)
-                    // Otherwise the store has a newer version.
-                    && store.get(key)?.is_some_and(|now| now.revision == lease.base)
-                {
-                    found.push((*number, json.clone()));
+            for stored in store.scan(&self.prefix, SCAN_ROWS) {
+                let stored = stored?;
+                if takeover.applies_to(&stored) && state.last_renewal(&stored).is_none() {
+                    found.push((takeover.version, takeover.renewed(&stored.json)));
                 }
             }
-            self.last_sent = state.number;
         }
-        found.sort_by_key(|(number, _)| *number);
+
+        for (key, lease) in &state.leases {
+            if let Some((version, json)) = &lease.last
+                && renewal_number(*version) > last_sent
+                && key.0.starts_with(&self.prefix)
+                // Otherwise the store has a newer version.
+                && store.get(key)?.is_some_and(|now| now.revision == lease.base)
+            {
+                found.push((*version, json.clone()));
+            }
+        }
+
+        self.last_sent = state.number;
+        found.sort_by_key(|(version, _)| *version);
         Ok(found.into_iter().map(|(_, json)| json).collect())
     }
 }
@@ -185,22 +253,51 @@ pub(crate) fn is_lease(kind: &Kind) -> bool {
     kind.group == "coordination.k8s.io" && kind.plural == "leases"
 }
 
+pub(super) fn is_heartbeat(lease: &Key) -> bool {
+    lease.0.split('/').nth(1) == Some(NODE_LEASES)
+}
+
 impl LeaseCache {
     fn state(&self) -> MutexGuard<'_, State> {
         // Each change to the state is one assignment, so it stays consistent if a holder of the lock panics.
         self.state.lock()
     }
 
+    pub(super) fn has_taken_over(&self, term: Option<u64>) -> bool {
+        self.state()
+            .takeover
+            .is_some_and(|last| last.is_valid_in(term))
+    }
+
+    /// Presumes that the stored Leases were renewed just now, once for each `term` in which this server leads.
+    pub(crate) fn take_over(&self, term: Option<u64>, store: &Store) {
+        let mut state = self.state();
+        let revision = store.revision();
+        if state.takeover.is_some_and(|last| last.is_valid_in(term)) || revision.0 >= BASE_REVISIONS
+        {
+            return;
+        }
+
+        // Another leader may have accepted later renewals than these.
+        state.leases.retain(|key, lease| {
+            lease.last.take_if(|_| !is_heartbeat(key));
+            lease.last.is_some() || lease.pending_writes > 0
+        });
+
+        let number = next_number(state.number);
+        state.takeover = Some(Takeover::new(
+            term,
+            revision,
+            lease_revision(revision, number),
+        ));
+        state.number = next_number(number);
+        self.renewed.notify_waiters();
+    }
+
     /// Replaces a stored Lease by its last renewal.
     pub(crate) fn with_renewal(&self, kind: &Kind, mut stored: Stored) -> Stored {
         if is_lease(kind) {
-            let state = self.state();
-            let lease = state.leases.get(&stored.key);
-            let lease = lease.filter(|lease| lease.base == stored.revision);
-            stored.json = match lease.and_then(|lease| lease.last.as_ref()) {
-                Some((_, json)) => json.clone(),
-                None => with_other_revision(&stored.json, client_revision(kind, stored.revision)),
-            };
+            stored.json = self.state().view(kind, &stored);
         }
         stored
     }
@@ -219,7 +316,7 @@ impl LeaseCache {
         let number = if version & LEASE_FLAG == 0 {
             0
         } else {
-            version & (RENEWAL_NUMBERS - 1)
+            renewal_number(Revision(version))
         };
         RenewalWatch {
             cache: self.clone(),
@@ -237,11 +334,16 @@ impl LeaseCache {
         before: &Value,
         object: &Value,
     ) -> ApiResult<Option<Bytes>> {
-        if !is_lease(kind) || !is_renewal(before, object) || old.revision.0 >= BASE_REVISIONS {
+        if !is_lease(kind) || !is_renewal(before, object) {
             return Ok(None);
         }
         let encoded = encode(object)?;
         let mut state = self.state();
+        let revision = store.revision();
+        if !may_be_lost(&old.key, &encoded.json) || revision.0 >= BASE_REVISIONS {
+            return Ok(None);
+        }
+
         if state.leases.len() >= RENEWED_MAX && !state.leases.contains_key(&old.key) {
             drop_outdated(&mut state, store)?;
             if state.leases.len() >= RENEWED_MAX {
@@ -252,67 +354,37 @@ impl LeaseCache {
             return Ok(None);
         }
         let number = next_number(state.number);
-        let fresh = || CachedLease {
-            base: old.revision,
-            last: None,
-            pending_writes: 0,
+        let lease = state.entry_if_current(kind, old);
+        let Some(lease) = lease.filter(|lease| lease.pending_writes == 0) else {
+            return Ok(None);
         };
-        let lease = state.leases.entry(old.key.clone()).or_insert_with(fresh);
-        if lease.pending_writes > 0 {
-            return Ok(None);
-        }
-        if lease.base != old.revision {
-            *lease = fresh();
-        }
-        if !lease.is_current(old, before) {
-            return Ok(None);
-        }
-        let json = with_revision(&encoded, lease_revision(old.revision, number));
-        lease.last = Some((number, json.clone()));
+
+        // With the Lease's own revision, a watch that resumes from here would repeat old states of other Leases.
+        let version = lease_revision(revision, number);
+        let json = with_revision(&encoded, version);
+        lease.last = Some((version, json.clone()));
         state.number = number;
         self.renewed.notify_waiters();
         Ok(Some(json))
     }
 
     /// Call this before writing a change of `old` to the store.
-    pub(crate) fn begin_write(&self, kind: &Kind, old: &Stored) -> ApiResult<LeaseWrite> {
+    pub(crate) fn begin_write(&self, kind: &Kind, old: &Stored) -> LeaseWrite {
         if !is_lease(kind) {
-            return Ok(LeaseWrite::Unrestricted);
+            return LeaseWrite::Unrestricted;
         }
-        let object = decode_stored(&old.json)?;
+
         let mut state = self.state();
-        let fresh = || CachedLease {
-            base: old.revision,
-            last: None,
-            pending_writes: 0,
+        let Some(lease) = state.entry_if_current(kind, old) else {
+            return LeaseWrite::Conflict;
         };
-        let lease = state.leases.entry(old.key.clone()).or_insert_with(fresh);
-        if lease.base < old.revision {
-            lease.base = old.revision;
-            lease.last = None;
-        }
-        if !lease.is_current(old, &object) {
-            return Ok(LeaseWrite::Conflict);
-        }
         lease.pending_writes += 1;
-        Ok(LeaseWrite::Guarded {
+        LeaseWrite::Guarded {
             _until_written: LeaseWriteGuard {
                 cache: self.clone(),
                 key: old.key.clone(),
             },
-        })
-    }
-}
-
-impl CachedLease {
-    /// Whether `object` has the Lease's current resourceVersion.
-    fn is_current(&self, old: &Stored, object: &Value) -> bool {
-        let now = match &self.last {
-            Some((number, _)) => lease_revision(self.base, *number),
-            None if self.base.0 < BASE_REVISIONS => lease_revision(self.base, 0),
-            None => self.base,
-        };
-        self.base == old.revision && text(object, "/metadata/resourceVersion") == now.0.to_string()
+        }
     }
 }
 

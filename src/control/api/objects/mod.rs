@@ -2,6 +2,7 @@
 
 pub mod expiry;
 pub(crate) mod lease_cache;
+mod lease_takeover;
 pub(crate) mod managed_fields;
 pub(crate) mod metadata;
 pub(crate) mod namespace_locks;

@@ -4,6 +4,7 @@ use super::freshness::Freshness;
 use crate::admission::AdmissionRequest;
 use crate::budgets::InProcess;
 use crate::kinds::{self, Kind, Subresource};
+use crate::objects::lease_cache;
 use crate::request::ResourcePath;
 use crate::request::query::Query;
 use crate::status::{ApiError, ApiResult};
@@ -155,6 +156,9 @@ impl Api {
             } else {
                 Err(ApiError::method_not_allowed())
             };
+        }
+        if lease_cache::is_lease(kind) {
+            Box::pin(self.take_over_leases(call, &method)).await?;
         }
         let on_object = path.name.is_some();
         // Changes of existing objects need the newest state, creations do not. PUT and PATCH do their own linearizable

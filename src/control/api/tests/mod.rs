@@ -15,6 +15,7 @@ mod expiring_streams;
 mod flow_control;
 mod kinds;
 mod kubelet_port;
+mod lease_takeover;
 mod lifecycles;
 mod metrics;
 mod nodes;

@@ -62,7 +62,7 @@ impl Api {
         let mut decoded = Some(decode()?);
         let (name, key) = (call.name()?, call.key()?);
         let request = AdmissionRequest::new(call, Operation::Update, part);
-        let mut consistency = self.initial_consistency(call, &request).await?;
+        let mut consistency = self.initial_consistency(&request).await?;
         for _ in 0..ATTEMPTS_MAX {
             let attempt = async {
                 // Further attempts are rare, so they decode again instead of all making a copy.
@@ -101,7 +101,7 @@ impl Api {
         let (name, key) = (call.name()?, call.key()?);
         let patch = Patch::decode(call, part, &body)?;
         let request = AdmissionRequest::new(call, Operation::Update, part);
-        let mut consistency = self.initial_consistency(call, &request).await?;
+        let mut consistency = self.initial_consistency(&request).await?;
         for _ in 0..ATTEMPTS_MAX {
             let attempt = async {
                 let old = self.read_current(kind, &key, name)?;
@@ -167,17 +167,12 @@ impl Api {
         self.create_object(call, object, managers).await
     }
 
-    /// Renewals of Leases are acknowledged from memory, without a transaction's checks, so they need a linearizable
-    /// read. Nodes' heartbeats are the exception: they elect nobody, and one that a deposed leader accepts is merely late.
     /// Webhooks should be asked only once, and about the newest state.
     async fn initial_consistency(
         &self,
-        call: &Call<'_>,
         request: &AdmissionRequest<'_>,
     ) -> ApiResult<ReadConsistency> {
-        let is_heartbeat = call.path.namespace.as_deref() == Some(lease_cache::NODE_LEASES);
-        let may_elect = lease_cache::is_lease(request.kind) && !is_heartbeat;
-        if !may_elect && !self.has_webhooks(request)? {
+        if !self.has_webhooks(request)? {
             return Ok(ReadConsistency::Local);
         }
         self.ensure_fresh(Freshness::MostRecent).await?;
@@ -357,7 +352,7 @@ impl Api {
             body: encoded.clone(),
             expect: Expect::Revision(old.revision),
         });
-        let lease_write = self.inner.lease_cache.begin_write(kind, old)?;
+        let lease_write = self.inner.lease_cache.begin_write(kind, old);
         if matches!(lease_write, LeaseWrite::Conflict) {
             return Ok(WriteResult::Conflict);
         }

@@ -24,6 +24,13 @@ pub const STANDBYS: &str = "coracle.dev/standbys";
 pub const API_ADDRESS: &str = "coracle.dev/api-address";
 /// The `loadBalancerClass` of the Service that has that address.
 pub const API_ADDRESS_CLASS: &str = API_ADDRESS;
+/// On a Lease, it postpones releases **for the whole cluster**, with an alert after a day. It counts in namespaces that
+/// the running or next release uses, including `default` if a workload names no namespace. It also counts in Namespaces
+/// that have this label.
+/// - On: Lease or Namespace (label)
+/// - Set by: Editor for a Lease, administrator for a Namespace
+/// - Section: Names that you set
+pub const HOLD_RELEASES: &str = "coracle.dev/hold-releases";
 /// `slow` exempts the object from fast failover. On a Node, `never` also keeps its pods while it is unreachable.
 /// - On: Node or pod
 /// - Set by: Administrator for a Node, editor for a pod

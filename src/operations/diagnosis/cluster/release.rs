@@ -8,19 +8,13 @@ use coracle_node_health::HostCode;
 use coracle_object::clock::age_seconds;
 use coracle_object::json_fields::{Fields, list, text};
 use coracle_object::time::unix_seconds;
+use coracle_records::annotations::HOLD_RELEASES;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Its key `status` has a [`ReleaseStatus`].
 pub const CONFIG_MAP: &str = "/api/v1/namespaces/kube-system/configmaps/coracle-release-status";
-/// On a Lease, it postpones releases **for the whole cluster**, with an alert after a day. It counts in namespaces that
-/// the running or next release uses, including `default` if a workload names no namespace. It also counts in Namespaces
-/// that have this label.
-/// - On: Lease or Namespace (label)
-/// - Set by: Editor for a Lease, administrator for a Namespace
-/// - Section: Names that you set
-pub const HOLD_LABEL: &str = "coracle.dev/hold-releases";
 /// Another server takes over within seconds after the follower's node is lost.
 const TAKEOVER_SECONDS: i64 = 60;
 
@@ -262,7 +256,9 @@ impl ReleaseStatus {
             let cause = Cause::new(format!("{object} holds no release back"))
                 .because("the site's release has no objects in its namespace")
                 .mend("delete the Lease, or let its namespace hold releases")
-                .command(format!("coracle label namespace {namespace} {HOLD_LABEL}="));
+                .command(format!(
+                    "coracle label namespace {namespace} {HOLD_RELEASES}="
+                ));
             problems.push(Problem::new(
                 Code::ReleaseHoldIgnored,
                 Severity::Watch,
@@ -274,7 +270,7 @@ impl ReleaseStatus {
     }
 }
 
-/// The Leases with [`HOLD_LABEL`].
+/// The Leases with [`HOLD_RELEASES`].
 pub struct HoldLeases {
     pub counted: Vec<Value>,
     /// Their namespaces may not hold releases.
@@ -287,7 +283,7 @@ impl HoldLeases {
         client: &Client,
         namespaces: &BTreeSet<String>,
     ) -> Result<HoldLeases, ClientError> {
-        let query = [("labelSelector", HOLD_LABEL.to_owned())];
+        let query = [("labelSelector", HOLD_RELEASES.to_owned())];
         let leases = fetch(client, "/apis/coordination.k8s.io/v1/leases", &query).await?;
         let labelled = fetch(client, "/api/v1/namespaces", &query).await?;
         Ok(HoldLeases::new(
@@ -297,7 +293,7 @@ impl HoldLeases {
         ))
     }
 
-    /// `labelled`: the Namespaces with [`HOLD_LABEL`].
+    /// `labelled`: the Namespaces with [`HOLD_RELEASES`].
     pub fn new(leases: &[Value], labelled: &[Value], namespaces: &BTreeSet<String>) -> HoldLeases {
         let (counted, ignored) = leases.iter().cloned().partition(|lease| {
             let namespace = text(lease, "/metadata/namespace");

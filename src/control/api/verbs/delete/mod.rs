@@ -256,7 +256,7 @@ impl Api {
                 body: encoded.clone(),
                 expect: Expect::Revision(old.revision),
             });
-            let lease_write = self.inner.lease_cache.begin_write(kind, &old)?;
+            let lease_write = self.inner.lease_cache.begin_write(kind, &old);
             if matches!(lease_write, LeaseWrite::Conflict) {
                 continue;
             }
@@ -300,7 +300,7 @@ impl Api {
             &mut Value::Null,
             kind,
         )?);
-        let lease_write = self.inner.lease_cache.begin_write(kind, old)?;
+        let lease_write = self.inner.lease_cache.begin_write(kind, old);
         if matches!(lease_write, LeaseWrite::Conflict) {
             return Ok(None);
         }
