@@ -260,7 +260,10 @@ impl Path<'_> {
                 }
             }
         }
-        operation.set("parameters", parameters);
+        // Go's types drop an empty list, so the document would change in a round trip.
+        if !parameters.is_empty() {
+            operation.set("parameters", parameters);
+        }
         operation
     }
 

@@ -162,3 +162,10 @@ fn version_2_has_two_formats() {
         assert!(parts.any(|part| part == name.as_bytes()), "{name}");
     }
 }
+
+#[test]
+fn documents_have_no_empty_lists() {
+    for group_version in HASHES.v3.keys() {
+        assert!(!v3(group_version, &[]).contains(":[]"), "{group_version}");
+    }
+}
