@@ -5,25 +5,30 @@
 //! the schemas it computes the patches of `kubectl apply` and the output of `kubectl explain`. Old releases and
 //! Terraform read version 2.
 //!
-//! Documents are made for each request, so that they take no memory. Only their hashes are kept.
+//! Documents are made on demand and cached briefly. Only their hashes stay in memory.
 
+pub mod cache;
 mod custom_kinds;
 mod paths;
 #[cfg(test)]
 mod tests;
+mod v2;
 
+use self::cache::{Part, Parts};
+use self::v2::Format;
 use crate::discovery::GIT_VERSION;
 use crate::kinds::{self, Kind};
 use crate::request::Target;
 use crate::request::query::Query;
 use crate::status::{ApiError, ApiResult};
 use axum::body::Body;
-use coracle_schema::openapi::{Definitions, Version, protobuf};
+use coracle_schema::openapi::Version;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Response, StatusCode, Uri};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::fmt::Write;
 use std::sync::LazyLock;
 
@@ -42,7 +47,7 @@ struct Hashes {
 static HASHES: LazyLock<Hashes> = LazyLock::new(|| {
     let names: BTreeSet<String> = kinds::all().iter().map(group_version).collect();
     Hashes {
-        v2: hash(&v2(&[], &Extensions::default())),
+        v2: hash(&built_in_v2()),
         v3: (names.into_iter())
             .map(|name| {
                 let hash = hash(&v3(&name, &[]));
@@ -94,6 +99,7 @@ pub fn respond(
     custom: &[&'static Kind],
     aggregated: &[String],
     extensions: &Extensions,
+    cache: &Parts,
 ) -> ApiResult<Response<Body>> {
     match target {
         Target::OpenApiIndex => {
@@ -114,7 +120,11 @@ pub fn respond(
             if requested.is_some_and(|requested| requested != hash) {
                 return Ok(redirect(&address(group_version, hash)));
             }
-            let mut response = cacheable(headers, hash, JSON, || v3(group_version, &custom).into());
+            let mut response = cacheable(headers, hash, JSON, || {
+                let encode = || Part::new(v3(group_version, &custom).into_bytes(), Vec::new());
+                let document = cache.get_or_encode(group_version.clone(), hash, encode);
+                document.bytes.into()
+            });
             if requested.is_some() {
                 // The address changes with the document, so clients need not ask again.
                 let forever = HeaderValue::from_static("public, immutable, max-age=31536000");
@@ -132,13 +142,15 @@ pub fn respond(
             });
             let hash = custom_kinds::add_to_hash(Some(&HASHES.v2), custom);
             let hash = extensions.add_to_hash(hash);
-            Ok(if is_protobuf {
-                cacheable(headers, &hash, PROTOBUF, || {
-                    v2_protobuf(custom, extensions).into()
-                })
+            let (format, media_type) = if is_protobuf {
+                (Format::Protobuf, PROTOBUF)
             } else {
-                cacheable(headers, &hash, JSON, || v2(custom, extensions).into())
-            })
+                (Format::Json, JSON)
+            };
+            Ok(cacheable(headers, &hash, media_type, || {
+                let chunks = v2::document(format, cache, custom, extensions).into_iter();
+                Body::from_stream(futures::stream::iter(chunks.map(Ok::<_, Infallible>)))
+            }))
         }
         _ => Err(ApiError::no_resource()),
     }
@@ -236,69 +248,12 @@ fn v3(group_version_path: &str, custom: &[&'static Kind]) -> String {
     text
 }
 
-/// The document of all group versions.
-fn v2(custom: &[&'static Kind], extensions: &Extensions) -> String {
-    let mut definitions = custom_kinds::definitions(Version::V2, custom);
-    let mut text = v2_head().to_string();
-    text.truncate(text.len() - 1);
-    text.push_str(r#","paths":{"#);
-    let paths = v2_paths(&mut definitions, custom);
-    write_members(&mut text, with_missing(paths, &extensions.paths));
-    text.push_str(r#"},"definitions":{"#);
-    let schemas = custom_kinds::schemas(Version::V2, custom);
-    let schemas = definitions.schemas().chain(schemas);
-    write_members(&mut text, with_missing(schemas, &extensions.definitions));
-    text.push_str("}}");
-    text
-}
-
-fn v2_protobuf(custom: &[&'static Kind], extensions: &Extensions) -> Vec<u8> {
-    let mut definitions = custom_kinds::definitions(Version::V2, custom);
-    let mut bytes = protobuf::encode(&v2_head());
-    let paths = v2_paths(&mut definitions, custom);
-    for (path, item) in with_missing(paths, &extensions.paths) {
-        bytes.extend(protobuf::encode(&json!({"paths": {path: item}})));
-    }
-    let schemas = custom_kinds::schemas(Version::V2, custom);
-    let schemas = definitions.schemas().chain(schemas);
-    for (name, schema) in with_missing(schemas, &extensions.definitions) {
-        bytes.extend(protobuf::encode(&json!({"definitions": {name: schema}})));
-    }
-    bytes
-}
-
-fn v2_head() -> Value {
-    json!({
-        "swagger": "2.0",
-        "info": info(),
-        "securityDefinitions": security_schemes(),
-        "security": [{"BearerToken": []}],
-    })
-}
-
-fn v2_paths(
-    definitions: &mut Definitions,
-    custom: &[&'static Kind],
-) -> impl Iterator<Item = (String, Value)> {
-    let kinds = kinds::all().iter().chain(custom.iter().copied());
-    kinds.flat_map(|kind| paths::of(kind, definitions))
-}
-
-/// `own` and those of `others` whose names it lacks.
-fn with_missing(
-    own: impl Iterator<Item = (String, Value)>,
-    others: &Map<String, Value>,
-) -> impl Iterator<Item = (String, Value)> {
-    let (mut own, mut others) = (own.fuse(), others.iter());
-    let mut names = BTreeSet::new();
-    std::iter::from_fn(move || {
-        if let Some((name, value)) = own.next() {
-            names.insert(name.clone());
-            return Some((name, value));
-        }
-        let (name, value) = others.find(|(name, _)| !names.contains(*name))?;
-        Some((name.clone(), value.clone()))
-    })
+fn built_in_v2() -> String {
+    let chunks = v2::document(Format::Json, &Parts::default(), &[], &Extensions::default());
+    chunks
+        .iter()
+        .map(|chunk| String::from_utf8_lossy(chunk))
+        .collect()
 }
 
 /// Writes the members of a JSON object, one at a time.

@@ -50,7 +50,7 @@ fn check_patch(document: &Value, kind: &Kind) {
 
 #[test]
 fn operation_ids_are_upstreams_and_unique() {
-    let document: Value = serde_json::from_str(&v2(&[], &Extensions::default())).unwrap();
+    let document: Value = serde_json::from_str(&built_in_v2()).unwrap();
     let mut ids = HashSet::new();
     for (_, path, operation) in operations(&document) {
         let id = operation["operationId"].as_str().unwrap();
@@ -86,7 +86,7 @@ fn references_lead_to_schemas() {
         let schemas = &document(group_version)["components"]["schemas"];
         check_references(&v3(group_version, &[]), schemas);
     }
-    let text = v2(&[], &Extensions::default());
+    let text = built_in_v2();
     let document: Value = serde_json::from_str(&text).unwrap();
     check_references(&text, &document["definitions"]);
 }
@@ -104,6 +104,7 @@ fn get(address: &str, headers: &[(header::HeaderName, &str)]) -> ApiResult<Respo
         &[],
         &[],
         &Extensions::default(),
+        &Parts::default(),
     )
 }
 
@@ -151,7 +152,13 @@ fn version_2_has_two_formats() {
         let found = get("/openapi/v2", &[(header::ACCEPT, accept)]).unwrap();
         assert_eq!(text(&found, header::CONTENT_TYPE), media_type, "{accept}");
     }
-    let document = v2_protobuf(&[], &Extensions::default());
+    let document = v2::document(
+        Format::Protobuf,
+        &Parts::default(),
+        &[],
+        &Extensions::default(),
+    )
+    .concat();
     // The field `swagger`.
     assert!(document.starts_with(b"\x0a\x032.0"));
     for name in [

@@ -300,9 +300,10 @@ impl Api {
                     _ => openapi::Extensions::default(),
                 };
                 let apis = apis.iter().map(AggregatedApi::path).collect::<Vec<_>>();
+                let cache = self.inner.open_api_cache.parts();
                 // A document of many custom kinds has megabytes.
                 let making = coracle_containment::spawn_blocking(move || {
-                    openapi::respond(&target, &uri, &headers, &custom, &apis, &extensions)
+                    openapi::respond(&target, &uri, &headers, &custom, &apis, &extensions, &cache)
                 });
                 return making
                     .await

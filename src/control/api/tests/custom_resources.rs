@@ -254,3 +254,35 @@ async fn defaults_that_multiply_are_refused() {
     stop.cancel();
     server.raft.close().await;
 }
+
+#[tokio::test]
+async fn cached_documents_follow_the_definition() {
+    let (server, stop) = leader().await;
+    server
+        .request_ok(&format!("POST {DEFINITIONS}"), sites())
+        .await;
+    wait_for(&server, "sites", "Established", "True").await;
+    assert_eq!(
+        server
+            .request(&format!("HEAD {SITES}"), Value::Null)
+            .await
+            .0,
+        200
+    );
+
+    for field in ["first", "second"] {
+        let fields = json!({field: {"type": "string"}});
+        let patch = json!({"spec": {"versions": [version("v1", true, &fields)]}});
+        server
+            .request_ok(&format!("PATCH {DEFINITIONS}/sites.example.com"), patch)
+            .await;
+        for (path, schemas) in [
+            ("/openapi/v2", "/definitions"),
+            ("/openapi/v3/apis/example.com/v1", "/components/schemas"),
+        ] {
+            let pointer = format!("{schemas}/com.example.v1.Site/properties/spec/properties");
+            assert_eq!(server.get(path).await.1.pointer(&pointer), Some(&fields));
+        }
+    }
+    stop.cancel();
+}
