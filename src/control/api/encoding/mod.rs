@@ -2,6 +2,7 @@
 
 mod chunk_pool;
 pub mod encode;
+pub(crate) mod etag;
 pub mod form;
 pub mod gzip;
 pub mod negotiate;

@@ -17,6 +17,7 @@ mod v2;
 use self::cache::{Part, Parts};
 use self::v2::Format;
 use crate::discovery::GIT_VERSION;
+use crate::encoding::etag::{cacheable, hash};
 use crate::kinds::{self, Kind};
 use crate::request::Target;
 use crate::request::query::Query;
@@ -26,7 +27,6 @@ use coracle_schema::openapi::Version;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Response, StatusCode, Uri};
 use serde_json::{Map, Value, json};
-use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt::Write;
@@ -56,13 +56,6 @@ static HASHES: LazyLock<Hashes> = LazyLock::new(|| {
             .collect(),
     }
 });
-
-fn hash(text: &str) -> String {
-    format!(
-        "{:.32}",
-        data_encoding::HEXUPPER.encode(&Sha256::digest(text))
-    )
-}
 
 /// `api/v1`, `apis/apps/v1`
 fn group_version(kind: &Kind) -> String {
@@ -154,37 +147,6 @@ pub fn respond(
         }
         _ => Err(ApiError::no_resource()),
     }
-}
-
-/// A response with the document, or without it if the client has it already.
-fn cacheable(
-    headers: &HeaderMap,
-    hash: &str,
-    media_type: &'static str,
-    document: impl FnOnce() -> Body,
-) -> Response<Body> {
-    let tag = format!("\"{hash}\"");
-    let known = headers.get_all(header::IF_NONE_MATCH).iter();
-    let is_known = known
-        .filter_map(|tags| tags.to_str().ok())
-        .flat_map(|tags| tags.split(','))
-        .any(|known| known.trim().trim_start_matches("W/") == tag);
-    let mut response = Response::new(Body::empty());
-    if is_known {
-        *response.status_mut() = StatusCode::NOT_MODIFIED;
-    } else {
-        *response.body_mut() = document();
-        let media_type = HeaderValue::from_static(media_type);
-        response
-            .headers_mut()
-            .insert(header::CONTENT_TYPE, media_type);
-    }
-    if let Ok(tag) = HeaderValue::try_from(tag) {
-        response.headers_mut().insert(header::ETAG, tag);
-    }
-    let vary = HeaderValue::from_static("Accept");
-    response.headers_mut().insert(header::VARY, vary);
-    response
 }
 
 fn redirect(address: &str) -> Response<Body> {

@@ -4,7 +4,7 @@ use super::leader::{accepts_any_revision, without_body};
 use super::timeout;
 use crate::aggregation::AggregatedApi;
 use crate::authz::{authorize, rbac};
-use crate::encoding::{gzip, negotiate, pretty, yaml};
+use crate::encoding::{etag, gzip, negotiate, pretty, yaml};
 use crate::monitoring::request_metrics;
 use crate::request::Target;
 use crate::request::query::Query;
@@ -273,16 +273,19 @@ impl Api {
                     (apis, self.aggregated_documents(apis).await)
                 };
                 let list = discovery::aggregated(kinds, apis, &documents, core, version);
-                let mut response = json_response(200, list.to_string());
-                response.headers_mut().insert(
-                    http::header::CONTENT_TYPE,
-                    http::HeaderValue::from_static(if is_beta {
-                        "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList"
-                    } else {
-                        "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
-                    }),
-                );
-                return Ok(response);
+                let list = list.to_string();
+                let media_type = if is_beta {
+                    "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList"
+                } else {
+                    "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
+                };
+                let hash = etag::hash(&list);
+                return Ok(etag::cacheable(
+                    request.headers(),
+                    &hash,
+                    media_type,
+                    || list.into(),
+                ));
             }
             Target::CoreVersions => discovery::core_versions(host),
             Target::Groups => discovery::groups(kinds, apis),

@@ -244,3 +244,24 @@ async fn query_options_are_not_ignored() {
     let text = axum::body::to_bytes(response.into_body(), usize::MAX).await;
     assert_eq!(text.unwrap(), format!("{:#}", server.get(MAPS).await.1));
 }
+
+#[tokio::test]
+async fn aggregated_discovery_can_be_revalidated() {
+    let server = server().await;
+    let get = |path: &str, tag: &str| {
+        let request = Request::get(path)
+            .header(
+                header::ACCEPT,
+                "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
+            )
+            .header(header::IF_NONE_MATCH, tag);
+        server
+            .api
+            .handle(Some(admin()), request.body(Body::empty()).unwrap())
+    };
+
+    let first = get("/apis", "").await;
+    let tag = first.headers()[header::ETAG].to_str().unwrap();
+    assert_eq!(get("/apis", tag).await.status(), 304);
+    assert_eq!(get("/api", tag).await.status(), 200);
+}
