@@ -2,5 +2,6 @@
 
 pub mod annotations;
 pub mod claim_backup;
+pub mod contention;
 pub mod join_token;
 pub mod server_options;

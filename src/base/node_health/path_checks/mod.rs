@@ -9,7 +9,8 @@ mod observation;
 mod streak;
 
 pub use observation::{
-    AccountRefusal, Observation, PortFailure, PortFault, RequestFailure, WebhookFailure,
+    AccountRefusal, ContestedObject, Observation, PortFailure, PortFault, RequestFailure,
+    WebhookFailure,
 };
 pub use streak::{FailedCalls, Streak};
 

@@ -11,6 +11,7 @@ pub enum Observation {
     Requests(RequestFailure),
     Webhook(WebhookFailure),
     Account(AccountRefusal),
+    Contested(ContestedObject),
     /// The sign-in service of an Ingress gives no verdict.
     SignIn {
         namespace: String,
@@ -95,6 +96,18 @@ pub struct WebhookFailure {
     pub webhook: String,
     /// Their count is 0 if a trial connection has failed.
     pub calls: FailedCalls,
+}
+
+/// An object that this server keeps correcting, because another controller keeps changing it back.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContestedObject {
+    pub kind: String,
+    pub namespace: String,
+    pub name: String,
+    /// `None`: the other controller deletes the object.
+    pub field: Option<String>,
+    /// The other controller's name in `managedFields`.
+    pub manager: Option<String>,
 }
 
 /// A request that a service account keeps sending, and that the API server answers with 401 or 403.

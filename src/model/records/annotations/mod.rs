@@ -7,6 +7,11 @@ pub mod ingress;
 /// - Set by: The leader; editor
 /// - Section: Names that Coracle sets
 pub const ANNOUNCED_BY: &str = "coracle.dev/announced-by";
+/// The built-in load balancer leaves the Service to the controller with this field manager. Remove it to undo that.
+/// - On: Service
+/// - Set by: The leader; editor
+/// - Section: Names that Coracle sets
+pub const OTHER_LOAD_BALANCER: &str = "coracle.dev/other-load-balancer";
 /// The node serves Ingresses.
 /// - On: Node
 /// - Set by: That node, if it is a server
