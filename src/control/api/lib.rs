@@ -17,6 +17,7 @@ mod authn;
 pub mod authz;
 pub mod bootstrap;
 mod budgets;
+mod contention;
 pub mod custom_kinds;
 mod discovery;
 mod encoding;
@@ -119,6 +120,7 @@ struct Inner {
     request_metrics: monitoring::request_metrics::RequestMetrics,
     audit: audit::Audit,
     accounts: parking_lot::Mutex<account_health::Accounts>,
+    contention: parking_lot::Mutex<contention::Ledger>,
     outbound: outbound::Outbound,
     webhooks: admission::Webhooks,
     admission_policies: admission::Policies,
@@ -206,6 +208,7 @@ impl Api {
                 aggregated_documents: aggregation::Documents::default(),
                 open_api_cache: openapi::cache::Cache::default(),
                 accounts: parking_lot::Mutex::default(),
+                contention: parking_lot::Mutex::default(),
                 webhooks: admission::Webhooks::new(&store, &outbound),
                 admission_policies: admission::Policies::new(&store),
                 outbound,
@@ -319,6 +322,13 @@ impl Transport for InProcessTransport {
         mut request: Request<Body>,
     ) -> BoxFuture<'static, Result<Response<Body>, ClientError>> {
         request.extensions_mut().insert(budgets::InProcess);
+        if request.method() == http::Method::DELETE {
+            self.api
+                .inner
+                .contention
+                .lock()
+                .forget(request.uri().path());
+        }
         let (api, user) = (self.api.clone(), self.user.clone());
         Box::pin(async move { Ok(api.respond_contained(Some(&user), request, None).await) })
     }

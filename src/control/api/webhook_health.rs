@@ -144,6 +144,7 @@ impl Check for Api {
             let trials = Semaphore::new(CONCURRENT_TRIALS);
             let failures = webhooks.into_iter().map(|webhook| webhook.failure(&trials));
             let mut observations = self.inner.accounts.lock().observe(Instant::now());
+            observations.extend(self.inner.contention.lock().observe(Instant::now()));
             observations.extend(join_all(failures).await.into_iter().flatten());
             observations
         })

@@ -225,6 +225,11 @@ impl Api {
                 }
                 return Ok(without_revision(&attempt));
             }
+            let tracked = if exists {
+                None
+            } else {
+                self.check_contention(call, None, &attempt)?
+            };
             ops.push(Op::Put {
                 key: object_key.clone(),
                 body: encoded.clone(),
@@ -233,6 +238,7 @@ impl Api {
             ops.extend(self.initial_objects(kind, &name)?);
             match self.inner.writer.commit(Txn { ops }).await? {
                 TxnOutcome::Committed { revision } => {
+                    self.record_write(tracked);
                     self.follow_up(kind).await;
                     return Ok(with_revision(&encoded, client_revision(kind, revision)));
                 }

@@ -347,6 +347,7 @@ impl Api {
                 client_revision(kind, old.revision),
             )));
         }
+        let tracked = self.check_contention(call, Some(before), &object)?;
         ops.push(Op::Put {
             key: key.clone(),
             body: encoded.clone(),
@@ -360,6 +361,7 @@ impl Api {
         else {
             return Ok(WriteResult::Conflict);
         };
+        self.record_write(tracked);
         self.follow_up(kind).await;
         let revision = client_revision(kind, revision);
         Ok(WriteResult::Written(with_revision(&encoded, revision)))
