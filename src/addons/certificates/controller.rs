@@ -321,7 +321,9 @@ impl Controller<'_> {
             writes.error = None;
             match store::write_if_unchanged(self.client, &target::collection(id), fields).await {
                 Err(error) if !error.is_conflict() => writes.error = Some(error.to_string()),
-                _ => return,
+                // No event follows if the API has delayed the write.
+                Err(_) => return self.wake_in(RETRY_MAX),
+                Ok(_) => return,
             }
         }
 

@@ -4,13 +4,19 @@ use coracle_client::{Client, PatchType};
 use coracle_network::catalog::{Catalog, ServiceEndpoints, View};
 use coracle_object::json_fields::{list, text};
 use coracle_records::annotations::RUNS_INGRESS;
+use futures::future::OptionFuture;
 use k8s_openapi::api::networking::v1::Ingress;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+/// After a failed write, or one that the API has delayed because another controller keeps undoing it.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The fields of a listed Node.
 #[derive(Debug, Clone, Deserialize, PartialEq, Eq)]
@@ -110,6 +116,7 @@ pub struct StatusWriter {
     /// UIDs of the Ingresses that we have written since the Service or the addresses changed. If the nodes' addresses
     /// return to one, a server of an earlier release insists on them, and we leave them.
     written: BTreeSet<String>,
+    retry_at: Option<Instant>,
 }
 
 impl StatusWriter {
@@ -120,15 +127,22 @@ impl StatusWriter {
             has_services: false,
             addresses: Addresses::default(),
             written: BTreeSet::new(),
+            retry_at: None,
         }
     }
 
-    /// Waits for a change of the ingress's Service. `None`: the node stops.
+    /// Waits for a change of the ingress's Service, or for a retry. `None`: the node stops.
     pub async fn changed(&mut self) -> Option<()> {
         let differs = |view: &Arc<View>| {
             view.is_complete() && (!self.has_services || view.ingress() != self.service.as_ref())
         };
-        let view = self.views.wait_for(differs).await.ok()?;
+        let view = tokio::select! {
+            view = self.views.wait_for(differs) => view.ok()?,
+            Some(()) = OptionFuture::from(self.retry_at.map(sleep_until)) => {
+                self.retry_at = None;
+                return Some(());
+            }
+        };
         self.service = view.ingress().cloned();
         self.has_services = true;
         self.written.clear();
@@ -189,8 +203,8 @@ impl StatusWriter {
                 self.written
                     .insert(text(ingress, "/metadata/uid").to_owned()),
             ),
-            // Retried at the next change of any watched object.
             Err(error) => {
+                self.retry_at = Some(Instant::now() + RETRY_DELAY);
                 tracing::debug!("cannot update the status of Ingress {namespace}/{name}: {error}");
             }
         }
