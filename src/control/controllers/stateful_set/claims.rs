@@ -180,8 +180,7 @@ pub fn apply_retention(
         .collect()
 }
 
-/// The patch that makes `owner` the claim's only owner among those set by this controller. `None`: nothing to change,
-/// or another controller manages the claim.
+/// The patch that makes `owner` the claim's only owner among those set by this controller. `None`: nothing to change.
 fn set_owner(
     claim: &ObjectMeta,
     set: &StatefulSet,
@@ -193,14 +192,21 @@ fn set_owner(
             || (o.kind == PodView::KIND && Some(&o.name) == pod.name.as_ref())
     };
     let before = claim.owner_references.clone().unwrap_or_default();
-    let mut others = before.iter().filter(|o| !is_own(o));
-    if claim.deletion_timestamp.is_some() || others.any(|o| o.controller == Some(true)) {
+    if claim.deletion_timestamp.is_some() {
         return None;
     }
+
+    // As upstream, a claim with another controller loses our references.
+    let has_other_controller = before
+        .iter()
+        .any(|o| !is_own(o) && o.controller == Some(true));
+    let owner = owner.filter(|_| !has_other_controller);
     let current: Vec<_> = before.iter().filter(|o| is_own(o)).collect();
     let is_so = match (owner, current.as_slice()) {
         (None, []) => true,
-        (Some(owner), [one]) => one.uid == owner.uid && one.kind == owner.kind,
+        (Some(owner), [one]) => {
+            one.uid == owner.uid && one.kind == owner.kind && one.controller == owner.controller
+        }
         _ => false,
     };
     if is_so {

@@ -26,7 +26,7 @@ fn claim(ordinal: i32, more: &Value) -> Value {
 fn owned(kind: &str, name: &str, uid: &str) -> Value {
     let version = if kind == "Pod" { "v1" } else { "apps/v1" };
     json!({"metadata": {"ownerReferences": [
-        {"apiVersion": version, "kind": kind, "name": name, "uid": uid}]}})
+        {"apiVersion": version, "kind": kind, "name": name, "uid": uid, "controller": true}]}})
 }
 
 #[test]
@@ -131,6 +131,32 @@ fn owners_of_claims_follow_the_retention_policy() {
             retention("Retain", "Delete"),
             and(first, vec![claim(0, &of_pod(0))]),
             &["patch v-web-0"],
+        ),
+    ]);
+}
+
+#[test]
+fn the_set_controls_a_claim_or_does_not_own_it() {
+    let own = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": "1"});
+    let other = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "x", "uid": "x", "controller": true});
+    let objects = |owners: Value| {
+        vec![
+            pod(0, "two", "ready"),
+            claim(0, &json!({"metadata": {"ownerReferences": owners}})),
+        ]
+    };
+    check_rows(vec![
+        (
+            "the controller flag is restored",
+            retention("Delete", "Retain"),
+            objects(json!([own])),
+            &["patch v-web-0 StatefulSet"],
+        ),
+        (
+            "another controller becomes the only owner",
+            retention("Delete", "Retain"),
+            objects(json!([own, other])),
+            &["patch v-web-0 ConfigMap"],
         ),
     ]);
 }
