@@ -7,6 +7,7 @@ use coracle_client::recorder::Recorder;
 use coracle_client::{Client, ClientError, DeleteParams, ListParams, PatchType, object_path};
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_fields::text;
+use coracle_records::contention::BACK_OFF_CAUSE;
 use futures::future::{BoxFuture, FutureExt, join_all};
 use http::Method;
 use k8s_openapi::api::core::v1::Namespace;
@@ -21,6 +22,8 @@ pub enum WriteEffect {
     /// The object as the API returned it.
     Updated(Value),
     Deleted(Target),
+    /// The API has delayed a patch of the status, because another controller keeps undoing it.
+    StatusContested(Target),
     /// An entry for an autoscaler's scaling history.
     ScalingRecorded(super::cluster_state::pod_usage::HistoryUpdate),
 }
@@ -158,7 +161,9 @@ async fn execute_with_follow_up(
             let name = match outcome.effects.last() {
                 Some(WriteEffect::Updated(object)) => text(object, "/metadata/name"),
                 Some(WriteEffect::Deleted(target)) => &target.name,
-                Some(WriteEffect::ScalingRecorded(_)) | None => "",
+                Some(WriteEffect::ScalingRecorded(_) | WriteEffect::StatusContested(_)) | None => {
+                    ""
+                }
             };
             let fill = |action| with_placeholder(action, NAME, name);
             done.into_iter().map(fill).collect()
@@ -287,6 +292,17 @@ fn is_object_not_found(error: &ClientError, target: &Target) -> bool {
     error.is_not_found() && name == Some(target.name.as_str())
 }
 
+fn is_contested(error: &ClientError) -> bool {
+    let ClientError::Status { status, .. } = error else {
+        return false;
+    };
+    let mut causes = status
+        .details
+        .iter()
+        .flat_map(|details| details.causes.iter().flatten());
+    causes.any(|cause| cause.reason.as_deref() == Some(BACK_OFF_CAUSE))
+}
+
 fn path(target: &Target, part: Option<&str>) -> String {
     let filled = |part: &'_ str| (!part.is_empty()).then(|| part.to_owned());
     let (namespace, name) = (filled(&target.namespace), filled(&target.name));
@@ -302,6 +318,13 @@ fn path(target: &Target, part: Option<&str>) -> String {
 
 async fn write(client: &Client, action: Action) -> Outcome {
     let json = "application/json";
+    let is_status_patch = matches!(
+        action,
+        Action::Patch {
+            subresource: Some("status"),
+            ..
+        }
+    );
     let (target, result) = match action {
         Action::Create { target, mut object } => {
             object.set("apiVersion", target.api_version.as_ref());
@@ -385,6 +408,10 @@ async fn write(client: &Client, action: Action) -> Outcome {
         Ok(object) => Outcome {
             effects: vec![WriteEffect::Updated(object)],
             ..Outcome::default()
+        },
+        Err(error) if is_status_patch && is_contested(&error) => Outcome {
+            effects: vec![WriteEffect::StatusContested(target)],
+            ..Outcome::from_error(error)
         },
         Err(error) => Outcome::from_error(error),
     }

@@ -82,6 +82,7 @@ impl Runner {
         self.cluster_state.replacements.advance(now);
         for change in changes {
             self.cluster_state.replacements.observe(&change);
+            self.cluster_state.rivals.observe(&change);
             for (index, controller) in self.controllers.iter().enumerate() {
                 let at = now + controller.debounce(&self.cluster_state, &change);
                 for key in controller.affected_keys(&self.cluster_state, &change) {
@@ -159,6 +160,10 @@ impl Runner {
                     &target.key(),
                     &target.uid,
                 ),
+                WriteEffect::StatusContested(target) => {
+                    self.cluster_state.rivals.observe_contested_status(&target);
+                    None
+                }
                 WriteEffect::ScalingRecorded(note) => {
                     self.cluster_state.record_scaling(&note);
                     None

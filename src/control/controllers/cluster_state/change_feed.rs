@@ -36,7 +36,12 @@ pub(super) fn watch_kind<K>(
 where
     K: k8s_openapi::Resource + DeserializeOwned + Send + 'static,
 {
-    informer::<K>(client, scope).map(wrap).boxed()
+    let mut client = client.clone();
+    // The load balancer controller needs to know who has written an address.
+    if K::KIND == "Service" {
+        client = client.with_managed_fields();
+    }
+    informer::<K>(&client, scope).map(wrap).boxed()
 }
 
 /// Where the definitions of custom kinds are.

@@ -57,6 +57,8 @@ macro_rules! cluster_state {
             pub heartbeats: heartbeats::Heartbeats,
             /// Recent failures of workloads' pods.
             pub replacements: crate::replacement_back_off::ReplacementBackOff,
+            /// Other load balancers that have just written to Services.
+            pub rivals: crate::load_balancer::Rivals,
         }
 
         impl Default for ClusterState {
@@ -67,6 +69,7 @@ macro_rules! cluster_state {
                     usage: pod_usage::Usage::default(),
                     heartbeats: heartbeats::Heartbeats::default(),
                     replacements: Default::default(),
+                    rivals: Default::default(),
                 }
             }
         }

@@ -1,6 +1,9 @@
 //! Selects the addresses of a Service: one from the pool, or the nodes' own. Pure functions.
 
-use super::{POOL, POOL_KEY, allocated_addresses, announcer, is_api_address, is_ours, sharing};
+use super::{
+    POOL, POOL_KEY, allocated_addresses, announcer, is_api_address, is_left_to_rival, is_ours,
+    sharing,
+};
 use crate::cluster_state::{ClusterState, key};
 use coracle_object::address_pool::{AddressPool, AddressPoolError};
 use coracle_records::annotations::RUNS_INGRESS;
@@ -194,7 +197,10 @@ fn from_nodes(state: &ClusterState, service: &Service) -> Allocation {
                  for Services with --load-balancer-addresses"
             ));
         }
-        let mut others = state.services.iter().filter(|other| is_ours(other));
+        let mut others = state
+            .services
+            .iter()
+            .filter(|other| is_ours(other) && !is_left_to_rival(other));
         let holder = others.find(|other| {
             key(&other.metadata) != key(&service.metadata)
                 && age(other) < age(service)

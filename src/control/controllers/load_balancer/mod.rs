@@ -7,9 +7,11 @@
 //! Invariants: an address belongs to one Service, or to several that agree to share it; if two got it at once, the older one keeps it. The announcing node
 //! stays the same while it is able, so that connections survive. Services with a `loadBalancerClass` are left to other
 //! controllers, and all Services if the pool is `none`.
+//! When another load balancer writes a Service's address, this one gives way and stores that in [`OTHER_LOAD_BALANCER`].
 
 mod addresses;
 mod announcer;
+mod rivals;
 mod sharing;
 #[cfg(test)]
 mod tests;
@@ -20,13 +22,16 @@ use super::endpoints::SERVICE_NAME;
 use super::runner::Controller;
 use addresses::Allocation;
 use coracle_client::recorder;
-use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS};
+use coracle_records::annotations::{
+    ANNOUNCED_BY, API_ADDRESS_CLASS, OTHER_LOAD_BALANCER, STANDBYS,
+};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
 pub use coracle_object::address_pool::{POOL, POOL_KEY};
+pub use rivals::Rivals;
 
 pub struct LoadBalancers;
 
@@ -81,8 +86,18 @@ impl Controller for LoadBalancers {
             && !is_api_address(service)
             && addresses::are_left_to_others(state)
         {
-            return Plan::of(announcer_patch(service, &[]).into_iter().collect());
+            return Plan::of(annotations_patch(service, &[], None).into_iter().collect());
         }
+        if is_left_to_rival(service) {
+            let rival = annotation(service, OTHER_LOAD_BALANCER);
+            return Plan::of(annotations_patch(service, &[], rival).into_iter().collect());
+        }
+        if rivals::may_give_way(service)
+            && let Some(rival) = state.rivals.of(key)
+        {
+            return give_way(service, rival);
+        }
+
         let mut actions = Vec::new();
         let (addresses, nodes) = if is_ours(service) {
             let allocation = addresses::allocate(state, service);
@@ -109,8 +124,16 @@ impl Controller for LoadBalancers {
             // The Service is no longer of this type: remove its addresses.
             (Vec::new(), Vec::new())
         };
-        actions.extend(announcer_patch(service, &nodes));
+        actions.extend(annotations_patch(service, &nodes, None));
         actions.extend(status_patch(service, &addresses));
+
+        // Another load balancer may have written its address meanwhile.
+        if let Some(Action::Patch {
+            resource_version, ..
+        }) = actions.first_mut()
+        {
+            resource_version.clone_from(&service.metadata.resource_version);
+        }
         Plan::of(actions)
     }
 }
@@ -168,17 +191,51 @@ fn has_changed(diff: &Diff<Node>) -> bool {
     relevant(&diff.old) != relevant(&diff.new)
 }
 
-fn announcer_patch(service: &Service, nodes: &[String]) -> Option<Action> {
-    let has = |key: &str| service.metadata.annotations.as_ref()?.get(key);
+fn annotation<'a>(service: &'a Service, name: &str) -> Option<&'a str> {
+    Some(service.metadata.annotations.as_ref()?.get(name)?)
+}
+
+fn is_left_to_rival(service: &Service) -> bool {
+    is_ours(service)
+        && !is_api_address(service)
+        && annotation(service, OTHER_LOAD_BALANCER).is_some()
+}
+
+fn give_way(service: &Service, rival: &str) -> Plan {
+    let target = Target::of::<Service>(&service.metadata);
+    let message = format!(
+        "Another load balancer ({rival}) manages the address, so the built-in one gives way"
+    );
+    let event = Action::event(
+        &target,
+        recorder::Kind::Normal,
+        "OtherLoadBalancer",
+        message,
+    );
+    let patch = annotations_patch(service, &[], Some(rival));
+    Plan::of(patch.into_iter().chain([event]).collect())
+}
+
+/// `nodes` are the announcer and its standbys.
+fn annotations_patch(service: &Service, nodes: &[String], rival: Option<&str>) -> Option<Action> {
     let standbys = nodes
         .get(1..)
         .filter(|rest| !rest.is_empty())
         .map(|rest| rest.join(","));
-    (has(ANNOUNCED_BY) != nodes.first() || has(STANDBYS) != standbys.as_ref()).then(|| Action::Patch {
+    let desired = [
+        (ANNOUNCED_BY, nodes.first().map(String::as_str)),
+        (STANDBYS, standbys.as_deref()),
+        (OTHER_LOAD_BALANCER, rival),
+    ];
+
+    let differs = desired
+        .iter()
+        .any(|(name, value)| annotation(service, name) != *value);
+    differs.then(|| Action::Patch {
         target: Target::of::<Service>(&service.metadata),
         subresource: None,
         resource_version: None,
-        patch: json!({"metadata": {"annotations": {ANNOUNCED_BY: nodes.first(), STANDBYS: standbys}}}),
+        patch: json!({"metadata": {"annotations": Value::from_iter(desired)}}),
     })
 }
 

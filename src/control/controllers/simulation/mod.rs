@@ -16,6 +16,7 @@ mod manifests;
 mod metrics;
 mod plan_log;
 mod replacements;
+mod rivals;
 mod rules;
 mod scenarios;
 mod scheduler;

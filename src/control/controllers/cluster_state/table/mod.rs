@@ -76,8 +76,12 @@ pub fn labels(meta: &ObjectMeta) -> &BTreeMap<String, String> {
     meta.labels.as_ref().unwrap_or(&NONE)
 }
 
-/// Frees the spare capacity of decoded lists.
+/// Frees the spare capacity of decoded lists, and the managers of everything but the status.
 fn shrink_to_fit(meta: &mut ObjectMeta) {
+    if let Some(managers) = &mut meta.managed_fields {
+        managers.retain(|manager| manager.subresource.as_deref() == Some("status"));
+        managers.shrink_to_fit();
+    }
     if let Some(owners) = &mut meta.owner_references {
         owners.shrink_to_fit();
     }
