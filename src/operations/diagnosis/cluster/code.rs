@@ -298,6 +298,11 @@ coracle_node_health::codes! {
     /// - Fix: Wait.
     /// - Section: Nodes
     NodeUpgrading,
+    /// Another controller keeps undoing what Coracle writes to an object, or has taken over a Service's load balancer.
+    /// - Severity: act; watch if Coracle has given way
+    /// - Fix: Make that controller leave the object alone. Beside MetalLB, set `--load-balancer-addresses none`.
+    /// - Section: Workloads
+    ObjectContested,
     /// Somebody has deleted objects of a manifests folder or a release.
     /// - Severity: act
     /// - Fix: Create them again with `coracle delete manifest NAME`, which applies the file anew, or with

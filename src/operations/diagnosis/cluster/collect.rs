@@ -214,6 +214,7 @@ pub async fn collect(
     }
     problems.extend(reports.own_problems());
     problems.extend(accounts::problems(client, &reports).boxed().await);
+    problems.extend(super::contention::problems(&reports));
     problems.extend(super::dns::problems(client).boxed().await);
     let faults = reports.parts("/containment", &mut problems);
     problems.extend(fault_problems(client, &faults).await);

@@ -6,6 +6,7 @@ mod capacity;
 mod code;
 mod collect;
 mod consequences;
+mod contention;
 mod dns;
 mod failed_jobs;
 mod faults;

@@ -8,6 +8,7 @@ use crate::cluster::nodes::is_ready;
 use crate::cluster::objects::name_of;
 use crate::cluster::{Code, Problem, Severity};
 use coracle_node_health::path_checks::Observation;
+use coracle_records::annotations::OTHER_LOAD_BALANCER;
 use serde_json::Value;
 
 pub fn problem(facts: &Facts, service: &Service) -> Option<Problem> {
@@ -44,6 +45,23 @@ pub fn problem(facts: &Facts, service: &Service) -> Option<Problem> {
         unreachable(facts, service)?,
     );
     Some(problem.early_if(facts.is_within(APPLY_SECONDS, service.edited)))
+}
+
+pub fn other_balancer(service: &Service) -> Option<Problem> {
+    let manager = service.other_balancer.as_ref()?;
+    let name = &service.name.name;
+    let cause = Cause::new(format!("the built-in load balancer has left Service {name} to another controller ({manager})"))
+        .mend("if that is intended, set --load-balancer-addresses none; otherwise uninstall it and take the Service back")
+        .command(service.command(&format!("annotate service {name} {OTHER_LOAD_BALANCER}-")));
+    Some(
+        Problem::new(
+            Code::ObjectContested,
+            Severity::Watch,
+            service.name.clone(),
+            cause,
+        )
+        .with_subject("load balancer"),
+    )
 }
 
 fn ingress_without_pool(facts: &Facts, service: &Service) -> Problem {
@@ -97,6 +115,7 @@ fn pending(facts: &Facts, service: &Service, object: &Value) -> Problem {
     let cause = Cause::new(format!("Service {name} has no load balancer address"));
     let cause = match warning {
         Some(warning) => cause.said(warning).mend("correct what the message names"),
+None if service.other_balancer.is_some() => cause.because("another load balancer has taken it over, and has not given it one").mend("give that load balancer an address pool"),
         None if !class.is_empty() => cause
             .because(format!("no controller has served its class {class:?}"))
             .mend("install that controller, or create the Service without `loadBalancerClass`"),
@@ -123,6 +142,7 @@ fn unreachable(facts: &Facts, service: &Service) -> Option<Cause> {
     };
     if facts.has_pool
         && service.balancer_class.is_empty()
+        && service.other_balancer.is_none()
         && !service.has_announcer
         && let Some(address) = service.balancer_addresses.first()
     {

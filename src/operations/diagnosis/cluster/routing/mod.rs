@@ -112,6 +112,7 @@ fn judge(facts: &Facts) -> Vec<Problem> {
             continue;
         }
         problems.extend(addresses::problem(facts, service));
+        problems.extend(addresses::other_balancer(service));
         // Its endpoints are judged with the Ingresses.
         if service.is_ingress {
             continue;

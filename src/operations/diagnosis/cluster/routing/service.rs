@@ -5,7 +5,7 @@ use super::last_edit;
 use crate::cluster::ObjectName;
 use crate::cluster::objects::{is_ignored, name_of};
 use coracle_object::json_fields::{Fields, at, integer, list, map, text};
-use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, ingress};
+use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, OTHER_LOAD_BALANCER, ingress};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -24,6 +24,8 @@ pub struct Service {
     /// The whole object, if it is a LoadBalancer without an address.
     pub pending: Option<Box<Value>>,
     pub balancer_class: String,
+    /// The controller to which the built-in load balancer has given way.
+    pub other_balancer: Option<String>,
     /// It stands for the built-in ingress.
     pub is_ingress: bool,
     /// It asks for a certain address, but is no load balancer.
@@ -118,6 +120,10 @@ impl Service {
             pending: (kind == "LoadBalancer" && balancers.is_empty())
                 .then(|| Box::new(service.clone())),
             balancer_class: text(service, "/spec/loadBalancerClass").to_owned(),
+            other_balancer: service
+                .field(["metadata", "annotations", OTHER_LOAD_BALANCER])
+                .as_str()
+                .map(str::to_owned),
             has_announcer: map(service, "/metadata/annotations").contains_key(ANNOUNCED_BY),
             is_node_port: kind == "NodePort",
             is_exposed,
