@@ -15,6 +15,7 @@ use crate::redirect::redirect;
 use crate::routes::Routes;
 use crate::variables::Variables;
 use axum::body::Body;
+use coracle_ingress_rules::guards::Guards;
 use coracle_ingress_rules::route::Route;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use sign_in_service::SignInServices;
@@ -147,13 +148,30 @@ impl Guard {
             };
         }
 
-        if guards.password.is_some() {
-            headers.remove(header::AUTHORIZATION);
-        }
-        if let Some(sign_in) = &guards.sign_in {
-            sign_in::remove_headers(headers, &sign_in.response_headers);
-            headers.extend(identity);
-        }
+        remove_credentials(guards, headers);
+        headers.extend(identity);
         verdict.unwrap_or_else(|| Ok(Admission::default()))
+    }
+}
+
+/// Checks an ACME challenge as if it had valid credentials. It gets no identity.
+pub fn admit_challenge(variables: &Variables, headers: &mut HeaderMap) -> Result<(), Denial> {
+    let guards = &variables.route.policy.guards;
+    remove_credentials(guards, headers);
+
+    let credentials_suffice = guards.satisfy_any && guards.needs_credentials();
+    if !credentials_suffice && guards.admits(variables.address) == Some(false) {
+        return Err(Denial::Address(variables.address));
+    }
+    Ok(())
+}
+
+/// Removes the password, and any identity that the client has claimed itself.
+fn remove_credentials(guards: &Guards, headers: &mut HeaderMap) {
+    if guards.password.is_some() {
+        headers.remove(header::AUTHORIZATION);
+    }
+    if let Some(sign_in) = &guards.sign_in {
+        sign_in::remove_headers(headers, &sign_in.response_headers);
     }
 }

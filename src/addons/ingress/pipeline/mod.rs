@@ -3,12 +3,13 @@
 mod canary;
 mod cors;
 mod limits;
+mod solver;
 
 use crate::challenges::Challenges;
 use crate::client::Client;
 use crate::error_response::error_response;
 use crate::forward::Forwarder;
-use crate::guards::{Admission, Guard, remove_headers};
+use crate::guards::{Admission, Guard, admit_challenge, remove_headers};
 use crate::redirect::{Ports, redirect, to_https};
 use crate::rewrite;
 use crate::routes::{Match, Refusal, Routes};
@@ -68,11 +69,7 @@ impl Pipeline {
         if let Some(challenges) = &self.challenges
             && let Some(answer) = challenges.answer(&path).await
         {
-            let mut response = Response::new(Body::from(answer));
-            response
-                .headers_mut()
-                .insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-            return response;
+            return text_response(answer);
         }
 
         let routes = self.routes.borrow().clone();
@@ -106,7 +103,12 @@ impl Pipeline {
             Err(refusal) => return refuse(refusal, &host, &path),
         };
         let variables = variables_for(&found.entry.route);
-        let destination = canary::choose(found.entry, request.headers());
+        let is_challenge = solver::is_challenge(&request, &found);
+        let destination = if is_challenge {
+            found.entry
+        } else {
+            canary::choose(found.entry, request.headers())
+        };
         client.count_for(&destination.counters);
 
         let cors = variables.route.policy.cors.as_ref();
@@ -128,7 +130,11 @@ impl Pipeline {
             };
 
             let mut admission = Admission::default();
-            if let Some(guarded) = found.guard {
+            if is_challenge {
+                if let Err(denial) = admit_challenge(&variables, request.headers_mut()) {
+                    break 'answer denial.response();
+                }
+            } else if let Some(guarded) = found.guard {
                 // Boxed, so that the future of an open route's request stays small.
                 match Box::pin(self.guard.check(
                     &routes,
@@ -142,7 +148,7 @@ impl Pipeline {
                     Err(denial) => break 'answer denial.response(),
                 }
             }
-            if let Err(refusal) = prepare(&mut request, &found, &variables) {
+            if let Err(refusal) = prepare(&mut request, &found, &variables, is_challenge) {
                 break 'answer refuse(refusal, &host, &path);
             }
 
@@ -214,6 +220,7 @@ fn prepare(
     request: &mut Request<Body>,
     found: &Match,
     variables: &Variables,
+    is_challenge: bool,
 ) -> Result<(), Refusal> {
     if found.host_has_guards {
         remove_headers(request.headers_mut(), &PATH_OVERRIDES);
@@ -222,7 +229,8 @@ fn prepare(
     variables.set_headers(&route.policy.headers, request.headers_mut());
 
     let sent = request.uri().path();
-    let target = match rewrite::of(route) {
+    // The rewrite is meant for the application, in whose Ingress a solver may have its route.
+    let target = match rewrite::of(route).filter(|_| !is_challenge) {
         Some(rule) => rewrite::apply(rule, variables).ok_or(Refusal::Ambiguous)?,
         _ if sent != variables.path && (found.host_has_guards || may_traverse(sent)) => {
             variables.get(Variable::PathAndQuery)
@@ -232,6 +240,14 @@ fn prepare(
     };
     *request.uri_mut() = target.try_into().map_err(|_| Refusal::Ambiguous)?;
     Ok(())
+}
+
+fn text_response(text: String) -> Response<Body> {
+    let mut response = Response::new(Body::from(text));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+    response
 }
 
 fn refuse(refusal: Refusal, host: &str, path: &str) -> Response<Body> {

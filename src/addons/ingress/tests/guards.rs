@@ -123,6 +123,38 @@ async fn requests_are_redirected_and_rewritten() {
 }
 
 #[tokio::test]
+#[rustfmt::skip]
+async fn only_the_challenge_of_a_solver_needs_no_credentials() {
+    let server = start().await;
+    let expand = |text: &str| text.replace('@', "/.well-known/acme-challenge");
+    let refused = "401 Unauthorized";
+
+    for (path, annotations, line, expected) in [
+        ("@/token", "", "GET @/token", "200 OK"),
+        ("@/token", "auth-url=http://dead.n.svc auth-response-headers=user", "GET @/token", "200 OK|!forged"),
+        ("@/token", "rewrite-target=/admin", "GET @/token", "GET @/token\n"),
+        ("@/token", "allowlist-source-range=192.0.2.1", "GET @/token", "403 Forbidden"),
+        ("@/token", "allowlist-source-range=192.0.2.1 satisfy=any", "GET @/token", "200 OK"),
+        ("@/token", "", "POST @/token", refused),
+        ("@/token", "", "GET @/other", refused),
+        ("@/token", "", "GET @/token/a", refused),
+        ("@/token", "", "GET @/token;a", refused),
+        ("@/token", "", "GET @/token?page=admin", refused),
+        ("@/token", "", "GET @/%74oken", refused),
+        ("@/token", "", "GET /admin/..@/token", refused),
+        ("@/token", "", "GET @/token/../../../admin", refused),
+        ("@/token", "", "GET @/token/..%2fadmin", "400 Bad"),
+        ("@/token", "use-regex=true", "GET @/TOKEN", refused),
+        ("@/.*", "use-regex=true", "GET @/.*", refused),
+        ("@/", "", "GET @/token", refused),
+    ] {
+        let guards = format!("{PASSWORD} {annotations}");
+        publish(&server, &[site("/", "web", PASSWORD), site(&expand(path), "web", &guards)]);
+        assert_has(&exchange(&server, &expand(line), "user: forged\r\n").await, &expand(expected));
+    }
+}
+
+#[tokio::test]
 async fn a_canary_has_the_guards_of_its_main_route() {
     let server = start().await;
     for (annotations, expected) in [
