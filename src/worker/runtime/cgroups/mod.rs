@@ -15,6 +15,21 @@ const KILL_ROUNDS_MAX: u32 = 2_000;
 const KILL_PAUSE: Duration = Duration::from_millis(5);
 /// Maximum attempts to create a cgroup while its empty parents are removed with other pods.
 const CREATE_ATTEMPTS_MAX: u32 = 100;
+/// The v1 controllers whose cgroups libcontainer enters.
+const MANAGED_CONTROLLERS: [&str; 12] = [
+    "blkio",
+    "cpu",
+    "cpuacct",
+    "cpuset",
+    "devices",
+    "freezer",
+    "hugetlb",
+    "memory",
+    "net_cls",
+    "net_prio",
+    "perf_event",
+    "pids",
+];
 
 /// The cgroup version and its mount points.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,6 +135,32 @@ impl Layout {
             // A v1 cpuset does not inherit CPUs, and without them it accepts no process.
             inherit_cpuset(&directory)?;
             fs::write(directory.join("cgroup.procs"), &pid)?;
+        }
+        Ok(())
+    }
+
+    /// Moves a process to `cgroup` in the hierarchies that libcontainer skips, such as `name=systemd`, `rdma` and a hybrid's
+    /// v2 one. Go's automaxprocs fails if a process is outside the cgroup that is mounted in its container.
+    pub fn attach_unmanaged(&self, cgroup: &str, pid: i32) -> io::Result<()> {
+        let Layout::Legacy(mounts) = self else {
+            return Ok(());
+        };
+
+        for mount in mounts {
+            let name = mount.file_name().unwrap_or_default().to_string_lossy();
+            if name
+                .split(',')
+                .any(|controller| MANAGED_CONTROLLERS.contains(&controller))
+            {
+                continue;
+            }
+
+            let directory = mount.join(cgroup.trim_start_matches('/'));
+            match fs::write(directory.join("cgroup.procs"), pid.to_string()) {
+                // The container has given controllers to its children, so its v2 cgroup takes no more processes.
+                Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {}
+                result => result?,
+            }
         }
         Ok(())
     }
@@ -361,6 +402,19 @@ mod tests {
                 PathBuf::from("/sys/fs/cgroup/unified")
             ]
         );
+    }
+
+    #[test]
+    fn a_process_is_attached_only_where_libcontainer_does_not() {
+        let root = tempfile::tempdir().unwrap();
+        let mounts = ["cpu,cpuacct", "memory", "rdma", "systemd", "unified"]
+            .map(|name| root.path().join(name));
+        let layout = Layout::Legacy(mounts.to_vec());
+        layout.create("/pod/web").unwrap();
+
+        layout.attach_unmanaged("/pod/web", 7).unwrap();
+        let attached = mounts.map(|mount| processes(&mount.join("pod/web")) == [7]);
+        assert_eq!(attached, [false, false, true, true, true]);
     }
 
     #[test]

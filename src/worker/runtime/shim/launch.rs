@@ -276,6 +276,7 @@ pub fn start_container(
             .pid()
             .ok_or("the container has no process")?
             .as_raw();
+        enter_cgroup(context, cgroup, pid)?;
         created.start().map_err(|e| error_with_causes(&e))?;
         Ok(pid)
     };
@@ -325,6 +326,12 @@ pub fn start_exec(
         let pid = runtime.exec(id, &process.to_string(), streams, spec.tty)?;
         return Ok(StartedProcess { pid, user: None });
     }
+
+    // The command starts without a pause, so it must inherit these cgroups from this launcher.
+    let cgroup = config.field_mut(["linux", "cgroupsPath"]).as_str();
+    let cgroup = cgroup.ok_or("the container's configuration names no cgroup")?;
+    enter_cgroup(context, cgroup, nix::unistd::getpid().as_raw())?;
+
     let file = bundle.join(format!("exec-{}.json", std::process::id()));
     fs::write(&file, process.to_string())
         .map_err(|e| format!("writing {}: {e}", file.display()))?;
@@ -340,6 +347,13 @@ pub fn start_exec(
     });
     let _ = fs::remove_file(file);
     result.map(|pid| StartedProcess { pid, user: None })
+}
+
+fn enter_cgroup(context: &LaunchContext<'_>, cgroup: &str, pid: i32) -> Result<(), String> {
+    context
+        .layout
+        .attach_unmanaged(cgroup, pid)
+        .map_err(|error| format!("entering cgroup {cgroup}: {error}"))
 }
 
 fn builder(
