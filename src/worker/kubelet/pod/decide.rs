@@ -3,7 +3,7 @@
 use super::backoff::Backoff;
 use super::health::is_started;
 use super::record::{Blocked, ContainerRecord, ImageState, Run};
-use super::restart::{restarts, restarts_all, should_run};
+use super::restart::{ended_for_restart, restarts, restarts_all, should_run};
 use super::state::{PodFailure, PodState, Sandbox, Termination, Volumes, containers};
 use super::status::{END_SHOWN_MS, FAILURE_SHOWN_MS, PULL_ERROR_SHOWN_MS};
 use super::{ephemeral, stop};
@@ -240,9 +240,12 @@ pub fn deadline_ms(pod: &Pod, state: &PodState) -> Option<i64> {
 /// True if all main containers have finally exited, or an init container has finally failed.
 pub fn is_complete(pod: &Pod, state: &PodState) -> bool {
     let ended_for_good = |c: &Container| {
-        state
-            .record(&c.name)
-            .is_some_and(|r| r.ended().is_some() && !r.must_restart && !should_run(pod, c, &r.run))
+        state.record(&c.name).is_some_and(|r| {
+            r.ended()
+                .is_some_and(|ended| !ended_for_restart(pod, state, ended))
+                && !r.must_restart
+                && !should_run(pod, c, &r.run)
+        })
     };
     let mut mains = containers(pod).filter(|(init, _)| !init).peekable();
     let mains_done = mains.peek().is_some() && mains.all(|(_, c)| ended_for_good(c));
@@ -257,7 +260,9 @@ pub fn init_failed(pod: &Pod, state: &PodState) -> bool {
                 .record(&c.name)
                 .filter(|r| !r.must_restart)
                 .and_then(ContainerRecord::ended)
-                .is_some_and(|e| e.exit.code != 0 && !restarts(pod, c, e))
+                .is_some_and(|e| {
+                    e.exit.code != 0 && !restarts(pod, c, e) && !ended_for_restart(pod, state, e)
+                })
     })
 }
 

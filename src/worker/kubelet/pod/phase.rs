@@ -4,7 +4,7 @@
 use super::decide::init_failed;
 use super::health::is_started;
 use super::record::Run;
-use super::restart::should_run;
+use super::restart::{ended_for_restart, should_run};
 use super::state::{PodState, containers};
 use coracle_object::pod::ContainerSpec;
 use k8s_openapi::api::core::v1::Pod;
@@ -75,8 +75,11 @@ pub fn phase(pod: &Pod, state: &PodState) -> Phase {
             Run::Ended(ended) => {
                 stopped += 1;
                 succeeded += i32::from(ended.exit.code == 0);
-                restarting +=
-                    i32::from(record.must_restart || should_run(pod, container, &record.run));
+                restarting += i32::from(
+                    record.must_restart
+                        || should_run(pod, container, &record.run)
+                        || ended_for_restart(pod, state, ended),
+                );
             }
         }
     }

@@ -71,13 +71,24 @@ const RESTART_ALL_CONTAINERS: &str = "RestartAllContainers";
 /// container.
 /// <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-all-containers>
 pub fn restarts_all(pod: &Pod, state: &PodState) -> bool {
-    containers(pod).any(|(_, c)| {
-        state
-            .record(&c.name)
-            .filter(|r| r.in_current_sandbox)
-            .and_then(ContainerRecord::ended)
-            .and_then(|ended| rule(c, ended.exit.code))
-            .is_some_and(|rule| rule.action == RESTART_ALL_CONTAINERS)
+    triggering_exits(pod, state).next().is_some()
+}
+
+/// True if this run was stopped for a restart of all containers, so that its end does not finish the pod. The sidecars
+/// of a finished pod exit last, and restart nothing.
+pub fn ended_for_restart(pod: &Pod, state: &PodState, ended: &Ended) -> bool {
+    state.finish_deadline_ms.is_none()
+        && triggering_exits(pod, state)
+            .any(|trigger| trigger.exit.finished_at_ms < ended.exit.finished_at_ms)
+}
+
+fn triggering_exits<'a>(pod: &'a Pod, state: &'a PodState) -> impl Iterator<Item = &'a Ended> {
+    containers(pod).filter_map(|(_, container)| {
+        let ended = state
+            .record(&container.name)
+            .filter(|record| record.in_current_sandbox)
+            .and_then(ContainerRecord::ended)?;
+        (rule(container, ended.exit.code)?.action == RESTART_ALL_CONTAINERS).then_some(ended)
     })
 }
 

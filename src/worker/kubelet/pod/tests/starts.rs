@@ -258,6 +258,29 @@ fn one_exit_can_restart_all_containers() {
 }
 
 #[test]
+fn a_sidecar_restarts_all_containers_unless_the_pod_has_finished() {
+    let rules = json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}}]);
+    for (exits, phase) in [
+        ([("s", 42), ("a", 143)], Phase::Running),
+        ([("a", 0), ("s", 42)], Phase::Succeeded),
+    ] {
+        let mut simulation = Simulation::new(json!({
+            "restartPolicy": "Never", "containers": [{"name": "a"}],
+            "initContainers": [{"name": "s", "restartPolicy": "Always", "restartPolicyRules": rules}]
+        }));
+        for (container, code) in exits {
+            simulation.settle();
+            simulation.now_ms += 100;
+            simulation.exit_container(container, code);
+        }
+        assert_eq!(simulation.phase(), phase);
+
+        simulation.settle();
+        assert_eq!(simulation.record("a").is_running(), phase == Phase::Running);
+    }
+}
+
+#[test]
 fn repeated_restarts_of_all_containers_back_off() {
     let rules = json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}}]);
     let mut simulation = Simulation::new(
