@@ -376,7 +376,7 @@ fn proxies_reach_pods_of_every_node() {
         let pods = run(cluster
             .through(0, "kubectl")
             .arg(format!("--server=https://{place}"))
-            .args(["get", "--raw", "/runningpods/"]))
+            .args(["get", "--raw", "/runningpods"]))
         .must();
         assert!(
             pods.stdout.contains(&format!("\"pod{number}\"")),

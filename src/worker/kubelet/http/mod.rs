@@ -58,6 +58,7 @@ pub fn router(ctx: Arc<Context>, pods: Arc<Pods>, stats: Arc<Stats>) -> Router {
         .route("/images/import", post(images::import))
         .route("/network/ping", get(ping::echo))
         .route("/pods", get(info::pods))
+        .route("/runningpods", get(info::running_pods))
         .route("/runningpods/", get(info::running_pods))
         .route("/configz", get(info::configuration))
         .route("/logs/", get(host_logs::serve))
