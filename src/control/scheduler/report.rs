@@ -18,6 +18,9 @@ const CONCURRENT_EVICTIONS_MAX: usize = 8;
 /// `PodScheduled=False`, as upstream's scheduler writes it. `nominated`: the node to set, or null to clear it.
 fn condition(pod: &PodInfo, message: &str, nominated: Option<Value>) -> Value {
     let mut condition = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message});
+    if let Some(generation) = pod.generation {
+        condition.set("observedGeneration", generation);
+    }
     // A new message is no transition, and the patch keeps the stored time.
     if pod.reported_message.is_none() {
         condition.set("lastTransitionTime", now());
