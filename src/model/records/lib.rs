@@ -3,5 +3,6 @@
 pub mod annotations;
 pub mod claim_backup;
 pub mod contention;
+pub mod generation;
 pub mod join_token;
 pub mod server_options;
