@@ -138,26 +138,8 @@ impl MembershipManager {
             return refuse(format!("no member has the key {number:016x}"));
         };
         let standby = !matches!(change, Change::Promote(_));
-        if standby {
-            let remaining = without(&self.situation(core), number);
-            if voter_selection::next_voters(&remaining).is_none() && votes(core, number) {
-                let voters = core
-                    .configs()
-                    .into_iter()
-                    .flatten()
-                    .collect::<BTreeSet<_>>();
-                if voters.len() == 1 {
-                    return refuse("it is the only voter; promote another member first".to_owned());
-                }
-            }
-            // A leader that is about to leave first transfers leadership.
-            if number == core.number() && votes(core, number) {
-                return if leadership_transfer::transfer_leadership(core).await {
-                    not_leader(core)
-                } else {
-                    refuse("it is the leader, and no other voter can take over; try again when another voter is up".to_owned())
-                };
-            }
+        if standby && number == core.number() && votes(core, number) {
+            return self.step_down(core).await;
         }
         if member.standby != standby {
             let member = Member { standby, ..member };
@@ -190,6 +172,36 @@ impl MembershipManager {
                 self.apply(core, removal).await
             }
             Change::Promote(_) | Change::Demote(_) => Answer::Yes,
+        }
+    }
+
+    /// Transfers leadership before this member leaves. The next leader handles the request.
+    async fn step_down(&self, core: &Core) -> Answer {
+        // The choice of voters would undo an even number at once.
+        let _choosing = self.choosing.lock().await;
+        if core.other_voters().is_empty() {
+            let remaining = without(&self.situation(core), core.number());
+            let Some(mut voters) = voter_selection::next_voters(&remaining) else {
+                return refuse(
+                    "it is the only voter, and no other server is up and may vote; start, add or promote one first".to_owned(),
+                );
+            };
+
+            // Only a voter can be elected.
+            voters.insert(core.number());
+            match self
+                .apply(core, ChangeMembers::ReplaceAllVoters(voters))
+                .await
+            {
+                Answer::Yes => {}
+                refused => return refused,
+            }
+        }
+
+        if leadership_transfer::transfer_leadership(core).await {
+            not_leader(core)
+        } else {
+            refuse("it is the leader, and no other voter can take over; try again when another voter is up".to_owned())
         }
     }
 

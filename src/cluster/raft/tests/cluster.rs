@@ -235,6 +235,26 @@ async fn a_new_member_gets_a_snapshot_while_writes_go_on_and_the_link_breaks() {
 }
 
 #[tokio::test]
+async fn the_voting_one_of_two_servers_can_leave() {
+    let mut cluster = Cluster::of(1).await;
+    let alone = cluster[11].control().demote(11).await.unwrap_err();
+    assert!(alone.to_string().contains("only voter"), "{alone}");
+    cluster.start(12).await;
+    cluster.join(12).await;
+
+    cluster[11].control().demote(11).await.unwrap();
+    cluster.stop(11).await;
+    create(&cluster[12], "after the demotion").await;
+
+    cluster.start(13).await;
+    cluster.join(13).await;
+    cluster[13].control().remove(12).await.unwrap();
+    cluster.stop(12).await;
+    create(&cluster[13], "after the removal").await;
+    cluster.close().await;
+}
+
+#[tokio::test]
 async fn members_are_demoted_promoted_and_removed() {
     let mut cluster = Cluster::of(3).await;
     cluster.start(14).await;
