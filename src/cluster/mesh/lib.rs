@@ -29,6 +29,7 @@ mod dial;
 mod endpoint;
 mod error;
 mod evictions;
+pub mod generation;
 mod handler;
 mod handshake;
 pub mod identity;
