@@ -1,6 +1,7 @@
 //! The configuration of a mesh and its resource limits.
 
 use super::decide::BookEntry;
+use super::generation::Generation;
 use super::peer::PeerId;
 use super::time_floor::TimeFloor;
 use super::tls::MeshIdentity;
@@ -109,6 +110,7 @@ pub struct Config {
     pub book: Vec<BookEntry>,
     /// Removed members to reject, as for [`Mesh::ban`](super::Mesh::ban).
     pub banned: BTreeSet<PeerId>,
+    pub generation: Generation,
     /// Protocol versions to speak: [`VERSIONS`], except in upgrade tests.
     pub versions: Versions,
 }
@@ -123,6 +125,7 @@ impl Config {
             limits: Limits::default(),
             book: Vec::new(),
             banned: BTreeSet::new(),
+            generation: Generation::default(),
             versions: VERSIONS,
         }
     }

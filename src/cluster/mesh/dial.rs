@@ -30,6 +30,9 @@ const ROUNDS_ON_DEMAND: u32 = 5;
 /// Minimum time between dials, however often the task is woken.
 const SPACING: Duration = Duration::from_millis(100);
 
+/// The same for a peer of another generation, where each attempt costs both sides a whole handshake.
+const OTHER_GENERATION_SPACING: Duration = Duration::from_secs(3);
+
 /// The goal of the dialling task.
 enum Goal {
     Connect,
@@ -69,6 +72,9 @@ pub async fn run(shared: Arc<MeshState>, id: PeerId) {
             }
         }
         let pause = async {
+            if shared.generation.has_refused(id) {
+                let _ = timeout(OTHER_GENERATION_SPACING, connected(&shared, id, &goal)).await;
+            }
             sleep(SPACING.saturating_sub(started.elapsed())).await;
             tokio::select! {
                 () = sleep(back_off(failures, pause_max(&shared), rand::random())) => {}
@@ -266,7 +272,7 @@ pub async fn connect_and_greet(
         let connection = connecting.await.map_err(|error| error.to_string())?;
         match handshake::hello_as_dialler(shared, connection.clone(), origin).await {
             Ok(link) => {
-                if link.peer.server {
+                if link.peer.server && !*shared.is_removed.borrow() {
                     host_problems::clear(HostCode::NodeRemoved);
                 }
                 Ok(())
@@ -292,14 +298,24 @@ pub async fn connect_and_greet(
 fn note_removal(shared: &MeshState, connection: &quinn::Connection) {
     if let Some(quinn::ConnectionError::ApplicationClosed(close)) = connection.close_reason()
         && close.reason == REJECT_BANNED.words
-        && handshake::certificate_of(connection)
-            .is_ok_and(|theirs| shared.identify(&theirs.peer).server)
+        && let Ok(theirs) = handshake::certificate_of(connection)
+        && shared.identify(&theirs.peer).server
     {
-        let problem = HostProblem {
-            predicate: "was removed from its cluster".to_owned(),
-            remedy: "to use this board again, run `sudo coracle reset` on it, which deletes its volumes too, and join with a new token".to_owned(),
-            is_urgent: true,
-        };
-        host_problems::set(HostCode::NodeRemoved, problem);
+        if shared.generation.is_member(theirs.peer.id) {
+            shared.is_removed.send_replace(true);
+        } else if shared.is_server() && !shared.generation.own.is_original() {
+            // An older release announces removals also to a generation that has replaced its own.
+            return;
+        }
+        report_removal();
     }
+}
+
+pub fn report_removal() {
+    let problem = HostProblem {
+        predicate: "was removed from its cluster".to_owned(),
+        remedy: "to use this board again, run `sudo coracle reset` on it, which deletes its volumes too, and join with a new token".to_owned(),
+        is_urgent: true,
+    };
+    host_problems::set(HostCode::NodeRemoved, problem);
 }

@@ -7,9 +7,10 @@
 use super::clones::refuse_clone;
 use super::connection::{ConnectionDeps, PeerConnection, canonical};
 use super::decide::{ConnectionFacts, ConnectionKey};
+use super::generation_gate;
 use super::identity::{CertificateFacts, read_facts};
 use super::peer::PeerId;
-use super::state::{MeshState, Rejected};
+use super::state::{MeshState, REJECT_GENERATION, Rejected};
 use super::wire::{CloseCode, Hello, HelloFrame, PREFIX_BYTES, WireError, read_prefix};
 use quinn::{Connection, ReadExactError, RecvStream, SendStream};
 use rustls::pki_types::CertificateDer;
@@ -74,6 +75,10 @@ pub async fn hello_as_dialler(
     let (mut send, mut receive) = connection.open_bi().await?;
     write_all(&mut send, &own.write()).await?;
     let theirs = read_opening(&mut receive).await?;
+    if !is_same_generation(shared, &connection, &certificate, &theirs, origin.via) {
+        return Err(HelloError::Rejected(REJECT_GENERATION.words));
+    }
+
     let key = ConnectionKey {
         dialler: shared.id,
         incarnation: shared.incarnation,
@@ -104,6 +109,13 @@ pub async fn hello_as_accepter(
     let certificate = certificate_of(&connection)?;
     let (mut send, mut receive) = connection.accept_bi().await?;
     let theirs = read_opening(&mut receive).await?;
+    // A server stops when it hears of its removal, so a rehearsal or a replaced generation must not announce one.
+    if shared.is_banned(certificate.peer.id)
+        && !shared.generation.governs(&certificate.peer, &theirs)
+    {
+        return Err(reject(&connection, &REJECT_GENERATION));
+    }
+
     // Check before answering: the dialler takes an answer as acceptance.
     shared
         .check_admission(certificate.peer.id)
@@ -118,7 +130,18 @@ pub async fn hello_as_accepter(
     {
         return Err(HelloError::Rejected("another board has the same key"));
     }
+
     let own = own_opening(shared, &connection, 0, None);
+    if !is_same_generation(shared, &connection, &certificate, &theirs, via) {
+        // The dialler needs this node's generation for its own verdict. An older release would take it as acceptance.
+        if theirs.generation.is_some() {
+            write_all(&mut send, &own.write()).await?;
+            // Closing at once would discard the answer.
+            let _ = receive.read_chunk(1, true).await;
+        }
+        return Err(reject(&connection, &REJECT_GENERATION));
+    }
+
     let key = ConnectionKey {
         dialler: certificate.peer.id,
         incarnation: theirs.hello.incarnation,
@@ -142,6 +165,26 @@ pub async fn hello_as_accepter(
     shared
         .register(link, &theirs.hello.addresses, false)
         .map_err(|rejected| reject(&connection, &rejected))
+}
+
+fn is_same_generation(
+    shared: &MeshState,
+    connection: &Connection,
+    certificate: &CertificateFacts,
+    theirs: &HelloFrame,
+    via: Option<PeerId>,
+) -> bool {
+    // A removed server, or one with an expired certificate, orders nothing.
+    let has_expired = shared
+        .time
+        .has_expired(certificate.not_after, shared.is_server());
+    let mut peer = certificate.peer.clone();
+    if theirs.generation.is_some() && (has_expired || shared.is_banned(peer.id)) {
+        peer.server = false;
+    }
+
+    let address = via.is_none().then(|| connection.remote_address());
+    generation_gate::admits(shared, &peer, theirs, address)
 }
 
 fn reject(connection: &Connection, rejected: &Rejected) -> HelloError {
@@ -210,6 +253,7 @@ fn own_opening(
 ) -> HelloFrame {
     HelloFrame {
         versions: shared.versions,
+        generation: Some(shared.generation.own.clone()),
         hello: Hello {
             incarnation: shared.incarnation,
             attempt,

@@ -85,11 +85,14 @@ pub fn search(shared: &MeshState, wanted: PeerId, known: &[SocketAddr]) {
     }
 }
 
-/// Whether a new node asks for a server of this cluster, and this is one.
+/// Whether a new node asks for a server of this cluster, and this is one. A rehearsal must not attract new boards.
 fn is_join_query(shared: &MeshState, packet: &[u8]) -> bool {
     let credentials = shared.credentials.read();
     let mut queries = credentials.authorities.iter().map(discovery::query);
-    credentials.facts.peer.server && queries.any(|query| query == packet)
+    credentials.facts.peer.server
+        && !shared.generation.own.is_unconfirmed()
+        && !*shared.is_removed.borrow()
+        && queries.any(|query| query == packet)
 }
 
 /// Dials the peers that search this node, and answers new nodes, until the mesh stops.

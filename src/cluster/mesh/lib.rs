@@ -13,6 +13,7 @@
 //! - Size, number and duration of a peer's requests are limited before they are read. Dropping a call's future cancels
 //!   it at the other end. An error says whether the call may have been executed.
 //! - Certificates are checked against the time floor, never against a clock. Nothing is written to disk.
+//! - Only nodes of the same [`generation`] connect.
 //! - One thread moves all packets and must never block.
 //!
 //! The mesh knows nothing of Kubernetes objects, raft, the meaning of messages, or who may join. Decisions are pure
@@ -30,6 +31,7 @@ mod endpoint;
 mod error;
 mod evictions;
 pub mod generation;
+mod generation_gate;
 mod handler;
 mod handshake;
 pub mod identity;
@@ -63,6 +65,7 @@ pub use connection::{Duplex, Purpose};
 pub use datagrams::{DatagramConnection, DatagramHandler, SendError};
 pub use decide::BookEntry;
 pub use error::{CallError, MeshError};
+pub use generation_gate::{NextGeneration, RefusedPeer};
 pub use handler::Handler;
 pub use node::{Mesh, Traffic};
 pub use peer::{Peer, PeerId};

@@ -6,6 +6,7 @@ use super::datagrams::{self, DatagramHandler};
 use super::decide::{BookEntry, HandshakeLimit};
 use super::endpoint::{MeshTransport, RELAYED_MTU, bind, endpoint_config, server_config};
 use super::error::MeshError;
+use super::generation_gate::GenerationGate;
 use super::handler::Handler;
 use super::join::JoinAuthority;
 use super::peer::PeerId;
@@ -59,6 +60,7 @@ impl Mesh {
             limits,
             book,
             banned,
+            generation,
             versions,
         } = config;
         let credentials = Credentials::new(&identity, &time)?;
@@ -98,6 +100,8 @@ impl Mesh {
             banned: watch::Sender::new(banned),
             witnesses: watch::Sender::default(),
             refused_as_clone: watch::Sender::default(),
+            generation: GenerationGate::new(generation),
+            is_removed: watch::Sender::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             services: RwLock::new(HashMap::new()),
@@ -344,6 +348,19 @@ impl Mesh {
             .ok()
             .and_then(|words| words.clone())
             .unwrap_or_default()
+    }
+
+    /// Waits until a server among the members says that the cluster has removed this node.
+    pub async fn removed(&self) {
+        let mut changes = self.shared.is_removed.subscribe();
+        // Never closed: `self` holds the sender.
+        let _ = changes.wait_for(|is_removed| *is_removed).await;
+    }
+
+    /// Reports a removal that this node has learnt of before its start.
+    pub fn set_removed(&self) {
+        self.shared.is_removed.send_replace(true);
+        super::dial::report_removal();
     }
 
     /// The address book, for the owner to persist.

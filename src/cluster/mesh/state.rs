@@ -6,6 +6,7 @@ use super::datagrams::{self, DatagramConnection, DatagramHandler};
 use super::decide::{AddressBook, HandshakeLimit, Keep, which_to_keep};
 use super::error::CallError;
 use super::evictions::Evictions;
+use super::generation_gate::GenerationGate;
 use super::handler::Handler;
 use super::join::JoinAuthority;
 use super::log_limiter::LogLimiter;
@@ -65,6 +66,9 @@ pub struct MeshState {
     pub witnesses: watch::Sender<BTreeSet<PeerId>>,
     /// Set when a server has refused this node, because another one with its key is connected.
     pub refused_as_clone: watch::Sender<Option<String>>,
+    pub generation: GenerationGate,
+    /// Set when a server among the members has refused this node as removed.
+    pub is_removed: watch::Sender<bool>,
     pub stop: CancellationToken,
     pub tasks: TaskTracker,
     pub services: RwLock<HashMap<Service, Arc<RegisteredHandler>>>,
@@ -140,6 +144,10 @@ pub struct Rejected {
 pub const REJECT_BANNED: Rejected = Rejected {
     close: CloseCode::Forbidden,
     words: "you are no longer a member of this cluster",
+};
+pub const REJECT_GENERATION: Rejected = Rejected {
+    close: CloseCode::Forbidden,
+    words: "the nodes belong to different generations of the cluster, after a restore or recovery",
 };
 const REJECT_SELF: Rejected = Rejected {
     close: CloseCode::Forbidden,

@@ -304,6 +304,7 @@ async fn greet(connection: &Connection) {
     use crate::wire::{Hello, HelloFrame};
     let opening = HelloFrame {
         versions: VERSIONS,
+        generation: None,
         hello: Hello {
             incarnation: rand::random(),
             attempt: 1,

@@ -2,6 +2,7 @@
 mod calls;
 mod cluster;
 mod datagrams;
+mod generations;
 mod hostile;
 mod joins;
 mod paths;

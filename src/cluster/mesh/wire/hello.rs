@@ -8,6 +8,7 @@
 
 use super::WireError;
 use crate::decide::ConnectionKey;
+use crate::generation::Generation;
 use crate::time_floor::UnixSeconds;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -36,7 +37,7 @@ impl std::fmt::Display for Versions {
     }
 }
 
-/// A side's hello. New fields go at the end; older readers skip them.
+/// The fields of a hello that all versions send.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// Different after every start of the process.
@@ -58,6 +59,8 @@ pub struct Hello {
 pub struct HelloFrame {
     pub versions: Versions,
     pub hello: Hello,
+    /// Follows the hello in the body. Older releases send none.
+    pub generation: Option<Generation>,
 }
 
 const MAGIC: &[u8; 4] = b"CRCL";
@@ -110,15 +113,23 @@ impl HelloFrame {
         let mut hello = self.hello.clone();
         hello.addresses.truncate(ADDRESSES_MAX);
         // Plain data always serializes, and the few addresses keep the body short.
-        let body = postcard::to_allocvec(&hello).unwrap_or_default();
+        let body = postcard::to_allocvec(&(hello, &self.generation)).unwrap_or_default();
         with_prefix(self.versions, &body).unwrap_or_default()
     }
 
     pub fn read_body(versions: Versions, body: &[u8]) -> Result<HelloFrame, WireError> {
-        let (mut hello, _later): (Hello, &[u8]) =
+        let (mut hello, later): (Hello, &[u8]) =
             postcard::take_from_bytes(body).map_err(|_| WireError::Malformed)?;
         hello.addresses.truncate(ADDRESSES_MAX);
-        Ok(HelloFrame { versions, hello })
+        let generation = match later {
+            [] => None,
+            _ => postcard::from_bytes(later).map_err(|_| WireError::Malformed)?,
+        };
+        Ok(HelloFrame {
+            versions,
+            hello,
+            generation,
+        })
     }
 
     /// Reads a whole frame.
@@ -140,6 +151,7 @@ mod tests {
     fn opening() -> HelloFrame {
         HelloFrame {
             versions: VERSIONS,
+            generation: Some(Generation::default().recovered()),
             hello: Hello {
                 incarnation: 1,
                 attempt: 2,
@@ -171,6 +183,11 @@ mod tests {
         let opening = opening();
         assert_eq!(HelloFrame::read(&opening.write()).unwrap(), opening);
         let mut body = postcard::to_allocvec(&opening.hello).unwrap();
+        assert_eq!(
+            HelloFrame::read_body(VERSIONS, &body).unwrap().generation,
+            None
+        );
+        body.extend(postcard::to_allocvec(&opening.generation).unwrap());
         body.extend_from_slice(b"fields of version 2");
         let newer = with_prefix(Versions { min: 1, max: 2 }, &body).unwrap();
         assert_eq!(HelloFrame::read(&newer).unwrap().hello, opening.hello);
