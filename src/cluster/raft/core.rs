@@ -148,6 +148,7 @@ impl Core {
     pub fn leads(&self) -> bool {
         let metrics = self.server_metrics();
         metrics.state == ServerState::Leader
+            && !self.standing.is_retired()
             && self.successor(&metrics).is_none()
             && (is_only_voter(&metrics, self.number())
                 || self.has_quorum_contact(QUORUM_TIMEOUT + self.peers.silence_allowance()))

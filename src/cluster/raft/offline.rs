@@ -1,14 +1,15 @@
-//! Works on the store of a stopped node: creates one from a snapshot, and turns the last of several voters into a
-//! cluster of its own.
+//! Works on the store of a stopped node: creates one from a snapshot, turns the last of several voters into a cluster of
+//! its own, and empties one for the cluster's next generation.
 
 use super::log::disk_stall::DiskStall;
 use super::log::segments::Segments;
-use super::log::watermark::Watermark;
+use super::log::watermark::{self, Watermark};
 use super::log::{Log, encode};
 use super::membership::takeover::LEGACY_MEMBER;
 use super::open::lock;
-use super::repair::set_aside::{LOG, REJOIN};
+use super::repair::set_aside::{self, DISCARD, JOIN, LOG, REJOIN, RETIRED};
 use super::repair::{Outcome, Parts, Repair};
+use super::snapshot::local;
 use super::snapshot::stream::OutgoingSnapshot;
 use super::state_machine::{InterruptedSnapshot, Progress, StateMachine};
 use super::{Member, NodeId, OpenError};
@@ -17,7 +18,7 @@ use coracle_profile::StoreProfile;
 use coracle_store::digest_engine::Trust;
 use coracle_store::disk::{Disk, Lock, blocking};
 use coracle_store::engine::EngineError;
-use coracle_store::{Revision, Row, StdDisk, Store};
+use coracle_store::{Applier, Revision, Row, StdDisk, Store};
 use openraft::RaftLogReader;
 use openraft::storage::RaftStateMachine;
 use std::collections::BTreeMap;
@@ -46,6 +47,11 @@ pub fn lock_store(dir: &Path) -> Result<Box<dyn Lock>, OpenError> {
     lock(&StdDisk, dir)
 }
 
+/// Whether the member of the store in `dir` knows that its cluster has removed it.
+pub fn is_retired(dir: &Path) -> std::io::Result<bool> {
+    RETIRED.is_set(&StdDisk, dir)
+}
+
 fn open_error(dir: &Path) -> impl Fn(&dyn Display) -> OpenError + '_ {
     |cause| OpenError::Open {
         path: dir.display().to_string(),
@@ -57,6 +63,7 @@ fn open_error(dir: &Path) -> impl Fn(&dyn Display) -> OpenError + '_ {
 /// is the first node to open it. `term` must be above all terms of the lost cluster, so that none of its members can
 /// ever win an election here.
 pub async fn build(
+    disk: Arc<dyn Disk>,
     dir: &Path,
     profile: &StoreProfile,
     revision: Revision,
@@ -64,8 +71,7 @@ pub async fn build(
     rows: impl Iterator<Item = Result<(String, Row), EngineError>> + Send + 'static,
 ) -> Result<(), OpenError> {
     let failed = open_error(dir);
-    let disk: Arc<dyn Disk> = Arc::new(StdDisk);
-    let repair = offline_repair(dir, profile);
+    let repair = offline_repair(&disk, dir, profile);
     let end = LogId::new_term_index(term, 1);
     let tag = encode(&single_voter_at(end)).map_err(|e| failed(&e))?;
     let (lease, _leases) = mpsc::channel(1);
@@ -83,9 +89,9 @@ pub async fn build(
     end_old_log(&log, end).await.map_err(|e| failed(&e))
 }
 
-fn offline_repair(dir: &Path, profile: &StoreProfile) -> Repair {
+fn offline_repair(disk: &Arc<dyn Disk>, dir: &Path, profile: &StoreProfile) -> Repair {
     Repair {
-        disk: Arc::new(StdDisk),
+        disk: Arc::clone(disk),
         dir: dir.to_owned(),
         // There are no watches, so no history is needed.
         profile: StoreProfile {
@@ -142,48 +148,22 @@ pub struct RecoveryResult {
 /// Safe against crashes: the new membership, the new state and the end of the old log become durable in this order, and
 /// each step can be repeated.
 pub async fn recover(
+    disk: Arc<dyn Disk>,
     dir: &Path,
     profile: &StoreProfile,
     bump: u64,
 ) -> Result<RecoveryResult, OpenError> {
     let failed = open_error(dir);
-    let disk: Arc<dyn Disk> = Arc::new(StdDisk);
-    let _lock = lock_store(dir)?;
-    let repair = offline_repair(dir, profile);
-    let parts = blocking(&*disk, move || Ok(repair.run())).await;
-    let Parts {
-        state,
-        segments,
-        watermark,
-        outcome,
-    } = parts.map_err(|e| failed(&e))??;
-    let (lease, _leases) = mpsc::channel(1);
-    let seen_term = watermark.get().term;
-    let log = Log::open(
-        Arc::clone(&disk),
-        &state,
-        segments,
-        watermark,
-        without_waiting(),
-        lease.clone(),
-    );
-    let mut log = log.map_err(|e| failed(&e))?;
-    let unsent = InterruptedSnapshot::default();
-    let mut machine = StateMachine::open(
-        Arc::clone(&disk),
-        &state,
-        log.durable(),
-        dir.to_owned(),
-        false,
-        unsent,
-        lease,
-    );
-    let applier = state.applier;
-    let missing = log.check_against_state(machine.last_applied());
-    let missing = missing.map_err(|e| failed(&e))?;
-    let applied = apply_all(&mut log, &mut machine, missing)
-        .await
-        .map_err(|e| failed(&e))?;
+    let _lock = lock(&*disk, dir)?;
+    let Replayed {
+        log,
+        mut machine,
+        applier,
+        seen_term,
+        applied,
+        missing,
+    } = replay(&disk, dir, profile).await?;
+
     let (last, membership) = machine.applied_state().await.map_err(|e| failed(&e))?;
     let members = membership.nodes();
     let members: BTreeMap<NodeId, String> = members
@@ -208,15 +188,129 @@ pub async fn recover(
     .await
     .map_err(|e| failed(&e))?;
     end_old_log(&log, end).await.map_err(|e| failed(&e))?;
-    REJOIN.clear(&*disk, dir).map_err(|e| failed(&e))?;
+    for marker in [REJOIN, JOIN, RETIRED] {
+        marker.clear(&*disk, dir).map_err(|e| failed(&e))?;
+    }
     Ok(RecoveryResult {
         members,
+        applied,
+        missing,
+        revision,
+    })
+}
+
+/// Empties the store in `dir`, so that its member can [join](super::Raft::join) another generation of the cluster.
+///
+/// `save` first gets the state with every write of the log; if it fails, the store stays. A witness has no state and
+/// passes `None`. The files are set aside, which is the only copy of an unreadable store. After a crash, repeat the call.
+pub async fn abandon(
+    disk: Arc<dyn Disk>,
+    dir: &Path,
+    profile: &StoreProfile,
+    save: Option<impl FnOnce(Store) -> Result<(), EngineError> + Send + 'static>,
+) -> Result<(), OpenError> {
+    let failed = open_error(dir);
+    disk.make_dir(dir).map_err(|e| failed(&e))?;
+    let _lock = lock(&*disk, dir)?;
+
+    let is_discarded = DISCARD.is_set(&*disk, dir).map_err(|e| failed(&e))?;
+    if let Some(save) = save.filter(|_| !is_discarded) {
+        match replay(&disk, dir, profile).await {
+            Ok(replayed) if replayed.applier.store().revision() > Revision(0) => {
+                let saved = blocking(&*disk, move || save(replayed.applier.store()));
+                saved.await.map_err(|e| failed(&e))?;
+            }
+            Ok(_) | Err(OpenError::Lost { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+
+    let (on, path) = (Arc::clone(&disk), dir.to_owned());
+    let emptied = blocking(&*disk, move || empty(&on, &path));
+    emptied.await.map_err(|e| failed(&e))
+}
+
+fn empty(shared: &Arc<dyn Disk>, dir: &Path) -> Result<(), EngineError> {
+    let disk = &**shared;
+    DISCARD.set(disk, dir)?;
+
+    set_aside::state(shared, dir)?;
+    disk.make_dir(&dir.join(LOG))?;
+    set_aside::log_files(disk, dir, &disk.list(&dir.join(LOG))?)?;
+    for name in [watermark::FILE, local::FILE] {
+        set_aside::remove_if_present(disk, dir, name)?;
+    }
+
+    JOIN.set(disk, dir)?;
+    for marker in [REJOIN, RETIRED, DISCARD] {
+        marker.clear(disk, dir)?;
+    }
+    Ok(())
+}
+
+/// A store whose whole log is applied.
+struct Replayed {
+    log: Log,
+    machine: StateMachine,
+    applier: Arc<Applier>,
+    seen_term: u64,
+    /// As in [`RecoveryResult`].
+    applied: u64,
+    missing: u64,
+}
+
+async fn replay(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    profile: &StoreProfile,
+) -> Result<Replayed, OpenError> {
+    let failed = open_error(dir);
+    let repair = offline_repair(disk, dir, profile);
+    let parts = blocking(&**disk, move || Ok(repair.run())).await;
+    let Parts {
+        state,
+        segments,
+        watermark,
+        outcome,
+    } = parts.map_err(|e| failed(&e))??;
+    let (lease, _leases) = mpsc::channel(1);
+    let seen_term = watermark.get().term;
+    let log = Log::open(
+        Arc::clone(disk),
+        &state,
+        segments,
+        watermark,
+        without_waiting(),
+        lease.clone(),
+    );
+    let mut log = log.map_err(|e| failed(&e))?;
+    let unsent = InterruptedSnapshot::default();
+    let mut machine = StateMachine::open(
+        Arc::clone(disk),
+        &state,
+        log.durable(),
+        dir.to_owned(),
+        false,
+        unsent,
+        lease,
+    );
+    let applier = state.applier;
+    let missing = log.check_against_state(machine.last_applied());
+    let missing = missing.map_err(|e| failed(&e))?;
+    let applied = apply_all(&mut log, &mut machine, missing)
+        .await
+        .map_err(|e| failed(&e))?;
+
+    Ok(Replayed {
+        log,
+        machine,
+        applier,
+        seen_term,
         applied,
         missing: match outcome {
             Outcome::Repaired { lost } => lost,
             Outcome::Intact | Outcome::Rejoins => missing,
         },
-        revision,
     })
 }
 

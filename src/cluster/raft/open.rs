@@ -12,6 +12,7 @@ use super::log::storage::LogStorage;
 use super::membership::MembershipManager;
 use super::membership::takeover;
 use super::repair::rejoin;
+use super::repair::set_aside::RETIRED;
 use super::repair::standing::{Limits, Standing};
 use super::repair::{Outcome, Parts, Repair, State};
 use super::replication::proposer::{Proposer, Writer};
@@ -200,7 +201,8 @@ impl Raft {
             disk.sync_dir(path).map_err(|e| failed(&e))?;
         }
         let disk_space = DiskSpace::new(Arc::clone(&disk), dir.to_owned());
-        let standing = Standing::new(Arc::clone(&disk), dir.to_owned());
+        let is_retired = RETIRED.is_set(&*disk, dir).map_err(|e| failed(&e))?;
+        let standing = Standing::new(Arc::clone(&disk), dir.to_owned(), is_retired);
         let core = Arc::new(Core::new(
             raft,
             links,
@@ -299,7 +301,7 @@ impl Raft {
             let members = BTreeMap::from([(me.number, me.member.clone())]);
             raft.initialize(members).await.map_err(|e| failed(&e))?;
         }
-        if !self.core.other_voters().is_empty() {
+        if !self.core.other_voters().is_empty() || self.core.standing.is_retired() {
             return Ok(());
         }
 

@@ -5,12 +5,13 @@ use super::snapshot_file::{Reader, SnapshotHeader};
 use super::{BackupError, Passphrase, fingerprint};
 use coracle_profile::StoreProfile;
 use coracle_raft::{self as raft, OpenError, SnapshotReader};
-use coracle_store::Revision;
+use coracle_store::{Revision, StdDisk};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Added to the revision, so that revisions seen by clients after the snapshot are never reused, and older watches must
 /// list again. The value is from etcd's guide.
@@ -185,9 +186,16 @@ pub async fn restore(
             }
             Ok((key, row))
         });
-        raft::build(&building.join("store"), profile, revision, term, rows)
-            .await
-            .map_err(|e| running(data_dir, e))?;
+        raft::build(
+            Arc::new(StdDisk),
+            &building.join("store"),
+            profile,
+            revision,
+            term,
+            rows,
+        )
+        .await
+        .map_err(|e| running(data_dir, e))?;
         if let Some(prepare) = prepare {
             prepare(&building.join("pki")).map_err(|cause| BackupError::Build {
                 path: data_dir.to_owned(),

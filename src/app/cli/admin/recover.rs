@@ -4,7 +4,6 @@ use super::host;
 use super::up::node_args;
 use anyhow::Context;
 use coracle_kubectl::Outcome;
-use coracle_snapshots::REVISION_BUMP;
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
@@ -33,7 +32,7 @@ pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
         confirm(data_dir)?;
     }
     coracle_node::data_dir::prepare(data_dir)?;
-    let recovered = coracle_raft::recover(&store, &profile.store, REVISION_BUMP)
+    let recovered = coracle_node::generation::recover(data_dir, &profile.store)
         .await
         .with_context(|| format!("cannot recover the store in {}", data_dir.display()))?;
     println!(

@@ -60,6 +60,10 @@ impl Raft {
             }
             tokio::time::sleep(RETRY).await;
         }
+
+        if let Err(error) = self.core.standing.store_joined().await {
+            tracing::warn!("cannot record that this member has joined: {error}");
+        }
         Ok(())
     }
 
@@ -107,6 +111,16 @@ impl MembershipControl {
     /// Removes a member's vote until it is promoted.
     pub async fn demote(&self, number: NodeId) -> Result<(), MemberError> {
         self.request_change(Change::Demote(number)).await
+    }
+
+    /// Stops voting and leading for good, because the cluster has removed this member. Removed members could otherwise
+    /// be a quorum of the membership that they last knew.
+    pub async fn retire(&self) {
+        if let Err(error) = self.core.standing.retire().await {
+            tracing::error!(
+                "cannot record this member's removal, so it may vote again after a restart: {error}"
+            );
+        }
     }
 
     /// Removes a member from the cluster.

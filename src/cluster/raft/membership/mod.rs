@@ -86,6 +86,12 @@ impl MembershipManager {
                 return Answer::Yes;
             }
             ChangeMembers::SetNodes(BTreeMap::from([(number, member)]))
+        } else if is_name_in_use(core, &member.name) {
+            // A board returns after its replacement was restored under its name.
+            return refuse(format!(
+                "another running server is named {}; copy what you need from this board, run `coracle reset`, and join under another name",
+                member.name
+            ));
         } else {
             tracing::info!("{} ({number:016x}) joins as a learner", member.name);
             ChangeMembers::AddNodes(BTreeMap::from([(number, member)]))
@@ -306,6 +312,17 @@ fn refuse(why: String) -> Answer {
 fn node(core: &Core, number: NodeId) -> Option<Member> {
     let membership = core.server_metrics().membership_config;
     membership.membership().get_node(&number).cloned()
+}
+
+fn is_name_in_use(core: &Core, name: &str) -> bool {
+    let mut members = super::status::status(core).members.into_iter();
+    !name.is_empty()
+        && members.any(|known| {
+            known.member.name == name
+                && known
+                    .silence
+                    .is_some_and(|silence| silence < voter_selection::PRESENT_SILENCE_MAX)
+        })
 }
 
 fn votes(core: &Core, number: NodeId) -> bool {

@@ -32,7 +32,7 @@ use coracle_store::engine::{Engine, EngineError};
 use coracle_store::key_encryption_key::KeyEncryptionKey;
 use coracle_store::{Applier, StdDisk};
 use log_salvage::{Salvage, salvage};
-use set_aside::{ASIDE, DISCARD, ENGINE, LOG, MIGRATE, REJOIN, remove_if_present};
+use set_aside::{ASIDE, DISCARD, ENGINE, JOIN, LOG, MIGRATE, REJOIN, remove_if_present};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -125,7 +125,9 @@ impl Repair {
         let found = self.inspect().map_err(|error| self.failed(error))?;
         let is_rejoining = REJOIN.is_set(&*self.disk, &self.dir);
         let is_rejoining = is_rejoining.map_err(|error| self.failed(error.into()))?;
-        let damage = found.damage(self.voters.is_some());
+        let is_joining = JOIN.is_set(&*self.disk, &self.dir);
+        let is_joining = is_joining.map_err(|error| self.failed(error.into()))?;
+        let damage = found.damage(self.voters.is_some() && !is_joining);
         let stored = found
             .state
             .iter()

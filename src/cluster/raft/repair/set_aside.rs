@@ -20,6 +20,10 @@ pub struct Marker(&'static str);
 pub const REJOIN: Marker = Marker("rejoin");
 /// State and log are intact, but differ from the cluster's.
 pub const DISCARD: Marker = Marker("discard");
+/// The store was emptied on purpose, and this member has not joined the cluster's new generation yet.
+pub const JOIN: Marker = Marker("join");
+/// The cluster has removed this member, which takes no part any more.
+pub const RETIRED: Marker = Marker("retired");
 /// An older version has used the store, and has not kept digest, watermark and local snapshot up to date.
 pub const MIGRATE: Marker = Marker("migrate");
 

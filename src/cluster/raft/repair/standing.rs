@@ -1,12 +1,13 @@
 //! How far this member may take part, given that its disk may have lost something.
 
-use super::set_aside::{DISCARD, Marker, REJOIN};
+use super::set_aside::{DISCARD, JOIN, Marker, REJOIN, RETIRED};
 use crate::NodeId;
 use crate::types::LogId;
 use coracle_store::disk::{Disk, blocking};
 use coracle_store::engine::EngineError;
 use parking_lot::Mutex;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
@@ -32,23 +33,47 @@ pub struct Standing {
     dir: PathBuf,
     limits: watch::Sender<Limits>,
     failure: OnceLock<String>,
+    is_retired: AtomicBool,
     /// The last member that called this one while it was mute, mostly the leader. No record may name it.
     caller: Mutex<Option<NodeId>>,
 }
 
 impl Standing {
-    pub fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> Standing {
+    pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, is_retired: bool) -> Standing {
         Standing {
             disk,
             dir,
             limits: watch::Sender::default(),
             failure: OnceLock::new(),
+            is_retired: AtomicBool::new(is_retired),
             caller: Mutex::new(None),
         }
     }
 
     pub fn limits(&self) -> Limits {
-        *self.limits.borrow()
+        let mut limits = *self.limits.borrow();
+        limits.is_mute |= self.is_retired();
+        limits
+    }
+
+    pub fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::SeqCst)
+    }
+
+    /// Ends this member's part, also after a restart.
+    pub async fn retire(&self) -> Result<(), EngineError> {
+        if self.is_retired.swap(true, Ordering::SeqCst) {
+            return Ok(());
+        }
+        self.store(RETIRED, true).await
+    }
+
+    /// From now on, an empty store is damage again.
+    pub async fn store_joined(&self) -> Result<(), EngineError> {
+        if !JOIN.is_set(&*self.disk, &self.dir)? {
+            return Ok(());
+        }
+        self.store(JOIN, false).await
     }
 
     pub fn changes(&self) -> watch::Receiver<Limits> {

@@ -255,6 +255,23 @@ async fn the_voting_one_of_two_servers_can_leave() {
 }
 
 #[tokio::test]
+async fn a_retired_member_never_leads_again() {
+    let mut cluster = Cluster::of(1).await;
+    cluster[11].control().retire().await;
+    assert!(!cluster[11].status().leads);
+
+    cluster.stop(11).await;
+    cluster.start(11).await;
+    cluster[11].create_cluster().await.unwrap();
+    let write = cluster[11]
+        .writer
+        .commit(put("a", "a", Expect::Absent))
+        .await;
+    assert!(matches!(write, Err(WriteError::NoLeader)), "{write:?}");
+    cluster.close().await;
+}
+
+#[tokio::test]
 async fn members_are_demoted_promoted_and_removed() {
     let mut cluster = Cluster::of(3).await;
     cluster.start(14).await;
