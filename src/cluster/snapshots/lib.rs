@@ -26,7 +26,7 @@ pub use files::{AtomicFile, Destination, SnapshotEntry, directory, list};
 pub use restore::{
     Amendments, REVISION_BUMP, RestoreResult, inspect, restore, verify, verify_stream,
 };
-pub use save::{Source, copy, to_file};
+pub use save::{Source, before_restore, copy, to_file};
 pub use schedule::{
     RETENTION, SCHEDULE, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, SECRET_TYPE, Schedule,
 };

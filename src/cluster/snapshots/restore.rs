@@ -39,6 +39,8 @@ pub struct Amendments<'a> {
     pub omitted: BTreeSet<String>,
     /// By store key: JSON in place of the snapshot's.
     pub replaced: BTreeMap<String, Vec<u8>>,
+    /// The restores and recoveries since the snapshot. Each has used up one [`REVISION_BUMP`].
+    pub later_generations: u64,
     pub prepare: Option<Prepare<'a>>,
 }
 
@@ -146,6 +148,7 @@ pub async fn restore(
     Amendments {
         omitted,
         mut replaced,
+        later_generations,
         prepare,
     }: Amendments<'_>,
 ) -> Result<RestoreResult, BackupError> {
@@ -175,7 +178,8 @@ pub async fn restore(
         let (_, files, revision, rows) = open(path, passphrase)?;
         let files = cluster_files::with_newer_token_keys(files, &occupied[1])?;
         cluster_files::restore(&files, &building.join("pki"))?;
-        let revision = Revision(revision.0.saturating_add(REVISION_BUMP));
+        let bump = REVISION_BUMP.saturating_mul(later_generations.saturating_add(1));
+        let revision = Revision(revision.0.saturating_add(bump));
         // Later restores get higher terms.
         let term = now.as_millisecond().max(1).unsigned_abs();
         let rows = rows.filter(move |row| !matches!(row, Ok((key, _)) if omitted.contains(key)));

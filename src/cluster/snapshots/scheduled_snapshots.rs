@@ -101,7 +101,7 @@ async fn changed(watch: Result<Watch, StoreError>) -> bool {
     }
 }
 
-fn read(source: &Source) -> Result<Option<Schedule>, BackupError> {
+pub fn read(source: &Source) -> Result<Option<Schedule>, BackupError> {
     let key = Key(SECRET_KEY.to_owned());
     let stored = source.store.get(&key);
     let stored = stored.map_err(|e| BackupError::Store(e.to_string()))?;

@@ -82,6 +82,12 @@ impl KeyEncryptionKey {
         }
         Ok(KeyEncryptionKey(Sha256::digest(&bytes).into()))
     }
+
+    /// A passphrase that the key's owner can derive: what `sha256sum` prints for the key file.
+    pub fn passphrase(&self) -> String {
+        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
     /// Encrypts `text`; returns the nonce and the ciphertext. A nonce and what the cipher makes of `text`.
     pub fn encrypt(&self, text: &[u8]) -> Result<Vec<u8>, EngineError> {
         let nonce: [u8; NONCE_BYTES] = random()?;
