@@ -39,6 +39,11 @@ crate::codes! {
     /// - Fix: Delete files or grow the volume.
     /// - Section: Volumes
     ClaimFillingUp,
+    /// A restore or recovery has split the cluster, and a server has met nodes of the other side.
+    /// - Severity: act; watch if one side may be a rehearsal
+    /// - Fix: Run `coracle snapshot confirm` on the side to keep, or end the rehearsal. Upgrade servers of older releases.
+    /// - Section: Cluster
+    ClusterForked,
     /// The host has lost its default route, or its gateway is silent.
     /// - Severity: act; watch on a metered link
     /// - Fix: Check the router and DHCP. If it is intended, restart Coracle on that node.
@@ -211,6 +216,12 @@ crate::codes! {
     /// - Fix: Check the uplink and the node's `resolv.conf`, or the domain's `forward`.
     /// - Section: Network
     ResolverUnreachable,
+    /// The cluster was restored on an empty board, and counts as a rehearsal. It takes no boards from the original,
+    /// announces no addresses, and sends no alerts or reports to a hub.
+    /// - Severity: watch
+    /// - Fix: If it replaces the original, run `coracle snapshot confirm`.
+    /// - Section: Cluster
+    RestoreUnconfirmed,
     /// The file system of `/run/coracle` is out of space or inodes, or soon will be. Then probes and new containers
     /// fail.
     /// - Severity: act; watch if nearly full

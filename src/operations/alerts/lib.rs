@@ -191,7 +191,7 @@ impl Alerts {
         };
         let mut changes = self.ledger.subscribe();
         loop {
-            let is_sender = election.run().await && !host_problems::has(HostCode::NodeRemoved);
+            let is_sender = election.run().await && host_problems::represents_cluster();
             let has_changed = self
                 .is_sender
                 .send_if_modified(|was| std::mem::replace(was, is_sender) != is_sender);

@@ -13,6 +13,7 @@ use coracle_client::back_off::BackOff;
 use coracle_client::cache::ObjectCache;
 use coracle_client::informer::{Scope, informer};
 use coracle_client::stored::Stored;
+use coracle_node_health::{HostCode, host_problems};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Secret;
@@ -70,6 +71,11 @@ impl Supervisor {
         });
         let as_site = while_set(roles.site.subscribe(), |role| {
             Box::pin(async move {
+                // The hub would take a rehearsal for a clone, and cut off the real site. A confirmation restarts the node.
+                if host_problems::has(HostCode::RestoreUnconfirmed) {
+                    return std::future::pending().await;
+                }
+
                 tokio::join!(
                     self.agent.run(&role.settings, &role.key),
                     problems::show_link(self.agent.state(), role.key.fingerprint()),

@@ -26,6 +26,10 @@ pub const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Addresses that `node` has to announce.
 pub fn announced_addresses(view: &View, node: &str) -> BTreeSet<IpAddr> {
+    if !coracle_node_health::host_problems::represents_cluster() {
+        return BTreeSet::new();
+    }
+
     let services = view.services().iter().filter(|service| {
         (is_proxied(service) || service.is_api_address)
             && service.kind == Kind::LoadBalancer
