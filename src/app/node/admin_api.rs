@@ -1,6 +1,7 @@
 //! A server's admin API below `/coracle/`: status, snapshots, encryption keys of Secrets, members and
 //! certificates.
 
+use super::generation::{CONFIRM_PATH, forks};
 use super::membership::members::Members;
 use super::membership::removal::{AnnouncementStatus, NodeRemover};
 use super::pki::CertificatesApi;
@@ -122,6 +123,9 @@ impl AdminApi for ServerAdminApi {
                 )),
                 "/coracle/time" if method == Method::POST => {
                     super::pki::time_reset::answer(&report.mesh, request.uri()).await
+                }
+                CONFIRM_PATH if method == Method::POST => {
+                    answer(Ok(json!({"number": forks::confirm(&report.mesh)})))
                 }
                 "/coracle/members" if method == Method::GET => members.list(flag("probe")).await,
                 "/coracle/snapshots" if method == Method::GET => snapshots(&directory),

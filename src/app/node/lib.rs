@@ -8,6 +8,7 @@ mod agent;
 mod clock;
 pub mod data_dir;
 mod failover;
+pub mod generation;
 mod hub;
 mod hub_rollouts;
 mod leadership;
@@ -35,6 +36,7 @@ use coracle_profile::Profile;
 use coracle_raft::Raft;
 use data_dir::host_record::HostRecord;
 use futures::future::BoxFuture;
+use generation::transition;
 use membership::{ClusterMembership, MembershipConfig};
 use network::addresses::Addresses;
 use network::pod_networks::PodNetworks;
@@ -52,7 +54,6 @@ pub use membership::JoinPlan;
 pub use membership::cluster_config::ClusterConfig;
 pub use membership::join_policy::KEY_ANNOTATION;
 pub use membership::lost_identity::replace_if_lost as replace_lost_identity;
-pub use membership::member_record::forget_members;
 pub use membership::removal::{Revocations, SnapshotAccess};
 pub use membership::server_name::ServerName;
 pub use network::ingress::{IngressListeners, IngressSettings};
@@ -173,6 +174,7 @@ impl NodeConfig {
                 }),
                 ..Limits::default()
             },
+            store_profile: self.profile.store.clone(),
             join: self.join.clone(),
             seed: self.seed.clone(),
         }
@@ -202,6 +204,7 @@ impl NodeConfig {
 pub struct Node {
     /// The path of the admin kubeconfig; only on servers.
     pub kubeconfig: PathBuf,
+    data_dir: PathBuf,
     /// Servers only.
     raft: Option<Raft>,
     mesh: coracle_mesh::Mesh,
@@ -239,6 +242,7 @@ impl Node {
     /// # Errors
     /// Says which part could not start and why: a port in use, a data directory used by another node, a missing `nft`,
     /// an invalid token. Parts that were already started are stopped. Without `nft`, nothing is created.
+    /// After [`generation::GenerationChanged`], start a new process.
     pub async fn start(mut config: NodeConfig) -> Result<Node, anyhow::Error> {
         // Otherwise a node that cannot run pods would create a cluster, or join one.
         Network::check_host().await?;
@@ -263,7 +267,9 @@ impl Node {
         let membership = config.membership_config(&addresses.borrow());
         let membership = ClusterMembership::restore_or_join(&membership).await?;
         config.overlay = Some(membership.cluster_config.overlay);
+        generation::forks::report_unconfirmed(membership.mesh.generation());
         let mut node = Node {
+            data_dir: config.data_dir.clone(),
             kubeconfig: config.data_dir.join("admin.kubeconfig"),
             raft: None,
             mesh: membership.mesh.clone(),
@@ -280,7 +286,14 @@ impl Node {
             started_ms: coracle_object::clock::steady_ms(),
             _lock: membership.lock.clone(),
         };
-        match node.start_parts(config, membership).await {
+
+        // A server may wait for a quorum that has moved to another generation.
+        let (mesh, data_dir) = (node.mesh.clone(), node.data_dir.clone());
+        let started = tokio::select! {
+            started = node.start_parts(config, membership) => started,
+            ended = transition::await_order(&mesh, &data_dir) => Err(ended),
+        };
+        match started {
             Ok(()) => Ok(node),
             Err(cause) => {
                 node.stop().await;
@@ -361,10 +374,11 @@ impl Node {
         Ok(())
     }
 
-    /// Resolves when this process cannot go on. `Ok`: a new one repairs the store.
+    /// Resolves when this process cannot go on. After `Ok` or [`generation::GenerationChanged`], start a new one.
     pub async fn failed(&self) -> Result<(), anyhow::Error> {
         tokio::select! {
             () = data_dir::storage_health::restart_is_due() => Ok(()),
+            ended = transition::await_order(&self.mesh, &self.data_dir) => Err(ended),
             words = self.mesh.refused_as_clone() => Err(anyhow::Error::msg(clone_refusal(&words))),
         }
     }

@@ -2,6 +2,7 @@
 //! leader.
 
 use super::data_dir::storage_health::{ObjectStore, report_through};
+use super::generation::{config_map, forks};
 use super::leadership::tasks::create_default_objects;
 use super::membership::ClusterMembership;
 use super::membership::absent_nodes::dial_absent_nodes;
@@ -40,8 +41,12 @@ use coracle_upgrade::cluster::{Upgrader, UpgraderSettings};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
+
+/// The time for the pods of a removed server to stop: the default grace period of a pod.
+const REMOVED_PODS_GRACE: Duration = Duration::from_secs(30);
 
 impl Node {
     pub(super) async fn start_server(
@@ -119,7 +124,8 @@ impl Node {
         let status = control.status();
         // Only in a cluster of one: in others the objects exist already, this node may not lead any more or may lack
         // a quorum, and the leader recreates them. On a full disk the kubelet has to start first, to make room.
-        if status.leads && status.members.len() == 1 && raft.writer.has_space() {
+        let can_write_alone = status.leads && status.members.len() == 1 && raft.writer.has_space();
+        if can_write_alone {
             create_default_objects(&api).await?;
         }
         let client = |name: &str, groups: &[&str]| {
@@ -133,6 +139,14 @@ impl Node {
         let masters = client("system:coracle", &["system:masters"]);
         let _ = reader.set(masters.clone());
         super::membership::cluster_seed::store_tokens(&config.data_dir, &masters).await?;
+        let generation = membership.mesh.generation();
+        // Before the controllers start. The leader's task tries again.
+        if can_write_alone
+            && !generation.is_original()
+            && let Err(error) = config_map::publish(&masters, generation).await
+        {
+            tracing::warn!("cannot publish the cluster's generation yet: {error}");
+        }
         let report = CertificatesApi {
             mesh: membership.mesh.clone(),
             authority: authority.clone(),
@@ -318,6 +332,7 @@ impl Node {
         });
         let grace = config.node_monitor_grace_period;
         let leads = self.start_leader_tasks(control, &api, &client, (authority, grace));
+        self.report_generation(&leads, masters.clone());
         self.start_ingress_certificates(&config, &leads, &client);
         self.run_leading("token key rotation", &leads, move |term| {
             let (keys, removal, told) =
@@ -349,6 +364,7 @@ impl Node {
         };
         self.start_rollouts(hub, &site, &client);
         self.run_until_stop("releases", site.run());
+        self.stop_pods_when_removed();
         Ok(())
     }
 }
@@ -378,6 +394,33 @@ async fn pod_networks(
 }
 
 impl Node {
+    fn report_generation(&mut self, leads: &watch::Receiver<bool>, client: Client) {
+        self.run_until_stop("forks", forks::report(self.mesh.clone()));
+        let generation = self.mesh.generation().clone();
+        if generation.is_original() {
+            return;
+        }
+
+        self.run_leading("the generation's record", leads, move |term| {
+            let publishing = config_map::keep_published(client.clone(), generation.clone());
+            async move {
+                term.run_until_cancelled(publishing).await;
+            }
+        });
+    }
+
+    /// The cluster has started them elsewhere, but this server's own store still lists them.
+    fn stop_pods_when_removed(&mut self) {
+        let Some(kubelet) = self.kubelet.clone() else {
+            return;
+        };
+        let mesh = self.mesh.clone();
+        self.run_until_stop("pods of a removed server", async move {
+            mesh.removed().await;
+            kubelet.shut_down(REMOVED_PODS_GRACE).await;
+        });
+    }
+
     /// This server's own names in the API's certificate, which follow its addresses.
     fn follow_server_names(
         &mut self,

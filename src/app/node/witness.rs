@@ -5,6 +5,7 @@
 //! (`raft::membership`); it serves no requests meanwhile.
 
 use super::data_dir::private_directory;
+use super::generation::transition;
 use super::membership::raft_member::{await_rejoin, follow_members, store_failure};
 use super::membership::{ClusterMembership, JoinPlan, MembershipConfig, persist_mesh_state};
 use super::membership::{removal, server_discovery};
@@ -79,6 +80,7 @@ pub struct WitnessConfig {
 
 /// A running witness.
 pub struct Witness {
+    data_dir: PathBuf,
     mesh: Mesh,
     raft: Raft,
     stop: CancellationToken,
@@ -125,12 +127,16 @@ impl Witness {
             mesh_addresses,
             host: None,
             limits: limits(),
+            store_profile: STORE_PROFILE,
             join: config.join,
         })
         .await?;
         let following = addresses::update_mesh(own, membership.mesh.clone(), config.mesh_listen);
         membership.mesh.spawn(following);
-        let started = Witness::join_membership(&config.data_dir, &membership, member).await;
+        let started = tokio::select! {
+            started = Witness::join_membership(&config.data_dir, &membership, member) => started,
+            ended = transition::await_order(&membership.mesh, &config.data_dir) => Err(ended),
+        };
         if started.is_err() {
             membership.mesh.stop().await;
         }
@@ -154,6 +160,7 @@ impl Witness {
         coracle_network::reachability::serve(&mesh);
         let stop = CancellationToken::new();
         let mut witness = Witness {
+            data_dir: data_dir.to_owned(),
             mesh: mesh.clone(),
             raft,
             stop: stop.clone(),
@@ -218,12 +225,12 @@ impl Witness {
         self.tasks.push((name, tokio::spawn(part)));
     }
 
-    /// Returns the reason when the witness cannot continue because its disk failed. Nothing else would report an idle
-    /// witness.
-    pub async fn failed(&self) -> String {
+    /// Returns the reason when the witness cannot continue. Nothing else would report an idle witness.
+    pub async fn failed(&self) -> anyhow::Error {
         tokio::select! {
-            why = store_failure(&self.raft) => why,
-            words = self.mesh.refused_as_clone() => super::clone_refusal(&words),
+            ended = transition::await_order(&self.mesh, &self.data_dir) => ended,
+            why = store_failure(&self.raft) => anyhow::Error::msg(why),
+            words = self.mesh.refused_as_clone() => anyhow::Error::msg(super::clone_refusal(&words)),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The cluster's generation, as API clients see it. Each restore and each recovery begins a new one.
 //!
-//! The ConfigMap is part of the restored store, so it exists before any controller starts. A cluster that was never
-//! restored has none.
+//! The ConfigMap is a copy of what the nodes know. A restored server writes it before any controller starts, and the
+//! leader undoes changes. A cluster that was never restored has none.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 
@@ -11,6 +11,10 @@ pub const NAMESPACE: &str = "kube-system";
 pub const NAME: &str = "coracle-generation";
 /// The key of the generation's random ID.
 pub const ID: &str = "id";
+/// The key of a number that grows with each restore, recovery and confirmation.
+pub const NUMBER: &str = "number";
+/// The key of the whole generation as JSON, from which a restore learns a snapshot's ancestry.
+pub const ANCESTRY: &str = "ancestry";
 /// The key that is `true` while a cluster that was restored on an empty board may be a rehearsal.
 pub const UNCONFIRMED: &str = "unconfirmed";
 /// The command that makes such a cluster the real one.

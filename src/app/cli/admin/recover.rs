@@ -54,8 +54,8 @@ pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
         }
     }
     println!(
-        "Start the node with `coracle up`. The other servers must never start again with their old data: run `coracle reset` \
-         on them and let them join again."
+        "Start the node with `coracle up`. The other servers follow when they return: they save their stores as \
+         snapshots and keep their volumes. Remove those that are lost with `coracle node remove NAME`."
     );
     Ok(ExitCode::SUCCESS)
 }
@@ -63,7 +63,7 @@ pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
 fn confirm(data_dir: &Path) -> Result<(), anyhow::Error> {
     let warning = format!(
         "This turns the store in {} into a cluster with this node as its only voter. Use it only if most voters are lost for good: data that \
-         only they had is lost, and none of them may start again with its old data.",
+         only they had is lost. If they return, they give up their stores and follow this one.",
         data_dir.display()
     );
     anyhow::ensure!(

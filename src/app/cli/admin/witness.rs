@@ -40,7 +40,7 @@ pub fn run(args: WitnessArgs, data_dir: PathBuf) -> Outcome {
         .build()?;
     let data_dir = config.data_dir.clone();
     let work = watchdog::run_with_watchdogs(args.member.watchdog()?, &data_dir, serve(config));
-    let ended = runtime.block_on(work)?;
+    let ended = runtime.block_on(work).or_else(StopReason::from_error)?;
     runtime.shutdown_background();
     ended.finish(&data_dir)
 }
@@ -62,7 +62,7 @@ async fn serve(config: WitnessConfig) -> Result<StopReason, anyhow::Error> {
         () = memory_trim::trim_periodically() => StopReason::Requested,
         why = witness.failed() => {
             witness.stop().await;
-            anyhow::bail!("the witness can no longer vote; start it again: {why}");
+            return Err(why.context("the witness can no longer vote; start it again"));
         }
     };
     tokio::select! {

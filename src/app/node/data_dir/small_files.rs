@@ -6,9 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     coracle_alerts::FILE,
     super::format::FILE,
+    crate::generation::FILE,
     crate::membership::cluster_config::FILE,
     crate::membership::ADDRESS_BOOK_FILE,
     crate::membership::TIME_FILE,

@@ -1,7 +1,7 @@
 //! A server's decision on join requests: checks the token and the node's name.
 
 use super::removal::RemovedNodesList;
-use super::{CLUSTER_CIDR, OVERLAY, POD_CIDR, SERVICE_CIDR};
+use super::{CLUSTER_CIDR, GENERATION, OVERLAY, POD_CIDR, SERVICE_CIDR};
 use crate::network::pod_networks;
 use crate::network::ranges::ClusterRanges;
 use crate::pki::kubeconfig::API_NAMES;
@@ -81,7 +81,9 @@ impl JoinPolicy {
         };
         let certificate_pem =
             signed.map_err(|error| Refusal::new(Reason::Malformed, error.to_string()))?;
-        let mut settings = BTreeMap::new();
+        let generation =
+            serde_json::to_string(self.mesh.generation()).map_err(|error| failed(&error))?;
+        let mut settings = BTreeMap::from([(GENERATION.to_owned(), generation)]);
         if role != Role::Witness {
             let name = &claim.ask.name;
             let ranges = pod_networks::assign(&self.client, self.ranges.pods, name, None).await;

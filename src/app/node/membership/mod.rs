@@ -13,6 +13,7 @@ pub(crate) mod server_discovery;
 pub(crate) mod server_name;
 
 use super::data_dir::{self, host_record};
+use super::generation::{GenerationRecord, transition};
 use super::network::pod_networks::check_agent_network;
 use super::network::ranges::ClusterRanges;
 use super::pki::{self, time_reset};
@@ -30,6 +31,7 @@ use coracle_mesh::{BookEntry, Config, Limits, Mesh, MeshIdentity, PeerId, Servic
 use coracle_network::PodCidr;
 use coracle_network::host_network::HostNetwork;
 use coracle_network::overlay::Mode;
+use coracle_profile::StoreProfile;
 use member_record::MemberRecord;
 use removal::RemovedNodesList;
 use server_name::ServerName;
@@ -65,6 +67,7 @@ pub struct MembershipConfig {
     /// `None`: the node runs no pods, so the host's networks do not matter.
     pub host: Option<HostNetwork>,
     pub limits: Limits,
+    pub store_profile: StoreProfile,
     /// The cluster to join, or the current addresses of this cluster's servers; `None`: create a cluster or continue in
     /// the present one.
     pub join: Option<JoinPlan>,
@@ -78,6 +81,8 @@ pub const POD_CIDR: &str = "pod-cidr";
 pub const CLUSTER_CIDR: &str = "cluster-cidr";
 /// The setting with the Services' network.
 pub const SERVICE_CIDR: &str = "service-cidr";
+/// The setting with the cluster's generation, as JSON.
+pub const GENERATION: &str = "generation";
 /// The setting with the overlay's mode.
 pub const OVERLAY: &str = "overlay";
 
@@ -111,7 +116,7 @@ impl ClusterMembership {
             .join
             .as_ref()
             .is_some_and(|plan| plan.token.is_some());
-        let stored = match ClusterConfig::read(data_dir)? {
+        let mut stored = match ClusterConfig::read(data_dir)? {
             Some(stored) if lost_identity::is_kept(data_dir, &stored, has_token)? => Some(stored),
             _ => None,
         };
@@ -119,6 +124,11 @@ impl ClusterMembership {
             lost_identity::check_may_create(data_dir)?;
         }
         let identity = NodeIdentity::open(&data_dir.join("identity"))?;
+        if let Some(stored) = &mut stored {
+            let moving = transition::finish(data_dir, stored, identity.id(), &config.store_profile);
+            Box::pin(moving).await?;
+        }
+
         let has_run = stored
             .as_ref()
             .filter(|_| data_dir.join(host_record::FILE).exists());
@@ -157,6 +167,13 @@ impl ClusterMembership {
         }
         data_dir::leave_mark(data_dir);
         let mesh = start_mesh(config, &identity, time)?;
+        if let Some(members) = &members {
+            mesh.set_members(members.addresses.keys().copied().map(PeerId));
+        }
+        if coracle_raft::is_retired(&data_dir.join("store"))? {
+            mesh.set_removed();
+        }
+
         let witnesses = cluster_config
             .contacts
             .iter()
@@ -195,6 +212,13 @@ impl ClusterMembership {
         }
         let mut authority = None;
         if cluster_config.role == Role::Server {
+            if !mesh.generation().is_original() {
+                // The restored store does not name the nodes that joined after its snapshot.
+                for peer in mesh.book() {
+                    mesh.dial_once(peer.id);
+                }
+            }
+
             let known = members
                 .iter()
                 .flat_map(|members| members.voters.iter().chain(members.addresses.keys()));
@@ -335,6 +359,15 @@ async fn join_cluster(
         },
         contacts: welcome.members,
     };
+    let generation = welcome
+        .settings
+        .get(GENERATION)
+        .map(|json| serde_json::from_str(json));
+    let generation = generation
+        .transpose()
+        .context("invalid generation received from the cluster")?;
+    GenerationRecord::set(&config.data_dir, generation.unwrap_or_default())?;
+
     // Write this last: an interrupted node joins again, with the same key.
     cluster_config.write(&config.data_dir)?;
     tracing::info!(role = %plan.role, "joined the cluster");
@@ -375,6 +408,7 @@ fn start_mesh(
     mesh.limits.message_bytes_max = MESSAGE_BYTES_MAX;
     mesh.advertise.clone_from(&config.mesh_addresses);
     mesh.book = read_book(&config.data_dir);
+    mesh.generation = GenerationRecord::read(&config.data_dir)?.current;
     mesh.banned = removal::read_banned(&config.data_dir)?;
     Ok(Mesh::start(mesh)?)
 }

@@ -154,7 +154,7 @@ fn add_witnesses(control: &MembershipControl, mesh: &Mesh) {
     mesh.add_witnesses(witnesses.map(|member| PeerId(member.number)));
 }
 
-/// Keeps the mesh connected to all members, and their record up to date.
+/// Keeps the mesh connected to all members, and their record up to date, until this member is removed.
 pub(crate) async fn follow_members(
     control: MembershipControl,
     mesh: Mesh,
@@ -174,6 +174,7 @@ pub(crate) async fn follow_members(
             .map(|member| (PeerId(member.number), member.member.addresses))
             .collect();
         if now != met {
+            mesh.set_members(now.keys().copied());
             for (id, addresses) in &now {
                 mesh.add_peer(*id, addresses.clone());
             }
@@ -184,6 +185,7 @@ pub(crate) async fn follow_members(
         }
         tokio::select! {
             () = control.changed() => {}
+            () = mesh.removed() => return control.retire().await,
             () = stop.cancelled() => return,
         }
     }

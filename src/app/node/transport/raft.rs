@@ -37,6 +37,10 @@ impl PeerTransport for MeshRaftTransport {
             let answer = mesh
                 .call(PeerId(to), Service::Raft, request, deadline)
                 .await;
+            if matches!(answer, Err(CallError::Unknown { .. })) {
+                // After a restore, the leader may be a board that this member has never met. A relay finds it.
+                mesh.dial_once(PeerId(to));
+            }
             answer.map_err(|error| failed(to, &error))
         }
         .boxed()

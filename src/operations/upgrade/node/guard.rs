@@ -73,8 +73,8 @@ pub fn finish(
 }
 
 /// Replaces this process by a new node with the same arguments, which needs no service manager. Returns only if that fails.
-pub fn start_again() -> ExitCode {
-    tracing::warn!("starting again, to repair the store");
+pub fn start_again(purpose: &str) -> ExitCode {
+    tracing::warn!("starting again, {purpose}");
     let file = std::env::current_exe().unwrap_or_else(|_| RUNNING_BINARY.into());
     exec_node(&file, &std::env::args_os().collect::<Vec<_>>())
 }

@@ -2,6 +2,7 @@
 
 use crate::admin::up::node_args;
 use coracle_kubectl::Outcome;
+use coracle_node::generation::RestorePlan;
 use coracle_node::{Revocations, SnapshotAccess};
 use jiff::Timestamp;
 use std::path::{Path, PathBuf};
@@ -71,7 +72,9 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         authority: args.new_authority,
     };
     coracle_node::data_dir::check_format(data_dir)?;
+    let plan = RestorePlan::new(data_dir, &head, &access)?;
     let amendments = access.revoke(&revocations, data_dir)?;
+    let amendments = plan.amend(amendments, &access);
     coracle_node::data_dir::private_directory::make_private(data_dir)?;
     let restored = coracle_snapshots::restore(
         &args.path,
@@ -83,7 +86,7 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         amendments,
     )
     .await?;
-    coracle_node::forget_members(data_dir)?;
+    plan.commit()?;
 
     println!(
         "Restored {} objects from {} into {}; the cluster continues at revision {}.",
@@ -108,9 +111,17 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         print!("{WARNING}{list}{REMEDY}");
     }
     print_hub_advice(&access);
-    println!(
-        "Start the node with `coracle up`. Other servers must join again with empty data directories."
-    );
+    println!("Start the node with `coracle up`.");
+    if plan.is_unconfirmed() {
+        println!(
+            "This board was no member of the cluster, so the restore counts as a rehearsal: it takes no old boards, announces no \
+             addresses, and sends no alerts or reports to a hub. If it replaces the cluster, run `coracle snapshot confirm` after the start."
+        );
+    } else if !access.has_new_authority {
+        println!(
+            "The other nodes follow by themselves and keep their volumes. Servers first save their stores as snapshots."
+        );
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -225,7 +225,7 @@ fn start(
         &data_dir,
         serve(config, args.shutdown_grace_period, full_disk),
     );
-    let ended = runtime.block_on(work)?;
+    let ended = runtime.block_on(work).or_else(StopReason::from_error)?;
     runtime.shutdown_background();
     ended.finish(&data_dir)
 }

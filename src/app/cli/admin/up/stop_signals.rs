@@ -1,6 +1,7 @@
 //! The signals that stop a node, and what its process does then.
 
 use coracle_kubectl::Outcome;
+use coracle_node::generation::GenerationChanged;
 use coracle_upgrade::node::{guard, is_requested};
 use std::path::Path;
 use std::process::ExitCode;
@@ -16,14 +17,24 @@ pub enum StopReason {
     Upgrade,
     /// The store has failed, and a new process repairs it.
     Repair,
+    /// A new process moves the node to the cluster's next generation.
+    NewGeneration,
 }
 
 impl StopReason {
+    /// Passes on all errors but the one that asks for a new process.
+    pub fn from_error(error: anyhow::Error) -> Result<StopReason, anyhow::Error> {
+        error
+            .downcast()
+            .map(|GenerationChanged| StopReason::NewGeneration)
+    }
+
     pub fn finish(self, data_dir: &Path) -> Outcome {
         match self {
             StopReason::Requested | StopReason::PowerFailure => Ok(ExitCode::SUCCESS),
             StopReason::Upgrade => Err(guard::become_guard(data_dir)),
-            StopReason::Repair => Ok(guard::start_again()),
+            StopReason::Repair => Ok(guard::start_again("to repair the store")),
+            StopReason::NewGeneration => Ok(guard::start_again("in the cluster's new generation")),
         }
     }
 }

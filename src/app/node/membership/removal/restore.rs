@@ -5,10 +5,12 @@
 
 use super::{FILE, RemovedNode, RemovedNodes, secret};
 use crate::data_dir::private_file;
+use crate::generation::config_map;
 use crate::pki::{AUTHORITY, TOKEN_KEYS};
 use crate::{ClusterConfig, KEY_ANNOTATION};
 use anyhow::Context;
 use coracle_hub::restore::HubSnapshot;
+use coracle_mesh::generation::Generation;
 use coracle_mesh::identity::{Authority, NodeIdentity, NodeSubject};
 use coracle_mesh::join::Role;
 use coracle_mesh::token_keys::TokenKeys;
@@ -42,9 +44,10 @@ pub struct SnapshotAccess {
     /// Whether the authority and the signing key for service account tokens are replaced.
     pub has_new_authority: bool,
     pub hub: HubSnapshot,
+    pub(crate) generation: Generation,
     removed: RemovedNodes,
     /// Store keys of the Secrets with the cluster's keys.
-    key_secrets: Vec<String>,
+    pub(crate) key_secrets: Vec<String>,
     /// Store keys of the objects to leave out.
     omitted: BTreeSet<String>,
     /// By store key: replicated volumes, amended so that their copies can bring newer records.
@@ -60,7 +63,9 @@ impl SnapshotAccess {
 
         let unreadable = || format!("cannot read {key} in the snapshot");
         let object = || serde_json::from_slice::<Value>(json).with_context(unreadable);
-        if let Some(name) = key.strip_prefix("nodes/") {
+        if let Some(generation) = config_map::from_snapshot(key, json) {
+            self.generation = generation;
+        } else if let Some(name) = key.strip_prefix("nodes/") {
             let node = object()?;
             let annotations = node.pointer("/metadata/annotations");
             let id = annotations.and_then(|all| all.get(KEY_ANNOTATION)?.as_str());
@@ -195,6 +200,7 @@ impl SnapshotAccess {
             prepare: Some(Box::new(move |pki: &Path| {
                 prepare(pki).map_err(|cause| format!("{cause:#}"))
             })),
+            ..Amendments::default()
         })
     }
 }

@@ -1,0 +1,78 @@
+//! Publishes the generation in a ConfigMap, for controllers and snapshots. No running node takes an order from it.
+
+use coracle_client::back_off::BackOff;
+use coracle_client::informer::{Scope, informer};
+use coracle_client::{Client, ClientError};
+use coracle_mesh::generation::Generation;
+use coracle_records::generation::{ANCESTRY, ID, NAME, NAMESPACE, NUMBER, UNCONFIRMED};
+use futures::StreamExt;
+use k8s_openapi::api::core::v1::ConfigMap;
+use std::collections::BTreeMap;
+
+/// No cluster is restored this often. An edited record must not use up the numbers.
+const NUMBER_MAX: u64 = 1 << 20;
+
+/// The generation in an object of a snapshot, if it is this ConfigMap. An invalid one is skipped: less ancestry can only
+/// make a fork of an order.
+pub fn from_snapshot(key: &str, json: &[u8]) -> Option<Generation> {
+    if !key.split('/').eq(["configmaps", NAMESPACE, NAME]) {
+        return None;
+    }
+    let record: ConfigMap = serde_json::from_slice(json).ok()?;
+    let generation: Generation = serde_json::from_str(record.data?.get(ANCESTRY)?).ok()?;
+    (generation.number < NUMBER_MAX).then_some(generation)
+}
+
+/// Writes only a change.
+pub async fn publish(client: &Client, generation: &Generation) -> Result<(), ClientError> {
+    let ancestry =
+        serde_json::to_string(generation).map_err(|why| ClientError::Request(why.to_string()))?;
+    let data = Some(BTreeMap::from([
+        (ID.to_owned(), format!("{:016x}", generation.id)),
+        (NUMBER.to_owned(), generation.number.to_string()),
+        (
+            UNCONFIRMED.to_owned(),
+            generation.is_unconfirmed().to_string(),
+        ),
+        (ANCESTRY.to_owned(), ancestry),
+    ]));
+
+    match client.get::<ConfigMap>(Some(NAMESPACE), NAME).await {
+        Ok(stored) if stored.data == data => Ok(()),
+        Ok(stored) => {
+            let record = ConfigMap { data, ..stored };
+            client
+                .replace(Some(NAMESPACE), NAME, &record)
+                .await
+                .map(drop)
+        }
+        Err(error) if error.is_not_found() => {
+            let mut record = ConfigMap {
+                data,
+                ..ConfigMap::default()
+            };
+            record.metadata.name = Some(NAME.to_owned());
+            client.create(Some(NAMESPACE), &record).await.map(drop)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Publishes the generation, and again after each change of the ConfigMap.
+pub async fn keep_published(client: Client, generation: Generation) {
+    let scope = Scope {
+        namespace: Some(NAMESPACE.to_owned()),
+        field_selector: Some(format!("metadata.name={NAME}")),
+        ..Scope::default()
+    };
+    let mut events = informer::<ConfigMap>(&client, scope);
+    // Never reset, in case somebody keeps undoing the write.
+    let mut back_off = BackOff::default();
+    while events.next().await.is_some() {
+        while let Err(error) = publish(&client, &generation).await {
+            tracing::warn!("cannot store {NAMESPACE}/{NAME}: {error}");
+            tokio::time::sleep(back_off.next_pause()).await;
+        }
+        tokio::time::sleep(back_off.next_pause()).await;
+    }
+}
