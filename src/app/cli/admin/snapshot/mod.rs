@@ -1,5 +1,6 @@
 //! `coracle snapshot`: backs up and restores the cluster.
 
+mod confirm;
 mod list;
 mod restore;
 mod save;
@@ -26,6 +27,9 @@ enum SnapshotVerb {
     List(list::ListArgs),
     /// Create a node's data directory (--data-dir) from a snapshot. The node must be stopped.
     Restore(restore::RestoreArgs),
+    /// Make this restored cluster the real one. The nodes of the original cluster, or of a fork, give up their stores
+    /// and follow it.
+    Confirm,
     /// Set the schedule for automatic snapshots on every server; without flags, show it.
     Schedule(schedule::ScheduleArgs),
 }
@@ -35,6 +39,7 @@ pub async fn run(args: SnapshotArgs, client: ClientArgs) -> Outcome {
         SnapshotVerb::Save(args) => save::run(args, client).await,
         SnapshotVerb::List(args) => list::run(&args, &client.data_dir),
         SnapshotVerb::Restore(args) => restore::run(args, &client.data_dir).await,
+        SnapshotVerb::Confirm => confirm::run(client).await,
         SnapshotVerb::Schedule(args) => schedule::run(args, client).await,
     }
 }
