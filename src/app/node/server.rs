@@ -140,7 +140,7 @@ impl Node {
         let _ = reader.set(masters.clone());
         super::membership::cluster_seed::store_tokens(&config.data_dir, &masters).await?;
         let generation = membership.mesh.generation();
-        // Before the controllers start. The leader's task tries again.
+        // After a recovery, before the controllers start. The leader's task tries again.
         if can_write_alone
             && !generation.is_original()
             && let Err(error) = config_map::publish(&masters, generation).await

@@ -5,7 +5,7 @@ use super::snapshot_file::{Reader, SnapshotHeader};
 use super::{BackupError, Passphrase, fingerprint};
 use coracle_profile::StoreProfile;
 use coracle_raft::{self as raft, OpenError, SnapshotReader};
-use coracle_store::{Revision, StdDisk};
+use coracle_store::{Revision, Row, StdDisk};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -39,6 +39,8 @@ pub struct Amendments<'a> {
     pub omitted: BTreeSet<String>,
     /// By store key: JSON in place of the snapshot's.
     pub replaced: BTreeMap<String, Vec<u8>>,
+    /// By store key: new objects at the snapshot's revision, in place of any with their keys.
+    pub added: BTreeMap<String, Vec<u8>>,
     /// The restores and recoveries since the snapshot. Each has used up one [`REVISION_BUMP`].
     pub later_generations: u64,
     pub prepare: Option<Prepare<'a>>,
@@ -146,8 +148,9 @@ pub async fn restore(
     profile: &StoreProfile,
     now: Timestamp,
     Amendments {
-        omitted,
+        mut omitted,
         mut replaced,
+        added,
         later_generations,
         prepare,
     }: Amendments<'_>,
@@ -178,6 +181,16 @@ pub async fn restore(
         let (_, files, revision, rows) = open(path, passphrase)?;
         let files = cluster_files::with_newer_token_keys(files, &occupied[1])?;
         cluster_files::restore(&files, &building.join("pki"))?;
+        omitted.extend(added.keys().cloned());
+        let added = added.into_iter().map(move |(key, json)| {
+            let row = Row {
+                revision,
+                created: revision,
+                json: json.into(),
+            };
+            Ok((key, row))
+        });
+
         let bump = REVISION_BUMP.saturating_mul(later_generations.saturating_add(1));
         let revision = Revision(revision.0.saturating_add(bump));
         // Later restores get higher terms.
@@ -196,7 +209,7 @@ pub async fn restore(
             profile,
             revision,
             term,
-            rows,
+            rows.chain(added),
         )
         .await
         .map_err(|e| running(data_dir, e))?;

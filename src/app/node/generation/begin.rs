@@ -1,6 +1,6 @@
 //! Begins a generation on a stopped server, by a restore or a recovery.
 
-use super::{FILE, GenerationRecord};
+use super::{FILE, GenerationRecord, config_map};
 use crate::membership::member_record::forget_members;
 use crate::pki::AUTHORITY;
 use crate::{ClusterConfig, SnapshotAccess};
@@ -41,6 +41,7 @@ pub async fn recover(
 pub struct RestorePlan<'a> {
     data_dir: &'a Path,
     generation: Generation,
+    snapshot_revision: u64,
     /// A member's authority, if it was rotated after the snapshot. The other nodes may trust no other.
     newer_authority: Option<KeyFiles>,
 }
@@ -65,6 +66,7 @@ impl<'a> RestorePlan<'a> {
         Ok(RestorePlan {
             data_dir,
             generation,
+            snapshot_revision: head.revision,
             newer_authority,
         })
     }
@@ -83,6 +85,9 @@ impl<'a> RestorePlan<'a> {
             .generation
             .number
             .saturating_sub(snapshot.generation.number + 1);
+        let record = config_map::stored(&self.generation, self.snapshot_revision);
+        amendments.added.insert(config_map::store_key(), record);
+
         if self.newer_authority.is_some() {
             let secrets = snapshot
                 .key_secrets

@@ -7,6 +7,7 @@ use coracle_mesh::generation::Generation;
 use coracle_records::generation::{ANCESTRY, ID, NAME, NAMESPACE, NUMBER, UNCONFIRMED};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
+use serde_json::json;
 use std::collections::BTreeMap;
 
 /// No cluster is restored this often. An edited record must not use up the numbers.
@@ -15,7 +16,7 @@ const NUMBER_MAX: u64 = 1 << 20;
 /// The generation in an object of a snapshot, if it is this ConfigMap. An invalid one is skipped: less ancestry can only
 /// make a fork of an order.
 pub fn from_snapshot(key: &str, json: &[u8]) -> Option<Generation> {
-    if !key.split('/').eq(["configmaps", NAMESPACE, NAME]) {
+    if key != store_key() {
         return None;
     }
     let record: ConfigMap = serde_json::from_slice(json).ok()?;
@@ -23,20 +24,38 @@ pub fn from_snapshot(key: &str, json: &[u8]) -> Option<Generation> {
     (generation.number < NUMBER_MAX).then_some(generation)
 }
 
-/// Writes only a change.
-pub async fn publish(client: &Client, generation: &Generation) -> Result<(), ClientError> {
-    let ancestry =
-        serde_json::to_string(generation).map_err(|why| ClientError::Request(why.to_string()))?;
-    let data = Some(BTreeMap::from([
+pub fn store_key() -> String {
+    format!("configmaps/{NAMESPACE}/{NAME}")
+}
+
+/// The ConfigMap as a restore stores it, where no admission webhook can refuse it.
+pub fn stored(generation: &Generation, revision: u64) -> Vec<u8> {
+    let metadata = json!({
+        "name": NAME,
+        "namespace": NAMESPACE,
+        "uid": format!("00000000-0000-4000-8000-{:012x}", generation.id >> 16),
+        "resourceVersion": revision.to_string(),
+        "creationTimestamp": format!("{:.0}", coracle_object::clock::now()),
+    });
+    let record = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data(generation)});
+    record.to_string().into_bytes()
+}
+
+fn data(generation: &Generation) -> BTreeMap<String, String> {
+    BTreeMap::from([
         (ID.to_owned(), format!("{:016x}", generation.id)),
         (NUMBER.to_owned(), generation.number.to_string()),
         (
             UNCONFIRMED.to_owned(),
             generation.is_unconfirmed().to_string(),
         ),
-        (ANCESTRY.to_owned(), ancestry),
-    ]));
+        (ANCESTRY.to_owned(), json!(generation).to_string()),
+    ])
+}
 
+/// Writes only a change.
+pub async fn publish(client: &Client, generation: &Generation) -> Result<(), ClientError> {
+    let data = Some(data(generation));
     match client.get::<ConfigMap>(Some(NAMESPACE), NAME).await {
         Ok(stored) if stored.data == data => Ok(()),
         Ok(stored) => {

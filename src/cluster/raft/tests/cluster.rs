@@ -1,7 +1,7 @@
 //! Tests of several members with network failures.
 
 use super::net::{Cluster, create, eventually, has, put};
-use crate::Raft;
+use crate::{Raft, WriteError};
 use coracle_store::{Expect, TxnOutcome};
 use openraft::ServerState;
 use parking_lot::Mutex;

@@ -248,13 +248,25 @@ async fn the_last_of_three_goes_on_alone_with_everything_it_has() {
     raft.close().await;
 
     let revision = held.len() as u64;
-    let done = super::recover(&alone, &store_profile(), 1000)
-        .await
-        .unwrap();
+    let done = super::recover(
+        std::sync::Arc::new(coracle_store::StdDisk),
+        &alone,
+        &store_profile(),
+        1000,
+    )
+    .await
+    .unwrap();
     assert!(done.members.contains_key(&1));
     assert_eq!(done.revision, Revision(revision + 1000));
     // Repeating it changes only the revision.
-    super::recover(&alone, &store_profile(), 0).await.unwrap();
+    super::recover(
+        std::sync::Arc::new(coracle_store::StdDisk),
+        &alone,
+        &store_profile(),
+        0,
+    )
+    .await
+    .unwrap();
     let raft = super::Raft::open_single_node(&alone, &store_profile())
         .await
         .unwrap();
@@ -292,7 +304,13 @@ async fn the_last_of_three_goes_on_alone_with_everything_it_has() {
     raft.close().await;
     let empty = dir.path().join("empty");
     std::fs::create_dir(&empty).unwrap();
-    let nothing = super::recover(&empty, &store_profile(), 0).await;
+    let nothing = super::recover(
+        std::sync::Arc::new(coracle_store::StdDisk),
+        &empty,
+        &store_profile(),
+        0,
+    )
+    .await;
     assert!(
         nothing
             .unwrap_err()
