@@ -7,6 +7,8 @@
 //! Checked in `run`: reads and compare-and-swaps are linearizable; watches deliver every change once and in order; no
 //! acknowledged write is lost; a term has at most one leader; all members end with the same state; controllers reach
 //! the desired state and then write nothing; the cluster recovers in time after the last fault.
+//!
+//! As many seeds run the scenario of [`restores`]. `-- restores` runs only those, and `-- --seed N --restores` one.
 
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
@@ -21,6 +23,7 @@ mod history;
 mod network;
 mod os;
 mod record;
+mod restores;
 mod run;
 mod trace;
 mod trials;
@@ -28,6 +31,7 @@ mod watchers;
 mod world;
 
 use libtest_mimic::{Arguments, Trial};
+use run::Scenario;
 use std::process::ExitCode;
 
 /// Seeds in an ordinary run.
@@ -51,11 +55,19 @@ fn main() -> ExitCode {
     run::collect_panics();
     let mut arguments: Vec<String> = std::env::args().collect();
     let defect = take_option(&mut arguments, "--defect");
+    let scenario = if arguments
+        .iter()
+        .any(|argument| argument == trials::RESTORES)
+    {
+        Scenario::Restores
+    } else {
+        Scenario::Faults
+    };
     if let Some(seed) = take_number(&mut arguments, "--quiet-seed") {
-        return trials::run_here(seed, defect.as_deref(), false);
+        return trials::run_here(scenario, seed, defect.as_deref(), false);
     }
     if let Some(seed) = take_number(&mut arguments, "--seed") {
-        return trials::run_here(seed, defect.as_deref(), true);
+        return trials::run_here(scenario, seed, defect.as_deref(), true);
     }
     let seeds = take_number(&mut arguments, "--seeds").unwrap_or(SEEDS);
     let from = take_number(&mut arguments, "--from").unwrap_or(0);
@@ -66,16 +78,25 @@ fn main() -> ExitCode {
         Trial::test("early_acks_are_found", trials::early_acks_are_found),
         Trial::test("stale_reads_are_found", trials::stale_reads_are_found),
         // A log is cut back to the cluster's first membership.
-        Trial::test("a_cut_log_founds_no_cluster", || trials::seeds(2185..2186)),
+        Trial::test("a_cut_log_founds_no_cluster", || {
+            trials::seeds(Scenario::Faults, 2185..2186)
+        }),
         // A card goes back in time in a power cut, and the first question to the member that knows better is lost.
         Trial::test("a_lost_question_at_the_start", || {
-            trials::seeds(899..900).and(trials::seeds(995..996))
+            trials::seeds(Scenario::Faults, 899..900).and(trials::seeds(Scenario::Faults, 995..996))
         }),
     ];
     for first in (from..from + seeds).step_by(BATCH as usize) {
         let last = (first + BATCH).min(from + seeds);
-        let name = format!("seeds_{first:05}_to_{:05}", last - 1);
-        all.push(Trial::test(name, move || trials::seeds(first..last)));
+        for (prefix, scenario) in [
+            ("seeds", Scenario::Faults),
+            ("restores", Scenario::Restores),
+        ] {
+            let name = format!("{prefix}_{first:05}_to_{:05}", last - 1);
+            all.push(Trial::test(name, move || {
+                trials::seeds(scenario, first..last)
+            }));
+        }
     }
     libtest_mimic::run(&arguments, all).exit_code()
 }

@@ -22,8 +22,14 @@ const IDLE: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone)]
 pub struct Network(Arc<Mutex<State>>);
 
+/// Stands for the mesh's hello, which decides whether two members may talk.
+pub trait Handshake: std::fmt::Debug + Send + Sync {
+    fn connects(&self, from: NodeId, to: NodeId) -> bool;
+}
+
 #[derive(Debug)]
 struct State {
+    handshake: Option<Arc<dyn Handshake>>,
     /// Number of each running member's current life. Requests of earlier lives are dropped.
     lives: BTreeMap<NodeId, u64>,
     /// Message handlers of the members that are up.
@@ -67,6 +73,7 @@ enum Delivery {
 impl Network {
     pub fn new(seed: u64, trace: Trace) -> Network {
         Network(Arc::new(Mutex::new(State {
+            handshake: None,
             lives: BTreeMap::new(),
             running: BTreeMap::new(),
             cut: BTreeSet::new(),
@@ -107,6 +114,10 @@ impl Network {
         let mut state = self.state();
         state.running.remove(&member);
         state.lives.remove(&member);
+    }
+
+    pub fn set_handshake(&self, handshake: Arc<dyn Handshake>) {
+        self.state().handshake = Some(handshake);
     }
 
     pub fn set_cut(&self, cut: BTreeSet<(NodeId, NodeId)>) {
@@ -178,6 +189,14 @@ impl MemberConnection {
         Some((delivery, call))
     }
 
+    /// A connection ends with the life that has made it.
+    fn passes_handshake(&self, to: NodeId) -> bool {
+        let state = self.network.state();
+        let is_alive = state.lives.get(&self.member) == Some(&self.life);
+        let handshake = state.handshake.as_ref();
+        handshake.is_none_or(|handshake| is_alive && handshake.connects(self.member, to))
+    }
+
     async fn deliver(
         self,
         to: NodeId,
@@ -207,6 +226,9 @@ impl MemberConnection {
                 tokio::time::sleep(delay).await;
                 return Err(not_sent("no connection"));
             }
+        }
+        if !self.passes_handshake(to) {
+            return Err(not_sent("the handshake failed"));
         }
         let handler = self.network.state().running.get(&to).cloned();
         let Some(handler) = handler else {

@@ -3,7 +3,7 @@
 use crate::record::digest;
 use crate::trace::Trace;
 use crate::world::{Defects, World};
-use crate::{clients, control_plane, faults, os, watchers};
+use crate::{clients, control_plane, faults, os, restores, watchers};
 use coracle_profile::StoreProfile;
 use coracle_raft::{LocalMember, Member};
 use coracle_store::{Key, ListOptions, Revision};
@@ -26,9 +26,16 @@ const JOIN_MAX: Duration = Duration::from_mins(1);
 /// One cluster in this many has a control plane, which takes ten times as long to simulate.
 const CONTROL_PLANE_ONE_IN: u32 = 15;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scenario {
+    Faults,
+    Restores,
+}
+
 /// What to run.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
+    pub scenario: Scenario,
     pub seed: u64,
     pub defects: Defects,
     /// Print every event.
@@ -74,8 +81,8 @@ pub fn collect_panics() {
     }));
 }
 
-/// Runs one simulation on a thread of its own.
-pub fn run(plan: Plan) -> Result<Report, String> {
+/// Runs one simulation on a thread of its own, and returns its report.
+pub fn run(plan: Plan) -> Result<String, String> {
     let thread = std::thread::Builder::new()
         .name("simulation".to_owned())
         .stack_size(STACK_BYTES);
@@ -87,7 +94,13 @@ pub fn run(plan: Plan) -> Result<Report, String> {
             .on_thread_unpark(tick)
             .build()
             .map_err(|e| e.to_string())?;
-        let verdict = runtime.block_on(simulate(plan));
+        let verdict = runtime.block_on(async {
+            START.set(Some(Instant::now()));
+            match plan.scenario {
+                Scenario::Faults => simulate(plan).await.map(|report| format!("{report:?}")),
+                Scenario::Restores => restores::simulate(plan).await,
+            }
+        });
         match (PANIC.take(), verdict) {
             // Members with different states may panic when they notice. The violated guarantee says more, so it comes
             // first.
@@ -141,7 +154,6 @@ fn cluster(random: &mut SmallRng) -> (Vec<LocalMember>, String, StoreProfile) {
 }
 
 async fn simulate(plan: Plan) -> Result<Report, String> {
-    START.set(Some(Instant::now()));
     let mut random = SmallRng::seed_from_u64(plan.seed);
     let (members, name, profile) = cluster(&mut random);
     let with_control_plane = random.random_ratio(1, CONTROL_PLANE_ONE_IN);

@@ -3,7 +3,7 @@
 //! Each simulation is a process of its own. tokio seeds its random numbers from a counter that the whole process
 //! shares, so only a process's first simulation is reproducible. And a process that hangs can be killed.
 
-use crate::run::{Plan, is_violation, run};
+use crate::run::{Plan, Scenario, is_violation, run};
 use crate::world::Defects;
 use libtest_mimic::Failed;
 use std::io::Read;
@@ -21,6 +21,9 @@ const LYING_DISKS: &str = "lying-disks";
 const EARLY_ACKS: &str = "early-words";
 const STALE_READS: &str = "stale-reads";
 
+/// The option that selects [`Scenario::Restores`] for one seed.
+pub const RESTORES: &str = "--restores";
+
 pub fn defects(name: Option<&str>) -> Defects {
     Defects {
         lying_disks: name == Some(LYING_DISKS),
@@ -30,15 +33,16 @@ pub fn defects(name: Option<&str>) -> Defects {
 }
 
 /// Runs one simulation in this process and prints its result.
-pub fn run_here(seed: u64, defect: Option<&str>, print: bool) -> ExitCode {
+pub fn run_here(scenario: Scenario, seed: u64, defect: Option<&str>, print: bool) -> ExitCode {
     let plan = Plan {
+        scenario,
         seed,
         defects: defects(defect),
         print,
     };
     match run(plan) {
         Ok(report) => {
-            println!("{report:?}");
+            println!("{report}");
             ExitCode::SUCCESS
         }
         Err(why) => {
@@ -49,10 +53,11 @@ pub fn run_here(seed: u64, defect: Option<&str>, print: bool) -> ExitCode {
 }
 
 /// Runs a seed in a process of its own. Returns its report, or why it failed.
-fn run_in_process(seed: u64, defect: Option<&str>) -> Result<String, String> {
+fn run_in_process(scenario: Scenario, seed: u64, defect: Option<&str>) -> Result<String, String> {
     let program = std::env::current_exe().map_err(|e| e.to_string())?;
     let mut command = Command::new(program);
     command.args(["--quiet-seed", &seed.to_string()]);
+    command.args((scenario == Scenario::Restores).then_some(RESTORES));
     if let Some(defect) = defect {
         command.args(["--defect", defect]);
     }
@@ -84,12 +89,17 @@ fn run_in_process(seed: u64, defect: Option<&str>) -> Result<String, String> {
     }
 }
 
-pub fn seeds(seeds: Range<u64>) -> Result<(), Failed> {
+pub fn seeds(scenario: Scenario, seeds: Range<u64>) -> Result<(), Failed> {
+    let option = if scenario == Scenario::Restores {
+        RESTORES
+    } else {
+        ""
+    };
     let mut failures = Vec::new();
     for seed in seeds {
-        if let Err(why) = run_in_process(seed, None) {
+        if let Err(why) = run_in_process(scenario, seed, None) {
             failures.push(format!(
-                "seed {seed}: {why}\n  again: cargo test --test simulation -- --seed {seed}"
+                "seed {seed}: {why}\n  again: cargo test --test simulation -- --seed {seed} {option}"
             ));
         }
     }
@@ -101,8 +111,16 @@ pub fn seeds(seeds: Range<u64>) -> Result<(), Failed> {
 
 /// Two runs of a seed have the same events at the same times.
 pub fn same_seed_same_events() -> Result<(), Failed> {
-    for seed in [3, 17, 23] {
-        let (first, second) = (run_in_process(seed, None)?, run_in_process(seed, None)?);
+    for (scenario, seed) in [
+        (Scenario::Faults, 3),
+        (Scenario::Faults, 17),
+        (Scenario::Faults, 23),
+        (Scenario::Restores, 3),
+    ] {
+        let (first, second) = (
+            run_in_process(scenario, seed, None)?,
+            run_in_process(scenario, seed, None)?,
+        );
         if first != second {
             return Err(format!("seed {seed}: {first}, then {second}").into());
         }
@@ -128,7 +146,7 @@ pub fn stale_reads_are_found() -> Result<(), Failed> {
 
 fn must_be_detected(defect: &str) -> Result<(), Failed> {
     for seed in 0..SEEDS_MAX {
-        match run_in_process(seed, Some(defect)) {
+        match run_in_process(Scenario::Faults, seed, Some(defect)) {
             Err(why) if is_violation(&why) => {
                 let first = why.lines().next().unwrap_or_default();
                 println!("{defect}: seed {seed} detects it: {first}");

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Every member's data directory, on its own disk.
-const DIR: &str = "/var/lib/coracle/store";
+pub const DIR: &str = "/var/lib/coracle/store";
 /// Pause between attempts to start a member whose disk returns errors.
 const RETRY: Duration = Duration::from_millis(300);
 
@@ -328,7 +328,7 @@ fn cancel(life: Arc<Life>) {
 }
 
 /// Closes a member once nothing uses it any more.
-async fn close_when_unused(mut raft: Arc<Raft>) {
+pub async fn close_when_unused(mut raft: Arc<Raft>) {
     loop {
         match Arc::try_unwrap(raft) {
             Ok(raft) => return raft.close().await,
