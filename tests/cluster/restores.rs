@@ -1,6 +1,6 @@
 //! Restores of snapshots, and the recovery from a lost quorum.
 
-use crate::common::{CommandResult, coracle, run};
+use crate::common::{CommandResult, coracle, eventually, run};
 use crate::lab::Lab;
 use crate::removal::{WHO, bearer, certificate, join_tokens, kubectl_with, pod_with_token};
 use std::fs::{self, Permissions};
@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 
 tests![
     a_restore_keeps_out_stolen_nodes_and_revoked_tokens,
-    a_joined_server_goes_on_alone
+    old_servers_follow_orders_but_no_rehearsal
 ];
 
 fn restore(lab: &Lab, node: usize, snapshot: &str, options: &[&str]) -> CommandResult {
@@ -96,34 +96,86 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
     lab.nodes[new].wait_for("default", &node, ready, "True");
 }
 
-/// One by `recover`, and one from a snapshot.
-fn a_joined_server_goes_on_alone() {
+fn await_problem(lab: &Lab, node: usize, code: &str) {
+    let status = || lab.nodes[node].coracle(&["status", "-o", "json"]).stdout;
+    assert!(eventually(|| status().contains(code)), "{}", status());
+}
+
+fn await_secret(lab: &Lab, nodes: &[usize], name: &str) {
+    for &node in nodes {
+        let node = &lab.nodes[node];
+        assert!(
+            eventually(|| node.kubectl(&["get", "secret", name]).ok),
+            "{}",
+            node.log()
+        );
+    }
+}
+
+fn old_servers_follow_orders_but_no_rehearsal() {
+    let create = |lab: &Lab, node: usize, name: &str| {
+        lab.nodes[node]
+            .kubectl(&["create", "secret", "generic", name])
+            .must();
+    };
     let mut lab = Lab::cluster(3, 0);
     lab.await_voters(0, 3);
-    lab.nodes[0]
-        .kubectl(&["create", "secret", "generic", "before"])
-        .must();
-    lab.nodes[1].kubectl(&["get", "secret", "before"]).must();
+    create(&lab, 0, "before");
     let directory = tempfile::tempdir().unwrap();
     let snapshot = directory.path().join("before").display().to_string();
     lab.nodes[0]
         .coracle(&["snapshot", "save", &snapshot])
         .must();
+
+    // The other two keep running, and have a quorum.
+    lab.nodes[2].kill_hard();
+    restore(&lab, 2, &snapshot, &["--force"]).must_say("follow by themselves");
+    lab.nodes[2].up();
+    create(&lab, 2, "restored");
+    await_secret(&lab, &[0, 1], "restored");
+    lab.await_voters(2, 3);
+    let copies = lab.nodes[0].data_dir().join("snapshots");
+    let copy = fs::read_dir(copies)
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap()
+        .path();
+    restore(&lab, 0, copy.to_str().unwrap(), &["--check"]).must_say("is intact");
+
+    // After a recovery, one lost server is removed. Both return.
     for node in &mut lab.nodes {
         node.kill_hard();
     }
-
     run(coracle()
         .args(["recover", "--yes", "--data-dir"])
         .arg(lab.nodes[1].data_dir()))
     .must();
-    restore(&lab, 2, &snapshot, &["--force"]).must();
-    let lost = lab.nodes[0].name.clone();
-    for node in &mut lab.nodes[1..] {
-        node.up();
-        node.coracle(&["node", "remove", &lost])
-            .must_say("default/before");
-        node.kubectl(&["delete", "secret", "before"]).must();
-        node.stop();
-    }
+    lab.nodes[1].up();
+    lab.nodes[1]
+        .coracle(&["node", "remove", &lab.nodes[0].name])
+        .must_say("default/before");
+    create(&lab, 1, "recovered");
+    lab.nodes[0].up_unready();
+    lab.nodes[2].up_unready();
+    await_secret(&lab, &[2], "recovered");
+    assert!(eventually(|| lab.nodes[0]
+        .data_dir()
+        .join("store/retired")
+        .exists()));
+    lab.nodes[0].kill_hard();
+
+    // A spare board takes the others only when it is confirmed.
+    let spare = lab.add_node();
+    restore(&lab, spare, &snapshot, &[]).must_say("rehearsal");
+    lab.nodes[spare].up();
+    create(&lab, spare, "rehearsed");
+    await_problem(&lab, spare, "RestoreUnconfirmed");
+    await_problem(&lab, spare, "ClusterForked");
+    await_problem(&lab, 1, "ClusterForked");
+    await_secret(&lab, &[1, 2], "recovered");
+    let confirm = |node: usize| lab.nodes[node].coracle(&["snapshot", "confirm"]);
+    confirm(1).must_say("Nothing to confirm");
+    confirm(spare).must_say("Confirmed");
+    await_secret(&lab, &[1, 2], "rehearsed");
 }

@@ -96,6 +96,12 @@ pub fn restore(fleet: &mut Fleet) {
 pub fn clone(fleet: &mut Fleet) {
     let copy = fleet.prepare_site("copy", SitePlan::USUAL);
     start_from_snapshot(fleet, copy.boards[0]);
+    wait_for_output(
+        || fleet.at(&copy, "status -o json"),
+        &["RestoreUnconfirmed"],
+    );
+    retry(|| fleet.kubectl(&fleet.sites[0], "get pods"));
+    fleet.at(&copy, "snapshot confirm").must();
 
     let original = &fleet.sites[0];
     fleet.await_state(&fleet.sites[..1], "Cloned");
