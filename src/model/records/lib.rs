@@ -6,3 +6,4 @@ pub mod contention;
 pub mod generation;
 pub mod join_token;
 pub mod server_options;
+pub mod replacement;

@@ -229,10 +229,10 @@ fn is_watched(scope: &Scope, object: &Value) -> bool {
 
 fn replacement_scope() -> Scope {
     Scope {
-        label_selector: Some(super::replacement::LABEL.to_owned()),
+        label_selector: Some(coracle_records::replacement::LABEL.to_owned()),
         ..field_scope(&format!(
             "metadata.namespace={}",
-            super::replacement::NAMESPACE
+            coracle_records::replacement::NAMESPACE
         ))
     }
 }

@@ -5,14 +5,14 @@
 use super::actors::{self, is_bound};
 use super::scenarios::{let_time_pass, run_scenario};
 use super::{Simulation, Step};
-use crate::replacement::{
-    LABEL, NEW_VOLUME_FOR, Operation, Phase, Request, Source, legacy, operation_name,
-    temporary_name,
-};
 use crate::runner::NextPlan;
 use coracle_object::json_fields::{present, text};
 use coracle_object::storage::{LOCAL_PATH_CLASS, RESERVED_FOR_JOB};
 use coracle_records::claim_backup::FILLED_VOLUME;
+use coracle_records::replacement::{
+    LABEL, NEW_VOLUME_FOR, Operation, Phase, Request, Source, legacy, operation_name,
+    temporary_name,
+};
 use http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -5,12 +5,12 @@ use crate::cause::Cause;
 use crate::kinds::diagnosis_for;
 use crate::object_facts::ObjectFacts;
 use crate::{conditions, jobs, namespace_and_claim, pod_failure, workloads};
-use coracle_controllers::replacement::NEW_VOLUME_FOR;
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object_status::kinds::is_known;
 use coracle_object_status::{Assessment, STEP_SECONDS, rollout};
 use coracle_records::annotations::IGNORE_HEALTH;
+use coracle_records::replacement::NEW_VOLUME_FOR;
 use serde_json::Value;
 
 pub fn name_of(kind: &str, object: &Value) -> ObjectName {

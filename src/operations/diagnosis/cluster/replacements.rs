@@ -3,14 +3,14 @@
 use super::objects::name_of;
 use super::{Code, ObjectName, Problem, Severity};
 use crate::cause::Cause;
-use coracle_controllers::replacement::{
-    LABEL, NAMESPACE, NEW_VOLUME_FOR, OBSTACLE, Operation, PROGRESS, Phase, Request, Source,
-    legacy, temporary_name,
-};
 use coracle_object::clock::age_seconds;
 use coracle_object::json_fields::{Fields, text};
 use coracle_object::time::{human_duration, unix_seconds};
 use coracle_records::claim_backup::FILLED_VOLUME;
+use coracle_records::replacement::{
+    LABEL, NAMESPACE, NEW_VOLUME_FOR, OBSTACLE, Operation, PROGRESS, Phase, Request, Source,
+    legacy, temporary_name,
+};
 use serde_json::Value;
 use std::collections::BTreeSet;
 

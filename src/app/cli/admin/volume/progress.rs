@@ -5,11 +5,12 @@ use super::job::{
 };
 use anyhow::{Context, anyhow, bail};
 use coracle_client::{ClientError, PatchType, object_path};
-use coracle_controllers::replacement::{
-    LABEL, NAMESPACE, OBSTACLE, Operation, PROBE, Phase, REQUEST, Request, STOPPED_FOR,
-    operation_name, temporary_name,
-};
+use coracle_controllers::replacement::STOPPED_FOR;
 use coracle_object::json_fields::{Fields, text};
+use coracle_records::replacement::{
+    LABEL, NAMESPACE, OBSTACLE, Operation, PROBE, Phase, REQUEST, Request, operation_name,
+    temporary_name,
+};
 use futures::future::join_all;
 use http::Method;
 use serde_json::{Value, json};

@@ -9,10 +9,11 @@ use super::job::{
 use super::progress::{Operations, Outcome, TOO_OLD, watch};
 use anyhow::{Context, bail, ensure};
 use coracle_controllers::backups::{claim_volume, container, job_spec, nodes_with_data};
-use coracle_controllers::replacement::{
-    NEW_VOLUME_FOR, Phase, Request, Source, claims_of_pod, legacy, temporary_name,
-};
+use coracle_controllers::replacement::claims_of_pod;
 use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
+use coracle_records::replacement::{
+    NEW_VOLUME_FOR, Phase, Request, Source, legacy, temporary_name,
+};
 use coracle_replication::{CLASS, DRIVER};
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};

@@ -5,7 +5,6 @@
 //! completed if the old claim is deleted already. Otherwise the workloads are started on the old volume, and `coracle status`
 //! asks to repeat the command.
 
-use super::operation::{NAMESPACE, operation_name, temporary_name};
 use super::swap::create_claim;
 use super::workloads::Workload;
 use super::{annotation, delete, job_result, patch, volume_name, volume_named, volume_of};
@@ -16,29 +15,12 @@ use crate::storage::{claim_of, uses_claim};
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::storage::RESERVED_FOR_JOB;
 use coracle_records::claim_backup::FILLED_VOLUME;
+use coracle_records::replacement::legacy::{ABANDONED, FOR_CLAIM, LAST_STEP, METADATA};
+use coracle_records::replacement::{NAMESPACE, operation_name, temporary_name};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use serde_json::{Value, json};
 use std::time::Duration;
-
-/// If the named claim does not exist, the leader creates it with this claim's volume.
-/// - On: Claim
-/// - Set by: The leader; the volume commands of 0.1.0; editor
-/// - Section: Names that Coracle sets
-pub const FOR_CLAIM: &str = "coracle.dev/next-volume-of";
-/// Once this claim is filled: the metadata for the claim that `next-volume-of` names.
-/// - On: Claim
-/// - Set by: The leader; the volume commands of 0.1.0; editor
-/// - Section: Names that Coracle sets
-pub const METADATA: &str = "coracle.dev/next-metadata";
-/// The step at which a volume command was last seen, and since when.
-/// - On: Claim
-/// - Set by: The leader; the volume commands of 0.1.0; editor
-/// - Section: Names that Coracle sets
-///
-/// The value may also be [`ABANDONED`].
-pub const LAST_STEP: &str = "coracle.dev/last-step";
-pub const ABANDONED: &str = "abandoned";
 
 /// The command takes its next step within a second.
 const STEP_SECONDS: i64 = 30;

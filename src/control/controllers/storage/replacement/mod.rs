@@ -4,18 +4,13 @@
 //! Invariants: no pod sees a volume that is half filled. The old volume is kept. A copy is used only if no pod has had the
 //! old volume since the copy began. Stopped workloads are started again, however the replacement ends.
 
-pub mod legacy;
-mod operation;
+mod legacy;
 mod phases;
 mod placement;
 mod swap;
 mod users;
 mod workloads;
 
-pub use operation::{
-    LABEL, NAMESPACE, NEW_VOLUME_FOR, OBSTACLE, Operation, PROBE, PROGRESS, Phase, Progress,
-    REQUEST, Request, Source, Swap, operation_name, temporary_name,
-};
 pub use workloads::{STOPPED_FOR, claims_of_pod};
 
 use crate::action::{Action, ERROR, Plan, Target};
@@ -23,6 +18,11 @@ use crate::clock;
 use crate::cluster_state::{Change, ClusterState, Key, key};
 use crate::job::end_condition;
 use crate::runner::Controller;
+use coracle_records::replacement::legacy::FOR_CLAIM;
+use coracle_records::replacement::{
+    NAMESPACE, NEW_VOLUME_FOR, OBSTACLE, Operation, PROGRESS, Phase, Progress, Request,
+    operation_name, temporary_name,
+};
 use jiff::Timestamp;
 use k8s_openapi::Resource;
 use k8s_openapi::api::batch::v1::Job;
@@ -56,10 +56,7 @@ impl Controller for VolumeReplacements {
             }
             Change::Claim(diff) => {
                 let meta = diff.latest().map(|claim| &claim.metadata);
-                (
-                    meta,
-                    meta.and_then(|meta| named_by(meta, legacy::FOR_CLAIM)),
-                )
+                (meta, meta.and_then(|meta| named_by(meta, FOR_CLAIM)))
             }
             Change::StatefulSet(diff) => {
                 let meta = diff.latest().map(|set| &set.metadata);

@@ -1,11 +1,11 @@
 //! What each phase of a replacement does, except the swap.
 
-use super::operation::{LABEL, PROBE, PROGRESS, Phase, Source, temporary_name};
 use super::{Operation, Replacement, annotation, claim_key, delete, job_result, operations, patch};
 use crate::action::{Action, Plan, Target};
 use crate::clock;
 use crate::cluster_state::key;
 use coracle_object::storage::RESERVED_FOR_JOB;
+use coracle_records::replacement::{LABEL, PROBE, PROGRESS, Phase, Source, temporary_name};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, PersistentVolumeClaim};
 use serde_json::json;

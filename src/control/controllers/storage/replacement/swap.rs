@@ -3,7 +3,6 @@
 //! Both volumes are retained meanwhile, so no order of events deletes one. After a failure the same steps give the claim its old
 //! volume back.
 
-use super::operation::{Phase, Progress, Source, Swap};
 use super::phases::STOP_SECONDS;
 use super::{OBSTACLE, Replacement, annotation, patch, volume_name, volume_named, volume_of};
 use crate::action::{Action, Plan, Target};
@@ -12,6 +11,7 @@ use crate::storage::is_bound;
 use coracle_object::json_fields::{FieldsMut, text};
 use coracle_object::storage::RESERVED_FOR_JOB;
 use coracle_records::claim_backup::{BACKUP_WAITS, FILLED_VOLUME, Wait, schedule_name};
+use coracle_records::replacement::{Phase, Progress, Source, Swap};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::{Value, json};
 

@@ -1,6 +1,5 @@
 //! Gets pods off the claim, and keeps them off.
 
-use super::operation::{Source, temporary_name};
 use super::workloads::{Workload, is_scalable};
 use super::{Replacement, annotation, delete, patch, volume_of};
 use crate::action::{Action, Target};
@@ -9,6 +8,7 @@ use crate::node::{condition, readiness};
 use crate::storage::{needed_claims, uses_claim};
 use coracle_object::storage::RESERVED_FOR_JOB;
 use coracle_records::claim_backup::schedule_name;
+use coracle_records::replacement::{Source, temporary_name};
 use coracle_replication::Record;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;

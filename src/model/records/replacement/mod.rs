@@ -3,7 +3,9 @@
 //! It is in `kube-system`, because the controller changes volumes and workloads for it. Who may only write objects of the
 //! claim's namespace cannot order that. The command creates the Job and the temporary claim with its user's own rights.
 
-use coracle_records::claim_backup::object_name;
+pub mod legacy;
+
+use crate::claim_backup::object_name;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

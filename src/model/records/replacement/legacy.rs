@@ -1,0 +1,20 @@
+//! The record of a replacement by release 0.1.0: annotations of the temporary claim.
+
+/// If the named claim does not exist, the leader creates it with this claim's volume.
+/// - On: Claim
+/// - Set by: The leader; the volume commands of 0.1.0; editor
+/// - Section: Names that Coracle sets
+pub const FOR_CLAIM: &str = "coracle.dev/next-volume-of";
+/// Once this claim is filled: the metadata for the claim that `next-volume-of` names.
+/// - On: Claim
+/// - Set by: The leader; the volume commands of 0.1.0; editor
+/// - Section: Names that Coracle sets
+pub const METADATA: &str = "coracle.dev/next-metadata";
+/// The step at which a volume command was last seen, and since when.
+/// - On: Claim
+/// - Set by: The leader; the volume commands of 0.1.0; editor
+/// - Section: Names that Coracle sets
+///
+/// The value may also be [`ABANDONED`].
+pub const LAST_STEP: &str = "coracle.dev/last-step";
+pub const ABANDONED: &str = "abandoned";
