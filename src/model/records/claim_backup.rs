@@ -19,6 +19,12 @@ pub const BACKUP_WAITS: &str = "coracle.dev/backup-waits";
 /// - Set by: The backup controller; editor
 /// - Section: Names that Coracle sets
 pub const BACKUP_DAMAGED: &str = "coracle.dev/backup-damaged";
+/// The cluster that made the backup from which this schedule was restored. If that is another one, the schedule waits for
+/// `volume backup --accept-volume`.
+/// - On: Backup CronJob
+/// - Set by: `volume restore`; editor
+/// - Section: Names that Coracle sets
+pub const BACKUP_INHERITED_FROM: &str = "coracle.dev/backup-inherited-from";
 /// The PersistentVolume that was filled for the claim. The claim's backups continue with it.
 /// - On: Claim
 /// - Set by: `volume restore`, `volume replicate`; editor
@@ -54,6 +60,18 @@ pub const AFTER_HOOK: &str = "coracle.dev/after-backup";
 pub const EXIT_NEW_VOLUME: i32 = 20;
 pub const EXIT_EMPTY_VOLUME: i32 = 21;
 pub const EXIT_DAMAGED: i32 = 22;
+pub const EXIT_FORKED: i32 = 23;
+pub const EXIT_UNCONFIRMED: i32 = 24;
+/// The schedule reports these itself, for as long as their cause lasts.
+pub const FINAL_EXIT_CODES: [i32; 5] = [
+    EXIT_NEW_VOLUME,
+    EXIT_EMPTY_VOLUME,
+    EXIT_DAMAGED,
+    EXIT_FORKED,
+    EXIT_UNCONFIRMED,
+];
+/// The exit code of a restore whose backup does not fit the new volume.
+pub const EXIT_NO_SPACE: i32 = 25;
 
 /// Why a schedule makes no backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +82,12 @@ pub enum Wait {
     NewVolume,
     /// The volume has lost all its files.
     EmptyVolume,
+    /// The volume has backups, but a newer one comes from another volume or cluster.
+    Forked,
+    /// The cluster was restored on an empty board, and may be a rehearsal.
+    Unconfirmed,
+    /// The claim was restored from another cluster's repository.
+    Inherited,
 }
 
 impl Wait {
@@ -72,13 +96,23 @@ impl Wait {
             Wait::NoVolume => "no-volume",
             Wait::NewVolume => "new-volume",
             Wait::EmptyVolume => "empty-volume",
+            Wait::Forked => "forked",
+            Wait::Unconfirmed => "unconfirmed",
+            Wait::Inherited => "inherited",
         }
     }
 
     pub fn parse(name: &str) -> Option<Wait> {
-        [Wait::NoVolume, Wait::NewVolume, Wait::EmptyVolume]
-            .into_iter()
-            .find(|wait| wait.name() == name)
+        [
+            Wait::NoVolume,
+            Wait::NewVolume,
+            Wait::EmptyVolume,
+            Wait::Forked,
+            Wait::Unconfirmed,
+            Wait::Inherited,
+        ]
+        .into_iter()
+        .find(|wait| wait.name() == name)
     }
 }
 

@@ -1,26 +1,30 @@
 //! The Jobs that run restic. Each claim has a repository of its own, so no backup waits for another one's lock.
 
-use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_object::storage::INSPECTS_VOLUME;
 use coracle_records::claim_backup::{
-    EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME, PAUSE_SECONDS, PAUSING_CONTAINER,
-    schedule_name,
+    EXIT_NO_SPACE, FINAL_EXIT_CODES, PAUSE_SECONDS, PAUSING_CONTAINER, schedule_name,
 };
 use serde_json::{Value, json};
 
 const COMMON: &str = include_str!("scripts/common.sh");
 const REPOSITORY: &str = include_str!("scripts/repository.sh");
 const VOLUME: &str = include_str!("scripts/volume.sh");
-const DRAFT: [&str; 3] = [REPOSITORY, VOLUME, include_str!("scripts/draft.sh")];
+const CHAIN: &str = include_str!("scripts/chain.sh");
+const RETENTION: &str = include_str!("scripts/retention.sh");
+const TABLE: &str = include_str!("scripts/table.sh");
+const DRAFT: [&str; 4] = [REPOSITORY, CHAIN, VOLUME, include_str!("scripts/draft.sh")];
 const SAVE: [&str; 2] = [VOLUME, include_str!("scripts/save.sh")];
-const PRUNE: [&str; 2] = [REPOSITORY, include_str!("scripts/prune.sh")];
-const RESTORE: [&str; 2] = [REPOSITORY, include_str!("scripts/restore.sh")];
-const INSPECT: [&str; 3] = [REPOSITORY, VOLUME, include_str!("scripts/inspect.sh")];
-const CREATE: [&str; 2] = [REPOSITORY, "MAY_CREATE=yes\nopen_repository"];
-const LIST: [&str; 2] = [
+const PRUNE: [&str; 4] = [CHAIN, RETENTION, TABLE, include_str!("scripts/prune.sh")];
+const RESTORE: [&str; 3] = [REPOSITORY, CHAIN, include_str!("scripts/restore.sh")];
+const INSPECT: [&str; 4] = [
     REPOSITORY,
-    "open_repository\nrestic snapshots --compact --no-lock --tag consistent --tag empty",
+    CHAIN,
+    VOLUME,
+    include_str!("scripts/inspect.sh"),
 ];
+const CREATE: [&str; 2] = [REPOSITORY, "MAY_CREATE=yes\nopen_repository"];
+const LIST: [&str; 4] = [REPOSITORY, CHAIN, TABLE, include_str!("scripts/list.sh")];
 /// A backup's containers: where each is in the Job's `spec`, and its script.
 const STEPS: [(&str, &[&str]); 3] = [
     ("/template/spec/initContainers/0", &DRAFT),
@@ -43,6 +47,9 @@ restic forget --quiet --retry-lock 10m --tag draft --unsafe-allow-remove-all
 restic forget --quiet --retry-lock 10m --tag consistent --prune "$@"
 restic snapshots --compact --latest 1"#,
 ];
+
+/// Those of the failure policy that earlier releases wrote.
+const FORMER_EXIT_CODES: [i32; 3] = [20, 21, 22];
 
 /// A scheduled backup that hangs fails before the next day's.
 const DEADLINE_SECONDS: u32 = 23 * 3600;
@@ -80,7 +87,7 @@ impl Repository {
         let mut spec = self.job(containers, Some(claim_volume("data", claim, true)));
         spec.set("backoffLimit", 2);
         spec.set("activeDeadlineSeconds", DEADLINE_SECONDS);
-        spec.set("podFailurePolicy", failure_policy());
+        spec.set("podFailurePolicy", failure_policy(&FINAL_EXIT_CODES));
         spec.set(
             ["template", "metadata", "annotations"],
             json!({PAUSING_CONTAINER: "save", PAUSE_SECONDS: pause_seconds.to_string()}),
@@ -91,7 +98,9 @@ impl Repository {
     /// The `spec` of a Job that fills a claim. `snapshot`: an ID, or `latest` for the newest good backup.
     pub fn restore_job(&self, secret: &str, snapshot: &str, claim: &str) -> Value {
         let container = self.container("restore", &RESTORE, &[snapshot.to_owned()], secret);
-        self.job(vec![container], Some(claim_volume("data", claim, false)))
+        let mut spec = self.job(vec![container], Some(claim_volume("data", claim, false)));
+        spec.set("podFailurePolicy", failure_policy(&[EXIT_NO_SPACE]));
+        spec
     }
 
     /// The `spec` of a Job that opens the repository, and creates it if it is missing.
@@ -99,7 +108,7 @@ impl Repository {
         tolerate_cordon(self.job(vec![self.container("open", &CREATE, &[], secret)], None))
     }
 
-    /// The `spec` of a Job that prints the backups.
+    /// The `spec` of a Job that prints the backups, and then a line about the newest.
     pub fn list_job(&self, secret: &str) -> Value {
         tolerate_cordon(self.job(vec![self.container("list", &LIST, &[], secret)], None))
     }
@@ -115,7 +124,7 @@ impl Repository {
             ("GOGC", "20"),
             ("GOMAXPROCS", "2"),
         ] {
-            set_container_variable(&mut container, name, value);
+            put_container_variable(&mut container, &json!({"name": name, "value": value}));
         }
         container
     }
@@ -127,7 +136,21 @@ impl Repository {
             |path| json!({"name": "repository", "hostPath": {"path": path, "type": "Directory"}}),
         ));
         volumes.extend(claim);
-        job_spec(containers, &volumes)
+        let mut spec = job_spec(containers, &volumes);
+        self.name_place(&mut spec);
+        spec
+    }
+
+    /// Lets the scripts' errors name the node and its directory.
+    fn name_place(&self, job_spec: &mut Value) {
+        let field = json!({"apiVersion": "v1", "fieldPath": "spec.nodeName"});
+        put_variable(
+            job_spec,
+            &json!({"name": "NODE", "valueFrom": {"fieldRef": field}}),
+        );
+        if let Some(directory) = &self.directory {
+            set_variable(job_spec, "DIRECTORY", directory);
+        }
     }
 }
 
@@ -155,8 +178,7 @@ fn tolerate_cordon(mut spec: Value) -> Value {
     spec
 }
 
-fn failure_policy() -> Value {
-    let codes = [EXIT_NEW_VOLUME, EXIT_EMPTY_VOLUME, EXIT_DAMAGED];
+fn failure_policy(codes: &[i32]) -> Value {
     json!({"rules": [{"action": "FailJob", "onExitCodes": {"operator": "In", "values": codes}}]})
 }
 
@@ -182,27 +204,41 @@ pub(super) fn update_scripts(job_spec: &mut Value) {
             *stored = script(parts).into();
         }
     }
-    if !present(job_spec, "/podFailurePolicy") {
-        job_spec.set("podFailurePolicy", failure_policy());
+    Repository::of_job(job_spec).name_place(job_spec);
+
+    let policy = job_spec.field("podFailurePolicy");
+    if policy.is_null() || *policy == failure_policy(&FORMER_EXIT_CODES) {
+        job_spec.set("podFailurePolicy", failure_policy(&FINAL_EXIT_CODES));
     }
 }
 
-/// Sets a variable in all containers of a backup's Job.
+/// Sets a variable in all containers of a Job.
 pub fn set_variable(job_spec: &mut Value, name: &str, value: &str) {
+    put_variable(job_spec, &json!({"name": name, "value": value}));
+}
+
+/// Returns the value that [`set_variable`] has set.
+pub fn variable<'a>(job_spec: &'a Value, name: &str) -> Option<&'a str> {
+    let mut variables = list(job_spec, "/template/spec/containers/0/env").iter();
+    let found = variables.find(|variable| text(variable, "/name") == name)?;
+    found.field("value").as_str()
+}
+
+fn put_variable(job_spec: &mut Value, variable: &Value) {
     for (step, _) in STEPS {
         if let Some(container) = job_spec.pointer_mut(step) {
-            set_container_variable(container, name, value);
+            put_container_variable(container, variable);
         }
     }
 }
 
-fn set_container_variable(container: &mut Value, name: &str, value: &str) {
+fn put_container_variable(container: &mut Value, variable: &Value) {
     let mut variables = list(container, "/env").to_vec();
-    let variable = json!({"name": name, "value": value});
+    let name = text(variable, "/name");
 
     match variables.iter_mut().find(|old| text(old, "/name") == name) {
-        Some(old) => *old = variable,
-        None => variables.push(variable),
+        Some(old) => old.clone_from(variable),
+        None => variables.push(variable.clone()),
     }
     container.set("env", variables);
 }

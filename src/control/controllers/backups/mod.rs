@@ -4,14 +4,24 @@
 //!
 //! Invariants: each backup is tagged with its volume, and a Job refuses a volume that does not continue the earlier backups. A snapshot
 //! gets the tag `consistent` only when it is complete and has files. A backup's pod never keeps a claim from moving or being deleted.
+//! Backups are ordered by their numbers and Jobs by their revisions, never by a clock. A Job never removes the backup that it has made,
+//! and does not continue a fork unless a person says so. A cluster that may be a rehearsal writes to no other cluster's repository.
 
+mod identity;
 mod jobs;
 mod schedule;
 #[cfg(test)]
+mod script_tests;
+mod settings;
+#[cfg(test)]
 mod tests;
 
-pub use jobs::{Repository, claim_volume, container, inspection_job, job_spec, set_variable};
-pub use schedule::{current_job_spec, nodes_with_data};
+pub use jobs::{
+    Repository, claim_volume, container, inspection_job, job_spec, set_variable, variable,
+};
+pub use schedule::{CLUSTER, VOLUME, current_job_spec, nodes_with_data};
+pub(crate) use schedule::{exit_code, revision};
+pub use settings::Settings;
 
 use crate::action::{Action, Plan, Target};
 use crate::cluster_state::{Change, ClusterState, Key, ObjectId, PodView, key};
@@ -28,7 +38,7 @@ use coracle_replication::Record;
 use jiff::Timestamp;
 use k8s_openapi::Resource;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use schedule::{Schedule, annotation, exit_code};
+use schedule::{Schedule, annotation};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -48,7 +58,15 @@ impl Controller for BackupSchedules {
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
         let of_claim = |(namespace, claim): Key| (namespace, schedule_name(&claim));
+        let all = || {
+            state
+                .cron_jobs
+                .iter()
+                .map(|cron_job| key(&cron_job.metadata))
+                .collect()
+        };
         let mut keys: Vec<Key> = match change {
+            Change::Generation(_) => all(),
             Change::CronJob(diff) => diff.key().into_iter().collect(),
             Change::Job(diff) => diff.controllers(CronJob::KIND),
             Change::Claim(diff) => diff.key().map(of_claim).into_iter().collect(),
@@ -66,15 +84,14 @@ impl Controller for BackupSchedules {
             Change::Node(diff)
                 if diff.old.as_deref().map(readiness) != diff.new.as_deref().map(readiness) =>
             {
-                let all = state.cron_jobs.iter();
-                all.map(|cron_job| key(&cron_job.metadata)).collect()
+                all()
             }
             _ => Vec::new(),
         };
 
         keys.retain(|key| {
             let cron_job = state.cron_jobs.get(key);
-            cron_job.is_some_and(|cron_job| annotation(&cron_job.metadata, BACKUP_OF).is_some())
+            cron_job.is_some_and(|cron_job| is_schedule(cron_job))
         });
         keys
     }
@@ -94,10 +111,15 @@ impl Controller for BackupSchedules {
     }
 }
 
+pub(crate) fn is_schedule(cron_job: &CronJob) -> bool {
+    annotation(&cron_job.metadata, BACKUP_OF).is_some()
+}
+
 /// Whether a CronJob must not start a Job now. A run that is held starts as soon as it may.
 pub(crate) fn is_held(state: &ClusterState, cron_job: &CronJob) -> bool {
     Schedule::of(state, cron_job).is_some_and(|schedule| {
         !schedule.has_volume()
+            || schedule.missing_consent().is_some()
             || schedule.newer_job_spec().is_some()
             || schedule.jobs().any(|job| end_condition(job).is_none())
     })
@@ -155,12 +177,12 @@ fn update(cron_job: &CronJob, schedule: &Schedule<'_>) -> Option<Action> {
     })
 }
 
-/// A Job that was made for another volume would tag its backup wrongly, and its pod would keep the claim from being deleted.
+/// A Job that was made for another volume or generation would tag its backup wrongly, and its pod would keep the claim from being deleted.
 fn delete_obsolete_jobs(schedule: &Schedule<'_>) -> Vec<Action> {
     let is_obsolete = |job: &&Job| {
         end_condition(job).is_none()
             && job.metadata.deletion_timestamp.is_none()
-            && !schedule.is_for_this_volume(job)
+            && !schedule.is_current(job)
     };
     let obsolete = schedule.jobs().filter(is_obsolete);
     obsolete

@@ -1,12 +1,14 @@
 //! A CronJob that backs up a claim: the template that it should have, and why it waits.
 
-use super::jobs::{set_variable, update_scripts};
+use super::identity::Identity;
+use super::jobs::{set_variable, update_scripts, variable};
+use super::settings::Settings;
 use crate::cluster_state::{ClusterState, key};
 use crate::job::end_condition;
 use crate::node::readiness;
 use coracle_records::claim_backup::{
-    BACKUP_OF, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME, FILLED_VOLUME, PAUSING_CONTAINER,
-    Wait, final_exit_code,
+    BACKUP_INHERITED_FROM, BACKUP_OF, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_FORKED,
+    EXIT_NEW_VOLUME, FILLED_VOLUME, PAUSING_CONTAINER, Wait, final_exit_code,
 };
 use coracle_replication::Record;
 use jiff::Timestamp;
@@ -16,12 +18,17 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 /// The variable that names the PersistentVolume which a Job is meant for.
-const VOLUME: &str = "VOLUME";
+pub const VOLUME: &str = "VOLUME";
+/// The variable that names the cluster and its generation.
+pub const CLUSTER: &str = "CLUSTER";
+const VOLUME_ORIGIN: &str = "VOLUME_ORIGIN";
+const BACKED_UP: &str = "backed-up";
 const HOST_LABEL: &str = "kubernetes.io/hostname";
 
 pub struct Schedule<'a> {
     state: &'a ClusterState,
     cron_job: &'a CronJob,
+    identity: Option<Identity>,
     pub claim_name: &'a str,
     /// `None`: it is missing, or is being deleted.
     pub claim: Option<&'a PersistentVolumeClaim>,
@@ -45,6 +52,7 @@ impl<'a> Schedule<'a> {
         Some(Schedule {
             state,
             cron_job,
+            identity: Identity::of(state),
             claim_name,
             claim: claim.map(AsRef::as_ref),
             volume: volume.map(AsRef::as_ref),
@@ -53,7 +61,12 @@ impl<'a> Schedule<'a> {
 
     /// The `spec` that the template should have. `None`: it has that one.
     pub fn newer_job_spec(&self) -> Option<Value> {
-        let wanted = current_job_spec(self.cron_job, self.claim?);
+        let mut wanted = current_job_spec(self.cron_job, self.claim?);
+        if let Some(identity) = &self.identity {
+            let is_unconfirmed = if identity.is_unconfirmed { "yes" } else { "no" };
+            set_variable(&mut wanted, CLUSTER, &identity.tag);
+            set_variable(&mut wanted, "UNCONFIRMED", is_unconfirmed);
+        }
         (wanted != json!(self.cron_job.spec.job_template.spec)).then_some(wanted)
     }
 
@@ -64,10 +77,30 @@ impl<'a> Schedule<'a> {
         owned.filter(move |job: &&Job| job.metadata.namespace == *namespace)
     }
 
-    /// Whether the Job was made for the volume that the claim has now.
-    pub fn is_for_this_volume(&self, job: &Job) -> bool {
+    /// Whether the Job was made in this generation, and for the volume that the claim has now.
+    pub fn is_current(&self, job: &Job) -> bool {
         let volume = self.claim.and_then(bound_volume);
-        volume.is_some() && volume == volume_of_job(job)
+        volume.is_some() && volume == variable_of(job, VOLUME) && self.is_of_this_generation(job)
+    }
+
+    /// A Job of an earlier release names no cluster, and would not spare another cluster's repository.
+    fn is_of_this_generation(&self, job: &Job) -> bool {
+        self.identity.as_ref().is_none_or(|identity| {
+            variable_of(job, CLUSTER).map_or(!identity.is_unconfirmed, |tag| tag == identity.tag)
+        })
+    }
+
+    /// Why the repository may belong to a cluster that still lives. A backup that has succeeded here ends the doubt.
+    pub fn missing_consent(&self) -> Option<Wait> {
+        let identity = self.identity.as_ref()?;
+        let is_proof = |job: &Job| has_succeeded(job) && self.is_of_this_generation(job);
+        if identity.is_unconfirmed && !self.jobs().any(is_proof) {
+            return Some(Wait::Unconfirmed);
+        }
+
+        let origin = annotation(&self.cron_job.metadata, BACKUP_INHERITED_FROM)?;
+        (!identity.is_same_cluster(origin) && last_success(self.cron_job).is_none())
+            .then_some(Wait::Inherited)
     }
 
     pub fn has_volume(&self) -> bool {
@@ -81,25 +114,39 @@ impl<'a> Schedule<'a> {
         })
     }
 
-    /// Only a Job can tell whether a volume continues the repository's backups. Until one has run, the volume's age decides.
+    /// Only a Job can tell whether a volume continues the repository's backups. Until one has run, the last good Job's volume decides.
     pub fn wait(&self) -> Option<Wait> {
         let Some((claim, volume)) = self.claim.zip(self.volume).filter(|_| self.has_volume())
         else {
             return Some(Wait::NoVolume);
         };
 
+        if let Some(wait) = self.missing_consent() {
+            return Some(wait);
+        }
+
         let ended = self
             .jobs()
-            .filter(|job| end_condition(job).is_some() && self.is_for_this_volume(job));
-        let newest = ended.max_by_key(|job| created(&job.metadata));
-        match newest.and_then(exit_code) {
+            .filter(|job| end_condition(job).is_some() && self.is_current(job));
+        match ended.max_by_key(|job| revision(job)).and_then(exit_code) {
             Some(EXIT_NEW_VOLUME) => Some(Wait::NewVolume),
             Some(EXIT_EMPTY_VOLUME) => Some(Wait::EmptyVolume),
+            Some(EXIT_FORKED) => Some(Wait::Forked),
             Some(EXIT_DAMAGED) => None,
-            _ => {
-                let is_newer = created(&volume.metadata) > Some(last_success(self.cron_job)?);
-                (is_newer && !is_filled(claim)).then_some(Wait::NewVolume)
-            }
+            _ => (self.is_new(volume) && !is_filled(claim)).then_some(Wait::NewVolume),
+        }
+    }
+
+    /// Whether the last backup was made of another volume. Dates decide only if its Job is gone or names none.
+    fn is_new(&self, volume: &PersistentVolume) -> bool {
+        let last = self
+            .jobs()
+            .filter(|job| has_succeeded(job))
+            .max_by_key(|job| revision(job));
+        match last.and_then(|job| variable_of(job, VOLUME)) {
+            Some(name) => volume.metadata.name.as_deref() != Some(name),
+            None => last_success(self.cron_job)
+                .is_some_and(|success| created(&volume.metadata) > Some(success)),
         }
     }
 }
@@ -108,18 +155,25 @@ impl<'a> Schedule<'a> {
 pub fn current_job_spec(cron_job: &CronJob, claim: &PersistentVolumeClaim) -> Value {
     let mut spec = json!(cron_job.spec.job_template.spec);
     update_scripts(&mut spec);
+    set_variable(&mut spec, "SETTINGS", &Settings::of(&json!(cron_job)).tag());
     let Some(volume) = bound_volume(claim) else {
         return spec;
     };
 
-    // The second case vouches for backups by earlier releases, which name no volume.
-    let origin = match last_success(cron_job) {
+    // `BACKED_UP` vouches for backups by earlier releases, which name no volume. A template that has named a volume
+    // needs no dates for that.
+    let origin = match (variable(&spec, VOLUME), last_success(cron_job)) {
         _ if is_filled(claim) => "filled",
-        Some(success) if created(&claim.metadata) <= Some(success) => "backed-up",
+        (Some(known), _)
+            if known == volume && variable(&spec, VOLUME_ORIGIN) == Some(BACKED_UP) =>
+        {
+            BACKED_UP
+        }
+        (None, Some(success)) if created(&claim.metadata) <= Some(success) => BACKED_UP,
         _ => "unknown",
     };
     set_variable(&mut spec, VOLUME, volume);
-    set_variable(&mut spec, "VOLUME_ORIGIN", origin);
+    set_variable(&mut spec, VOLUME_ORIGIN, origin);
     spec
 }
 
@@ -150,10 +204,19 @@ pub fn annotation<'a>(metadata: &'a ObjectMeta, name: &str) -> Option<&'a str> {
     metadata.annotations.as_ref()?.get(name).map(String::as_str)
 }
 
-fn volume_of_job(job: &Job) -> Option<&str> {
+/// Orders finished Jobs whatever the clock did, because a Job's end is its last write.
+pub fn revision(job: &Job) -> Option<u64> {
+    job.metadata.resource_version.as_deref()?.parse().ok()
+}
+
+fn has_succeeded(job: &Job) -> bool {
+    end_condition(job).is_some_and(|end| end.type_ == "Complete")
+}
+
+fn variable_of<'a>(job: &'a Job, name: &str) -> Option<&'a str> {
     let pod = job.spec.as_ref()?.template.spec.as_ref()?;
     let mut variables = pod.containers.first()?.env.iter().flatten();
-    let variable = variables.find(|variable| variable.name == VOLUME)?;
+    let variable = variables.find(|variable| variable.name == name)?;
     variable.value.as_deref()
 }
 

@@ -5,7 +5,8 @@ use super::*;
 use crate::cron_job::CronJobs;
 use crate::storage::ReplicatedVolumes;
 use coracle_object::json_fields::{list, text};
-use coracle_records::claim_backup::FILLED_VOLUME;
+use coracle_records::claim_backup::{BACKUP_INHERITED_FROM, FILLED_VOLUME};
+use coracle_records::generation;
 use coracle_replication::{ANNOTATION, CopyState, DRIVER};
 
 const EARLY: &str = "2030-01-01T00:00:00Z";
@@ -62,7 +63,8 @@ impl Site {
     }
 
     fn plan(&self, controller: &dyn Controller, key: (&str, &str)) -> Vec<Action> {
-        let own = [&self.cron_job, &self.claim, &self.volume];
+        let system = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "kube-system", "uid": "site"}});
+        let own = [&system, &self.cron_job, &self.claim, &self.volume];
         let all = own.into_iter().chain(&self.nodes).chain(&self.others);
         let state = ClusterState::of(&all.cloned().collect::<Vec<_>>());
         let key = (key.0.to_owned(), key.1.to_owned());
@@ -124,6 +126,12 @@ impl Site {
         self.others.push(job);
     }
 
+    fn succeed(&mut self) {
+        self.add_job(None);
+        self.others.last_mut().unwrap()["status"]["conditions"] =
+            json!([{"type": "Complete", "status": "True"}]);
+    }
+
     fn replace_claim(&mut self, filled: Option<&str>) {
         self.claim["metadata"]["creationTimestamp"] = json!(LATE);
         self.claim["metadata"]["annotations"] =
@@ -139,7 +147,7 @@ fn a_schedule_waits_for_a_volume_that_is_new_or_lost() {
     type Event = fn(&mut Site);
     // The event; why the schedule waits, what its Jobs are told, and whether one starts.
     #[rustfmt::skip]
-    let table: [(Event, &str, &str, bool); 10] = [
+    let table: [(Event, &str, &str, bool); 12] = [
         (|_| {}, "", "backed-up", true),
         (|site| site.nodes[0] = node("a", "Unknown"), "", "backed-up", true),
         (|site| site.nodes.clear(), "no-volume", "backed-up", false),
@@ -148,6 +156,9 @@ fn a_schedule_waits_for_a_volume_that_is_new_or_lost() {
         (|site| site.replace_claim(Some("v")), "new-volume", "unknown", true),
         (|site| site.replace_claim(Some("w")), "", "filled", true),
         (|site| site.add_job(Some(20)), "new-volume", "backed-up", true),
+        (|site| site.add_job(Some(23)), "forked", "backed-up", true),
+        (|site| { site.succeed(); site.cron_job["status"]["lastSuccessfulTime"] = json!("2040-01-01T00:00:00Z"); site.replace_claim(None) },
+            "new-volume", "unknown", true),
         (|site| site.add_job(Some(21)), "empty-volume", "backed-up", true),
         (|site| { site.add_job(Some(20)); site.replace_claim(Some("w")) }, "", "filled", true),
     ];
@@ -187,6 +198,39 @@ fn earlier_scripts_are_replaced_before_a_job_starts_and_edited_ones_stay() {
     let edited = site.template().clone();
     site.settle();
     assert_eq!(*site.template(), edited);
+}
+
+#[test]
+fn a_rehearsal_makes_no_backup_until_it_is_confirmed() {
+    let mut site = Site::new();
+    site.add_job(None);
+    site.others.insert(
+        0,
+        json!({"apiVersion": "v1", "kind": "ConfigMap",
+        "metadata": {"name": generation::NAME, "namespace": generation::NAMESPACE},
+        "data": {generation::ID: "second", generation::UNCONFIRMED: "true"}}),
+    );
+    assert_eq!(site.settle(), "job None");
+    site.others.pop();
+    assert_eq!(site.annotation(BACKUP_WAITS), "unconfirmed");
+    assert!(!site.starts_a_job());
+
+    site.others[0]["data"][generation::UNCONFIRMED] = json!("false");
+    site.settle();
+    assert_eq!(variable(site.template(), CLUSTER), Some("site.second"));
+    assert!(site.starts_a_job());
+}
+
+#[test]
+fn a_restored_schedule_runs_only_in_its_own_cluster() {
+    for (origin, wait) in [("site", ""), ("site.first", ""), ("other", "inherited")] {
+        let mut site = Site::new();
+        site.cron_job["status"] = json!({});
+        site.cron_job["metadata"]["annotations"][BACKUP_INHERITED_FROM] = json!(origin);
+        site.settle();
+        assert_eq!(site.annotation(BACKUP_WAITS), wait);
+        assert_eq!(site.starts_a_job(), wait.is_empty());
+    }
 }
 
 #[test]

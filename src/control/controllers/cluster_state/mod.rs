@@ -184,6 +184,7 @@ cluster_state! {
     service_accounts ServiceAccount core::ServiceAccount, Scope::default();
     authorities Authority core::ConfigMap, name_scope(super::root_ca::NAME);
     pools Pool core::ConfigMap, name_scope(super::load_balancer::POOL.1);
+    generations Generation core::ConfigMap, name_scope(coracle_records::generation::NAME);
     volume_replacements Replacement core::ConfigMap, replacement_scope();
     cluster_roles ClusterRole rbac::ClusterRole, Scope::default();
     volumes Volume core::PersistentVolume, Scope::default();

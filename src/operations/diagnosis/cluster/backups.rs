@@ -8,9 +8,9 @@ use coracle_object::cron::{Cron, local_time_zone};
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, text};
 use coracle_object::time::age;
 use coracle_records::claim_backup::{
-    BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_NEW_VOLUME,
-    Wait, final_exit_code,
+    BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, FINAL_EXIT_CODES, Wait, final_exit_code,
 };
+use coracle_records::generation::CONFIRM_COMMAND;
 use serde_json::Value;
 
 /// How long after its time a backup may be missing: enough for a reboot or a failover.
@@ -29,10 +29,8 @@ pub fn schedule(cron_job: &Value) -> Option<Value> {
 /// Whether the Job has failed for a reason that its schedule shows, for as long as that lasts.
 pub fn is_explained_by_schedule(job: &Value, schedules: &[Value]) -> bool {
     let code = final_exit_code(text(condition(job, "Failed"), "/message"));
-    matches!(
-        code,
-        Some(EXIT_NEW_VOLUME | EXIT_EMPTY_VOLUME | EXIT_DAMAGED)
-    ) && schedules.iter().any(|schedule| owns(schedule, job))
+    code.is_some_and(|code| FINAL_EXIT_CODES.contains(&code))
+        && schedules.iter().any(|schedule| owns(schedule, job))
 }
 
 pub fn backup_problems(schedule: &Value, jobs: &[Value], now: i64) -> Vec<Problem> {
@@ -150,19 +148,39 @@ impl<'a> Facts<'a> {
             Wait::NoVolume => "the claim is gone, or no ready node has its data",
             Wait::NewVolume => "its volume is not the one of the earlier backups",
             Wait::EmptyVolume => "its volume has no files any more",
+            Wait::Forked => "they have forked, and the newest comes from another volume or cluster",
+            Wait::Unconfirmed => "this restored cluster may be a rehearsal",
+            Wait::Inherited => "another cluster may still write to their repository",
         };
         let cause = Cause::new(format!("the backups of claim {claim} wait: {why}"))
-            .said(&self.last_backup())
-            .mend("if the data is lost, restore it")
-            .command(self.command(&format!("volume restore {claim} --replace")));
+            .said(&self.last_backup());
+        let restore = format!("volume restore {claim} --replace");
+        let accept = self.command(&format!("volume backup {claim} --accept-volume"));
 
         let cause = match wait {
             Wait::NoVolume => cause
+                .mend("if the data is lost, restore it")
+                .command(self.command(&restore))
                 .mend("if the claim is no longer needed, delete its schedule, and the repository's password with it")
                 .command(self.command(&format!("delete cronjob {}", self.name))),
             Wait::NewVolume | Wait::EmptyVolume => cause
+                .mend("if the data is lost, restore it")
+                .command(self.command(&restore))
                 .mend("if the volume is right as it is, go on with it; the earlier backups are kept")
-                .command(self.command(&format!("volume backup {claim} --accept-volume"))),
+                .command(accept),
+            Wait::Forked => cause
+                .mend("see which volume and cluster each backup comes from")
+                .command(self.command(&format!("volume backups {claim}")))
+                .mend("only if the other side has the right data, restore its backup")
+                .command(self.command(&format!("{restore} --snapshot ID")))
+                .mend("stop the other cluster's backups, if there is one, and go on here; its backups are kept")
+                .command(accept),
+            Wait::Unconfirmed => cause
+                .mend("if this cluster replaces the original, say so")
+                .command(CONFIRM_COMMAND),
+            Wait::Inherited => cause
+                .mend("if no other cluster backs this claim up any more, take the repository over")
+                .command(accept),
         };
         // A volume is also away during a reboot or a restore.
         let may_pass = wait == Wait::NoVolume && (self.is_suspended || !self.is_overdue());
@@ -256,6 +274,8 @@ mod tests {
             (29, "no-volume", "", "BackupWaits Act"),
             (5, "new-volume", "", "BackupWaits Act"),
             (5, "empty-volume", "", "BackupWaits Act"),
+            (5, "forked", "", "BackupWaits Act"),
+            (5, "unconfirmed", "", "BackupWaits Act"),
             (5, "", "damaged", "BackupDamaged Act"),
         ];
         for (hour, wait, state, expected) in table {

@@ -19,9 +19,9 @@ coracle_node_health::codes! {
     /// - Fix: Check the CronJob `backup-CLAIM` and its Job, and run `coracle volume backup CLAIM`.
     /// - Section: Backups
     BackupOverdue,
-    /// Backups are suspended, because the volume is new, empty or lost.
+    /// Backups are suspended, because the volume is new, empty or lost, or the repository has forked or may belong to another cluster.
     /// - Severity: act; watch while the volume is offline and no backup is overdue
-    /// - Fix: Bring its node back, restore the claim, or run `coracle volume backup CLAIM --accept-volume`.
+    /// - Fix: Bring its node back, restore the claim, confirm a restored cluster, or run `coracle volume backup CLAIM --accept-volume`.
     /// - Section: Backups
     BackupWaits,
     /// The flash memory has used up its expected lifetime.

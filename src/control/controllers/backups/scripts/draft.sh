@@ -1,6 +1,7 @@
 # shellcheck shell=sh disable=SC2154
 # The first pass sends most of the data while the claim's pods run.
-# The controller sets VOLUME and VOLUME_ORIGIN, the kubelet VOLUME_RECREATED, and a person ACCEPT_VOLUME.
+# The controller sets VOLUME, VOLUME_ORIGIN, CLUSTER, UNCONFIRMED and SETTINGS. The kubelet sets VOLUME_RECREATED and
+# CLUSTER_TIME, and a person ACCEPT_VOLUME.
 
 # A stale lock is one of a dead process on this host, or one older than 30 minutes. Its process ID may be that of
 # `restic unlock` itself, so one try is not enough. Returns 11 if a lock stays.
@@ -37,16 +38,33 @@ list_written_files() {
   done
 }
 
+# Sets `number` and `tags`. The predecessors are the last backup, and those without a number whose date is still to come.
+link_to_chain() {
+  number=$((highest + 1))
+  tags=volume=$volume,number=$number${last:+,after=$last}${CLUSTER:+,cluster=$CLUSTER}${SETTINGS:+,settings=$SETTINGS}
+  for record in $dated; do
+    unpack "$record"
+    # shellcheck disable=SC3012 # dash and busybox compare strings.
+    [ -n "$its_number" ] || [ "$its_id" = "$last" ] || [ "${its_time%T*} ${its_time#*T}" \< "$CLUSTER_TIME" ] || tags=$tags,after=$its_id
+  done
+}
+
 newline='
 '
 volume=${VOLUME:-unknown}${VOLUME_RECREATED:++$VOLUME_RECREATED}
 open_repository
 read_backups
+link_to_chain
+
+if [ "$UNCONFIRMED" = yes ] && [ -n "$last" ] && [ "$last_cluster" != "$CLUSTER" ]; then
+  fail 24 "This cluster was restored on an empty board, and the original may still write to the repository, so no backup was made. If this cluster replaces it, run \`coracle snapshot confirm\`."
+fi
 
 may_be_empty=yes
 if [ -n "$good" ] && [ -z "$ACCEPT_VOLUME" ]; then
+  ! is_forked || fail 23 "The backups have forked: the newest, $last, was made of another volume or by another cluster, so no backup was made. Stop the other cluster's backups, if there is one. Then go on with \`coracle volume backup CLAIM --accept-volume\`, or take that data with \`coracle volume restore CLAIM --replace --snapshot $good\`."
   continues_backups || fail 20 "The earlier backups were made of another volume, so no backup was made. Restore the claim with \`coracle volume restore CLAIM --replace\`, or go on with \`coracle volume backup CLAIM --accept-volume\`."
-  [ -n "$last_is_empty" ] && [ "$last_volume" = "$volume" ] || may_be_empty=no
+  [ "$last_kind" = empty ] && [ "$last_volume" = "$volume" ] || may_be_empty=no
 fi
 [ $may_be_empty = yes ] || has_files /data || refuse_empty_volume
 
@@ -80,4 +98,4 @@ if [ -s /cache/written ]; then
     [ "$first $second $third" != "saved new snapshot" ] || snapshot=$fourth
   done < /cache/output
 fi
-echo "$volume $snapshot $may_be_empty $is_shared $own" > /cache/draft
+echo "$volume $snapshot $may_be_empty $is_shared $own $number $tags" > /cache/draft

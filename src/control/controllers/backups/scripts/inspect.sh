@@ -6,9 +6,11 @@ read_backups
 
 if [ -z "$good" ]; then
   echo no-backup
+elif is_forked && has_files /data; then
+  echo fork
 elif ! continues_backups; then
   echo new-volume
-elif [ -z "$last_is_empty" ] && ! has_files /data; then
+elif [ "$last_kind" = consistent ] && ! has_files /data; then
   echo empty-volume
 else
   echo intact

@@ -1,7 +1,7 @@
 # shellcheck shell=sh disable=SC2154
 # The last step makes the backup count, reads a part of the repository back, and only then removes older backups.
 # The arguments are restic's --keep-* options.
-read -r volume _ _ is_shared own_before < /cache/draft
+read -r volume _ _ is_shared own_before number tags < /cache/draft
 read -r kind snapshot < /cache/saved
 
 read_back() {
@@ -19,37 +19,29 @@ forget() {
   restic forget --quiet --retry-lock 10m "$@"
 }
 
-# Sets `days`: how far the options reach back, and at least a month.
-reach() {
-  days=30
-  for option; do
-    case $option in
-      --keep-daily=*) span=${option#*=} ;;
-      --keep-weekly=*) span=$((${option#*=} * 7)) ;;
-      --keep-monthly=*) span=$((${option#*=} * 31)) ;;
-      *) span=0 ;;
-    esac
-    [ "$span" -le "$days" ] || days=$span
-  done
-}
+[ "$is_shared" = yes ] || restic tag --quiet --retry-lock 10m --set "$kind,$tags" "$snapshot"
+read_backups
+[ "$own" -gt "$own_before" ] || fail 1 "The backup could not be tagged as $kind."
 
 if [ "$is_shared" = yes ]; then
   echo "Another host holds a lock, so reading back and removing older backups are left to the next backup."
 else
-  restic tag --quiet --retry-lock 10m --set "$kind,volume=$volume" "$snapshot"
-  read_backups
-  [ "$own" -gt "$own_before" ] || fail 1 "The backup could not be tagged as $kind."
   read_back
 
   if [ "$kind" = consistent ]; then
-    # Backups of this volume never push out those of an earlier one. These go by their age, except for the newest.
-    reach "$@"
-    [ "$other_good" -le 1 ] || forget --tag consistent --keep-tag "volume=$volume" --keep-within "${days}d" --keep-last $((own_good + 1))
-    forget --tag "consistent,volume=$volume" "$@"
+    read_policy "$@"
+    find_expired
+    # A person has put other options into the CronJob, which restic applies by date.
+    [ -z "$is_custom" ] || [ $# = 0 ] || forget --tag "consistent,volume=$volume" --keep-tag "number=$number" "$@"
   else
     echo "The claim has no files. This backup is restored only by its ID."
-    forget --tag empty --keep-last 1
+    find_older_empty
   fi
+  # shellcheck disable=SC2086
+  [ -z "$expired" ] || forget $expired
   forget --tag draft --unsafe-allow-remove-all --prune
 fi
-restic snapshots --no-lock --compact --latest 1 --tag "$kind,volume=$volume"
+
+# shellcheck disable=SC2086
+set -- $chain
+print_table "$1"

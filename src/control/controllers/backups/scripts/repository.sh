@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2034,SC2154
-# Reads a repository. Nothing here takes a lock, so no lock can stop it.
+# Opens a repository. Nothing here takes a lock, so no lock can stop it.
 
 # restic would wait a quarter of an hour for a server that is away.
 read_config() {
@@ -23,38 +23,6 @@ open_repository() {
   read_config && return
   code=$?
   [ $code = 12 ] || show /cache/init
-  fail $code "The repository cannot be opened."
-}
-
-# Sets `good`, `good_volume`: the newest backup with files. `last_volume`, `last_is_empty`: the newest, with or without.
-# `own`: how many were made of $volume; `own_good`, `other_good`: how many with files of that and of other volumes.
-# Backups by earlier releases name no volume, and may be empty in spite of their tag.
-read_backups() {
-  restic snapshots --no-lock --json --tag consistent --tag empty > /cache/backups
-  read -r backups < /cache/backups
-  good='' good_volume='' last_volume='' last_is_empty='' own=0 own_good=0 other_good=0
-  its_volume='' is_empty=''
-
-  # restic lists the oldest first, and `short_id` is the last field of each.
-  set -f
-  blanks=$IFS IFS=',[]{}'
-  for field in $backups; do
-    case $field in
-      '"volume='*) field=${field#*=}; its_volume=${field%\"} ;;
-      '"empty"' | '"total_files_processed":0') is_empty=yes ;;
-      '"short_id":'*) field=${field%\"}; count_backup "${field##*\"}" ;;
-    esac
-  done
-  IFS=$blanks
-  set +f
-}
-
-count_backup() {
-  [ "$its_volume" != "$volume" ] || own=$((own + 1))
-  if [ -z "$is_empty" ]; then
-    good=$1 good_volume=$its_volume
-    if [ "$its_volume" = "$volume" ]; then own_good=$((own_good + 1)); else other_good=$((other_good + 1)); fi
-  fi
-  last_volume=$its_volume last_is_empty=$is_empty
-  its_volume='' is_empty=''
+  [ -z "$DIRECTORY" ] || fail $code "The repository $DIRECTORY${RESTIC_REPOSITORY#/repository} cannot be opened on node $NODE."
+  fail $code "The repository cannot be opened from node $NODE."
 }

@@ -1,7 +1,7 @@
 # shellcheck shell=sh disable=SC2154
 # The second pass runs while the claim's pods are paused. restic stores its snapshot also if it cannot read files, so that is
 # a draft too, until the next step tags it.
-read -r volume parent may_be_empty is_shared _ < /cache/draft
+read -r _ parent may_be_empty is_shared _ _ tags < /cache/draft
 
 save() {
   back_up --parent "$1" --tag "$2" && return
@@ -17,5 +17,5 @@ has_files /data || kind=empty
 
 save "$parent" draft
 # `restic tag` needs the repository for itself. A further pass does not, and reads no file again.
-[ "$is_shared" = no ] || save "$snapshot" "$kind,volume=$volume"
+[ "$is_shared" = no ] || save "$snapshot" "$kind,$tags"
 echo "$kind $snapshot" > /cache/saved

@@ -116,8 +116,11 @@ impl Replacement<'_> {
         let schedule = self.key_of(&schedule_name(&self.request.claim));
         let schedule = self.state.cron_jobs.get(&schedule);
         let wait = schedule.and_then(|schedule| annotation(&schedule.metadata, BACKUP_WAITS));
-        let is_in_doubt =
-            self.request.source == Source::OldVolume && wait == Some(Wait::NewVolume.name());
+        let is_in_doubt = self.request.source == Source::OldVolume
+            && matches!(
+                wait.and_then(Wait::parse),
+                Some(Wait::NewVolume | Wait::Forked)
+            );
         self.progress.failure.is_none() && !is_in_doubt
     }
 
