@@ -2,7 +2,7 @@
 
 use crate::action::{Action, Target};
 use crate::cluster_state::ClusterState;
-use crate::{clock, job};
+use crate::{backups, clock, job};
 use coracle_client::recorder::Kind;
 use coracle_object::cron::Cron;
 use coracle_object::cron::schedule;
@@ -35,6 +35,14 @@ pub fn scheduled_time(cron_job: &str, job: &Job) -> Option<Timestamp> {
     exact.or_else(|| Timestamp::from_second(minute.checked_mul(60)?).ok())
 }
 
+/// Orders a CronJob's finished runs.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    backup_revision: Option<u64>,
+    is_past: bool,
+    time: Option<Timestamp>,
+}
+
 pub struct Children<'a> {
     cron_job: &'a CronJob,
     pub all: Vec<&'a Arc<Job>>,
@@ -64,7 +72,7 @@ impl<'a> Children<'a> {
     }
 
     /// Finished Jobs with this condition (`Complete` or `Failed`), oldest first.
-    pub fn finished(&self, end: &str) -> Vec<&'a Arc<Job>> {
+    pub fn finished(&self, end: &str, now: Timestamp) -> Vec<&'a Arc<Job>> {
         let is_one = |job: &&Arc<Job>| {
             job::end_condition(job).is_some_and(|condition| condition.type_ == end)
                 && job.metadata.deletion_timestamp.is_none()
@@ -73,9 +81,25 @@ impl<'a> Children<'a> {
         all.sort_by_key(|job| {
             let started = job.status.as_ref().and_then(|s| s.start_time.as_ref());
             let started = started.map(|at| at.0);
-            (started.is_none(), started, job.metadata.name.clone())
+            (
+                started.is_none(),
+                self.position(Some(job), started, now),
+                job.metadata.name.clone(),
+            )
         });
         all
+    }
+
+    /// A run with a time in the future was made before the clock was set back, and so before the others. Backups must keep their
+    /// order also after that time has come.
+    fn position(&self, job: Option<&Job>, time: Option<Timestamp>, now: Timestamp) -> Position {
+        Position {
+            backup_revision: job
+                .filter(|_| backups::is_schedule(self.cron_job))
+                .and_then(backups::revision),
+            is_past: time.is_some_and(|time| !clock::is_ahead(time, now)),
+            time,
+        }
     }
 
     /// The desired status. Started runs are read from the Jobs, so that a crash between creating a Job and writing the
@@ -99,12 +123,16 @@ impl<'a> Children<'a> {
         let succeeded = self.all.iter().filter_map(|job| {
             let done = job::end_condition(job).is_some_and(|end| end.type_ == "Complete");
             let at = job.status.as_ref()?.completion_time.as_ref()?;
-            done.then(|| at.clone())
+            done.then_some((Some(job.as_ref()), at.0))
         });
+        let recorded = old.last_successful_time.map(|at| (None, at.0));
+        let last_success = succeeded
+            .chain(recorded)
+            .max_by_key(|(job, at)| self.position(*job, Some(*at), now));
         CronJobStatus {
             active: Some(references).filter(|all| !all.is_empty()),
             last_schedule_time: self.last_schedule(cron, now).map(clock::to_time),
-            last_successful_time: succeeded.chain(old.last_successful_time).max(),
+            last_successful_time: last_success.map(|(_, at)| clock::to_time(at)),
         }
     }
 

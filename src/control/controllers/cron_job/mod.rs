@@ -73,7 +73,7 @@ impl Controller for CronJobs {
         if cron_job.metadata.deletion_timestamp.is_some() {
             return plan;
         }
-        delete_old_jobs(cron_job, spec, &children, &mut plan);
+        delete_old_jobs(cron_job, spec, &children, now, &mut plan);
         if spec.suspend == Some(true) {
             return plan;
         }
@@ -125,6 +125,7 @@ fn delete_old_jobs(
     cron_job: &CronJob,
     spec: &CronJobSpec,
     children: &Children<'_>,
+    now: Timestamp,
     plan: &mut Plan,
 ) {
     let about = Target::of::<CronJob>(&cron_job.metadata);
@@ -133,7 +134,7 @@ fn delete_old_jobs(
         ("Failed", spec.failed_jobs_history_limit.unwrap_or(1)),
     ];
     for (end, limit) in limits {
-        let finished = children.finished(end);
+        let finished = children.finished(end, now);
         let surplus = finished
             .len()
             .saturating_sub(usize::try_from(limit).unwrap_or(0));

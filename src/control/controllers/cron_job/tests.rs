@@ -278,6 +278,20 @@ fn old_jobs_are_deleted() {
 }
 
 #[test]
+fn the_run_after_a_clock_correction_is_the_newest() {
+    let schedule = cron_job(
+        json!({"successfulJobsHistoryLimit": 1, "suspend": true}),
+        json!({"lastScheduleTime": minute("09:00"), "lastSuccessfulTime": minute("09:00")}),
+    );
+    let mut objects = [schedule, job("09:00", "Complete"), job("01:00", "Complete")];
+    let expected = "status 09:00/01:00 []; delete 09:00";
+    assert_eq!(summary(&plan(&objects, "2026-01-01T01:01:00Z")), expected);
+
+    objects[0]["metadata"]["annotations"] = json!({coracle_records::claim_backup::BACKUP_OF: "c"});
+    assert_eq!(summary(&plan(&objects, "2026-01-01T09:01:00Z")), expected);
+}
+
+#[test]
 fn jobs_created_by_users_do_not_count() {
     let mut manual = job("00:10", "");
     manual["metadata"]["name"] = "mine".into();
