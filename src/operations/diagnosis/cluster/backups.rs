@@ -6,7 +6,7 @@ use crate::cause::Cause;
 use coracle_object::conditions::condition;
 use coracle_object::cron::{Cron, local_time_zone};
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, text};
-use coracle_object::time::age;
+use coracle_object::time::{age, unix_seconds};
 use coracle_records::claim_backup::{
     BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, FINAL_EXIT_CODES, Wait, final_exit_code,
 };
@@ -17,6 +17,31 @@ use serde_json::Value;
 const LATE_SECONDS: i64 = 3600;
 /// The same while a Job runs. It is beyond the Job's deadline.
 const LATE_SECONDS_RUNNING: i64 = 24 * 3600;
+
+/// A date further ahead than this was written by a wrong clock.
+const SKEW_SECONDS: i64 = 300;
+
+/// Says when a backup was made.
+pub fn backup_age(time: &str, now: i64) -> String {
+    match unix_seconds(time) {
+        Some(then) if then - now > SKEW_SECONDS => format!("dated in the future, {time}"),
+        then => format!("{} ago", age(time, now.max(then.unwrap_or(now)))),
+    }
+}
+
+/// Keeps only the Job that has ended last of each schedule. Revisions decide, because dates may be wrong.
+pub fn drop_earlier_runs(jobs: &mut Vec<Value>, schedules: &[Value]) {
+    let revision = |job: &Value| text(job, "/metadata/resourceVersion").parse::<u64>().ok();
+    for schedule in schedules {
+        let is_run = |job: &Value| owns(schedule, job) && has_ended(job);
+        let last = jobs
+            .iter()
+            .filter(|job| is_run(job))
+            .filter_map(revision)
+            .max();
+        jobs.retain(|job| !is_run(job) || revision(job) == last);
+    }
+}
 
 /// The CronJob without its large template, if it backs up a claim.
 pub fn schedule(cron_job: &Value) -> Option<Value> {
@@ -78,10 +103,6 @@ struct Facts<'a> {
 
 impl<'a> Facts<'a> {
     fn of(schedule: &'a Value, jobs: &[Value], now: i64) -> Facts<'a> {
-        let has_ended = |job: &Value| {
-            let ends = ["Complete", "Failed"].map(|end| text(condition(job, end), "/status"));
-            ends.contains(&"True")
-        };
         Facts {
             schedule,
             claim: annotation(schedule, BACKUP_OF).unwrap_or_default(),
@@ -100,10 +121,19 @@ impl<'a> Facts<'a> {
             .as_str()
     }
 
+    fn since(&self) -> &str {
+        let created = text(self.schedule, "/metadata/creationTimestamp");
+        self.last_success().unwrap_or(created)
+    }
+
+    /// How far the clock was set back behind the last backup, whose age is then unknown.
+    fn seconds_ahead(&self) -> i64 {
+        unix_seconds(self.since()).map_or(0, |since| since - self.now)
+    }
+
     /// The first scheduled time after the last good backup.
     fn due(&self) -> Option<i64> {
-        let created = text(self.schedule, "/metadata/creationTimestamp");
-        let since = self.last_success().unwrap_or(created).parse().ok()?;
+        let since = self.since().parse().ok()?;
         let cron = Cron::parse_with_default_zone(
             text(self.schedule, "/spec/schedule"),
             self.schedule.field(["spec", "timeZone"]).as_str(),
@@ -118,6 +148,10 @@ impl<'a> Facts<'a> {
         } else {
             LATE_SECONDS
         };
+        if self.seconds_ahead() > late {
+            return true;
+        }
+
         // A schedule that cannot be read, or has no next time, makes no backup either.
         self.due().map_or(!self.is_suspended, |due| {
             self.now.saturating_sub(due) > late
@@ -126,7 +160,13 @@ impl<'a> Facts<'a> {
 
     fn last_backup(&self) -> String {
         match self.last_success() {
-            Some(time) => format!("The last good backup was made {} ago.", age(time, self.now)),
+            Some(time) if self.seconds_ahead() > SKEW_SECONDS => format!(
+                "The last good backup is dated in the future, {time}, so its age is unknown."
+            ),
+            Some(time) => format!(
+                "The last good backup was made {}.",
+                backup_age(time, self.now)
+            ),
             None => "This schedule has made no backup yet.".to_owned(),
         }
     }
@@ -227,6 +267,11 @@ fn annotation<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
     object.field(["metadata", "annotations", name]).as_str()
 }
 
+fn has_ended(job: &Value) -> bool {
+    let ends = ["Complete", "Failed"].map(|end| text(condition(job, end), "/status"));
+    ends.contains(&"True")
+}
+
 fn owns(schedule: &Value, job: &Value) -> bool {
     text(job, "/metadata/ownerReferences/0/uid") == text(schedule, "/metadata/uid")
 }
@@ -265,6 +310,8 @@ mod tests {
         let table = [
             // The hour of the second day is 24. A backup is due at 27.
             (27, "", "", ""),
+            (3, "", "", ""),
+            (-9000, "", "", "BackupOverdue Act"),
             (29, "", "", "BackupOverdue Act"),
             (5, "", "never", "BackupOverdue Act"),
             (29, "", "running", ""),

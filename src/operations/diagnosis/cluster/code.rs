@@ -14,7 +14,7 @@ coracle_node_health::codes! {
     ///   files: it cuts the damaged parts out of them, and a restore of such a backup reports no error.
     /// - Section: Backups
     BackupDamaged,
-    /// A scheduled backup is an hour late, or a day late while one is running, or its schedule has no next time.
+    /// A scheduled backup is an hour late, or a day late while one is running, or its schedule has no next time, or the last one is dated in the future.
     /// - Severity: act; watch if the CronJob is suspended
     /// - Fix: Check the CronJob `backup-CLAIM` and its Job, and run `coracle volume backup CLAIM`.
     /// - Section: Backups

@@ -3,7 +3,7 @@
 use super::reader::each;
 use coracle_client::{Client, ClientError, object_path};
 use coracle_object::json_fields::{Fields, text};
-use coracle_object::time::{age, human_duration};
+use coracle_object::time::human_duration;
 use coracle_records::claim_backup::BACKUP_OF;
 use coracle_replication::{ANNOTATION, CopyState, Record};
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ impl VolumeState {
 
     pub fn backup_age(&self, now: i64) -> String {
         match &self.last_backup {
-            Some(time) => format!("{} ago", age(time, now)),
+            Some(time) => super::backups::backup_age(time, now),
             None if self.has_backups => "never".to_owned(),
             None => "not set up".to_owned(),
         }

@@ -150,6 +150,7 @@ impl Reader<'_> {
             self.problems
                 .extend(backup_problems(schedule, &jobs, self.now));
         }
+        backups::drop_earlier_runs(&mut jobs, schedules);
         jobs.retain(|job| {
             !is_explained_by_schedule(job, schedules)
                 && !replacements::is_reported_by_operation(job)
