@@ -1,21 +1,18 @@
 //! `coracle volume backup` and `backups`. The Jobs themselves are in `controllers/backups/`.
 
-use super::job::{CLAIM, CRON_JOB, IMAGE, JOB, Objects, POD, SECRET, VOLUME, owned_by};
+use super::job::{CLAIM, IMAGE, JOB, Objects, SECRET, owned_by};
 use super::rest_server;
+use super::schedule::{self, schedule_of};
+use super::search::{self, Extent, Miss, ReadyNodes};
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
-use coracle_client::{ClientError, ListParams};
-use coracle_controllers::backups::{self, current_job_spec, nodes_with_data, set_variable};
-use coracle_diagnosis::gather::events;
-use coracle_object::conditions::condition;
+use coracle_controllers::backups::{self, Settings, current_job_spec, set_variable};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_records::claim_backup::{
-    BACKUP_OF, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX, object_name, schedule_name,
+    BACKUP_WAITS, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX, Wait, schedule_name,
 };
-use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// Passed on from the environment of the command.
 const CREDENTIALS: [&str; 5] = [
@@ -27,14 +24,15 @@ const CREDENTIALS: [&str; 5] = [
 ];
 /// How often a backup that a person waits for tries for half a minute to get another host's lock.
 const LOCK_TRIES: &str = "2";
-const MOUNT_POLL: Duration = Duration::from_secs(1);
+/// The last, daily, weekly and monthly backups that are kept.
+const KEEP_DEFAULT: [u32; 4] = [3, 7, 4, 6];
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct Place {
     /// Where the backups are: s3:https://HOST/BUCKET/FOLDER (with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the
     /// environment), rest:URL, or a directory of the node. Without it: where the claim's schedule puts them.
     #[arg(long, requires = "password_file")]
-    repository: Option<String>,
+    pub(super) repository: Option<String>,
     /// Its first line encrypts the backups. Keep it outside the cluster too.
     #[arg(long, value_name = "FILE", requires = "repository")]
     password_file: Option<PathBuf>,
@@ -55,29 +53,64 @@ pub struct BackupArgs {
     #[command(flatten)]
     place: Place,
     /// When, as in a CronJob.
-    #[arg(long, default_value = "0 3 * * *", requires = "repository")]
+    #[arg(long, default_value = Settings::SCHEDULE_DEFAULT, requires = "repository")]
     schedule: String,
     /// How many of the newest backups are kept.
-    #[arg(long, default_value_t = 3, requires = "repository", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = KEEP_DEFAULT[0], requires = "repository", value_parser = clap::value_parser!(u32).range(1..))]
     keep_last: u32,
     /// For how many days one is kept.
-    #[arg(long, default_value_t = 7, requires = "repository")]
+    #[arg(long, default_value_t = KEEP_DEFAULT[1], requires = "repository")]
     keep_daily: u32,
     /// For how many weeks one is kept.
-    #[arg(long, default_value_t = 4, requires = "repository")]
+    #[arg(long, default_value_t = KEEP_DEFAULT[2], requires = "repository")]
     keep_weekly: u32,
     /// For how many months one is kept.
-    #[arg(long, default_value_t = 6, requires = "repository")]
+    #[arg(long, default_value_t = KEEP_DEFAULT[3], requires = "repository")]
     keep_monthly: u32,
     /// A backup fails rather than pause the claim's pods for longer.
     #[arg(long, default_value_t = PAUSE_SECONDS_DEFAULT, requires = "repository", value_parser = clap::value_parser!(u64).range(1..=PAUSE_SECONDS_MAX))]
     pause_seconds: u64,
     /// How much of the repository each backup reads back and verifies: a size such as 500M, a share such as 5%, or 0.
-    #[arg(long, default_value = "32M", value_name = "AMOUNT", requires = "repository", value_parser = parse_read_back)]
+    #[arg(long, default_value = Settings::READ_BACK_DEFAULT, value_name = "AMOUNT", requires = "repository", value_parser = parse_read_back)]
     read_back: String,
-    /// Go on with the claim's volume, although it is empty or not the one of the earlier backups. Those are kept.
+    /// Go on with the claim's volume, although it is empty, or the earlier backups come from another volume or cluster. Those are kept.
     #[arg(long)]
     accept_volume: bool,
+}
+
+impl BackupArgs {
+    fn settings(&self) -> Settings {
+        Settings {
+            schedule: self.schedule.clone(),
+            time_zone: None,
+            keep: keep_rules([
+                self.keep_last,
+                self.keep_daily,
+                self.keep_weekly,
+                self.keep_monthly,
+            ]),
+            pause_seconds: self.pause_seconds,
+            read_back: self.read_back.clone(),
+        }
+    }
+}
+
+pub fn default_settings() -> Settings {
+    Settings {
+        schedule: Settings::SCHEDULE_DEFAULT.to_owned(),
+        time_zone: None,
+        keep: keep_rules(KEEP_DEFAULT),
+        pause_seconds: PAUSE_SECONDS_DEFAULT,
+        read_back: Settings::READ_BACK_DEFAULT.to_owned(),
+    }
+}
+
+fn keep_rules(counts: [u32; 4]) -> Vec<String> {
+    let periods = ["last", "daily", "weekly", "monthly"].into_iter();
+    periods
+        .zip(counts)
+        .map(|(period, count)| format!("{period}={count}"))
+        .collect()
 }
 
 fn parse_read_back(amount: &str) -> Result<String, &'static str> {
@@ -174,6 +207,10 @@ impl Repository {
             "a claim of another namespace needs --repository and --password-file"
         );
 
+        Repository::of_schedule(objects, claim).await
+    }
+
+    async fn of_schedule(objects: Objects<'_>, claim: &str) -> Result<Repository, anyhow::Error> {
         let schedule = schedule_of(objects, claim).await?;
         let secret = objects.get(SECRET, &schedule_name(claim)).await?;
         Ok(Repository {
@@ -184,51 +221,6 @@ impl Repository {
 
     pub(super) fn restore_job(&self, secret: &str, snapshot: &str, claim: &str) -> Value {
         self.location.restore_job(secret, snapshot, claim)
-    }
-
-    /// Runs a Job that needs no claim on the first of the nodes that has the repository's directory, or without any on some node.
-    async fn run(
-        &self,
-        objects: Objects<'_>,
-        name: &str,
-        mut spec: Value,
-        nodes: &[String],
-    ) -> Result<String, anyhow::Error> {
-        // In case this command is cut off.
-        spec.set("ttlSecondsAfterFinished", 60);
-        let directory = self.location.directory.as_ref();
-        let Some(directory) = directory.filter(|_| !nodes.is_empty()) else {
-            let output = self.run_once(objects, name, &spec).await?;
-            return output.context("the pod's node does not have the repository's directory");
-        };
-
-        for node in nodes {
-            spec.set(["template", "spec", "nodeName"], node.as_str());
-            if let Some(output) = self.run_once(objects, name, &spec).await? {
-                return Ok(output);
-            }
-        }
-        bail!("there is no directory {directory} on {}", nodes.join(", "))
-    }
-
-    /// Returns the Job's output, or `None` if its pod cannot mount the directory. Its Secret has its name.
-    async fn run_once(
-        &self,
-        objects: Objects<'_>,
-        name: &str,
-        spec: &Value,
-    ) -> Result<Option<String>, anyhow::Error> {
-        objects.delete(JOB, name).await?;
-        let job = json!({"metadata": {"name": name}, "spec": spec});
-        let job = objects.create(JOB, &job).await?;
-        self.store(objects, &job).await?;
-
-        let output = tokio::select! {
-            output = objects.finish(&job) => output.map(Some),
-            failed = await_failed_mount(objects, &job) => failed.map(|()| None),
-        };
-        objects.delete(JOB, name).await?;
-        output
     }
 
     /// Stores the Secret under the name of its owner.
@@ -274,76 +266,6 @@ fn server_variables(base: &str, namespace: &str, claim: &str) -> Vec<(&'static s
     variables
 }
 
-async fn schedule_of(objects: Objects<'_>, claim: &str) -> Result<Value, anyhow::Error> {
-    let found = objects.find(CRON_JOB, &schedule_name(claim)).await?;
-    let found =
-        found.filter(|cron_job| cron_job.field(["metadata", "annotations", BACKUP_OF]) == claim);
-    found.with_context(|| {
-        format!("claim {claim} has no schedule of backups; give --repository and --password-file")
-    })
-}
-
-async fn await_failed_mount(objects: Objects<'_>, job: &Value) -> Result<(), anyhow::Error> {
-    let uid = text(job, "/metadata/uid");
-    let labels = format!("batch.kubernetes.io/controller-uid={uid}");
-    loop {
-        tokio::time::sleep(MOUNT_POLL).await;
-        for pod in objects.list(POD, &labels).await? {
-            let uid = text(&pod, "/metadata/uid");
-            let selector = format!("involvedObject.uid={uid},reason=FailedMount");
-            let failures = events(&objects.0.client, &objects.0.namespace, &selector).await;
-            if !failures.is_empty() {
-                return Ok(());
-            }
-        }
-    }
-}
-
-/// The ready nodes. Both lists are empty for a user who may not read nodes and volumes.
-#[derive(Default)]
-struct ReadyNodes {
-    with_data: Vec<String>,
-    others: Vec<String>,
-    /// The claim's data is tied to nodes, and none of them is ready.
-    is_data_away: bool,
-}
-
-impl ReadyNodes {
-    async fn of(objects: Objects<'_>, claim: &Value) -> Result<ReadyNodes, anyhow::Error> {
-        let reading = async {
-            let everything = ListParams::default();
-            let (nodes, _) = objects.0.client.list::<Node>(None, &everything).await?;
-            let volume = match text(claim, "/spec/volumeName") {
-                "" => None,
-                name => objects.find(VOLUME, name).await?,
-            };
-            Ok::<_, ClientError>((nodes, volume))
-        };
-        let (nodes, volume) = match reading.await {
-            Err(error) if error.code() == Some(403) => return Ok(ReadyNodes::default()),
-            read => read?,
-        };
-
-        let is_ready = |node: &Node| text(condition(&json!(node), "Ready"), "/status") == "True";
-        let ready = nodes.into_iter().filter(is_ready);
-        let mut others: Vec<String> = ready.filter_map(|node| node.metadata.name).collect();
-        let holders = match volume {
-            Some(volume) => nodes_with_data(&serde_json::from_value(volume)?),
-            None => Some(Vec::new()),
-        };
-
-        let is_tied = holders.is_some();
-        let mut with_data = holders.unwrap_or_default();
-        with_data.retain(|node| others.contains(node));
-        others.retain(|node| !with_data.contains(node));
-        Ok(ReadyNodes {
-            is_data_away: is_tied && with_data.is_empty(),
-            with_data,
-            others,
-        })
-    }
-}
-
 /// Sets the schedule if a repository is given, and makes a backup now.
 pub async fn back_up(objects: Objects<'_>, args: &BackupArgs) -> Result<(), anyhow::Error> {
     let name = &args.claim;
@@ -363,16 +285,52 @@ pub async fn back_up(objects: Objects<'_>, args: &BackupArgs) -> Result<(), anyh
     );
 
     if let Some(repository) = Repository::at(&args.place, &objects.0.namespace, name)? {
-        // The backup runs on the first node, so that one must have the directory.
-        let first = nodes.with_data.get(..1).unwrap_or(&nodes.others);
-        set_schedule(objects, args, &repository, first).await?;
+        schedule::set(objects, name, &args.settings(), &repository, &nodes).await?;
     }
 
-    let schedule = schedule_of(objects, name).await?;
+    let miss = match run_backup(objects, args, &claim).await {
+        Err(error) if error.is::<Miss>() => error,
+        result => return result,
+    };
+
+    // The disk or the claim has moved. A claim that no pod uses can be read on any node with a copy.
+    let repository = Repository::of_schedule(objects, name).await?;
+    let found = repository
+        .search(objects, name, &nodes.all(), Extent::FirstNode)
+        .await?;
+    let Some(node) = found.nodes.first() else {
+        return Err(miss);
+    };
+    let result = if schedule::prefer_node(objects, name, node).await? {
+        run_backup(objects, args, &claim).await
+    } else {
+        Err(miss)
+    };
+    match result {
+        Err(error) if error.is::<Miss>() => bail!(
+            "{error}\nThe repository is on node {node}, but a backup runs where the claim is in use. Move the claim's pods or the disk, or use a repository that all nodes reach."
+        ),
+        result => result,
+    }
+}
+
+async fn run_backup(
+    objects: Objects<'_>,
+    args: &BackupArgs,
+    claim: &Value,
+) -> Result<(), anyhow::Error> {
+    let name = &args.claim;
+    let schedule = schedule::when_current(objects, claim).await?;
+    let wait = schedule.field(["metadata", "annotations", BACKUP_WAITS]);
+    ensure!(
+        args.accept_volume || wait != Wait::Inherited.name(),
+        "another cluster may still write to the repository of claim {name}; if none does, take it over with --accept-volume"
+    );
+
     let metadata = json!({"generateName": format!("{}-", schedule_name(name)), "ownerReferences": owned_by(&schedule)});
     let mut spec = current_job_spec(
         &serde_json::from_value(schedule)?,
-        &serde_json::from_value(claim)?,
+        &serde_json::from_value(claim.clone())?,
     );
     spec.set("backoffLimit", 0);
     spec.set("activeDeadlineSeconds", Value::Null);
@@ -383,81 +341,31 @@ pub async fn back_up(objects: Objects<'_>, args: &BackupArgs) -> Result<(), anyh
 
     let job = json!({"metadata": metadata, "spec": spec});
     let job = objects.create(JOB, &job).await?;
-    print!("{}", objects.finish(&job).await?);
-    Ok(())
-}
-
-/// Changes nothing unless the repository opens: the schedule's Secret may be the only record of the right password.
-async fn set_schedule(
-    objects: Objects<'_>,
-    args: &BackupArgs,
-    repository: &Repository,
-    nodes: &[String],
-) -> Result<(), anyhow::Error> {
-    let name = schedule_name(&args.claim);
-    let old = objects.find(CRON_JOB, &name).await?;
-    let old_secret = objects.find(SECRET, &name).await?;
-    let is_taken = old.as_ref().is_some_and(|old| {
-        old.field(["metadata", "annotations", BACKUP_OF]) != args.claim.as_str()
-    }) || old_secret
-        .is_some_and(|old| text(&old, "/metadata/ownerReferences/0/name") != name);
-    ensure!(
-        !is_taken,
-        "a CronJob or a Secret named {name} serves something else"
-    );
-
-    let trial = object_name("open-backups", &args.claim);
-    let spec = repository.location.create_job(&trial);
-    let opened = repository.run(objects, &trial, spec, nodes).await;
-    opened.context("the schedule was not changed")?;
-
-    // Running Jobs would mix two repositories, and failed ones tell of the earlier settings.
-    if let Some(old) = old {
-        for job in objects.list(JOB, "").await? {
-            if text(&job, "/metadata/ownerReferences/0/uid") == text(&old, "/metadata/uid")
-                && text(condition(&job, "Complete"), "/status") != "True"
-            {
-                objects.delete(JOB, text(&job, "/metadata/name")).await?;
-            }
-        }
+    let output = search::finish(objects, &job).await;
+    if let Err(error) = &output
+        && let Some(Miss::NoDirectory { .. }) = error.downcast_ref()
+    {
+        // It would wait for the directory and hold the schedule. As a failed Job, it shows in `coracle status`.
+        let deadline = json!({"spec": {"activeDeadlineSeconds": 1}});
+        objects
+            .patch(JOB, text(&job, "/metadata/name"), &deadline)
+            .await?;
     }
-
-    let schedule = objects.put(CRON_JOB, &cron_job(args, repository)).await?;
-    repository.store(objects, &schedule).await?;
-    println!(
-        "CronJob {name} makes backups at \"{}\". One is made now.",
-        args.schedule
-    );
+    print!("{}", output?);
     Ok(())
-}
-
-fn cron_job(args: &BackupArgs, repository: &Repository) -> Value {
-    let keep = [
-        ("last", args.keep_last),
-        ("daily", args.keep_daily),
-        ("weekly", args.keep_weekly),
-        ("monthly", args.keep_monthly),
-    ];
-    let keep = keep.map(|(period, count)| format!("--keep-{period}={count}"));
-    let location = &repository.location;
-    let mut spec = location.backup_job(&args.claim, &keep, args.pause_seconds);
-    set_variable(&mut spec, "READ_BACK", &args.read_back);
-
-    json!({
-        "metadata": {"name": schedule_name(&args.claim), "annotations": {BACKUP_OF: args.claim}},
-        "spec": {"schedule": args.schedule, "concurrencyPolicy": "Forbid", "successfulJobsHistoryLimit": 1, "jobTemplate": {"spec": spec}},
-    })
 }
 
 pub async fn list_backups(objects: Objects<'_>, source: &SourceArgs) -> Result<(), anyhow::Error> {
     let repository = Repository::of(objects, source).await?;
     let claim = objects.find(CLAIM, &source.claim).await?;
-    // Mounting the claim would also find a node with the directory, but hangs if the volume is lost.
     let nodes = ReadyNodes::of(objects, &claim.unwrap_or_default()).await?;
-    let nodes = [nodes.with_data, nodes.others].concat();
 
-    let name = object_name("list-backups", &source.claim);
-    let spec = repository.location.list_job(&name);
-    print!("{}", repository.run(objects, &name, spec, &nodes).await?);
+    let found = repository
+        .search(objects, &source.claim, &nodes.all(), Extent::FirstNode)
+        .await?;
+    if let Some(node) = found.nodes.first() {
+        eprintln!("The repository is on node {node}.");
+    }
+    print!("{}", found.listing.table);
     Ok(())
 }

@@ -8,6 +8,8 @@ mod repairs;
 mod replace;
 mod rest_server;
 mod restore;
+mod schedule;
+mod search;
 
 use anyhow::Context;
 use clap::Subcommand;

@@ -1,0 +1,236 @@
+//! Creates and reads the CronJob that backs up a claim, and its Secret.
+
+use super::backup::{Repository, default_settings};
+use super::job::{CRON_JOB, JOB, Objects, POLL, SECRET};
+use super::search::{Extent, Found, Miss, ReadyNodes, one_of};
+use anyhow::{Context, bail, ensure};
+use coracle_controllers::backups::{self, Settings, VOLUME, variable};
+use coracle_object::conditions::condition;
+use coracle_object::json_fields::{Fields, FieldsMut, text};
+use coracle_records::claim_backup::{
+    BACKUP_INHERITED_FROM, BACKUP_OF, BACKUP_WAITS, Wait, object_name, schedule_name,
+};
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+pub const JOB_SPEC: [&str; 3] = ["spec", "jobTemplate", "spec"];
+const PREFERRED_NODES: [&str; 8] = [
+    "spec",
+    "jobTemplate",
+    "spec",
+    "template",
+    "spec",
+    "affinity",
+    "nodeAffinity",
+    "preferredDuringSchedulingIgnoredDuringExecution",
+];
+/// A leader of release 0.1.0 never updates a schedule.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub async fn schedule_of(objects: Objects<'_>, claim: &str) -> Result<Value, anyhow::Error> {
+    let found = objects.find(CRON_JOB, &schedule_name(claim)).await?;
+    let found =
+        found.filter(|cron_job| cron_job.field(["metadata", "annotations", BACKUP_OF]) == claim);
+    found.with_context(|| {
+        format!("claim {claim} has no schedule of backups; give --repository and --password-file")
+    })
+}
+
+/// Returns the schedule once the leader has updated it for the claim's volume. Only the leader knows the cluster's identity.
+pub async fn when_current(objects: Objects<'_>, claim: &Value) -> Result<Value, anyhow::Error> {
+    let began = Instant::now();
+    loop {
+        let schedule = schedule_of(objects, text(claim, "/metadata/name")).await?;
+        let is_current =
+            variable(schedule.field(JOB_SPEC), VOLUME) == Some(text(claim, "/spec/volumeName"));
+        if is_current || began.elapsed() > UPDATE_TIMEOUT {
+            return Ok(schedule);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Changes nothing unless the repository opens: the schedule's Secret may be the only record of the right password.
+pub async fn set(
+    objects: Objects<'_>,
+    claim: &str,
+    settings: &Settings,
+    repository: &Repository,
+    nodes: &ReadyNodes,
+) -> Result<(), anyhow::Error> {
+    let old = find_own(objects, claim).await?;
+    let opened = open_or_create(objects, claim, repository, nodes, old.as_ref()).await;
+    let preferred = opened.context("the schedule was not changed")?;
+
+    // Running Jobs would mix two repositories, and failed ones tell of the earlier settings.
+    if let Some(old) = old {
+        for job in objects.list(JOB, "").await? {
+            if text(&job, "/metadata/ownerReferences/0/uid") == text(&old, "/metadata/uid")
+                && text(condition(&job, "Complete"), "/status") != "True"
+            {
+                objects.delete(JOB, text(&job, "/metadata/name")).await?;
+            }
+        }
+    }
+
+    store(
+        objects,
+        settings.cron_job(claim, &repository.location),
+        repository,
+        &preferred,
+    )
+    .await?;
+    println!(
+        "CronJob {} makes backups at \"{}\". One is made now.",
+        schedule_name(claim),
+        settings.schedule
+    );
+    Ok(())
+}
+
+/// Returns the node with the repository, if that is a directory.
+async fn open_or_create(
+    objects: Objects<'_>,
+    claim: &str,
+    repository: &Repository,
+    nodes: &ReadyNodes,
+    old: Option<&Value>,
+) -> Result<Vec<String>, anyhow::Error> {
+    let name = object_name("open-backups", claim);
+    let spec = repository.location.create_job(&name);
+    let directory = &repository.location.directory;
+    if directory.is_none() || nodes.all().is_empty() {
+        repository.run(objects, &name, &spec, None).await?;
+        return Ok(Vec::new());
+    }
+
+    // After the claim has moved, a second repository would grow unnoticed in an empty mount point. If the search fails, the
+    // next Job meets the same error or creates the repository.
+    let is_known = old.is_some_and(|old| {
+        backups::Repository::of_job(old.field(JOB_SPEC)).directory == *directory
+    });
+    if is_known
+        && let Ok(found) = repository
+            .search(objects, claim, &nodes.all(), Extent::FirstNode)
+            .await
+    {
+        return Ok(found.nodes);
+    }
+
+    // The backup runs on the claim's first node, so that one must have the directory.
+    let mut misses = Vec::new();
+    for node in nodes.with_data.get(..1).unwrap_or(&nodes.others) {
+        match repository.run(objects, &name, &spec, Some(node)).await {
+            Ok(_) => return Ok(vec![node.clone()]),
+            Err(error) => misses.push(error.downcast::<Miss>()?.to_string()),
+        }
+    }
+    bail!("{}", misses.join("\n"))
+}
+
+/// Brings back the schedule that has made a restored claim's backups.
+pub async fn resume(
+    objects: Objects<'_>,
+    claim: &str,
+    repository: &Repository,
+    found: &Found,
+) -> Result<(), anyhow::Error> {
+    if find_own(objects, claim).await?.is_some() {
+        return Ok(());
+    }
+
+    let settings = found.listing.settings.clone().unwrap_or_else(|| {
+        eprintln!(
+            "These backups do not record their schedule and retention, so the defaults apply."
+        );
+        default_settings()
+    });
+    let mut cron_job = settings.cron_job(claim, &repository.location);
+    let origin = found.listing.cluster.as_deref().unwrap_or("unknown");
+    cron_job.set(["metadata", "annotations", BACKUP_INHERITED_FROM], origin);
+    store(objects, cron_job, repository, &found.nodes).await
+}
+
+/// Says whether a restored claim is backed up from now on.
+pub async fn describe(objects: Objects<'_>, claim: &Value) -> Result<String, anyhow::Error> {
+    let name = text(claim, "/metadata/name");
+    let command = format!("coracle volume backup {name} -n {}", objects.0.namespace);
+    let found = objects.find(CRON_JOB, &schedule_name(name)).await?;
+    if found.is_none_or(|found| found.field(["metadata", "annotations", BACKUP_OF]) != name) {
+        return Ok(format!(
+            "Claim {name} has no backups of its own. To set them up: {command} --repository PLACE --password-file FILE"
+        ));
+    }
+
+    let schedule = when_current(objects, claim).await?;
+    let wait = schedule
+        .field(["metadata", "annotations", BACKUP_WAITS])
+        .as_str();
+    Ok(match wait.and_then(Wait::parse) {
+        Some(Wait::Inherited) => format!(
+            "Its backups wait, because another cluster may still write to the repository. If none does: {command} --accept-volume"
+        ),
+        Some(_) => "Its backups wait; `coracle status` says why.".to_owned(),
+        None if schedule.field(["spec", "suspend"]) == true => {
+            "Its schedule of backups is suspended.".to_owned()
+        }
+        None => format!(
+            "CronJob {} makes backups at \"{}\".",
+            schedule_name(name),
+            text(&schedule, "/spec/schedule")
+        ),
+    })
+}
+
+/// Lets backups run on this node whenever the claim allows it. Returns whether that is a change.
+pub async fn prefer_node(
+    objects: Objects<'_>,
+    claim: &str,
+    node: &str,
+) -> Result<bool, anyhow::Error> {
+    let wanted = preference(&[node.to_owned()]);
+    if *schedule_of(objects, claim).await?.field(PREFERRED_NODES) == wanted {
+        return Ok(false);
+    }
+
+    let mut patch = Value::Null;
+    patch.set(PREFERRED_NODES, wanted);
+    objects
+        .patch(CRON_JOB, &schedule_name(claim), &patch)
+        .await?;
+    Ok(true)
+}
+
+fn preference(nodes: &[String]) -> Value {
+    json!([{"weight": 100, "preference": {"matchExpressions": [one_of(nodes)]}}])
+}
+
+/// Returns the claim's CronJob. Fails if its name or that of its Secret is taken.
+async fn find_own(objects: Objects<'_>, claim: &str) -> Result<Option<Value>, anyhow::Error> {
+    let name = schedule_name(claim);
+    let cron_job = objects.find(CRON_JOB, &name).await?;
+    let secret = objects.find(SECRET, &name).await?;
+
+    let is_taken = cron_job
+        .as_ref()
+        .is_some_and(|old| old.field(["metadata", "annotations", BACKUP_OF]) != claim)
+        || secret.is_some_and(|old| text(&old, "/metadata/ownerReferences/0/name") != name);
+    ensure!(
+        !is_taken,
+        "a CronJob or a Secret named {name} serves something else"
+    );
+    Ok(cron_job)
+}
+
+async fn store(
+    objects: Objects<'_>,
+    mut cron_job: Value,
+    repository: &Repository,
+    nodes: &[String],
+) -> Result<(), anyhow::Error> {
+    if !nodes.is_empty() {
+        cron_job.set(PREFERRED_NODES, preference(nodes));
+    }
+    let stored = objects.put(CRON_JOB, &cron_job).await?;
+    repository.store(objects, &stored).await
+}

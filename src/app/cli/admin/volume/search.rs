@@ -1,0 +1,314 @@
+//! Finds the nodes where a repository opens, for backups, lists and restores. A directory may be a disk of one board, or a
+//! share that all have mounted, and only a pod can tell.
+
+use super::backup::Repository;
+use super::job::{JOB, Objects, POD, VOLUME, if_present};
+use anyhow::{Context, bail};
+use coracle_client::{ClientError, ListParams};
+use coracle_controllers::backups::{Settings, nodes_with_data};
+use coracle_diagnosis::gather::{events, fetch};
+use coracle_object::conditions::condition;
+use coracle_object::json_fields::{FieldsMut, list, text};
+use coracle_records::claim_backup::object_name;
+use k8s_openapi::api::core::v1::Node;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const POLL: Duration = Duration::from_secs(1);
+/// restic's exit code if there is no repository.
+const EXIT_NO_REPOSITORY: i64 = 10;
+
+/// Why a Job did not get at the repository's directory. Another node may.
+#[derive(Debug, thiserror::Error)]
+pub enum Miss {
+    #[error("there is no directory {directory} on {node}")]
+    NoDirectory { node: String, directory: String },
+    #[error("{directory} on {node} has no repository of this claim; is its disk mounted?")]
+    NoRepository { node: String, directory: String },
+    #[error("node {0} cannot pull the image with restic")]
+    NoImage(String),
+    #[error("node {0} has stopped answering")]
+    Silent(String),
+}
+
+/// What a pod has read in the repository.
+pub struct Listing {
+    pub table: String,
+    /// The ID of the newest backup. It is empty if there is none.
+    newest: String,
+    /// The cluster that has made that backup. Earlier releases name none.
+    pub cluster: Option<String>,
+    pub settings: Option<Settings>,
+}
+
+impl Listing {
+    fn parse(output: &str) -> Option<Listing> {
+        let (table, head) = output.rsplit_once("head,")?;
+        let mut fields = head.lines().next()?.split(',');
+        Some(Listing {
+            table: table.to_owned(),
+            newest: fields.next()?.to_owned(),
+            cluster: fields
+                .next()
+                .filter(|tag| !tag.is_empty())
+                .map(str::to_owned),
+            settings: Settings::from_tag(fields.next()?),
+        })
+    }
+}
+
+pub struct Found {
+    pub listing: Listing,
+    /// The nodes that see these backups. It is empty if the node does not matter.
+    pub nodes: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    FirstNode,
+    AllNodes,
+}
+
+impl Repository {
+    /// Tries the nodes in turn. The first repository with backups counts, or else an empty one.
+    pub async fn search(
+        &self,
+        objects: Objects<'_>,
+        claim: &str,
+        nodes: &[String],
+        extent: Extent,
+    ) -> Result<Found, anyhow::Error> {
+        let name = object_name("list-backups", claim);
+        let spec = self.location.list_job(&name);
+        let parse = |output: String| {
+            Listing::parse(&output).with_context(|| format!("job {name} says: {output}"))
+        };
+        let Some(directory) = self
+            .location
+            .directory
+            .as_ref()
+            .filter(|_| !nodes.is_empty())
+        else {
+            let listing = parse(self.run(objects, &name, &spec, None).await?)?;
+            return Ok(Found {
+                listing,
+                nodes: Vec::new(),
+            });
+        };
+
+        let mut best: Option<Found> = None;
+        let mut failures = Vec::new();
+        for node in nodes {
+            let listing = match self.run(objects, &name, &spec, Some(node)).await {
+                Ok(output) => parse(output)?,
+                Err(error) if error.is::<ClientError>() => return Err(error),
+                Err(error) => {
+                    failures.push(format!("{error:#}"));
+                    continue;
+                }
+            };
+
+            let has_backups = !listing.newest.is_empty();
+            match &mut best {
+                Some(best) if best.listing.newest == listing.newest => {
+                    best.nodes.push(node.clone());
+                }
+                Some(best) if !best.listing.newest.is_empty() => {
+                    eprintln!(
+                        "Warning: {directory} on {node} has another repository of this claim, which is not used."
+                    );
+                }
+                _ => {
+                    best = Some(Found {
+                        listing,
+                        nodes: vec![node.clone()],
+                    });
+                }
+            }
+            if has_backups && extent == Extent::FirstNode {
+                break;
+            }
+        }
+
+        let Some(mut found) = best else {
+            bail!(
+                "no ready node can open the repository:\n{}",
+                failures.join("\n")
+            );
+        };
+        if found.nodes == nodes && extent == Extent::AllNodes {
+            found.nodes.clear();
+        }
+        Ok(found)
+    }
+
+    /// Runs a Job that needs no claim, and returns its output. Its Secret has its name.
+    pub async fn run(
+        &self,
+        objects: Objects<'_>,
+        name: &str,
+        spec: &Value,
+        node: Option<&str>,
+    ) -> Result<String, anyhow::Error> {
+        let mut spec = spec.clone();
+        // In case this command is cut off.
+        spec.set("ttlSecondsAfterFinished", 60);
+        spec.set(["template", "spec", "nodeName"], json!(node));
+
+        objects.delete(JOB, name).await?;
+        let job = json!({"metadata": {"name": name}, "spec": spec});
+        let job = objects.create(JOB, &job).await?;
+        self.store(objects, &job).await?;
+
+        let output = finish(objects, &job).await;
+        if matches!(
+            output.as_ref().map_err(anyhow::Error::downcast_ref),
+            Err(Some(Miss::Silent(_)))
+        ) {
+            objects.discard(JOB, name).await?;
+        } else {
+            objects.delete(JOB, name).await?;
+        }
+        output
+    }
+}
+
+/// Waits for a Job that opens a repository. The error is a [`Miss`] if another node may do better.
+pub async fn finish(objects: Objects<'_>, job: &Value) -> Result<String, anyhow::Error> {
+    let spec = job.get("spec").unwrap_or(&Value::Null);
+    let Some(directory) = coracle_controllers::backups::Repository::of_job(spec).directory else {
+        return objects.finish(job).await;
+    };
+
+    let missed = async {
+        loop {
+            tokio::time::sleep(POLL).await;
+            if let Some(miss) = find_miss(objects, job, &directory).await? {
+                return Err::<String, anyhow::Error>(miss.into());
+            }
+        }
+    };
+    let error = tokio::select! {
+        missed = missed => return missed,
+        output = objects.finish(job) => match output {
+            Ok(output) => return Ok(output),
+            Err(error) => error,
+        },
+    };
+    Err(find_miss(objects, job, &directory)
+        .await?
+        .map_or(error, Into::into))
+}
+
+async fn find_miss(
+    objects: Objects<'_>,
+    job: &Value,
+    directory: &str,
+) -> Result<Option<Miss>, ClientError> {
+    let client = &objects.0.client;
+    let labels = format!(
+        "batch.kubernetes.io/controller-uid={}",
+        text(job, "/metadata/uid")
+    );
+    let pod = objects.list(POD, &labels).await?.pop().unwrap_or_default();
+    let node = text(&pod, "/spec/nodeName").to_owned();
+    let directory = directory.to_owned();
+
+    let mut statuses = ["/status/initContainerStatuses", "/status/containerStatuses"]
+        .into_iter()
+        .flat_map(|at| list(&pod, at));
+    let first = statuses.next().unwrap_or(&Value::Null);
+    if first
+        .pointer("/state/terminated/exitCode")
+        .and_then(Value::as_i64)
+        == Some(EXIT_NO_REPOSITORY)
+    {
+        return Ok(Some(Miss::NoRepository { node, directory }));
+    }
+
+    // Only the search names a node, and its user may read nodes.
+    let chosen = text(job, "/spec/template/spec/nodeName");
+    if !chosen.is_empty() {
+        let found = if_present(fetch(client, &format!("/api/v1/nodes/{chosen}"), &[]).await)?;
+        if found.is_none_or(|found| text(condition(&found, "Ready"), "/status") == "Unknown") {
+            return Ok(Some(Miss::Silent(chosen.to_owned())));
+        }
+        if matches!(
+            text(first, "/state/waiting/reason"),
+            "ErrImagePull" | "ImagePullBackOff"
+        ) {
+            return Ok(Some(Miss::NoImage(node)));
+        }
+    }
+
+    let has_started = !first.is_null() && first.pointer("/state/waiting").is_none();
+    if node.is_empty() || has_started {
+        return Ok(None);
+    }
+
+    // The claim may fail to mount too, and only the message names the volume.
+    let selector = format!(
+        "involvedObject.uid={},reason=FailedMount",
+        text(&pod, "/metadata/uid")
+    );
+    let failures = events(client, &objects.0.namespace, &selector).await;
+    let is_missing = failures
+        .iter()
+        .any(|event| text(event, "/message").contains("\"repository\""));
+    Ok(is_missing.then_some(Miss::NoDirectory { node, directory }))
+}
+
+/// A node selector's requirement for these nodes.
+pub fn one_of(nodes: &[String]) -> Value {
+    json!({"key": "kubernetes.io/hostname", "operator": "In", "values": nodes})
+}
+
+/// The ready nodes. Both lists are empty for a user who may not read nodes and volumes.
+#[derive(Default)]
+pub struct ReadyNodes {
+    pub with_data: Vec<String>,
+    pub others: Vec<String>,
+    /// The claim's data is tied to nodes, and none of them is ready.
+    pub is_data_away: bool,
+}
+
+impl ReadyNodes {
+    /// The claim's own nodes come first.
+    pub fn all(&self) -> Vec<String> {
+        [self.with_data.as_slice(), &self.others].concat()
+    }
+
+    pub async fn of(objects: Objects<'_>, claim: &Value) -> Result<ReadyNodes, anyhow::Error> {
+        let reading = async {
+            let everything = ListParams::default();
+            let (nodes, _) = objects.0.client.list::<Node>(None, &everything).await?;
+            let volume = match text(claim, "/spec/volumeName") {
+                "" => None,
+                name => objects.find(VOLUME, name).await?,
+            };
+            Ok::<_, ClientError>((nodes, volume))
+        };
+        let (nodes, volume) = match reading.await {
+            Err(error) if error.code() == Some(403) => return Ok(ReadyNodes::default()),
+            read => read?,
+        };
+
+        let is_ready = |node: &Node| text(condition(&json!(node), "Ready"), "/status") == "True";
+        let ready = nodes.into_iter().filter(is_ready);
+        let mut others: Vec<String> = ready.filter_map(|node| node.metadata.name).collect();
+        let holders = match volume {
+            Some(volume) => nodes_with_data(&serde_json::from_value(volume)?),
+            None => Some(Vec::new()),
+        };
+
+        let is_tied = holders.is_some();
+        let mut with_data = holders.unwrap_or_default();
+        with_data.retain(|node| others.contains(node));
+        others.retain(|node| !with_data.contains(node));
+        Ok(ReadyNodes {
+            is_data_away: is_tied && with_data.is_empty(),
+            with_data,
+            others,
+        })
+    }
+}
