@@ -32,7 +32,7 @@ pub struct Place {
     /// Where the backups are: s3:https://HOST/BUCKET/FOLDER (with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the
     /// environment), rest:URL, or a directory of the node. Without it: where the claim's schedule puts them.
     #[arg(long, requires = "password_file")]
-    pub(super) repository: Option<String>,
+    repository: Option<String>,
     /// Its first line encrypts the backups. Keep it outside the cluster too.
     #[arg(long, value_name = "FILE", requires = "repository")]
     password_file: Option<PathBuf>,

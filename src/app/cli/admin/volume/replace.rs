@@ -7,9 +7,11 @@ use super::job::{
     CLAIM, DEPLOYMENT, IMAGE, JOB, Objects, POLL, STATEFUL_SET, VOLUME, is_terminating,
 };
 use super::progress::{Operations, Outcome, TOO_OLD, watch};
+use super::search::one_of;
 use anyhow::{Context, bail, ensure};
 use coracle_controllers::backups::{claim_volume, container, job_spec, nodes_with_data};
 use coracle_controllers::replacement::claims_of_pod;
+use coracle_diagnosis::gather::fetch;
 use coracle_object::json_fields::{Fields, FieldsMut, list, present, text};
 use coracle_records::replacement::{
     NEW_VOLUME_FOR, Phase, Request, Source, legacy, temporary_name,
@@ -19,6 +21,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
+const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const COPY: &str = include_str!("copy.sh");
 /// For the cluster to complete the swap of an earlier release's command.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_mins(1);
@@ -50,6 +53,8 @@ pub struct Order<'a> {
     pub job: Value,
     /// `None`: the Job reads the old volume.
     pub repository: Option<&'a Repository>,
+    /// The only nodes that reach the repository. It is empty if all do.
+    pub nodes: Vec<String>,
     /// What else decides the new volume's content.
     pub content: String,
     pub may_replace: bool,
@@ -99,23 +104,28 @@ pub async fn replicate(objects: Objects<'_>, args: ReplicateArgs) -> Result<(), 
         },
         job: job_spec(vec![container("copy", &args.image, COPY, &[])], &volumes),
         repository: None,
+        nodes: Vec::new(),
         content: String::new(),
         may_replace: true,
     };
-    replace(objects, &order).await
+    await_end(objects, claim, start(objects, &order).await?).await
 }
 
-/// Starts the replacement or attaches to it, and waits for its end.
-pub async fn replace(objects: Objects<'_>, order: &Order<'_>) -> Result<(), anyhow::Error> {
-    if start(objects, order).await? == Start::Done {
-        println!("Claim {} has got its new volume already.", order.claim);
+pub async fn await_end(
+    objects: Objects<'_>,
+    claim: &str,
+    start: Start,
+) -> Result<(), anyhow::Error> {
+    if start == Start::Done {
+        println!("Claim {claim} has got its new volume already.");
         return Ok(());
     }
 
-    let mut outcomes = watch(&[(objects, order.claim)], false).await;
+    let mut outcomes = watch(&[(objects, claim)], false).await;
     outcomes.pop().map_or(Ok(()), Outcome::into_result)
 }
 
+/// Starts the replacement, or attaches to it.
 pub async fn start(objects: Objects<'_>, order: &Order<'_>) -> Result<Start, anyhow::Error> {
     let operations = Operations::of(objects, order.claim);
     let request = order.request(&objects.0.namespace);
@@ -149,7 +159,7 @@ pub async fn start(objects: Objects<'_>, order: &Order<'_>) -> Result<Start, any
 
     let old = objects.find(CLAIM, order.claim).await?;
     let temporary = temporary_claim(order, old.as_ref())?;
-    let job = job(objects, order, old.as_ref()).await?;
+    let job = job(objects, order, old.as_ref(), &temporary).await?;
     if old.is_none() && order.new.class.is_none() {
         eprintln!(
             "The new claim gets the default class. For a replicated one, use --class {CLASS}."
@@ -241,6 +251,7 @@ async fn job(
     objects: Objects<'_>,
     order: &Order<'_>,
     old: Option<&Value>,
+    temporary: &Value,
 ) -> Result<Value, anyhow::Error> {
     let mut workloads = Vec::new();
     for kind in [DEPLOYMENT, STATEFUL_SET] {
@@ -261,14 +272,34 @@ async fn job(
     let mut spec = order.job.clone();
     spec.set("suspend", true);
     let users = workload.map_or(&Value::Null, |one| one.field(["spec", "template", "spec"]));
-    place(spec.field_mut(["template", "spec"]), users, &old_nodes);
+    let pod = spec.field_mut(["template", "spec"]);
+    place(pod, users, &old_nodes);
+    if !order.nodes.is_empty() {
+        let class = text(temporary, "/spec/storageClassName");
+        let is_replicated = !class.is_empty()
+            && objects
+                .0
+                .client
+                .get::<StorageClass>(None, class)
+                .await?
+                .provisioner
+                == DRIVER;
+        if !is_replicated {
+            check_users_fit(objects, order, users).await?;
+        }
+        eprintln!(
+            "The repository of claim {} is on {}.",
+            order.claim,
+            order.nodes.join(", ")
+        );
+        confine(pod, &order.nodes, is_replicated);
+    }
     Ok(json!({"metadata": metadata(order.claim), "spec": spec}))
 }
 
 /// The new volume begins on the node of the Job's pod, so that has to be one where the claim's users can run. The old volume's
-/// nodes come first: they have the repository, if it is a directory.
+/// nodes come first.
 fn place(pod: &mut Value, users: &Value, old_nodes: &[String]) {
-    const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
     let term = |name: &str| json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]});
 
     for field in ["nodeSelector", "tolerations"] {
@@ -294,6 +325,64 @@ fn place(pod: &mut Value, users: &Value, old_nodes: &[String]) {
         ["affinity", "nodeAffinity"],
         json!({REQUIRED: required, "preferredDuringSchedulingIgnoredDuringExecution": preferred}),
     );
+}
+
+/// Keeps the Job on the nodes that reach the repository. A replicated volume follows its pods, so it may begin where they cannot run.
+fn confine(pod: &mut Value, nodes: &[String], is_replicated: bool) {
+    const TERMS: [&str; 4] = ["affinity", "nodeAffinity", REQUIRED, "nodeSelectorTerms"];
+    let mut terms = list(pod.field(TERMS), "").to_vec();
+    if is_replicated {
+        terms.clear();
+        pod.set("nodeSelector", Value::Null);
+        let mut tolerations = list(pod, "/tolerations").to_vec();
+        tolerations.push(json!({"operator": "Exists", "effect": "NoSchedule"}));
+        pod.set("tolerations", tolerations);
+    }
+    if terms.is_empty() {
+        terms.push(json!({}));
+    }
+
+    for term in &mut terms {
+        let mut rules = list(term, "/matchExpressions").to_vec();
+        rules.push(one_of(nodes));
+        term.set("matchExpressions", rules);
+    }
+    pod.set(TERMS, terms);
+}
+
+/// A local volume stays where it is filled. This spares the wait for a Job that cannot start in the usual cases.
+async fn check_users_fit(
+    objects: Objects<'_>,
+    order: &Order<'_>,
+    users: &Value,
+) -> Result<(), anyhow::Error> {
+    for name in &order.nodes {
+        let node = fetch(&objects.0.client, &format!("/api/v1/nodes/{name}"), &[]).await?;
+        let mut selector = users
+            .field("nodeSelector")
+            .as_object()
+            .into_iter()
+            .flatten();
+        let is_selected =
+            selector.all(|(key, value)| node.field(["metadata", "labels", key.as_str()]) == value);
+        let is_open = match users.field("nodeName").as_str() {
+            Some(pinned) => pinned == name,
+            None => node.field(["spec", "unschedulable"]) != true,
+        };
+        if is_selected && is_open {
+            return Ok(());
+        }
+    }
+
+    let directory = order
+        .repository
+        .and_then(|repository| repository.location.directory.as_deref());
+    bail!(
+        "the repository is in {} on {}, where the pods of claim {} cannot run; uncordon that node, or mount the disk on a node that they select",
+        directory.unwrap_or_default(),
+        order.nodes.join(", "),
+        order.claim
+    )
 }
 
 async fn legacy_claim(objects: Objects<'_>, claim: &str) -> Result<Option<Value>, anyhow::Error> {
@@ -377,5 +466,14 @@ mod tests {
             text(&pod, &format!("{TERMS}/0/matchFields/0/values/0")),
             "shed"
         );
+
+        for is_replicated in [false, true] {
+            confine(&mut pod, &["stick".to_owned()], is_replicated);
+            assert_eq!(
+                text(&pod, &format!("{TERMS}/0/matchExpressions/0/values/0")),
+                "stick"
+            );
+            assert_eq!(pod.to_string().contains("shed"), !is_replicated);
+        }
     }
 }

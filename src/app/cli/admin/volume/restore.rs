@@ -1,17 +1,21 @@
 //! `coracle volume restore`, of one claim or of all that have a schedule of backups.
 
 use super::backup::{Place, Repository, SourceArgs};
-use super::job::{CLAIM, JOB, Objects, VOLUME};
+use super::job::{CLAIM, CRON_JOB, JOB, Objects, VOLUME};
 use super::progress::{Operations, Outcome, watch};
-use super::replace::{NewClaim, Order, Start, replace, start};
+use super::replace::{NewClaim, Order, Start, await_end, start};
+use super::schedule::{self, JOB_SPEC};
+use super::search::{self, Extent, Found, ReadyNodes};
 use anyhow::{Context, bail, ensure};
 use coracle_client::object_path;
-use coracle_controllers::backups::{current_job_spec, inspection_job, nodes_with_data};
+use coracle_controllers::backups::{
+    CLUSTER, current_job_spec, inspection_job, nodes_with_data, set_variable, variable,
+};
 use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::connect::Session;
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
-use coracle_records::claim_backup::{BACKUP_OF, object_name};
+use coracle_records::claim_backup::{BACKUP_OF, object_name, schedule_name};
 use coracle_records::replacement::{Phase, temporary_name};
 use futures::StreamExt;
 use serde_json::{Value, json};
@@ -46,32 +50,72 @@ pub struct RestoreArgs {
     new: NewClaim,
 }
 
+/// Where a claim's backups are.
+struct Origin {
+    repository: Repository,
+    /// `None`: no search was needed.
+    found: Option<Found>,
+    /// The tag of this cluster's backups, if the claim has a schedule.
+    cluster: Option<String>,
+    /// The claim has lost its schedule, and these are its own backups.
+    resumes_schedule: bool,
+}
+
 impl RestoreArgs {
-    async fn repository(
-        &self,
-        objects: Objects<'_>,
-        claim: &str,
-    ) -> Result<Repository, anyhow::Error> {
+    async fn origin(&self, objects: Objects<'_>, claim: &str) -> Result<Origin, anyhow::Error> {
         let source = SourceArgs {
             claim: claim.to_owned(),
             place: self.place.clone(),
             of: self.of.clone(),
         };
-        Repository::of(objects, &source).await
+        let repository = Repository::of(objects, &source).await?;
+
+        let own_prefix = format!("{}/", objects.0.namespace);
+        let of = self.of.as_deref().unwrap_or(claim);
+        let is_own = of.strip_prefix(&own_prefix).unwrap_or(of) == claim;
+        let schedule = objects.find(CRON_JOB, &schedule_name(claim)).await?;
+        let cluster = schedule
+            .as_ref()
+            .and_then(|schedule| variable(schedule.field(JOB_SPEC), CLUSTER));
+        let resumes_schedule = is_own && schedule.is_none();
+
+        let old = objects.find(CLAIM, claim).await?.unwrap_or_default();
+        let nodes = ReadyNodes::of(objects, &old).await?.all();
+        let found = if resumes_schedule || repository.location.directory.is_some() {
+            Some(
+                repository
+                    .search(objects, claim, &nodes, Extent::AllNodes)
+                    .await?,
+            )
+        } else {
+            None
+        };
+        Ok(Origin {
+            repository,
+            found,
+            cluster: cluster.map(str::to_owned),
+            resumes_schedule,
+        })
     }
 
-    fn order<'a>(&'a self, claim: &'a str, repository: &'a Repository) -> Order<'a> {
+    fn order<'a>(&'a self, claim: &'a str, origin: &'a Origin) -> Order<'a> {
         let name = temporary_name(claim);
-        let mut job = repository.restore_job(&name, &self.snapshot, &name);
-        if let Some(Value::Array(variables)) = job.pointer_mut("/template/spec/containers/0/env") {
-            variables.push(json!({"name": "RESTIC_PROGRESS_FPS", "value": "0.1"}));
+        let mut job = origin.repository.restore_job(&name, &self.snapshot, &name);
+        set_variable(&mut job, "RESTIC_PROGRESS_FPS", "0.1");
+        if let Some(cluster) = &origin.cluster {
+            set_variable(&mut job, CLUSTER, cluster);
         }
 
         Order {
             claim,
             new: &self.new,
             job,
-            repository: Some(repository),
+            repository: Some(&origin.repository),
+            nodes: origin
+                .found
+                .as_ref()
+                .map(|found| found.nodes.clone())
+                .unwrap_or_default(),
             content: format!(
                 "{} of {}",
                 self.snapshot,
@@ -93,8 +137,20 @@ pub async fn restore(objects: Objects<'_>, args: &RestoreArgs) -> Result<(), any
         is_id || args.snapshot == "latest",
         "--snapshot must be an ID from `coracle volume backups`"
     );
-    let repository = args.repository(objects, claim).await?;
-    replace(objects, &args.order(claim, &repository)).await
+    let origin = args.origin(objects, claim).await?;
+    let started = start(objects, &args.order(claim, &origin)).await?;
+
+    // The schedule comes before the wait, in which this command may be cut off.
+    if let Some(found) = origin.found.as_ref().filter(|_| origin.resumes_schedule)
+        && let Err(error) = schedule::resume(objects, claim, &origin.repository, found).await
+    {
+        eprintln!("Warning: the schedule of backups was not restored: {error:#}");
+    }
+    await_end(objects, claim, started).await?;
+
+    let restored = objects.get(CLAIM, claim).await?;
+    println!("{}", schedule::describe(objects, &restored).await?);
+    Ok(())
 }
 
 /// A claim with a schedule of backups.
@@ -112,14 +168,20 @@ enum Verdict {
     Attach,
 }
 
+/// What is left to do for a claim that was judged.
+enum Step {
+    Skip(Start),
+    Restore(Box<Origin>),
+}
+
 async fn restore_all(session: &Session, args: &RestoreArgs) -> Result<(), anyhow::Error> {
     let scheduled = scheduled_claims(session).await?;
     ensure!(!scheduled.is_empty(), "no claim has a schedule of backups");
     eprintln!("Looking at the volumes of {} claims.", scheduled.len());
 
     // All are judged first, so that a workload with several claims stays stopped until it has them all.
-    let verdicts: Vec<_> = futures::stream::iter(&scheduled)
-        .map(|one| one.judge(args.replace))
+    let steps: Vec<_> = futures::stream::iter(&scheduled)
+        .map(|one| one.plan(args))
         .buffered(INSPECTIONS_MAX)
         .collect()
         .await;
@@ -127,8 +189,8 @@ async fn restore_all(session: &Session, args: &RestoreArgs) -> Result<(), anyhow
     let mut running = Vec::new();
     let mut failures = Vec::new();
     let mut kept = 0;
-    for (one, verdict) in scheduled.iter().zip(verdicts) {
-        match one.begin(verdict, args).await {
+    for (one, step) in scheduled.iter().zip(steps) {
+        match one.begin(step, args).await {
             Ok(Start::Running) => running.push(one),
             Ok(Start::Done) => kept += 1,
             Err(error) => failures.push((one, error)),
@@ -195,22 +257,29 @@ impl Scheduled {
         format!("{}/{}", self.session.namespace, self.claim)
     }
 
-    async fn begin(
-        &self,
-        verdict: Result<Verdict, anyhow::Error>,
-        args: &RestoreArgs,
-    ) -> Result<Start, anyhow::Error> {
-        match verdict? {
-            Verdict::Attach => Ok(Start::Running),
+    async fn plan(&self, args: &RestoreArgs) -> Result<Step, anyhow::Error> {
+        match self.judge(args.replace).await? {
+            Verdict::Attach => Ok(Step::Skip(Start::Running)),
             Verdict::Keep(reason) => {
                 println!("{}: Left as it is, because {reason}.", self.name());
-                Ok(Start::Done)
+                Ok(Step::Skip(Start::Done))
             }
             Verdict::Restore(reason) => {
                 println!("{}: Restoring, because {reason}.", self.name());
-                let repository = args.repository(self.objects(), &self.claim).await?;
-                start(self.objects(), &args.order(&self.claim, &repository)).await
+                let origin = args.origin(self.objects(), &self.claim).await?;
+                Ok(Step::Restore(Box::new(origin)))
             }
+        }
+    }
+
+    async fn begin(
+        &self,
+        step: Result<Step, anyhow::Error>,
+        args: &RestoreArgs,
+    ) -> Result<Start, anyhow::Error> {
+        match step? {
+            Step::Skip(state) => Ok(state),
+            Step::Restore(origin) => start(self.objects(), &args.order(&self.claim, &origin)).await,
         }
     }
 
@@ -306,10 +375,13 @@ impl Scheduled {
         let objects = self.objects();
         objects.delete(JOB, name).await?;
         let job = json!({"metadata": {"name": name}, "spec": spec});
-        let output = objects.finish(&objects.create(JOB, &job).await?).await?;
+        let output = search::finish(objects, &objects.create(JOB, &job).await?).await?;
 
         match output.lines().last().unwrap_or_default() {
             "intact" => Ok(Verdict::Keep("its volume is intact")),
+            "fork" => Ok(Verdict::Keep(
+                "its volume is intact, but its backups have forked: the newest comes from another volume or cluster",
+            )),
             "no-backup" => Ok(Verdict::Keep("it has no backup with files")),
             "new-volume" => Ok(Verdict::Restore(
                 "its volume is not the one that was backed up",
