@@ -110,6 +110,11 @@ fn execute_action<'a>(
                 resource_version,
                 patch,
             } => write_token(client, &account, secret, resource_version, patch).await,
+            Action::PatchKeepingManagers {
+                target,
+                resource_version,
+                patch,
+            } => patch_keeping_managers(client, target, resource_version, patch).await,
             Action::ConfirmExists(target) => check_presence(client, &target, true).await,
             Action::ConfirmGone(target) => check_presence(client, &target, false).await,
             Action::ConfirmUnused(claim) => check_claim_unused(client, &claim).await,
@@ -234,6 +239,38 @@ async fn write_token(
         patch,
     };
     write(client, patch).await
+}
+
+/// A write always takes over the fields that it changes, so a second one gives them back.
+async fn patch_keeping_managers(
+    client: &Client,
+    target: Target,
+    version: Option<String>,
+    patch: Value,
+) -> Outcome {
+    let reader = client.clone().with_managed_fields();
+    let before = match reader
+        .send_value(Method::GET, &path(&target, None), None)
+        .await
+    {
+        Ok(object) => object,
+        Err(error) => return Outcome::from_error(error),
+    };
+
+    let action = |resource_version, patch| Action::Patch {
+        target: target.clone(),
+        subresource: None,
+        resource_version,
+        patch,
+    };
+    let mut outcome = write(client, action(version, patch)).await;
+    if let Some(managers) = before.pointer("/metadata/managedFields")
+        && !outcome.is_stopped()
+    {
+        let patch = json!({"metadata": {"managedFields": managers}});
+        outcome.merge(write(client, action(None, patch)).await);
+    }
+    outcome
 }
 
 /// Checks that the object exists, or does not exist, as the plan expects.
@@ -393,6 +430,7 @@ async fn write(client: &Client, action: Action) -> Outcome {
         | Action::WithFollowUp { .. }
         | Action::EmptyNamespace(_)
         | Action::RecordScaling(_)
+        | Action::PatchKeepingManagers { .. }
         | Action::WriteToken { .. }
         | Action::Event { .. }
         | Action::ConfirmExists(_)

@@ -57,6 +57,9 @@ fn describe_action(action: &Action) -> Option<String> {
             part.unwrap_or_default(),
             short(patch.to_string())
         ),
+        Action::PatchKeepingManagers { target, patch, .. } => {
+            format!("patch {} {}", on(target), short(patch.to_string()))
+        }
         Action::SetStatus { target, status, .. } => {
             format!("status of {} {}", on(target), short(status.to_string()))
         }

@@ -6,7 +6,7 @@ use super::actors::{self, is_bound};
 use super::scenarios::{let_time_pass, run_scenario};
 use super::{Simulation, Step};
 use crate::runner::NextPlan;
-use coracle_object::json_fields::{present, text};
+use coracle_object::json_fields::{list, present, text};
 use coracle_object::storage::{LOCAL_PATH_CLASS, RESERVED_FOR_JOB};
 use coracle_records::claim_backup::FILLED_VOLUME;
 use coracle_records::replacement::{
@@ -57,6 +57,14 @@ impl Simulation {
         self.send(Method::GET, &path, &Value::Null).await
     }
 
+    async fn managers(&self, collection: &str, name: &str) -> Vec<Value> {
+        let client = self.admin.clone().with_managed_fields();
+        let object = client
+            .send_value(Method::GET, &format!("{collection}/{name}"), None)
+            .await;
+        list(&object.unwrap_or_default(), "/metadata/managedFields").to_vec()
+    }
+
     async fn volume_of(&self, claim: &str) -> String {
         text(&self.get(CLAIMS, claim).await, "/spec/volumeName").to_owned()
     }
@@ -103,6 +111,7 @@ impl Simulation {
             source,
             may_replace: true,
             options: String::new(),
+            field_managers: self.managers(CLAIMS, name).await,
             job_uid: Some(text(&job, "/metadata/uid").to_owned()),
         };
         let operation = json!({"metadata": {"name": operation_name("default", name), "labels": {LABEL: ""}},
@@ -234,6 +243,37 @@ fn a_replacement_can_be_cancelled_at_any_step() {
             }
         }
         assert!(outcomes.is_sorted() && outcomes.contains(&false) && outcomes.contains(&true));
+    });
+}
+
+#[test]
+fn fields_keep_their_managers() {
+    run_scenario(async |simulation| {
+        simulation.deploy(&["a"]).await;
+        let fields = [(CLAIMS, "f:resources"), (DEPLOYMENTS, "f:replicas")];
+        for (collection, field) in fields {
+            let helm = json!({"manager": "helm", "operation": "Apply", "fieldsType": "FieldsV1", "fieldsV1": {"f:spec": {field: {}}},
+                "apiVersion": simulation.get(collection, "a").await["apiVersion"]});
+            let patch = json!({"metadata": {"managedFields": [helm]}});
+            simulation
+                .send(Method::PATCH, &format!("{collection}/a"), &patch)
+                .await;
+        }
+
+        let old_volume = simulation.volume_of("a").await;
+        simulation.order("a", Source::Backup).await;
+        simulation.converge().await;
+        assert_ne!(simulation.volume_of("a").await, old_volume);
+
+        for (collection, field) in fields {
+            let mut managers = simulation.managers(collection, "a").await;
+            managers.retain(|entry| entry["fieldsV1"]["f:spec"][field].is_object());
+            let names: Vec<&str> = managers
+                .iter()
+                .map(|entry| text(entry, "/manager"))
+                .collect();
+            assert_eq!(names, ["helm"], "{field}");
+        }
     });
 }
 

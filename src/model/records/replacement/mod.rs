@@ -70,6 +70,9 @@ pub struct Request {
     pub options: String,
     /// The uid of the suspended Job, once the command has created all that the Job needs.
     pub job_uid: Option<String>,
+    /// The old claim's `managedFields`, which the controllers do not cache.
+    #[serde(default)]
+    pub field_managers: Vec<Value>,
 }
 
 impl Request {
@@ -119,6 +122,8 @@ pub struct Progress {
     pub since: i64,
     /// Why the claim does not get the new volume.
     pub failure: Option<String>,
+    /// The Job has failed because the new volume is too small.
+    pub lacks_space: bool,
     /// Workloads that were scaled to zero, such as `deployments/web`.
     pub stopped: Vec<String>,
     /// Volumes that have lost their claim, and are kept.

@@ -61,6 +61,15 @@ impl Objects<'_> {
         if_present(self.get(kind, name).await)
     }
 
+    pub async fn find_with_managers(
+        self,
+        kind: Kind,
+        name: &str,
+    ) -> Result<Option<Value>, ClientError> {
+        let client = self.0.client.clone().with_managed_fields();
+        if_present(fetch(&client, &self.path(kind, Some(name)), &[]).await)
+    }
+
     pub async fn list(self, kind: Kind, labels: &str) -> Result<Vec<Value>, ClientError> {
         let found = fetch(
             &self.0.client,

@@ -72,6 +72,7 @@ impl Order<'_> {
             may_replace: self.may_replace,
             options: json!([self.new.size, self.new.class, self.content]).to_string(),
             job_uid: None,
+            field_managers: Vec::new(),
         }
     }
 }
@@ -128,7 +129,7 @@ pub async fn await_end(
 /// Starts the replacement, or attaches to it.
 pub async fn start(objects: Objects<'_>, order: &Order<'_>) -> Result<Start, anyhow::Error> {
     let operations = Operations::of(objects, order.claim);
-    let request = order.request(&objects.0.namespace);
+    let mut request = order.request(&objects.0.namespace);
 
     if let Some(known) = operations.find().await? {
         let earlier = &known.operation;
@@ -157,7 +158,12 @@ pub async fn start(objects: Objects<'_>, order: &Order<'_>) -> Result<Start, any
         return Ok(Start::Done);
     }
 
-    let old = objects.find(CLAIM, order.claim).await?;
+    let old = objects.find_with_managers(CLAIM, order.claim).await?;
+    request.field_managers.extend(
+        old.iter()
+            .flat_map(|old| list(old, "/metadata/managedFields"))
+            .cloned(),
+    );
     let temporary = temporary_claim(order, old.as_ref())?;
     let job = job(objects, order, old.as_ref(), &temporary).await?;
     if old.is_none() && order.new.class.is_none() {

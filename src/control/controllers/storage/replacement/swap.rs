@@ -139,9 +139,27 @@ impl Replacement<'_> {
 
         let phase = volume_of(self.state, claim).and_then(|volume| volume.status.as_ref());
         if is_bound(claim) && phase.and_then(|status| status.phase.as_deref()) == Some("Bound") {
-            return self.enter(Phase::Finishing);
+            let mut plan = self.enter(Phase::Finishing);
+            plan.actions.insert(0, self.return_fields(claim));
+            return plan;
         }
         Plan::default()
+    }
+
+    /// Creating the claim has made us the manager of all its fields, so Helm could no longer change its size.
+    fn return_fields(&self, claim: &PersistentVolumeClaim) -> Action {
+        let mut managers = self.request.field_managers.clone();
+        if managers.is_empty() {
+            // Without any entry, the next apply would assign all fields to a placeholder, and conflict with that.
+            managers.push(json!({
+                "manager": "kube-controller-manager", "operation": "Update", "apiVersion": "v1",
+                "fieldsType": "FieldsV1", "fieldsV1": {"f:spec": {"f:volumeName": {}}},
+            }));
+        }
+        patch::<PersistentVolumeClaim>(
+            &claim.metadata,
+            json!({"metadata": {"managedFields": managers}}),
+        )
     }
 
     fn remove_claim(

@@ -134,9 +134,8 @@ impl Workload {
     }
 
     fn patch(&self, patch: Value) -> Action {
-        Action::Patch {
+        Action::PatchKeepingManagers {
             target: self.target.clone(),
-            subresource: None,
             resource_version: self.metadata.resource_version.clone(),
             patch,
         }
