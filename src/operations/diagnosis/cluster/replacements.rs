@@ -91,9 +91,14 @@ pub fn operation_problem(config_map: &Value, now: i64) -> Option<Problem> {
                 .command(format!("coracle logs -n {namespace} job/{job}"));
         }
         let verb = request.source.verb();
+        let change = if progress.lacks_space {
+            " with the larger `--size` that the Job names"
+        } else {
+            ""
+        };
         let cause = cause
             .mend(format!(
-                "run `coracle volume {verb}` again, or leave the claim as it is"
+                "run `coracle volume {verb}` again{change}, or leave the claim as it is"
             ))
             .command(cancel);
         return Some(Problem::new(FAILED, Severity::Act, object, cause));

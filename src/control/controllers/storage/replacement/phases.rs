@@ -2,10 +2,14 @@
 
 use super::{Operation, Replacement, annotation, claim_key, delete, job_result, operations, patch};
 use crate::action::{Action, Plan, Target};
+use crate::backups::exit_code;
 use crate::clock;
 use crate::cluster_state::key;
 use coracle_object::storage::RESERVED_FOR_JOB;
-use coracle_records::replacement::{LABEL, PROBE, PROGRESS, Phase, Source, temporary_name};
+use coracle_records::claim_backup::EXIT_NO_SPACE;
+use coracle_records::replacement::{
+    LABEL, PROBE, PROGRESS, Phase, Progress, Source, temporary_name,
+};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, PersistentVolumeClaim};
 use serde_json::json;
@@ -178,7 +182,14 @@ impl Replacement<'_> {
         match (job_result(job), self.request.source) {
             (Some("Complete"), Source::OldVolume) => return self.begin_swap(),
             (Some("Complete"), Source::Backup) => return self.enter(Phase::Stopping),
-            (Some(_), _) => return self.fail(self.request.job_failure()),
+            (Some(_), _) => {
+                let progress = Progress {
+                    failure: Some(self.request.job_failure()),
+                    lacks_space: exit_code(job) == Some(EXIT_NO_SPACE),
+                    ..self.next(Phase::Finishing)
+                };
+                return Plan::of(vec![self.store(&progress)]);
+            }
             (None, _) => {}
         }
 
