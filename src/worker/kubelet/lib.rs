@@ -37,6 +37,8 @@ mod volumes;
 mod walk;
 mod worker;
 
+pub use volumes::provisioner::claim_of_directory;
+
 use ::http::{Request, Response};
 use axum::body::Body;
 use coracle_client::Client;

@@ -12,6 +12,7 @@ use coracle_client::{DeleteParams, PatchType};
 use coracle_object::storage::{
     LOCAL_PATH_PROVISIONER, PROVISIONED_BY, SELECTED_NODE, STORAGE_PROVISIONER, check_supported,
 };
+use coracle_records::replacement::temporary_name;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -236,6 +237,14 @@ pub fn is_claim_directory(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str());
     name.is_some_and(|name| name.starts_with("pvc-"))
         && path.with_file_name("").ends_with("storage")
+}
+
+/// Returns the claim that a directory was made for, as `NAMESPACE/NAME`. A restore makes it under a temporary claim's name.
+pub fn claim_of_directory(path: &Path) -> Option<String> {
+    let (_, claim) = path.file_name()?.to_str()?.split_once('_')?;
+    let (namespace, name) = claim.split_once('_')?;
+    let name = name.strip_prefix(&temporary_name("")).unwrap_or(name);
+    is_claim_directory(path).then(|| format!("{namespace}/{name}"))
 }
 
 fn directory_name(claim: &PersistentVolumeClaim) -> String {

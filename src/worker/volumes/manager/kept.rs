@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Between the volume's name and a number, in the name of a copy that was set aside.
 const SET_ASIDE: &str = "-kept-";
 /// In a copy's directory: its claim, so that a person can tell kept copies apart.
-const CLAIM: &str = "claim";
+pub const CLAIM: &str = "claim";
 /// Leaves room for that ending in a file's name.
 const VOLUME_CHARS_MAX: usize = 230;
 

@@ -4,6 +4,7 @@ mod conditions;
 mod copy;
 mod growth;
 mod health;
+mod inventory;
 mod kept;
 mod links;
 mod mounting;
@@ -13,9 +14,10 @@ mod watchdog;
 
 pub use conditions::{Finding, set_condition};
 pub use growth::GrowthError;
+pub use inventory::{StoredCopy, stored_copies};
 
 use crate::process::frames::{self, Greeting, Status};
-use crate::process::{SOCKET, files, space};
+use crate::process::{SOCKET, space};
 use copy::{LocalCopy, Stored};
 use coracle_client::Client;
 use coracle_client::informer::Event;
@@ -178,17 +180,6 @@ fn names(data_dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// The copies on this node that may have data which no other has, as far as it knows.
-pub fn last_copies(data_dir: &Path) -> io::Result<Vec<String>> {
-    let mut names = names(data_dir)?;
-    names.retain(|name| {
-        let directory = data_dir.join(DIRECTORY).join(name);
-        let is_alone = directory.join(watchdog::ALONE).try_exists().unwrap_or(true);
-        files::read_state(&directory).map_or(true, |state| state.may_be_last(is_alone))
-    });
-    Ok(names)
-}
-
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     #[error("no copy of the volume {0} runs on this node: {1}")]
@@ -205,17 +196,7 @@ pub enum RecoverError {
 
 /// Makes this node's copy the only current one, without a quorum. Its node stores that when it can.
 pub fn recover_here(run_dir: &Path, name: &str, is_forced: bool) -> Result<(), RecoverError> {
-    let ask = |greeting: &Greeting| -> io::Result<Status> {
-        let path = run_dir.join(DIRECTORY).join(name).join(SOCKET);
-        let mut socket = std::os::unix::net::UnixStream::connect(path)?;
-        socket.set_read_timeout(Some(Duration::from_secs(30)))?;
-        frames::write_json(&mut socket, greeting)?;
-        let mut buffer = vec![0; frames::HEADER_BYTES_MAX];
-        Ok(serde_json::from_slice(
-            frames::read(&mut socket, &mut buffer)?.0,
-        )?)
-    };
-
+    let ask = |greeting| ask_process(run_dir, name, greeting);
     let answer = match ask(&Greeting::Recover) {
         // A process with data format 3 hangs up.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => ask(&Greeting::Force),
@@ -229,4 +210,16 @@ pub fn recover_here(run_dir: &Path, name: &str, is_forced: bool) -> Result<(), R
         } => Err(RecoverError::HasPartner),
         _ => Ok(()),
     }
+}
+
+fn ask_process(run_dir: &Path, name: &str, greeting: &Greeting) -> io::Result<Status> {
+    let path = run_dir.join(DIRECTORY).join(name).join(SOCKET);
+    let mut socket = std::os::unix::net::UnixStream::connect(path)?;
+    socket.set_read_timeout(Some(Duration::from_secs(30)))?;
+    frames::write_json(&mut socket, greeting)?;
+
+    let mut buffer = vec![0; frames::HEADER_BYTES_MAX];
+    Ok(serde_json::from_slice(
+        frames::read(&mut socket, &mut buffer)?.0,
+    )?)
 }

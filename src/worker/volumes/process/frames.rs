@@ -19,6 +19,8 @@ pub enum Greeting {
     Force,
     /// The same, unless the copy is torn or a current primary serves the volume.
     Recover,
+    /// Only asks for the [`Status`].
+    Status,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -250,6 +250,9 @@ impl Process {
                 self.links.0.push((name.clone(), socket));
                 self.replica.connected(&name, &mut self.links, now);
             }
+            Ok((Greeting::Status, mut socket)) => {
+                let _ = frames::write_json(&mut socket, &self.status());
+            }
             Ok((greeting @ (Greeting::Force | Greeting::Recover), mut socket)) => {
                 let is_safe = self.replica.is_whole() && !self.replica.has_partner();
                 if is_safe || matches!(greeting, Greeting::Force) {

@@ -95,7 +95,7 @@ impl State {
         is_proven && record.current().next().is_some()
     }
 
-    /// Whether deleting it may lose data. `is_alone`: it has lately had no link to another current copy.
+    /// Whether deleting it may lose data. `is_alone`: it has no link to another current copy.
     pub fn may_be_last(&self, is_alone: bool) -> bool {
         let record = &self.record;
         if record.is_deleted && !self.is_diverged {

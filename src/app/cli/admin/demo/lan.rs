@@ -180,7 +180,12 @@ impl Lan {
         let mut outcome = Ok(());
         for (index, mut node) in std::mem::take(&mut self.nodes).into_iter().enumerate() {
             let killed = node.kill().and_then(|()| node.wait());
-            let reset = isolated(|| output(self.command("reset", index + 1).arg("--yes")));
+            let reset = isolated(|| {
+                output(
+                    self.command("reset", index + 1)
+                        .args(["--yes", "--destroy-volumes"]),
+                )
+            });
             outcome = outcome.and(killed.map_err(Into::into).and(reset).map(drop));
         }
         outcome.and_then(|()| Ok(coracle_host::remove_dir_all(&self.directory)?))

@@ -3,6 +3,7 @@
 //! Uses the node's record of its resources, then also removes leftovers of a crash by name. Safe to repeat.
 
 mod cgroups;
+mod claims;
 mod directory;
 mod mounts;
 mod plugins;
@@ -11,6 +12,7 @@ mod report;
 
 use super::host;
 use anyhow::Context;
+use claims::Claims;
 use coracle_kubectl::{DATA_DIR, Outcome};
 use coracle_kubelet::logs::collected::{self, CollectedLogs};
 use coracle_network::Network;
@@ -29,7 +31,7 @@ pub struct ResetArgs {
     /// Do not ask for confirmation, and stop the node if it runs.
     #[arg(short = 'f', long, visible_alias = "yes", visible_short_alias = 'y')]
     force: bool,
-    /// Also if a replicated volume has no current copy on another node.
+    /// Also if a replicated volume is not connected to a current copy on another node.
     #[arg(long)]
     destroy_volumes: bool,
 }
@@ -62,16 +64,25 @@ pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
     if let Some(record) = &record {
         directory::check(&record.run_dir)?;
     }
-    if !args.destroy_volumes
-        && let Some(volume) = coracle_volumes::last_copies(&data_dir)
-            .context("cannot list the replicated volumes")?
-            .first()
-    {
-        anyhow::bail!(
-            "the volume {volume} may have no current copy but this node's: wait until `coracle volume ls` shows another, or use --destroy-volumes"
-        );
-    }
+
     let running = coracle_host::processes::node_processes(&data_dir);
+    let live_record = record.as_ref().filter(|_| !running.is_empty());
+    match Claims::read(
+        &data_dir,
+        live_record.map(|record| record.run_dir.as_path()),
+    ) {
+        Ok(claims) => {
+            print!("{claims}");
+            if !args.destroy_volumes {
+                claims.check_other_copies()?;
+            }
+        }
+        Err(error) if args.destroy_volumes => eprintln!("note: cannot list the claims: {error}"),
+        Err(error) => {
+            anyhow::bail!("cannot list the claims: {error}; --destroy-volumes deletes them anyway")
+        }
+    }
+
     if !args.force {
         if let Some(process) = running.first() {
             anyhow::bail!(

@@ -1,0 +1,74 @@
+//! Names the claims whose data a reset deletes, and guards the last copies of replicated ones.
+
+use coracle_volumes::{StoredCopy, stored_copies};
+use std::path::Path;
+use std::{fmt, io};
+
+pub struct Claims {
+    /// As `NAMESPACE/NAME`.
+    local: Vec<String>,
+    copies: Vec<StoredCopy>,
+}
+
+impl Claims {
+    /// `run_dir` is `None` unless the node runs.
+    pub fn read(data_dir: &Path, run_dir: Option<&Path>) -> io::Result<Claims> {
+        let mut local = Vec::new();
+        let storage = data_dir.join("storage");
+        if storage.try_exists()? {
+            for entry in storage.read_dir()? {
+                local.extend(coracle_kubelet::claim_of_directory(&entry?.path()));
+            }
+        }
+        // A restored claim also has the directory that was kept.
+        local.sort();
+        local.dedup();
+
+        Ok(Claims {
+            local,
+            copies: stored_copies(data_dir, run_dir)?,
+        })
+    }
+
+    pub fn check_other_copies(&self) -> Result<(), anyhow::Error> {
+        let last: Vec<String> = self
+            .copies
+            .iter()
+            .filter(|copy| copy.may_be_last)
+            .map(name)
+            .collect();
+        anyhow::ensure!(
+            last.is_empty(),
+            "nothing was removed, because {} may have no current copy but this node's: reset the node while it runs and `coracle volume ls` shows another, or use --destroy-volumes",
+            last.join(" and ")
+        );
+        Ok(())
+    }
+}
+
+fn name(copy: &StoredCopy) -> String {
+    match &copy.claim {
+        Some(claim) => format!("claim {claim} (volume {})", copy.volume),
+        None => format!("the volume {}", copy.volume),
+    }
+}
+
+impl fmt::Display for Claims {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.local.is_empty() || !self.copies.is_empty() {
+            writeln!(out, "A reset deletes this node's data of:")?;
+        }
+        for claim in &self.local {
+            writeln!(out, "  claim {claim}: local, without another copy")?;
+        }
+        for copy in &self.copies {
+            let remark = if copy.may_be_last {
+                ", and this may be its last copy"
+            } else {
+                ""
+            };
+            writeln!(out, "  {}: replicated{remark}", name(copy))?;
+        }
+        Ok(())
+    }
+}
