@@ -3,7 +3,7 @@
 use super::orphans;
 use crate::Context;
 use crate::volumes::provisioner::host_of;
-use crate::volumes::recreation::loss_note;
+use crate::volumes::recreation::{loss_note, note_release, released_by};
 use coracle_client::informer::Event;
 use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
@@ -20,17 +20,23 @@ use tokio::sync::Notify;
 struct LocalVolume {
     namespace: String,
     claim: String,
+    claim_uid: String,
     path: PathBuf,
+    /// Its claim is gone, and its data is retained.
+    is_kept: bool,
 }
 
 impl LocalVolume {
     /// Others' `hostPath` volumes are left out, because their first pod may create them.
     fn of(volume: &PersistentVolume, node: &str) -> Option<LocalVolume> {
-        if host_of(volume)? != node || volume.status.as_ref()?.phase.as_deref()? != "Bound" {
+        let spec = volume.spec.as_ref()?;
+        let phase = volume.status.as_ref()?.phase.as_deref()?;
+        let is_kept = phase == "Released"
+            && spec.persistent_volume_reclaim_policy.as_deref() == Some("Retain");
+        if host_of(volume)? != node || phase != "Bound" && !is_kept {
             return None;
         }
 
-        let spec = volume.spec.as_ref()?;
         let provisioner = volume
             .metadata
             .annotations
@@ -45,12 +51,23 @@ impl LocalVolume {
         Some(LocalVolume {
             namespace: claim.namespace.clone()?,
             claim: claim.name.clone()?,
+            claim_uid: claim.uid.clone()?,
             path: path.into(),
+            is_kept,
         })
     }
 
     fn subject(&self) -> String {
         format!("{}/{}", self.namespace, self.claim)
+    }
+
+    /// Blocks. Whether its claim had given it up before a snapshot was restored. A person may give it to another claim.
+    fn is_outdated(&self) -> io::Result<bool> {
+        match released_by(&self.path)?.zip(loss_note(&self.path)) {
+            Some((uid, _)) if uid == self.claim_uid => Ok(true),
+            Some((_, note)) => coracle_host::remove_if_present(&note).map(|()| false),
+            None => Ok(false),
+        }
     }
 
     /// Blocks. `pods` use the volume now.
@@ -91,17 +108,26 @@ impl LocalVolume {
             mounts.entry(pod).or_insert(file);
         }
 
+        let state = match self.is_outdated() {
+            Ok(true) => {
+                "is outdated, because the claim gave it up after the restored snapshot was taken"
+            }
+            Ok(false) => "was missing, and a pod has started with an empty directory",
+            Err(error) => {
+                return problem(
+                    format!("cannot be checked: {error}"),
+                    "check its disk".to_owned(),
+                );
+            }
+        };
         if let Some(note) =
             loss_note(&self.path).filter(|note| !matches!(note.try_exists(), Ok(false)))
         {
             let remedy = format!(
-                "{restore}; to go on without the old data, remove {} on that node",
+                "{restore}; to go on with the directory as it is, remove {} on that node",
                 note.display()
             );
-            return problem(
-                "was missing, and a pod has started with an empty directory".to_owned(),
-                remedy,
-            );
+            return problem(state.to_owned(), remedy);
         }
         if mounts.values().any(|mounted| *mounted != file) {
             let remedy = format!(
@@ -134,7 +160,7 @@ impl FileId {
 /// The directory that a volume had when each of its pods was first seen, by the pod's UID.
 type Mounts = BTreeMap<String, FileId>;
 
-/// The bound volumes on this node.
+/// The bound and the kept volumes on this node.
 #[derive(Default)]
 pub struct LocalVolumes {
     by_name: Mutex<BTreeMap<String, LocalVolume>>,
@@ -179,7 +205,7 @@ impl LocalVolumes {
         self.by_name
             .lock()
             .values()
-            .any(|volume| volume.path == path)
+            .any(|volume| !volume.is_kept && volume.path == path)
     }
 }
 
@@ -189,8 +215,10 @@ pub(super) struct Checker(BTreeMap<String, Mounts>);
 
 impl Checker {
     pub async fn check(&mut self, ctx: &Context) -> io::Result<()> {
-        let volumes = ctx.local_volumes.by_name.lock().clone();
-        let subjects: BTreeSet<String> = volumes.values().map(LocalVolume::subject).collect();
+        let all = ctx.local_volumes.by_name.lock().clone();
+        let (kept, volumes): (Vec<_>, Vec<_>) =
+            all.into_values().partition(|volume| volume.is_kept);
+        let subjects: BTreeSet<String> = volumes.iter().map(LocalVolume::subject).collect();
         for (subject, _) in self
             .0
             .extract_if(.., |subject, _| !subjects.contains(subject))
@@ -212,7 +240,7 @@ impl Checker {
         let checking = coracle_containment::spawn_blocking(move || {
             let owned: Vec<PathBuf> = owned.into_values().collect();
             let mut unowned = orphans::find(&storage, &owned);
-            for volume in volumes.values() {
+            for volume in &volumes {
                 let users = views.iter().filter(|view| {
                     !view.is_finished && view.claims.get(&volume.claim) == Some(&volume.path)
                 });
@@ -231,6 +259,9 @@ impl Checker {
                 "",
                 orphans::problem(&unowned?),
             );
+            for volume in kept {
+                note_release(&volume.path, &volume.claim_uid)?;
+            }
             io::Result::Ok(mounts)
         });
         self.0 = checking.await??;
@@ -250,7 +281,9 @@ mod tests {
         let volume = LocalVolume {
             namespace: "n".into(),
             claim: "c".into(),
+            claim_uid: "1".into(),
             path: path.clone(),
+            is_kept: false,
         };
         let mut mounts = Mounts::new();
         let mut check = |pod: &str| {
@@ -274,5 +307,12 @@ mod tests {
         assert!(check("c").contains("empty directory"));
         fs::remove_file(loss_note(&path).unwrap()).unwrap();
         assert_eq!(check("c"), "");
+
+        // A person has given a kept volume to this claim. Then a snapshot brings back a binding that had ended.
+        for (uid, is_outdated) in [("0", false), ("1", true)] {
+            note_release(&path, uid).unwrap();
+            assert_eq!(check("c").contains("is outdated"), is_outdated);
+            assert_eq!(released_by(&path).unwrap().is_some(), is_outdated);
+        }
     }
 }

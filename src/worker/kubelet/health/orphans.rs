@@ -1,6 +1,6 @@
 //! Finds directories of local claims that no volume owns, as after the restore of an older snapshot.
 
-use crate::volumes::provisioner::is_claim_directory;
+use crate::volumes::provisioner::claim_of_directory;
 use crate::volumes::recreation::loss_note;
 use coracle_node_health::host_problems::HostProblem;
 use std::io;
@@ -23,7 +23,7 @@ pub fn find(storage: &Path, owned: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
         // By name, because a volume's path may lead here through a link.
         let is_owned = owned.iter().flatten().any(|part| part == name);
         if !is_owned
-            && claim_of(&path).is_some()
+            && claim_of_directory(&path).is_some()
             && entry.file_type()?.is_dir()
             && path.read_dir()?.next().is_some()
         {
@@ -32,12 +32,6 @@ pub fn find(storage: &Path, owned: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
     }
     orphans.sort();
     Ok(orphans)
-}
-
-/// `NAMESPACE_NAME`
-fn claim_of(directory: &Path) -> Option<&str> {
-    let (_, claim) = directory.file_name()?.to_str()?.split_once('_')?;
-    is_claim_directory(directory).then_some(claim)
 }
 
 fn list(directories: &[PathBuf]) -> String {
@@ -53,7 +47,9 @@ fn list(directories: &[PathBuf]) -> String {
 /// Moves the orphans that belonged to a claim of the same name into the problem of the `lost` directory.
 pub fn offer(lost: &Path, orphans: &mut Vec<PathBuf>, problem: HostProblem) -> HostProblem {
     let candidates: Vec<PathBuf> = orphans
-        .extract_if(.., |orphan| claim_of(orphan) == claim_of(lost))
+        .extract_if(.., |orphan| {
+            claim_of_directory(orphan) == claim_of_directory(lost)
+        })
         .collect();
     let Some((first, note)) = candidates.first().zip(loss_note(lost)) else {
         return problem;
@@ -97,7 +93,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let at = |name: &str| root.path().join("storage").join(name);
         for name in [
-            "pvc-2_n_c/db",
+            "pvc-2_n_next-volume-c/db",
             "pvc-3_n_other/db",
             "pvc-4_n_c/db",
             "pvc-5_n_c",
@@ -108,7 +104,7 @@ mod tests {
 
         let mut orphans = find(&at(""), &[at("pvc-4_n_c")]).unwrap();
         let offered = offer(&at("pvc-1_n_c"), &mut orphans, HostProblem::default());
-        assert!(offered.predicate.ends_with("pvc-2_n_c"));
+        assert!(offered.predicate.ends_with("pvc-2_n_next-volume-c"));
         assert_eq!(orphans, [at("pvc-3_n_other")]);
     }
 }

@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 
 const ATTRIBUTE: &CStr = c"trusted.coracle.recreated";
 
-/// The file beside a claim's directory that keeps its loss in `coracle status`, until a person removes it.
+/// The file beside a claim's directory that keeps its loss in `coracle status`, until a person removes it. It is empty,
+/// unless [`note_release`] has written it.
 pub fn loss_note(directory: &Path) -> Option<PathBuf> {
     let (volume, _) = directory.file_name()?.to_str()?.split_once('_')?;
     is_claim_directory(directory).then(|| directory.with_file_name(format!(".lost-{volume}")))
@@ -28,6 +29,27 @@ pub fn note_loss(directory: &Path) -> io::Result<()> {
     coracle_host::replace_durably(&note, b"")
 }
 
+/// Notes that the claim with this UID has given the directory up. Only a restored snapshot can bind the two again.
+pub fn note_release(directory: &Path, claim_uid: &str) -> io::Result<()> {
+    match loss_note(directory) {
+        Some(note) if !note.try_exists()? && directory.try_exists()? => {
+            coracle_host::replace_durably(&note, claim_uid.as_bytes())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the UID of the claim that has given the directory up.
+pub fn released_by(directory: &Path) -> io::Result<Option<String>> {
+    match loss_note(directory)
+        .map(std::fs::read_to_string)
+        .transpose()
+    {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        uid => Ok(uid?.filter(|uid| !uid.is_empty())),
+    }
+}
+
 /// The pod starts also without the mark. Backups then notice only that the directory is empty.
 pub fn mark(directory: &Path) {
     let token = format!("{:08x}", rand::random::<u32>());
@@ -39,10 +61,14 @@ pub fn mark(directory: &Path) {
     }
 }
 
-/// Differs each time that the directory was made again. `None`: it is the original, or no local claim.
+/// Differs each time that the directory was made again, and while it is outdated. `None`: it is the original, or no local claim.
 pub fn token(directory: &Path) -> io::Result<Option<String>> {
     if !is_claim_directory(directory) {
         return Ok(None);
+    }
+
+    if released_by(directory)?.is_some() {
+        return Ok(Some("replaced".to_owned()));
     }
 
     match xattr::get(&File::open(directory)?, ATTRIBUTE) {
