@@ -129,7 +129,7 @@ crate::codes! {
     /// - Fix: Find the program that opens them, or raise the sysctl in the message.
     /// - Section: Nodes
     KernelTableFull,
-    /// A local claim's directory is gone, was replaced, or was created again empty.
+    /// A local claim's directory is gone, was replaced, was created again empty, or is outdated after a restored snapshot.
     /// - Severity: act
     /// - Fix: Mount its disk, restore the claim, or accept the loss as the message says.
     /// - Section: Volumes
@@ -263,6 +263,11 @@ crate::codes! {
     /// - Fix: Use `coracle volume adopt` or `coracle volume discard`.
     /// - Section: Volumes
     VolumeOrphaned,
+    /// A mounted copy is still served by a process of release 0.1.0, which does not verify reads.
+    /// - Severity: watch
+    /// - Fix: Stop all pods of the claim at once, or drain the node. A rolling restart keeps the volume mounted.
+    /// - Section: Volumes
+    VolumeProcessOutdated,
     /// An agent has a newer record of a volume, which it is not allowed to store.
     /// - Severity: act
     /// - Fix: If you have recovered the cluster or the volume, run the `coracle annotate` command in the message.

@@ -289,7 +289,11 @@ impl Volumes {
         if fault.is_some() {
             kill_process(copy).await;
         }
-        for code in [HostCode::VolumeRecordRefused, HostCode::VolumeStalled] {
+        for code in [
+            HostCode::VolumeProcessOutdated,
+            HostCode::VolumeRecordRefused,
+            HostCode::VolumeStalled,
+        ] {
             host_problems::set_for(code, &copy.name, None);
         }
         copy.status.send_replace(None);

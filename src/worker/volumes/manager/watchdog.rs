@@ -33,6 +33,12 @@ impl Volumes {
             let status = copy.status.borrow().clone();
             let has_answered = copy.has_answered.swap(false, Ordering::Relaxed);
             if has_old_process(copy) {
+                let is_mounted = status.as_ref().is_some_and(|status| status.has_device);
+                host_problems::set_for(
+                    HostCode::VolumeProcessOutdated,
+                    &copy.name,
+                    is_mounted.then(|| outdated(copy)),
+                );
                 replace_old_process(copy).await;
                 continue;
             }
@@ -75,6 +81,14 @@ fn stall(copy: &LocalCopy, fault: &str) -> HostProblem {
             .to_owned(),
         is_urgent: true,
     }
+}
+
+fn outdated(copy: &LocalCopy) -> HostProblem {
+    HostProblem {
+predicate: format!("serves {} with a process from before the upgrade, which does not verify reads", copy.description()),
+remedy: "scale the claim's workloads to zero and back, or drain the node; a rolling restart keeps the volume mounted".to_owned(),
+is_urgent: false,
+}
 }
 
 pub(super) fn has_old_process(copy: &LocalCopy) -> bool {
