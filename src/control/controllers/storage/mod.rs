@@ -72,6 +72,11 @@ impl Controller for Volumes {
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
         match change {
             Change::Volume(diff) => diff.key().into_iter().collect(),
+            Change::Node(diff) if diff.new.is_none() => state
+                .volumes
+                .iter()
+                .map(|volume| key(&volume.metadata))
+                .collect(),
             Change::Claim(diff) => {
                 let Some(claim) = diff.key() else {
                     return Vec::new();

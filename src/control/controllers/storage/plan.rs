@@ -3,18 +3,20 @@
 use super::replicated::has_copies_to_delete;
 use super::uses_claim;
 use crate::action::{Action, Target};
+use crate::backups::nodes_with_data;
 use crate::clock;
 use crate::cluster_state::{ClusterState, Key};
 use coracle_client::recorder::Kind;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_fields::text;
 use coracle_object::storage::{
-    BIND_COMPLETED, BOUND_BY_CONTROLLER, CLAIM_FINALIZER, DEFAULT_CLASS, NO_PROVISIONER,
-    PROVISIONED_BY, SELECTED_NODE, STORAGE_PROVISIONER, STORAGE_PROVISIONER_BETA, VOLUME_FINALIZER,
+    BIND_COMPLETED, BOUND_BY_CONTROLLER, CLAIM_FINALIZER, DEFAULT_CLASS, LOCAL_PATH_PROVISIONER,
+    NO_PROVISIONER, PROVISIONED_BY, SELECTED_NODE, STORAGE_PROVISIONER, STORAGE_PROVISIONER_BETA,
+    VOLUME_FINALIZER,
 };
 use coracle_object::volume_matching::{find_volume, mismatch, refers_to};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
@@ -272,12 +274,30 @@ pub fn plan_volume(state: &ClusterState, volume: &PersistentVolume, now: Timesta
             );
             vec![volume_phase(volume, "Failed", &message, version, now)]
         }
+        "Released" if delete => delete_if_node_is_gone(state, volume),
         "Released" | "Failed" => Vec::new(),
         _ => {
             let confirm = confirm_gone(&reference);
             let release = volume_phase(volume, "Released", "", version, now);
             confirm.into_iter().chain([release]).collect()
         }
+    }
+}
+
+/// A local volume is deleted by its node. If a removed node returns, it reports the directory as an orphan.
+fn delete_if_node_is_gone(state: &ClusterState, volume: &PersistentVolume) -> Vec<Action> {
+    let is_local = annotation(&volume.metadata, PROVISIONED_BY) == Some(LOCAL_PATH_PROVISIONER);
+    match nodes_with_data(volume).as_deref() {
+        Some([node]) if is_local && state.nodes.get(&named(node)).is_none() => vec![
+            Action::ConfirmGone(Target::named::<Node>("", node)),
+            Action::Delete {
+                target: Target::of::<PersistentVolume>(&volume.metadata),
+                resource_version: volume.metadata.resource_version.clone(),
+                grace_period_seconds: None,
+                propagation: None,
+            },
+        ],
+        _ => Vec::new(),
     }
 }
 

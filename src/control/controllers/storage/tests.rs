@@ -101,6 +101,25 @@ fn steps(state: &ClusterState) -> Vec<String> {
 }
 
 #[test]
+fn the_released_volume_of_a_removed_node_is_deleted() {
+    let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["a"]});
+    for (policy, node, expected) in [
+        ("Delete", "b", "gone Node a, delete v"),
+        ("Delete", "a", ""),
+        ("Retain", "b", ""),
+    ] {
+        let change = json!({"apiVersion": "v1", "kind": "PersistentVolume",
+            "metadata": {"annotations": {PROVISIONED_BY: LOCAL_PATH_PROVISIONER}},
+            "spec": {"persistentVolumeReclaimPolicy": policy, "claimRef": {"uid": "u"},
+                "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}}},
+            "status": {"phase": "Released"}});
+        let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": node}});
+        let state = ClusterState::of(&[volume("v", "1Gi", &change), node]);
+        assert_eq!(steps(&state).join(", "), expected);
+    }
+}
+
+#[test]
 fn the_smallest_that_fits_is_bound() {
     let volumes = [
         volume("large", "10Gi", &json!({})),
