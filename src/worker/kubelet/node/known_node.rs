@@ -7,6 +7,10 @@ use k8s_openapi::api::core::v1::Node;
 pub struct KnownNode {
     node: Option<Node>,
     watched_version: Option<u64>,
+    /// As the watch has last shown it, also if the object is gone.
+    pub is_cordoned: bool,
+    /// The watch has shown its deletion.
+    pub was_deleted: bool,
 }
 
 fn version(node: &Node) -> Option<u64> {
@@ -16,10 +20,16 @@ fn version(node: &Node) -> Option<u64> {
 impl KnownNode {
     pub fn observe(&mut self, event: &Event<Node>) {
         self.node = None;
-        self.watched_version = match event {
-            Event::Applied(node) | Event::Deleted(node) => version(node),
-            Event::Restarted(nodes) => nodes.first().and_then(version),
+        let node = match event {
+            Event::Applied(node) | Event::Deleted(node) => Some(node),
+            Event::Restarted(nodes) => nodes.first(),
         };
+        self.watched_version = node.and_then(version);
+
+        self.was_deleted |= matches!(event, Event::Deleted(_));
+        if let Some(spec) = node.and_then(|node| node.spec.as_ref()) {
+            self.is_cordoned = spec.unschedulable == Some(true);
+        }
     }
 
     /// Keeps the result of a request, unless the watch is ahead of it: the node's replica or a lagging server may have
