@@ -20,7 +20,12 @@ pub fn problems(volume: &Value, nodes: &[Value], now: i64) -> Vec<Problem> {
         text(volume, "/spec/claimRef/name"),
     );
     let name = text(volume, "/metadata/name");
+    let is_kept = text(volume, "/status/phase") == "Released";
     let (object, subject) = match claim {
+        _ if is_kept => (
+            ObjectName::new("PersistentVolume", "", name),
+            format!("the kept volume {name} of the deleted claim {namespace}/{claim}"),
+        ),
         "" => (
             ObjectName::new("PersistentVolume", "", name),
             format!("volume {name}"),
@@ -30,7 +35,18 @@ pub fn problems(volume: &Value, nodes: &[Value], now: i64) -> Vec<Problem> {
             format!("claim {claim}"),
         ),
     };
-    let problem = |code, severity, cause| Problem::new(code, severity, object.clone(), cause);
+    let problem = |code, severity, cause: Cause| {
+        if !is_kept {
+            return Problem::new(code, severity, object.clone(), cause);
+        }
+
+        // No application depends on it.
+        let policy = r#"{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}"#;
+        let cause = cause
+            .mend("if its data is no longer needed, delete it")
+            .command(format!("coracle patch pv {name} -p '{policy}'"));
+        Problem::new(code, Severity::Watch, object.clone(), cause)
+    };
     let record = match Record::parse(text(
         volume.field(["metadata", "annotations", ANNOTATION]),
         "",
@@ -190,6 +206,19 @@ mod tests {
             "VolumeUnavailable Act 2"
         );
         assert_eq!(problems(&json!({}), &[], 0)[0].code, "VolumeUnavailable");
+    }
+
+    #[test]
+    fn a_kept_volume_is_not_reported_as_its_deleted_claim() {
+        let record = json!(Record::new("a", 1 << 30, 2)).to_string();
+        let volume = json!({"metadata": {"name": "v", "annotations": {ANNOTATION: record}},
+            "spec": {"claimRef": {"namespace": "n", "name": "c"}}, "status": {"phase": "Released"}});
+        let problem = &problems(&volume, &[], 0)[0];
+        assert_eq!(
+            problem.object,
+            Some(ObjectName::new("PersistentVolume", "", "v"))
+        );
+        assert_eq!(problem.severity, Severity::Watch);
     }
 
     #[test]
