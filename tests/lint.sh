@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Lints every shell and Python file of the checkout, also new ones, and checks the links of the manual:
+# Lints every shell and Python file of the checkout, also new ones, and checks the manual's links and the crates' layers:
 #
-#   tests/lint.sh [shell|python|links]…     default: all three
+#   tests/lint.sh [shell|python|links|layout]…     default: all
 #
 # `./dev lint` installs the linters first.
 set -euo pipefail
@@ -58,13 +58,19 @@ lint_links() {
   lint links python3 -B tests/links/links.py
 }
 
-[ $# -gt 0 ] || set -- shell python links
+lint_layout() {
+  lint "the test of the layout" python3 -B tests/layout/test_layout.py
+  lint layout python3 -B tests/layout/layout.py
+}
+
+[ $# -gt 0 ] || set -- shell python links layout
 for kind; do
   case $kind in
     shell) lint_shell ;;
     python) lint_python ;;
     links) lint_links ;;
-    *) echo "usage: tests/lint.sh [shell|python|links]…" >&2; exit 2 ;;
+    layout) lint_layout ;;
+    *) echo "usage: tests/lint.sh [shell|python|links|layout]…" >&2; exit 2 ;;
   esac
 done
 

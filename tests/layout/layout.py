@@ -1,0 +1,77 @@
+"""Checks that dependencies between crates point down, and that the maps of the code name what exists."""
+
+import json
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+# The groups directly below each group, as ARCHITECTURE.md draws them.
+BELOW: dict[str, list[str]] = {
+    "base": [],
+    "model": ["base"],
+    "cluster": ["model"],
+    "control": ["cluster"],
+    "worker": ["cluster"],
+    "addons": ["worker"],
+    "operations": ["control", "addons"],
+    "app": ["operations"],
+}
+
+
+@dataclass(frozen=True)
+class Crate:
+    """Paths are relative to the checkout. Dependencies of tests are left out."""
+
+    path: Path
+    dependencies: list[Path]
+
+
+def read_crates(root: Path) -> list[Crate]:
+    command = ["cargo", "metadata", "--no-deps", "--offline", "--format-version=1"]
+    crates = []
+    for package in json.loads(subprocess.check_output(command, cwd=root))["packages"]:
+        path = Path(package["manifest_path"]).parent.relative_to(root)
+        if path.is_relative_to("src"):
+            ours = [entry for entry in package["dependencies"] if "path" in entry and entry["kind"] != "dev"]
+            crates.append(Crate(path, [Path(entry["path"]).relative_to(root) for entry in ours]))
+    return crates
+
+
+def may_use(group: str, other: str) -> bool:
+    return group == other or any(may_use(lower, other) for lower in BELOW[group])
+
+
+def layer_errors(crate: Crate) -> Iterator[str]:
+    group = crate.path.parent.name
+    if group not in BELOW:
+        yield f"{crate.path} is in no known group"
+        return
+
+    for dependency in crate.dependencies:
+        if not may_use(group, dependency.parent.name):
+            yield f"{crate.path} may not use {dependency}"
+
+
+def map_errors(root: Path, crates: list[Crate]) -> Iterator[str]:
+    folders = {crate.path.name: root / crate.path for crate in crates}
+    architecture = root / "ARCHITECTURE.md"
+    for name in folders:
+        if f"`{name}`" not in architecture.read_text():
+            yield f"ARCHITECTURE.md does not list {name}"
+
+    for page in [architecture, *sorted(root.glob("src/*/README.md"))]:
+        for name, rest in re.findall(r"`(\w+)/([\w/]+(?:/|\.rs|\.js|\.txt))`", page.read_text()):
+            if name in folders and not (folders[name] / rest).exists():
+                yield f"{page.relative_to(root)}: {name}/{rest} does not exist"
+
+
+def errors(root: Path) -> list[str]:
+    crates = read_crates(root)
+    return [error for crate in crates for error in layer_errors(crate)] + list(map_errors(root, crates))
+
+
+if __name__ == "__main__":
+    sys.exit("\n".join(errors(Path(__file__).resolve().parents[2])) or None)
