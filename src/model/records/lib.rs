@@ -5,5 +5,5 @@ pub mod claim_backup;
 pub mod contention;
 pub mod generation;
 pub mod join_token;
-pub mod server_options;
 pub mod replacement;
+pub mod server_options;
