@@ -57,6 +57,7 @@ for node in 4 5; do eventually 60 "$coracle" image import "$image/image.tar" --n
 for kind in sqlite postgres; do await_rows "$kind"; done
 
 # Backups go on with the new volumes, and a second command finds nothing to do.
+"$coracle" snapshot confirm --data-dir "$work/4/data"
 for kind in sqlite postgres; do "$coracle" volume backup "data-$kind-0" > /dev/null; done
 "$coracle" volume restore --all | grep -x '0 restored, 2 left as they are, 0 failed.'
 "$coracle" status || true

@@ -137,7 +137,17 @@ fn the_advice_about_backups_works() {
     ))
     .must();
     assert!(is_quiet());
-    coracle("volume restore notes --replace").must();
+
+    // The schedule is lost, as with its namespace, and returns with its settings.
+    coracle("delete cronjob backup-notes --cascade=foreground").must();
+    std::fs::write(path("password"), "sesame").unwrap();
+    let place = format!(
+        "--repository {} --password-file {} --image {RESTIC}",
+        path("first"),
+        path("password")
+    );
+    coracle(&format!("volume restore notes --replace {place}")).must_say("makes backups at");
+    coracle("get cronjob backup-notes -o json").must_say("--keep-last=1");
     holds("precious");
 
     // Only the pack with this file's data is so large, and no later backup needs to read it.
@@ -158,9 +168,11 @@ fn a_claim_is_saved_restored_and_replicated() {
     let mut lab = Lab::cluster(1, 1);
     import_busybox(&lab, &[0, 1]);
     let names = [0, 1].map(|node| lab.nodes[node].name.clone());
-    lab.nodes[0]
-        .coracle(&["image", "import", &path("image"), "--node", &names[1]])
-        .must();
+    for name in &names {
+        lab.nodes[0]
+            .coracle(&["image", "import", &path("image"), "--node", name])
+            .must();
+    }
     lab.nodes[0].kubectl(&["cordon", &names[0]]).must();
     lab.nodes[0].apply(COUNTER);
     let volume = |node: &TestNode, line: &str| {

@@ -221,6 +221,7 @@ fn a_volume_outlives_its_board_and_its_card() {
         .coracle(&["node", "remove", site.name(2)])
         .must_fail_with("no current copy but that on");
     site.on_node(2, &["reset", "--force"])
+        .must_fail_with("claim default/data-db-0")
         .must_fail_with("use --destroy-volumes");
     site.lab.plug(1, true);
     site.await_current(&[1, 2]);
