@@ -431,6 +431,12 @@ impl Node {
         }
     }
 
+    /// Stops a server's pods once it is removed. The cluster starts them elsewhere, but its own store still lists them.
+    pub async fn stop_pods_when_removed(&self, grace: Duration) {
+        self.mesh.removed().await;
+        self.stop_pods(grace).await;
+    }
+
     /// Stops all parts in reverse order and closes the store. Containers keep running.
     pub async fn stop(mut self) {
         if let Some(departure) = &self.ingress_departure {

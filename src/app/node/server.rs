@@ -41,12 +41,8 @@ use coracle_upgrade::cluster::{Upgrader, UpgraderSettings};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
-
-/// The time for the pods of a removed server to stop: the default grace period of a pod.
-const REMOVED_PODS_GRACE: Duration = Duration::from_secs(30);
 
 impl Node {
     pub(super) async fn start_server(
@@ -364,7 +360,6 @@ impl Node {
         };
         self.start_rollouts(hub, &site, &client);
         self.run_until_stop("releases", site.run());
-        self.stop_pods_when_removed();
         Ok(())
     }
 }
@@ -406,18 +401,6 @@ impl Node {
             async move {
                 term.run_until_cancelled(publishing).await;
             }
-        });
-    }
-
-    /// The cluster has started them elsewhere, but this server's own store still lists them.
-    fn stop_pods_when_removed(&mut self) {
-        let Some(kubelet) = self.kubelet.clone() else {
-            return;
-        };
-        let mesh = self.mesh.clone();
-        self.run_until_stop("pods of a removed server", async move {
-            mesh.removed().await;
-            kubelet.shut_down(REMOVED_PODS_GRACE).await;
         });
     }
 

@@ -288,10 +288,11 @@ async fn serve(
             waiting.notify();
         }
     };
+    let removal = node.stop_pods_when_removed(shutdown_grace);
     let ended = tokio::select! {
         ended = stop.next_reason(&data_dir) => Ok(ended),
         failed = node.failed() => failed.map(|()| StopReason::Repair),
-        () = async { tokio::join!(notification, memory_trim::trim_periodically()); } => Ok(StopReason::Requested),
+        () = async { tokio::join!(notification, removal, memory_trim::trim_periodically()); } => Ok(StopReason::Requested),
     };
     let is_shutdown = match ended {
         Ok(StopReason::Requested) => host::is_shutting_down().await,
