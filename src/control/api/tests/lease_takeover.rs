@@ -114,7 +114,7 @@ async fn fast_clocks_long_holds_and_heartbeats_keep_their_own_time() {
 }
 
 #[tokio::test]
-async fn a_resumed_watch_repeats_no_old_state_of_another_lease() {
+async fn resumed_watches_and_deletions_show_no_old_state() {
     let server = server().await;
     for name in ["a", "b"] {
         server.create_lease(LEASES, json!({"name": name})).await;
@@ -124,4 +124,9 @@ async fn a_resumed_watch_repeats_no_old_state_of_another_lease() {
 
     let next = server.renew("a", 0).await;
     assert_eq!(server.next_lease_after(&last_seen).await, next);
+
+    server
+        .request_ok(&format!("DELETE {LEASES}/a"), Value::Null)
+        .await;
+    assert_eq!(server.next_lease_after(&next).await["spec"], next["spec"]);
 }

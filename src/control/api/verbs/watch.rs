@@ -18,7 +18,8 @@ use axum::body::Body;
 use bytes::Bytes;
 use coracle_client::frugal;
 use coracle_object::json_fields::{Fields, FieldsMut};
-use coracle_store::{Change, ListOptions, Revision, StoreError, Stored, Watch};
+use coracle_object::json_text;
+use coracle_store::{Change, Key, ListOptions, Revision, StoreError, Stored, Watch};
 use futures::future::{BoxFuture, FutureExt};
 use http::{HeaderValue, Response, header};
 use rand::Rng;
@@ -325,7 +326,7 @@ impl WatchStream {
         let (event_type, json) = match (chosen(change.before), chosen(change.after)) {
             (None, Some(after)) => ("ADDED", after),
             (Some(_), Some(after)) => ("MODIFIED", after),
-            (Some(before), None) => ("DELETED", before),
+            (Some(before), None) => ("DELETED", self.with_last_renewal(&change.key, before)),
             (None, None) => return,
         };
 
@@ -360,6 +361,28 @@ impl WatchStream {
             self.api.inner.watch_events.get_or_encode(&id, encode)
         };
         self.push_line(line);
+    }
+
+    /// The last event of a Lease must not be older than the renewals before it.
+    fn with_last_renewal(&self, key: &Key, json: Bytes) -> Bytes {
+        if self.renewals.is_none() {
+            return json;
+        }
+        let revision = json_text::text(&json, "/metadata/resourceVersion").parse();
+        let Ok(revision) = revision.map(Revision) else {
+            return json;
+        };
+
+        let stored = Stored {
+            key: key.clone(),
+            revision,
+            json,
+        };
+        self.api
+            .inner
+            .lease_cache
+            .with_renewal(self.kind, stored)
+            .json
     }
 
     fn push_event(&mut self, event_type: &str, json: &[u8]) {
