@@ -10,7 +10,7 @@ use crate::request::Target;
 use crate::request::query::Query;
 use crate::request::{body, options};
 use crate::status::{ApiError, ApiResult, json_response};
-use crate::verbs::apply;
+use crate::verbs::{apply, watch_socket};
 use crate::{
     Api, LeaderRoute, User, accept, audit, discovery, flow_control, is_pod_connection, openapi,
     sites, tokens,
@@ -37,16 +37,19 @@ pub fn is_forwarded(target: &Target) -> bool {
 
 impl Api {
     /// Handles a request of an authenticated user (`None`: anonymous).
-    pub async fn handle(&self, user: Option<User>, request: Request<Body>) -> Response<Body> {
+    pub async fn handle(&self, user: Option<User>, mut request: Request<Body>) -> Response<Body> {
         if coracle_console::serves(request.uri().path()) {
             return coracle_console::respond(&request);
         }
+        let upgrade = watch_socket::take_upgrade(&mut request).await;
         let info = audit::RequestInfo::of(&request);
         let wants_gzip = gzip::is_wanted(&request);
         let response = self
             .respond_contained(user.as_ref(), request, Some(info))
             .await;
-        if wants_gzip {
+        if let Some(upgrade) = upgrade {
+            watch_socket::respond(upgrade, response)
+        } else if wants_gzip {
             gzip::compress_if_large(response)
         } else {
             response

@@ -4,6 +4,8 @@ use super::{MAPS, PODS, admin, config_map, pod, server};
 use axum::body::Body;
 use http::{Request, header};
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
 
 const REVIEWS: &str = "/apis/authorization.k8s.io/v1";
 
@@ -264,4 +266,40 @@ async fn aggregated_discovery_can_be_revalidated() {
     let tag = first.headers()[header::ETAG].to_str().unwrap();
     assert_eq!(get("/apis", tag).await.status(), 304);
     assert_eq!(get("/api", tag).await.status(), 200);
+}
+
+#[tokio::test]
+async fn a_watch_over_a_websocket_has_one_message_for_each_event() {
+    const TEXT_WITH_16_BIT_LENGTH: u16 = 0x817e;
+    const CLOSE: u8 = 0x88;
+    let server = server().await;
+    server
+        .request_ok(&format!("POST {MAPS}"), config_map("a"))
+        .await;
+    let api = server.api.clone();
+    let answer =
+        move |request: Request<Body>| async move { api.handle(Some(admin()), request).await };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let router = axum::Router::new().fallback(answer);
+    tokio::spawn(async move { axum::serve(listener, router).await });
+
+    let mut socket = BufReader::new(TcpStream::connect(address).await.unwrap());
+    let request = format!(
+        "GET {MAPS}?watch=true&timeoutSeconds=1 HTTP/1.1\r\nhost: a\r\nconnection: Upgrade\r\nupgrade: websocket\r\n\
+         sec-websocket-version: 13\r\nsec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+    );
+    socket.write_all(request.as_bytes()).await.unwrap();
+    let mut head = String::new();
+    while socket.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+    assert!(head.starts_with("HTTP/1.1 101"), "{head}");
+
+    for name in ["a", "kube-root-ca.crt"] {
+        assert_eq!(socket.read_u16().await.unwrap(), TEXT_WITH_16_BIT_LENGTH);
+        let mut message = vec![0; socket.read_u16().await.unwrap().into()];
+        socket.read_exact(&mut message).await.unwrap();
+        let event: Value = serde_json::from_slice(&message).unwrap();
+        assert_eq!(event["object"]["metadata"]["name"], name);
+    }
+    assert_eq!(socket.read_u8().await.unwrap(), CLOSE);
 }

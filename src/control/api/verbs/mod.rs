@@ -15,3 +15,4 @@ pub mod update;
 pub mod update_rules;
 pub mod watch;
 pub mod watch_events;
+pub(crate) mod watch_socket;
