@@ -30,7 +30,7 @@ pub struct Ledger {
 struct History {
     /// Hashes of the fields' paths and of their last values.
     values: BTreeMap<u64, u64>,
-    intent: u64,
+    intent: Option<u64>,
     last_attempt: Instant,
     corrections: Option<Box<Corrections>>,
 }
@@ -83,10 +83,13 @@ impl Ledger {
         });
         if let Some(field) = history.restored(&write) {
             history.count_correction(&write, field, now);
+        } else if write.gives_way() {
+            history.corrections = None;
         }
 
-        if history.values.len() > FIELDS_MAX {
-            history.values.clear();
+        if history.values.len() > FIELDS_MAX || write.intent != history.intent {
+            // Earlier values no longer count, but the creation does.
+            history.values.retain(|field, _| *field == hash(""));
         }
         history.values.extend(
             write
@@ -137,7 +140,7 @@ impl History {
 
     /// The first field that the write restores, if it is a correction.
     fn restored<'a>(&self, write: &'a Write) -> Option<&'a FieldChange> {
-        if write.replaces_own || write.intent != self.intent {
+        if write.replaces_own || write.intent.is_some() && write.intent != self.intent {
             return None;
         }
         write.changes.iter().find(|change| self.has_written(change))

@@ -63,6 +63,8 @@ fn is_tracked(call: &Call<'_>, is_creation: bool, object: &Value) -> bool {
         "Pod" | "Node" | "ResourceQuota" | "PodDisruptionBudget" => {
             !is_creation && subresource.is_none()
         }
+        // A StatefulSet's claims have no owner by which to tell a new installation from a fight.
+        "PersistentVolumeClaim" => !is_creation,
         "EndpointSlice" => true,
         _ => !is_creation || write::name_prefix(object).is_none(),
     }

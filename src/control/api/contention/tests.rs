@@ -4,6 +4,7 @@ use super::{Ledger, Write};
 use crate::objects::managed_fields;
 use crate::{discovery, kinds};
 use coracle_node_health::path_checks::Observation;
+use coracle_records::annotations::OTHER_LOAD_BALANCER;
 use coracle_schema::ownership::Managers;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -117,4 +118,25 @@ fn corrections_after_edits_of_the_spec_are_not_delayed() {
         });
         write(Some(&before), &after)
     });
+}
+
+#[test]
+fn an_object_that_the_user_recreates_starts_afresh() {
+    assert_honest(|_, second| {
+        let before = json!({"metadata": {"name": "web", "uid": (second / 2).to_string()}});
+        let mut after = before.clone();
+        after["status"][format!("field{}", second % 2)] = json!(true);
+        write(Some(&before), &after)
+    });
+}
+
+#[test]
+fn giving_way_ends_the_report() {
+    let mut run = run_for_an_hour(|_, _| correction(1));
+    let before = labelled("rival", 0);
+    let mut after = before.clone();
+    after["metadata"]["annotations"] = json!({OTHER_LOAD_BALANCER: "rival"});
+
+    run.ledger.record(write(Some(&before), &after), run.now);
+    assert_eq!(run.ledger.observe(run.now), []);
 }

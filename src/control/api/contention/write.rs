@@ -5,7 +5,7 @@ use crate::objects::managed_fields;
 use coracle_client::object_path;
 use coracle_node_health::path_checks::ContestedObject;
 use coracle_object::json_fields::{Fields, map, text};
-use coracle_records::annotations::IGNORE_HEALTH;
+use coracle_records::annotations::{IGNORE_HEALTH, OTHER_LOAD_BALANCER};
 use coracle_records::contention::is_own_manager;
 use coracle_schema::ownership::{Manager, Managers};
 use serde_json::Value;
@@ -28,8 +28,8 @@ pub struct Write {
     /// Its `manager` is the one whose fields this write takes.
     pub object: ContestedObject,
     pub changes: Vec<FieldChange>,
-    /// The hash of the resulting `spec`, or of a new object's owners. If it changes, the user wants something else.
-    pub intent: u64,
+    /// The hash of the UID and the resulting `spec`. If it changes, the user wants something else. `None`: a creation.
+    pub intent: Option<u64>,
     /// It replaces what our own components have written, such as those of another server.
     pub replaces_own: bool,
     pub is_ignored: bool,
@@ -57,16 +57,17 @@ impl Write {
                 ..ContestedObject::default()
             },
             changes: Vec::new(),
-            intent: fingerprint(after.field(["metadata", "ownerReferences"])),
+            intent: before.map(|_| {
+                hash((
+                    text(after, "/metadata/uid"),
+                    fingerprint(after.field("spec")),
+                ))
+            }),
             replaces_own: false,
             is_ignored: after.field(["metadata", "annotations", IGNORE_HEALTH]) == "true",
         };
 
         if let Some(before) = before {
-            write.intent = hash((
-                text(after, "/metadata/uid"),
-                fingerprint(after.field("spec")),
-            ));
             write.add_changes("", before, after);
             write.compare_managers(
                 &managed_fields::stored(before),
@@ -78,11 +79,21 @@ impl Write {
                 ["addressType", "endpoints", "ports"].map(|field| fingerprint(after.field(field)));
             write.changes.push(FieldChange {
                 path: String::new(),
-                value: hash(content),
+                value: hash((
+                    content,
+                    fingerprint(after.field(["metadata", "ownerReferences"])),
+                )),
                 is_removal: false,
             });
         }
         write
+    }
+
+    /// Whether it leaves the object to the other controller.
+    pub fn gives_way(&self) -> bool {
+        self.changes
+            .iter()
+            .any(|change| !change.is_removal && change.path.ends_with(OTHER_LOAD_BALANCER))
     }
 
     /// Recursion is as deep as a stored object.
