@@ -6,6 +6,7 @@
 use super::ranges::ClusterRanges;
 use coracle_client::{Client, ListParams};
 use coracle_network::{ClusterCidr, PodCidr};
+use coracle_records::generation;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,8 @@ const CLUSTER6: &str = "cluster6";
 const NODE_PREFIX: u8 = 24;
 /// Shortest prefix of a network that an agent chooses: 4,096 addresses.
 const AGENT_PREFIX_MIN: u8 = 20;
+/// After this many generations, a restored cluster assigns from the same part of its range again.
+const GENERATION_BLOCKS: usize = 8;
 /// Attempts to record a network despite concurrent changes.
 const ATTEMPTS_MAX: usize = 8;
 /// Attempts of a starting node, and the delay between them. One request alone takes up to five seconds without a
@@ -141,7 +144,8 @@ pub async fn assign(
         } else {
             let (nodes, _) = client.list::<Node>(None, &ListParams::default()).await?;
             let alive: Nodes = nodes.into_iter().filter_map(in_use).collect();
-            choose(&assigned, &alive, cluster.v4, node)?
+            let generation = generation_number(client).await?;
+            choose(&assigned, &alive, cluster.v4, node, generation)?
         };
         let ranges = PodNetworks {
             node: range,
@@ -180,6 +184,19 @@ pub async fn assign(
     Err(RangeError::Contended)
 }
 
+/// Zero in a cluster that was never restored.
+async fn generation_number(client: &Client) -> Result<usize, RangeError> {
+    let record: ConfigMap = match client
+        .get(Some(generation::NAMESPACE), generation::NAME)
+        .await
+    {
+        Err(error) if error.is_not_found() => return Ok(0),
+        record => record?,
+    };
+    let number = record.data.unwrap_or_default().remove(generation::NUMBER);
+    Ok(number.and_then(|number| number.parse().ok()).unwrap_or(1))
+}
+
 /// Networks by node name. `10.42.0.0/24` is stored as `10.42.0.0-24`, because ConfigMap keys cannot contain a slash.
 type AssignedNetworks = BTreeMap<String, String>;
 
@@ -197,12 +214,18 @@ fn choose(
     alive: &Nodes,
     cluster: PodCidr,
     node: &str,
+    generation: usize,
 ) -> Result<(PodCidr, Option<AssignedNetworks>), RangeError> {
     let own = assigned.iter().find(|(_, holder)| *holder == node);
     if let Some(range) = own.and_then(|(key, _)| read(key)) {
         return Ok((range, None));
     }
-    let all: Vec<PodCidr> = parts(cluster).collect();
+
+    // Nodes that joined after a restored snapshot may return with the networks that it lists as the next free ones.
+    let mut all: Vec<PodCidr> = parts(cluster).collect();
+    let first = all.len() * (generation % GENERATION_BLOCKS) / GENERATION_BLOCKS;
+    all.rotate_left(first);
+
     // Nodes with their own `--pod-cidr` are not recorded.
     let others: Vec<PodCidr> = alive
         .iter()
@@ -263,7 +286,7 @@ mod tests {
             .map(|name| ((*name).to_owned(), None))
             .collect();
         let mut assigned = AssignedNetworks::new();
-        let mut give = |node: &&str| match choose(&assigned, &alive, cidr(cluster), node) {
+        let mut give = |node: &&str| match choose(&assigned, &alive, cidr(cluster), node, 0) {
             Ok((range, updated)) => {
                 assigned = updated.unwrap_or_else(|| assigned.clone());
                 Ok(range.to_string())
@@ -310,10 +333,36 @@ mod tests {
             ("a".to_owned(), Some(cidr("10.42.0.0/24"))),
             ("b".to_owned(), Some(cidr("10.42.1.128/25"))),
         ]);
-        let chosen = choose(&AssignedNetworks::new(), &alive, cidr("10.42.0.0/16"), "c").unwrap();
+        let chosen = choose(
+            &AssignedNetworks::new(),
+            &alive,
+            cidr("10.42.0.0/16"),
+            "c",
+            0,
+        )
+        .unwrap();
         assert_eq!(chosen.0, cidr("10.42.2.0/24"));
-        let chosen = choose(&AssignedNetworks::new(), &alive, cidr("10.42.0.0/16"), "a").unwrap();
+        let chosen = choose(
+            &AssignedNetworks::new(),
+            &alive,
+            cidr("10.42.0.0/16"),
+            "a",
+            0,
+        )
+        .unwrap();
         assert_eq!(chosen.0, cidr("10.42.0.0/24"));
+    }
+
+    #[test]
+    fn a_restored_cluster_leaves_room_for_nodes_that_its_snapshot_lacks() {
+        let chosen = choose(
+            &AssignedNetworks::new(),
+            &Nodes::new(),
+            cidr("10.42.0.0/16"),
+            "a",
+            1,
+        );
+        assert_eq!(chosen.unwrap().0, cidr("10.42.32.0/24"));
     }
 
     #[test]
