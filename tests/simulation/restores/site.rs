@@ -12,6 +12,7 @@ use coracle_raft::{LocalMember, Member, NodeId, OpenError, Raft};
 use coracle_store::Store;
 use coracle_store::engine::EngineError;
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -167,10 +168,12 @@ impl Site {
         self: &Arc<Site>,
         number: NodeId,
         process: &CancellationToken,
-    ) -> anyhow::Result<()> {
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let moved = while_powered(process, self.finish_move(number)).await;
         moved.transpose()?;
-        anyhow::ensure!(!process.is_cancelled(), "the power is off");
+        if process.is_cancelled() {
+            return Ok(());
+        }
 
         let raft = Arc::new(self.open(number).await?);
         let served = while_powered(process, self.serve(number, &raft)).await;
@@ -215,7 +218,11 @@ impl Site {
         .await
     }
 
-    async fn serve(&self, number: NodeId, raft: &Arc<Raft>) -> anyhow::Result<()> {
+    async fn serve(
+        &self,
+        number: NodeId,
+        raft: &Arc<Raft>,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
         self.network.add_handler(number, raft.message_handler());
         raft.rejoined().await;
         let contacts = self.board(number).contacts.clone();
