@@ -7,10 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 pub struct KnownNode {
     node: Option<Node>,
     watched_version: Option<u64>,
-    /// As the watch has last shown it, also if the object is gone.
-    pub is_cordoned: bool,
-    /// The watch has shown its deletion.
-    pub was_deleted: bool,
+    is_retired: bool,
 }
 
 fn version(node: &Node) -> Option<u64> {
@@ -20,16 +17,22 @@ fn version(node: &Node) -> Option<u64> {
 impl KnownNode {
     pub fn observe(&mut self, event: &Event<Node>) {
         self.node = None;
-        let node = match event {
-            Event::Applied(node) | Event::Deleted(node) => Some(node),
-            Event::Restarted(nodes) => nodes.first(),
+        self.watched_version = match event {
+            Event::Applied(node) | Event::Deleted(node) => version(node),
+            Event::Restarted(nodes) => nodes.first().and_then(version),
         };
-        self.watched_version = node.and_then(version);
+        self.is_retired = match event {
+            Event::Deleted(node) => {
+                node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
+            }
+            Event::Restarted(nodes) => self.is_retired && nodes.is_empty(),
+            Event::Applied(_) => false,
+        };
+    }
 
-        self.was_deleted |= matches!(event, Event::Deleted(_));
-        if let Some(spec) = node.and_then(|node| node.spec.as_ref()) {
-            self.is_cordoned = spec.unschedulable == Some(true);
-        }
+    /// Whether the Node was drained and deleted. Registering it again would lift the cordon, which a node may not set.
+    pub fn is_retired(&self) -> bool {
+        self.is_retired
     }
 
     /// Keeps the result of a request, unless the watch is ahead of it: the node's replica or a lagging server may have

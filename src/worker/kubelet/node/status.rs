@@ -216,6 +216,19 @@ pub async fn run(
     );
     let mut known = KnownNode::default();
     loop {
+        if known.is_retired() {
+            tracing::warn!(
+                node = fixed.name,
+                "the cordoned Node was deleted: restart the node to register it again, or finish with `coracle node remove`"
+            );
+        }
+        while known.is_retired() {
+            let Some(Some(event)) = stop.run_until_cancelled(changes.next()).await else {
+                return;
+            };
+            known.observe(&event);
+        }
+
         let sync = async {
             let state = MachineState {
                 pressure: *sources.pressure.borrow(),
@@ -231,7 +244,7 @@ pub async fn run(
             let client = if is_periodic { &cached } else { &client };
             let node = match known.take().filter(|_| is_periodic) {
                 Some(node) => node,
-                None => register(client, &fixed, is_first, known.is_cordoned).await?,
+                None => register(client, &fixed, is_first).await?,
             };
             let node = sync_status(client, &fixed, node, &state, &images).await?;
             csi.in_use_reported(state.volumes_in_use);
@@ -250,13 +263,6 @@ pub async fn run(
                         "Starting",
                         "Starting kubelet.".to_string(),
                     );
-                }
-                if std::mem::take(&mut known.was_deleted) {
-                    let message = format!(
-                        "The Node was deleted, but the node still runs. `coracle node remove {}` removes it for good.",
-                        fixed.name
-                    );
-                    recorder.node(&node, Kind::Warning, "RegisteredAgain", message);
                 }
                 known.set(node);
                 CHECK_INTERVAL
@@ -309,13 +315,11 @@ async fn sync_status(
 }
 
 /// Gets or creates the Node object and sets missing labels and the pod CIDR. `is_first`: the process has just started,
-/// so labels from the command line are applied, as in k3s; until the next start anyone may change them. `is_cordoned`: the
-/// object was cordoned before it was deleted, and a drained node must not get pods again.
+/// so labels from the command line are applied, as in k3s; until the next start anyone may change them.
 async fn register(
     client: &Client,
     fixed: &NodeProperties,
     is_first: bool,
-    is_cordoned: bool,
 ) -> Result<Node, ClientError> {
     let (first, all) = (fixed.pod_cidrs.first(), &fixed.pod_cidrs);
     let mut own_labels = BTreeMap::new();
@@ -357,7 +361,6 @@ async fn register(
                 spec: Some(NodeSpec {
                     pod_cidr: first.cloned(),
                     pod_cidrs: Some(all.clone()),
-                    unschedulable: is_cordoned.then_some(true),
                     ..NodeSpec::default()
                 }),
                 status: None,
@@ -514,7 +517,7 @@ mod tests {
             sync_status(
                 &client,
                 &fixed,
-                register(&client, &fixed, is_first, true).await.unwrap(),
+                register(&client, &fixed, is_first).await.unwrap(),
                 state,
                 &[],
             )
@@ -532,7 +535,6 @@ mod tests {
         sync(false, &pressed("disk")).await;
         assert_eq!(server.writes.lock().len(), 1);
         let object = server.object.lock().clone().unwrap();
-        assert_eq!(object["spec"]["unschedulable"], true);
         assert_eq!(object["spec"]["podCIDR"], "10.42.0.0/24");
         let both = serde_json::json!(["10.42.0.0/24", "fd42::a2a:0/120"]);
         assert_eq!(object["spec"]["podCIDRs"], both);
