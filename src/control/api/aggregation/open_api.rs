@@ -12,6 +12,9 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use tokio::time::timeout;
 
+/// A shared parameter is copied for each use, so it must be small. Real ones have about 100 bytes without a description.
+const PARAMETER_BYTES_MAX: usize = 256;
+
 impl Api {
     /// The OpenAPI documents of these APIs' servers. One that does not answer is left out.
     pub(crate) async fn open_api_extensions(&self, apis: &[AggregatedApi]) -> Extensions {
@@ -48,6 +51,7 @@ impl Api {
                 };
                 apis.iter().any(below)
             });
+            inline_parameters(&mut paths, take("parameters"));
             extensions.paths.extend(paths);
             // The same names mean the same types.
             extensions.definitions.extend(take("definitions"));
@@ -70,5 +74,34 @@ impl Api {
         let body = axum::body::to_bytes(response.into_body(), DOCUMENT_BYTES_MAX).await;
         let body = body.map_err(|error| error.to_string())?;
         serde_json::from_slice(&body).map_err(|error| error.to_string())
+    }
+}
+
+/// Replaces references to a document's `shared` parameters, because our document has no such section.
+fn inline_parameters(paths: &mut Map<String, Value>, mut shared: Map<String, Value>) {
+    for parameter in shared.values_mut().filter_map(Value::as_object_mut) {
+        parameter.shift_remove("description");
+    }
+    shared.retain(|_, parameter| parameter.to_string().len() <= PARAMETER_BYTES_MAX);
+
+    let resolve = |parameter: Value| match parameter.get("$ref").and_then(Value::as_str) {
+        Some(target) => shared.get(target.strip_prefix("#/parameters/")?).cloned(),
+        None => Some(parameter),
+    };
+
+    // A path has parameters of its own, and so has each of its operations.
+    for (name, member) in paths
+        .values_mut()
+        .filter_map(Value::as_object_mut)
+        .flatten()
+    {
+        let parameters = if name == "parameters" {
+            Some(member)
+        } else {
+            member.get_mut("parameters")
+        };
+        if let Some(Value::Array(list)) = parameters {
+            *list = list.drain(..).filter_map(resolve).collect();
+        }
     }
 }

@@ -129,8 +129,11 @@ async fn answer(behaviour: Behaviour, request: Request<Body>) -> Response<Body> 
         return Response::new(Body::from(document.to_string()));
     }
     if uri == "/openapi/v2" {
+        let shared = json!([{"$ref": "#/parameters/p"}]);
+        let things = json!({"parameters": shared, "get": {"parameters": shared}});
         let document = json!({
-            "paths": {format!("{THINGS}/things"): {}, "/apis/things.example.com/v12/things": {}, "/version": {}},
+            "parameters": {"p": {"in": "query", "name": "limit", "type": "integer"}},
+            "paths": {format!("{THINGS}/things"): things, "/apis/things.example.com/v12/things": {}, "/version": {}},
             "definitions": {"com.example.Thing": {"type": "object"}, "io.k8s.api.core.v1.Pod": {"type": "string"}},
         });
         return Response::new(Body::from(document.to_string()));
@@ -279,6 +282,9 @@ async fn an_extension_server_is_checked_and_gets_requests_with_the_users_identit
     let paths = document["paths"].as_object().unwrap().keys();
     let paths: Vec<&String> = paths.filter(|path| path.contains("things")).collect();
     assert_eq!(paths, [&format!("{THINGS}/things")]);
+    let things = &document["paths"][paths[0]];
+    assert_eq!(things["parameters"][0]["name"], "limit");
+    assert_eq!(things["get"]["parameters"], things["parameters"]);
     let definitions = &document["definitions"];
     assert_eq!(definitions["com.example.Thing"]["type"], "object");
     assert_eq!(definitions["io.k8s.api.core.v1.Pod"]["type"], "object");
