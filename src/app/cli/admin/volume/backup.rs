@@ -6,6 +6,7 @@ use super::schedule::{self, schedule_of};
 use super::search::{self, Extent, Miss, ReadyNodes};
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
+use coracle_client::ClientError;
 use coracle_controllers::backups::{self, Settings, current_job_spec, set_variable};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_records::claim_backup::{
@@ -288,7 +289,17 @@ pub async fn back_up(objects: Objects<'_>, args: &BackupArgs) -> Result<(), anyh
         schedule::set(objects, name, &args.settings(), &repository, &nodes).await?;
     }
 
-    let miss = match run_backup(objects, args, &claim).await {
+    // Just after a snapshot was restored, the leader may update the schedule late, and then deletes the outdated Job.
+    let mut result = run_backup(objects, args, &claim).await;
+    if let Err(error) = &result
+        && error
+            .downcast_ref::<ClientError>()
+            .is_some_and(ClientError::is_not_found)
+    {
+        let claim = objects.get(CLAIM, name).await?;
+        result = run_backup(objects, args, &claim).await;
+    }
+    let miss = match result {
         Err(error) if error.is::<Miss>() => error,
         result => return result,
     };
