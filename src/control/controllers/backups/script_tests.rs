@@ -97,7 +97,8 @@ fn days_are_counted_without_gaps() {
         .lines()
         .map(|line| line.parse().unwrap())
         .collect();
-    assert_eq!(numbers, Vec::from_iter(numbers[0]..numbers[0] + 2000));
+    let expected: Vec<u32> = (numbers[0]..numbers[0] + 2000).collect();
+    assert_eq!(numbers, expected);
 }
 
 #[test]
