@@ -1,7 +1,11 @@
 //! How a cluster signs its backups, so that it can tell them from those of a copy of itself.
 
+use super::jobs::variable;
+use super::schedule::{CLUSTER, UNCONFIRMED};
 use crate::cluster_state::ClusterState;
 use coracle_records::generation;
+use k8s_openapi::api::core::v1::ConfigMap;
+use serde_json::Value;
 
 /// As long as restic's short IDs.
 const ID_CHARS: usize = 8;
@@ -37,4 +41,13 @@ impl Identity {
     pub fn is_same_cluster(&self, tag: &str) -> bool {
         self.tag.split('.').next() == tag.split('.').next()
     }
+}
+
+/// Whether the leader has yet to tell a backup's template of this generation, or of its confirmation.
+pub fn lags_behind(job_spec: &Value, record: &ConfigMap) -> bool {
+    let id = generation::id(record).unwrap_or_default();
+    let suffix = format!(".{id:.ID_CHARS$}");
+    let has_id = variable(job_spec, CLUSTER).is_some_and(|tag| tag.ends_with(&suffix));
+    let is_unconfirmed = variable(job_spec, UNCONFIRMED) == Some("yes");
+    !has_id || is_unconfirmed != generation::is_unconfirmed(record)
 }

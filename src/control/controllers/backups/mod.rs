@@ -16,6 +16,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+pub use identity::lags_behind;
 pub use jobs::{
     Repository, claim_volume, container, inspection_job, job_spec, set_variable, variable,
 };

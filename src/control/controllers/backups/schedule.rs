@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 pub const VOLUME: &str = "VOLUME";
 /// The variable that names the cluster and its generation.
 pub const CLUSTER: &str = "CLUSTER";
+pub const UNCONFIRMED: &str = "UNCONFIRMED";
 const VOLUME_ORIGIN: &str = "VOLUME_ORIGIN";
 const BACKED_UP: &str = "backed-up";
 const HOST_LABEL: &str = "kubernetes.io/hostname";
@@ -65,7 +66,7 @@ impl<'a> Schedule<'a> {
         if let Some(identity) = &self.identity {
             let is_unconfirmed = if identity.is_unconfirmed { "yes" } else { "no" };
             set_variable(&mut wanted, CLUSTER, &identity.tag);
-            set_variable(&mut wanted, "UNCONFIRMED", is_unconfirmed);
+            set_variable(&mut wanted, UNCONFIRMED, is_unconfirmed);
         }
         (wanted != json!(self.cron_job.spec.job_template.spec)).then_some(wanted)
     }

@@ -10,6 +10,8 @@ use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_records::claim_backup::{
     BACKUP_INHERITED_FROM, BACKUP_OF, BACKUP_WAITS, Wait, object_name, schedule_name,
 };
+use coracle_records::generation;
+use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -26,6 +28,8 @@ const PREFERRED_NODES: [&str; 8] = [
 ];
 /// A leader of release 0.1.0 never updates a schedule.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After a restore or its confirmation, the API answers before the controllers run.
+const RESTART_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub async fn schedule_of(objects: Objects<'_>, claim: &str) -> Result<Value, anyhow::Error> {
     let found = objects.find(CRON_JOB, &schedule_name(claim)).await?;
@@ -36,14 +40,34 @@ pub async fn schedule_of(objects: Objects<'_>, claim: &str) -> Result<Value, any
     })
 }
 
-/// Returns the schedule once the leader has updated it for the claim's volume. Only the leader knows the cluster's identity.
+/// Returns the schedule once the leader has updated it for the claim's volume and the cluster's generation.
 pub async fn when_current(objects: Objects<'_>, claim: &Value) -> Result<Value, anyhow::Error> {
+    let client = &objects.0.client;
+    let record = match client
+        .get::<ConfigMap>(Some(generation::NAMESPACE), generation::NAME)
+        .await
+    {
+        Ok(record) => Some(record),
+        // The cluster was never restored, or this user may not know. The leader deletes a Job of another generation.
+        Err(error) if matches!(error.code(), Some(403 | 404)) => None,
+        Err(error) => return Err(error.into()),
+    };
+
     let began = Instant::now();
     loop {
         let schedule = schedule_of(objects, text(claim, "/metadata/name")).await?;
-        let is_current =
-            variable(schedule.field(JOB_SPEC), VOLUME) == Some(text(claim, "/spec/volumeName"));
-        if is_current || began.elapsed() > UPDATE_TIMEOUT {
+        let template = schedule.field(JOB_SPEC);
+        let has_volume = variable(template, VOLUME) == Some(text(claim, "/spec/volumeName"));
+        let lags = record
+            .as_ref()
+            .is_some_and(|record| backups::lags_behind(template, record));
+
+        let timeout = if lags {
+            RESTART_TIMEOUT
+        } else {
+            UPDATE_TIMEOUT
+        };
+        if has_volume && !lags || began.elapsed() > timeout {
             return Ok(schedule);
         }
         tokio::time::sleep(POLL).await;
