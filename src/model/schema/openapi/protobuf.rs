@@ -194,7 +194,7 @@ fn write_fields(into: &mut Vec<u8>, message: &Message, object: &Value) {
             continue;
         }
         let field = message.fields.iter().find(|(known, ..)| known == name);
-        debug_assert!(field.is_some(), "{name} has no field in protobuf");
+        // Documents of extension servers have further fields, such as descriptions of operations.
         if let Some((_, number, format)) = field {
             write(into, *number, format, value);
         }
