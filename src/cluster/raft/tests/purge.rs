@@ -69,7 +69,18 @@ async fn deleted_entries_are_reported_with_a_remedy_that_works() {
         matches!(error, OpenError::MissingEntries { missing: 5, .. }),
         "{error}"
     );
-    assert_eq!(recover(dir.path(), &profile, 100).await.unwrap().missing, 5);
+    assert_eq!(
+        recover(
+            std::sync::Arc::new(coracle_store::StdDisk),
+            dir.path(),
+            &profile,
+            100
+        )
+        .await
+        .unwrap()
+        .missing,
+        5
+    );
     let raft = Raft::open_single_node(dir.path(), &profile).await.unwrap();
     assert_eq!(raft.store.revision(), Revision(105));
     raft.close().await;
