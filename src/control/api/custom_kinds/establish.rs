@@ -41,7 +41,7 @@ pub async fn run(api: Api, stop: CancellationToken) {
 
 /// Reads all definitions, then follows their changes. Returns after it missed some.
 async fn follow(api: &Api) -> Result<(), ApiError> {
-    let (mut definitions, mut watch) = Definitions::read(api)?;
+    let (mut definitions, mut watch) = Definitions::read(api).await?;
     loop {
         let waits = definitions.update(api).await;
         let next = tokio::time::timeout(if waits { RETRY } else { Duration::MAX }, watch.next());
@@ -83,13 +83,15 @@ fn summary(definition: &Value) -> Value {
 }
 
 impl Definitions {
-    fn read(api: &Api) -> Result<(Definitions, Watch), ApiError> {
+    async fn read(api: &Api) -> Result<(Definitions, Watch), ApiError> {
         let store = &api.inner.store;
         let mut definitions = Definitions::default();
         let revision = store.revision();
         for item in store.scan(PREFIX, CHUNK_ROWS).at(revision) {
             let item = item?;
             definitions.set(&item.key, Some(&item.json));
+            // Decoding them all takes seconds on a board, and a new leader's heartbeats may share this thread.
+            tokio::task::yield_now().await;
         }
         Ok((definitions, store.watch(PREFIX, revision)?))
     }
@@ -151,6 +153,7 @@ impl Definitions {
             if !is_done {
                 waiting.insert(name);
             }
+            tokio::task::yield_now().await;
         }
         self.pending = waiting;
         !self.pending.is_empty()
