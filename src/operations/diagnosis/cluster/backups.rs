@@ -216,14 +216,16 @@ impl<'a> Facts<'a> {
                 .mend("stop the other cluster's backups, if there is one, and go on here; its backups are kept")
                 .command(accept),
             Wait::Unconfirmed => cause
-                .mend("if this cluster replaces the original, say so")
+                .mend("in a rehearsal, do nothing")
+                .mend("only if this cluster replaces the original, confirm it; the original's servers then give up their stores")
                 .command(CONFIRM_COMMAND),
             Wait::Inherited => cause
                 .mend("if no other cluster backs this claim up any more, take the repository over")
                 .command(accept),
         };
-        // A volume is also away during a reboot or a restore.
-        let may_pass = wait == Wait::NoVolume && (self.is_suspended || !self.is_overdue());
+        // A volume is also away during a reboot or a restore, and a rehearsal is meant to wait.
+        let may_pass = matches!(wait, Wait::NoVolume | Wait::Unconfirmed)
+            && (self.is_suspended || !self.is_overdue());
         let severity = if may_pass {
             Severity::Watch
         } else {
@@ -322,7 +324,8 @@ mod tests {
             (5, "new-volume", "", "BackupWaits Act"),
             (5, "empty-volume", "", "BackupWaits Act"),
             (5, "forked", "", "BackupWaits Act"),
-            (5, "unconfirmed", "", "BackupWaits Act"),
+            (5, "unconfirmed", "", "BackupWaits Watch"),
+            (29, "unconfirmed", "", "BackupWaits Act"),
             (5, "", "damaged", "BackupDamaged Act"),
         ];
         for (hour, wait, state, expected) in table {

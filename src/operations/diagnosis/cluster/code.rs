@@ -20,7 +20,7 @@ coracle_node_health::codes! {
     /// - Section: Backups
     BackupOverdue,
     /// Backups are suspended, because the volume is new, empty or lost, or the repository has forked or may belong to another cluster.
-    /// - Severity: act; watch while the volume is offline and no backup is overdue
+    /// - Severity: act; watch for an offline volume or a rehearsal, while no backup is overdue
     /// - Fix: Bring its node back, restore the claim, confirm a restored cluster, or run `coracle volume backup CLAIM --accept-volume`.
     /// - Section: Backups
     BackupWaits,
