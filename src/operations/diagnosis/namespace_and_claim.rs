@@ -3,7 +3,7 @@
 
 use super::cause::Cause;
 use super::object_facts::ObjectFacts;
-use super::storage::volume_on_removed_node;
+use super::storage::{offer_restore, volume_on_removed_node};
 use coracle_object::json_fields::{list, present, text};
 use coracle_object::storage::LOCAL_PATH_PROVISIONER;
 use serde_json::Value;
@@ -141,19 +141,21 @@ pub fn claim(case: &ObjectFacts) -> Vec<Cause> {
             .map(crate::cluster::Problem::into_cause)
             .collect();
     }
+
+    let namespace = text(&case.object, "/metadata/namespace");
     match text(&case.object, "/status/phase") {
-        "Bound" => volume_on_removed_node(name, &case.volume_nodes, &case.nodes)
+        "Bound" => volume_on_removed_node(name, &case.volume_nodes, &case.nodes, namespace)
             .map(|cause| cause.command(case.command(&format!("delete pvc {name}"))))
             .into_iter()
             .collect(),
-        "Lost" => vec![
-            Cause::new(format!(
-                "its volume {} is gone",
-                text(&case.object, "/spec/volumeName")
-            ))
-            .mend("the data is lost with the volume: delete the claim and create it again")
-            .command(case.command(&format!("delete pvc {name}"))),
-        ],
+        "Lost" => {
+            let volume = text(&case.object, "/spec/volumeName");
+            let cause = Cause::new(format!("its volume {volume} is gone"));
+            let cause = offer_restore(cause, namespace, name).mend(
+                "otherwise the data is lost with the volume: delete the claim and create it again",
+            );
+            vec![cause.command(case.command(&format!("delete pvc {name}")))]
+        }
         _ => vec![unbound(case)],
     }
 }

@@ -63,32 +63,39 @@ fn claim(facts: &PodFacts, reference: &Reference) -> Option<Cause> {
                 .command(describe),
         );
     }
+
+    let namespace = text(&facts.pod, "/metadata/namespace");
     match text(claim, "/status/phase") {
         "Bound" => {
             let nodes = facts.nodes.as_deref()?;
-            let lost = volume_on_removed_node(name, &reference.volume_nodes, nodes)?;
+            let lost = volume_on_removed_node(name, &reference.volume_nodes, nodes, namespace)?;
             let delete = format!("delete pvc/{name} pod/{}", facts.name());
             Some(lost.command(facts.command(&delete)))
         }
-        "Lost" => Some(
-            Cause::new(format!("its claim {name:?} has lost its volume {}", text(claim, "/spec/volumeName")))
-                .said(details)
-                .mend("the data is lost with the volume: delete the claim and create it again, or restore the volume under the same name")
-                .command(describe),
-        ),
+        "Lost" => {
+            let volume = text(claim, "/spec/volumeName");
+            let cause = Cause::new(format!("its claim {name:?} has lost its volume {volume}"));
+            let cause = offer_restore(cause.said(details), namespace, name)
+                .mend("otherwise the data is lost with the volume: delete the claim and create it again, or restore the volume under the same name");
+            Some(cause.command(describe))
+        }
         _ => {
             // With WaitForFirstConsumer, an unbound claim is normal until the pod is scheduled.
             let class = text(claim, "/spec/storageClassName");
             if details.contains("first consumer") && text(&facts.pod, "/spec/nodeName").is_empty() {
                 return None;
             }
-            let cause = Cause::new(format!("its claim {name:?} is not bound to a volume yet")).said(details);
+            let cause = Cause::new(format!("its claim {name:?} is not bound to a volume yet"))
+                .said(details);
             let cause = if class.is_empty() {
                 cause.because("it names no storage class, so it can only bind to a PersistentVolume that you create")
-            } else if details.contains(&format!("storageclass.storage.k8s.io {class:?} not found")) {
+            } else if details.contains(&format!("storageclass.storage.k8s.io {class:?} not found"))
+            {
                 cause.because(format!("the storage class {class:?} does not exist"))
             } else {
-                cause.because(format!("storage class {class:?} has not provisioned a volume for it"))
+                cause.because(format!(
+                    "storage class {class:?} has not provisioned a volume for it"
+                ))
             };
             Some(
                 cause
@@ -125,6 +132,7 @@ pub fn volume_on_removed_node(
     claim: &str,
     volume_nodes: &[String],
     nodes: &[Value],
+    namespace: &str,
 ) -> Option<Cause> {
     let exists = |name: &String| {
         nodes
@@ -134,15 +142,23 @@ pub fn volume_on_removed_node(
     if volume_nodes.is_empty() || volume_nodes.iter().any(exists) {
         return None;
     }
-    Some(
-        Cause::new(format!(
-            "its volume is on {}, which is gone",
-            volume_nodes.join(" or ")
+
+    let cause = Cause::new(format!(
+        "its volume is on {}, which is gone",
+        volume_nodes.join(" or ")
+    ));
+    Some(offer_restore(cause, namespace, claim).mend(format!(
+        "otherwise start the node again under the same name, or delete the claim {claim} and lose its data"
+    )))
+}
+
+/// Goes before any advice to delete a claim, because a restore takes the size and class from it.
+pub fn offer_restore(cause: Cause, namespace: &str, claim: &str) -> Cause {
+    cause
+        .mend("if the claim has backups, restore it")
+        .command(format!(
+            "coracle volume restore {claim} --replace -n {namespace}"
         ))
-        .mend(format!(
-            "start the node again under the same name, or delete the claim {claim} and lose its data"
-        )),
-    )
 }
 
 /// Why a volume from a ConfigMap or Secret cannot be mounted.

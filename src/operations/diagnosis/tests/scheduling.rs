@@ -41,6 +41,7 @@ pub fn situations() -> Vec<Situation> {
             },
             &[
                 "1. Its volume is on node2, which is gone",
+                "coracle volume restore data-db-1 --replace -n shop",
                 "start the node again under the same name, or delete the claim data-db-1 and lose its data",
                 "coracle -n shop delete pvc/data-db-1 pod/web",
             ],
