@@ -81,6 +81,10 @@ fn main() -> ExitCode {
         Trial::test("a_cut_log_founds_no_cluster", || {
             trials::seeds(Scenario::Faults, 2185..2186)
         }),
+        // The restored server promotes two empty members, and restarts before they have an entry.
+        Trial::test("empty_voters_elect_the_restored_server", || {
+            trials::seeds(Scenario::Restores, 795..796)
+        }),
         // A card goes back in time in a power cut, and the first question to the member that knows better is lost.
         Trial::test("a_lost_question_at_the_start", || {
             trials::seeds(Scenario::Faults, 899..900).and(trials::seeds(Scenario::Faults, 995..996))
