@@ -157,12 +157,11 @@ fn old_servers_follow_orders_but_no_rehearsal() {
         .must_say("default/before");
     create(&lab, 1, "recovered");
     lab.nodes[0].up_unready();
+    let retired = lab.nodes[0].data_dir().join("store/retired");
+    assert!(eventually(|| retired.exists()), "{}", lab.nodes[0].log());
     lab.nodes[2].up_unready();
     await_secret(&lab, &[2], "recovered");
-    assert!(eventually(|| lab.nodes[0]
-        .data_dir()
-        .join("store/retired")
-        .exists()));
+    assert!(retired.exists(), "{}", lab.nodes[0].log());
     lab.nodes[0].kill_hard();
 
     // A spare board takes the others only when it is confirmed.

@@ -22,7 +22,12 @@ pub struct GenerationChanged;
 
 /// Waits until this node has to move, and records that. Returns [`GenerationChanged`], unless the record fails.
 pub async fn await_order(mesh: &Mesh, data_dir: &Path) -> anyhow::Error {
-    let next = mesh.next_generation().await;
+    let next = tokio::select! {
+        biased;
+        // It could never join. A server that has just followed may not know of the removal yet.
+        () = mesh.removed() => return std::future::pending().await,
+        next = mesh.next_generation() => next,
+    };
     if let Some(server) = &next.server {
         tracing::warn!(
             "{} reports that the cluster was restored or recovered; this node follows",
