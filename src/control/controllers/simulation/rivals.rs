@@ -2,7 +2,6 @@
 
 use super::Simulation;
 use super::scenarios::run_scenario;
-use crate::load_balancer::{POOL, POOL_KEY};
 use coracle_client::PatchType;
 use coracle_object::json_fields::text;
 use coracle_records::annotations::{ANNOUNCED_BY, OTHER_LOAD_BALANCER};
@@ -10,24 +9,22 @@ use http::Method;
 use serde_json::{Value, json};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
-const OWN_ADDRESS: &str = "192.0.2.1";
 const ADDRESS: &str = "/status/loadBalancer/ingress/0/ip";
 
-async fn create_service(simulation: &mut Simulation) {
-    let pool = json!({"metadata": {"name": POOL.1}, "data": {POOL_KEY: OWN_ADDRESS}});
+/// Returns the address that the built-in load balancer gives it.
+async fn create_service(simulation: &mut Simulation) -> String {
     let service = json!({"metadata": {"name": "web"}, "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]}});
-    for (path, object) in [
-        ("/api/v1/namespaces/kube-system/configmaps", pool),
-        (SERVICES, service),
-    ] {
-        let content = Some(("application/json", &object));
-        simulation
-            .admin
-            .send_value(Method::POST, path, content)
-            .await
-            .unwrap();
-    }
-    simulation.converge().await;
+    let content = Some(("application/json", &service));
+    simulation
+        .admin
+        .send_value(Method::POST, SERVICES, content)
+        .await
+        .unwrap();
+
+    let service = patch(simulation, "", &json!({})).await;
+    let address = text(&service, ADDRESS);
+    assert_ne!(address, "");
+    address.to_owned()
 }
 
 /// Returns the Service after the controllers have reacted.
@@ -59,20 +56,20 @@ async fn patch(simulation: &mut Simulation, subresource: &str, patch: &Value) ->
 #[test]
 fn the_load_balancer_gives_way_until_its_annotation_is_removed() {
     run_scenario(async |simulation| {
-        create_service(simulation).await;
-        let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.9"}]}}});
+        let own_address = create_service(simulation).await;
+        let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": "203.0.113.9"}]}}});
         patch(simulation, "/status", &status).await;
 
         simulation.start_leader().await;
         let service = patch(simulation, "", &json!({})).await;
-        assert_eq!(text(&service, ADDRESS), "192.0.2.9");
+        assert_eq!(text(&service, ADDRESS), "203.0.113.9");
         assert_eq!(
             service["metadata"]["annotations"],
             json!({OTHER_LOAD_BALANCER: "rival"})
         );
 
         let service = patch(simulation, "", &json!({"metadata": {"annotations": null}})).await;
-        assert_eq!(text(&service, ADDRESS), OWN_ADDRESS);
+        assert_eq!(text(&service, ADDRESS), own_address);
         assert!(service["metadata"]["annotations"][ANNOUNCED_BY].is_string());
     });
 }
@@ -80,10 +77,10 @@ fn the_load_balancer_gives_way_until_its_annotation_is_removed() {
 #[test]
 fn the_load_balancer_gives_way_to_one_that_keeps_clearing_the_address() {
     run_scenario(async |simulation| {
-        create_service(simulation).await;
+        let own_address = create_service(simulation).await;
         let status = json!({"status": {"loadBalancer": {"ingress": null}}});
         let mut service = patch(simulation, "/status", &status).await;
-        assert_eq!(text(&service, ADDRESS), OWN_ADDRESS);
+        assert_eq!(text(&service, ADDRESS), own_address);
 
         for _ in 0..16 {
             service = patch(simulation, "/status", &status).await;
