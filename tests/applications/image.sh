@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the one image that has all programs of the suite: Debian's, and Traefik, Prometheus and restic from conda-forge.
+# Builds the one image that has all programs of the suite: Debian's, and Argo CD, Traefik, Prometheus and restic from conda-forge.
 # Debian's Prometheus cannot discover Kubernetes' objects.
 #
 #   image.sh DIRECTORY      leaves DIRECTORY/image.tar, and its files in DIRECTORY/root
@@ -11,7 +11,7 @@ rm -rf --one-file-system "$directory"
 mkdir -p "$directory"
 cd "$directory"
 
-packages=busybox,curl,mosquitto,mosquitto-clients,patroni,postgresql,systemd
+packages=busybox,curl,git,mosquitto,mosquitto-clients,patroni,postgresql,redis-server,systemd
 unused=()
 for path in '/usr/share/doc/*' '/usr/share/man/*' '/usr/share/locale/*' '/usr/lib/*/libLLVM*' '/usr/lib/*/libz3*' \
   '/usr/lib/postgresql/*/lib/bitcode/*'; do
@@ -19,8 +19,8 @@ for path in '/usr/share/doc/*' '/usr/share/man/*' '/usr/share/locale/*' '/usr/li
 done
 unshare --mount mmdebstrap --quiet --variant=apt --include="$packages" --dpkgopt=force-unsafe-io "${unused[@]}" \
   --mode=root bookworm root
-micromamba create --quiet --yes --prefix "$PWD/conda" --channel conda-forge traefik=3 prometheus restic=0.18
-cp conda/bin/{traefik,prometheus,restic} root/usr/local/bin/
+micromamba create --quiet --yes --prefix "$PWD/conda" --channel conda-forge argocd-cli=3 traefik=3 prometheus restic=0.18
+cp conda/bin/{argocd,traefik,prometheus,restic} root/usr/local/bin/
 (cd root && ln -s /usr/lib/postgresql/15/bin/{initdb,pg_basebackup,pg_controldata,pg_ctl,pg_isready,pg_rewind,postgres,psql} usr/local/bin/)
 
 tar --create --file layer.tar --numeric-owner --exclude './dev/*' --directory root .

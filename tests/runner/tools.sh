@@ -163,7 +163,7 @@ install_python_linters() {
 }
 
 install_for_applications() {
-  has micromamba || fail "install micromamba, which gets Traefik and Prometheus from conda-forge"
+  has micromamba || fail "install micromamba, which gets Argo CD, Traefik and Prometheus from conda-forge"
   install_packages "${BUILD_PACKAGES[@]}" "${NODE_PACKAGES[@]}" debian-archive-keyring e2fsprogs iproute2 mmdebstrap python3-venv
   install_kubectl
 }
