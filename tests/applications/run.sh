@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # Real programs on a cluster of three servers, in namespaces of their own. `./dev applications` calls it.
 #
-#   run.sh CORACLE [APPLICATION...]      default: all; each has NAME.yaml and a function of its name here
+#   run.sh CORACLE [APPLICATION...]      default: all
+#
+# Each application has NAME.yaml, a function of its name, and NAME.kinds if it needs custom resources.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 coracle=$(realpath "$1")
 shift
-[ $# -gt 0 ] || set -- patroni traefik mosquitto systemd prometheus
+[ $# -gt 0 ] || set -- patroni traefik mosquitto systemd prometheus gateway argocd
 image=$(realpath -m "$here/../../target/applications")
 if [ -z "${IN_NAMESPACES:-}" ]; then
   "$here/image.sh" "$image"
@@ -15,11 +17,13 @@ fi
 
 # shellcheck source=tests/applications/cluster.sh
 . "$here/cluster.sh"
+# shellcheck source=tests/applications/controllers.sh
+. "$here/controllers.sh"
 
 diagnose() {
   [ -n "${application:-}" ] || return 0
   k get pods,events
-  for pod in $(k get pods -o name); do k logs --tail 15 --prefix "$pod"; done
+  for pod in $(k get pods -o name); do k logs --all-containers --tail 15 --prefix "$pod"; done
 }
 
 says() { local said; said=$("${@:2}") && echo "$said" && [ "$said" = "$1" ]; }
@@ -120,6 +124,7 @@ for node in 1 2 3; do "$coracle" image import "$image/image.tar" --node "node$no
 
 for application in "$@"; do
   kubectl create namespace "$application" > /dev/null
+  [ ! -e "$here/$application.kinds" ] || define_kinds < "$here/$application.kinds" > /dev/null
   k apply --filename "$here/$application.yaml" > /dev/null
   "$application" > /dev/null
   echo "$application: ok, $result"
