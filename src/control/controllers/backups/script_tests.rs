@@ -4,9 +4,10 @@ use jiff::ToSpan;
 use jiff::civil::date;
 use std::process::Command;
 
-const SCRIPTS: [&str; 4] = [
+const SCRIPTS: [&str; 5] = [
     include_str!("scripts/chain.sh"),
     include_str!("scripts/retention.sh"),
+    include_str!("scripts/table.sh"),
     include_str!("scripts/volume.sh"),
     "restic() { echo \"$BACKUPS\"; }\nvolume=v CLUSTER=c\nread_backups\n",
 ];
@@ -119,5 +120,22 @@ fn a_fork_is_told_from_a_new_generation_and_a_new_volume() {
             expected,
             "{backups:?}"
         );
+    }
+}
+
+#[test]
+fn sizes_are_printed_as_restic_prints_them() {
+    for (kind, bytes, expected) in [
+        ("consistent", 1023_u64, "1023 B"),
+        ("consistent", 1024, "1.000 KiB"),
+        ("consistent", 29_769_000, "28.390 MiB"),
+        ("consistent", 5 << 40, "5.000 TiB"),
+        ("empty", 0, "0 B"),
+        ("consistent", 0, ""),
+    ] {
+        let script = format!("print_table 1,a,{kind},,,2030-01-01T03:00:00,{bytes}");
+        let table = run(&[], &script);
+        let (_, size) = table.lines().nth(2).unwrap().split_once(kind).unwrap();
+        assert_eq!(size.trim(), expected);
     }
 }
