@@ -48,11 +48,22 @@ export RUSTC_BOOTSTRAP=1
 flags="'-Cforce-unwind-tables=no', '-Clink-self-contained=no', '-Cstrip=none', '-Cllvm-args=-enable-global-analyses=false'"
 # A panic unwinds, so that it ends only one request or worker. One in a destructor aborts, which spares every drop a cleanup path.
 flags+=", '-Zpanic-in-drop=abort'"
+# By default, crates that are optimised for speed keep their instances of generic functions to themselves.
+flags+=", '-Zshare-generics=yes'"
 # A second pass finds repeated instructions in what the first one has left.
 [ "$build" != release ] || flags+=", '-Cllvm-args=-machine-outliner-reruns=1'"
 # The outliner does not count the 28 bytes of unwind tables that each of its functions takes on these. A higher threshold
 # would hardly shrink the file further, and would enlarge the code that a node keeps in memory.
 case $build-$arch in release-aarch64 | release-riscv64) flags+=", '-Cllvm-args=-outliner-benefit-threshold=20'" ;; esac
+
+# zig prints its linker's command without quotes.
+if [[ $PWD$HOME$tools = *[[:space:]\']* ]]; then
+  echo "a path has a space or a quote, so identical functions are not folded and the binary will be larger" >&2
+else
+  CORACLE_ZIG_LINKER=CARGO_TARGET_$(tr 'a-z-' 'A-Z_' <<< "$target")_LINKER
+  export CORACLE_ZIG_LINKER
+  flags+=", '-Clinker=$PWD/cross/folding-linker.sh'"
+fi
 
 overrides=()
 case $arch in armv*) overrides=(--config "$(cross/patch-libcontainer.sh "$tools")") ;; esac
