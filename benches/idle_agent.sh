@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # The bytes on the wire of two idle agents, a usual and a metered one, behind a router. Each runs one pod. As root.
 #
-#   idle_agent.sh CORACLE [SECONDS [SERVERS]]      of each phase; default 660, and 3 servers
+#   idle_agent.sh CORACLE [SECONDS [SERVERS [all|idle]]]      of each phase; default 660, 3 servers, and all phases
 #
-# The servers have a Service with pods. They are idle, then they run a Job every ten seconds, then they replace a pod of the Service as often.
+# The servers have a Service with pods. They are idle for three phases, then they run a Job every ten seconds, then they replace a pod of the Service as often.
 # At last they run Jobs again, and check the cluster for a webhook.
 set -euo pipefail
 [ -n "${IN_NAMESPACES:-}" ] || IN_NAMESPACES=1 exec unshare --net --mount "$0" "$@"
-coracle=$(realpath "$1") seconds=${2:-660} servers=${3:-3}
+coracle=$(realpath "$1") seconds=${2:-660} servers=${3:-3} phases=${4:-all}
 # shellcheck source=tests/applications/cluster.sh
 . "$(dirname "$0")/../tests/applications/cluster.sh"
 diagnose() { kubectl get nodes,pods -o wide; tail -n 15 "$work"/*.log; }
@@ -59,7 +59,8 @@ phase() {
 }
 job() { kubectl create job "job$SECONDS" --image coracle.local/hello -- /coracle --version; }
 replace() { kubectl delete --wait=false "$(kubectl get pods -l app=web -o name | shuf -n 1)"; }
-phase "the cluster is idle" true
+for _ in 1 2 3; do phase "the cluster is idle" true; done
+[ "$phases" != idle ] || exit 0
 phase "a Job every 10 s" job
 phase "a Service's pod replaced every 10 s" replace
 start_webhook

@@ -10,6 +10,8 @@ set -euo pipefail
 coracle=$(realpath "$1") pods=${2:-30} seconds=${3:-60}
 # shellcheck source=tests/applications/cluster.sh
 . "$(dirname "$0")/../tests/applications/cluster.sh"
+# shellcheck source=benches/gauge/spread.sh
+. "$(dirname "$0")/gauge/spread.sh"
 diagnose() { kubectl get nodes,pods -o wide; tail -n 15 "$work"/*.log; }
 
 round() {
@@ -58,8 +60,12 @@ device() { awk -F : '{print $1 * 1048576 + $2}' "/sys/block/${cards[$1]}/dev"; }
 echo "dev == $(device 1) || dev == $(device 2)" > "$trace/events/block/block_bio_queue/filter"
 echo 1 > "$trace/events/block/block_bio_queue/enable"
 before=$(written)
-for pod in $(seq 2 $((pods + 1))); do round "$pod"; done
+for pod in $(seq 2 $((pods + 1))); do
+  previous=$(written)
+  round "$pod"
+  echo $((($(written) - previous) / 2)) >> "$work/rounds"
+done
 echo 0 > "$trace/tracing_on"
 account 1 server
 account 2 agent
-echo "both cards, for each pod: $((($(written) - before) / 2 / pods)) KiB"
+echo "both cards, KiB for each pod: mean $((($(written) - before) / 2 / pods)), median $(spread %.0f < "$work/rounds")"
