@@ -33,6 +33,10 @@ const UNUSED_AGE: Duration = Duration::from_hours(6);
 pub(crate) enum ReplicaError {
     #[error("no server that can be reached has the file {0}")]
     Missing(String),
+    #[error(
+        "no server that can be reached has the index of release {0}, so no file is deleted while that release is kept"
+    )]
+    MissingIndex(u64),
     #[error("cannot store the channel: {0}")]
     Store(#[from] StoreError),
     #[error("cannot store the channel: {0}")]
@@ -93,20 +97,12 @@ impl ChannelServer {
             return Ok(self.store.remove_unused(&[], unused_age).await?);
         };
 
-        // The loss of an older release's files is no problem until sites are sent to it.
-        let targets = match &*self.state.borrow() {
-            Some(Ok(state)) => state.targets(),
-            _ => Vec::new(),
-        };
         let mut result = Ok(());
-        let mut has_all_indexes = true;
         let mut channel = self.read_channel(&summary.index).await?;
         for (serial, index) in &summary.earlier {
-            let earlier = self.read_channel(index).await;
-            has_all_indexes &= earlier.is_ok();
-            match earlier {
+            match self.read_channel(index).await {
                 Ok(earlier) => channel.include(&earlier, |other| other == *serial),
-                Err(ReplicaError::Missing(_)) if !targets.contains(serial) => {}
+                Err(ReplicaError::Missing(_)) => result = Err(ReplicaError::MissingIndex(*serial)),
                 Err(error) => result = Err(error),
             }
         }
@@ -114,10 +110,15 @@ impl ChannelServer {
         let mut used = channel.blobs();
         used.extend(summary.earlier.values().chain([&summary.index]).cloned());
         // An index that could not be read may name files of which this is the last copy.
-        if has_all_indexes {
+        if result.is_ok() {
             self.store.remove_unused(&used, unused_age).await?;
         }
 
+        // The loss of an older release's files is no problem until sites are sent to it.
+        let targets = match &*self.state.borrow() {
+            Some(Ok(state)) => state.targets(),
+            _ => Vec::new(),
+        };
         channel
             .releases
             .retain(|release| targets.contains(&release.serial));

@@ -241,11 +241,10 @@ async fn nothing_is_pruned_while_an_index_is_unreadable() {
         path
     });
 
-    // A lost index is no problem as long as no site is sent to its release.
-    for (index, is_problem) in [("no index", true), ("lost", false)] {
+    for index in ["no index", "lost"] {
         summary.earlier.insert(1, Blob::of(index.as_bytes()));
         let result = Box::pin(hub.servers[0].sync(Some(&summary), Duration::ZERO)).await;
-        assert_eq!(result.is_err(), is_problem, "{index}");
+        assert!(result.is_err(), "{index}");
         assert!(last_copy.exists(), "{index}");
     }
 
