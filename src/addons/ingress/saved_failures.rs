@@ -22,6 +22,8 @@ use tokio_util::sync::CancellationToken;
 const PRUNE_DELAY: Duration = Duration::from_mins(15);
 /// Inherited failures start with this age, so that they get no second grace period.
 const INHERITED_AGE: Duration = Duration::from_mins(1);
+/// After an unreadable file, clients get this long to find the failures again before the routes count as working.
+const LOAD_ERROR_LIFETIME: Duration = Duration::from_mins(5);
 
 /// By a key that stays the same when a failure returns.
 pub type Records<R> = BTreeMap<String, R>;
@@ -41,6 +43,8 @@ pub struct SavedFailures<C: Resumable> {
     has_routes: CancellationToken,
     /// They wait for the first routes.
     inherited: Mutex<Records<C::Record>>,
+    /// Why the file was unreadable, and until when that is reported.
+    load_error: Option<(String, Instant)>,
     /// Locked during a write.
     file: Arc<tokio::sync::Mutex<File<C::Record>>>,
 }
@@ -71,12 +75,14 @@ impl<C: Resumable> SavedFailures<C> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Records::new()),
             Err(error) => Err(error),
         };
-        if let Err(error) = &loaded {
-            tracing::warn!(
+        let load_error = loaded.as_ref().err().map(|error| {
+            let text = format!(
                 "cannot read {}: {error}; failing routes are reported again after their next request",
                 path.display()
             );
-        }
+            tracing::warn!("{text}");
+            (text, Instant::now() + LOAD_ERROR_LIFETIME)
+        });
 
         let file = File {
             path,
@@ -88,6 +94,7 @@ impl<C: Resumable> SavedFailures<C> {
             check,
             has_routes,
             inherited: Mutex::new(file.records.clone()),
+            load_error,
             file: Arc::new(tokio::sync::Mutex::new(file)),
         }
     }
@@ -162,8 +169,13 @@ impl<C: Resumable> Check for SavedFailures<C> {
                 )];
             }
 
-            let observations = self.check.observe().await;
+            let mut observations = self.check.observe().await;
             self.save();
+            if let Some((error, until)) = &self.load_error
+                && Instant::now() < *until
+            {
+                observations.push(Observation::unchecked(self.subject(), error));
+            }
             observations
         })
     }

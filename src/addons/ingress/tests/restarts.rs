@@ -36,6 +36,8 @@ async fn fails_until_a_success<C: Resumable>(
 
     std::fs::write(&file, "damaged").unwrap();
     let (ingress, saved, _) = start(dead).await;
+    assert_eq!(observed_types(&saved).await, ["Unchecked"]);
+    skip(300).await;
     assert!(observed_types(&saved).await.is_empty() && !file.exists());
     ask(&ingress, request("/page").body(Body::empty()).unwrap()).await;
     assert_eq!(observed_types(&saved).await, [expected]);
