@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from threading import Event
 
@@ -64,6 +64,8 @@ FORMS = {
         tolerances=tolerances.AFTER_OPERATIONS,
     ),
 }
+# For a figure that still rises at the end of the full form: a cache levels off, and a leak does not.
+FORMS["long"] = replace(FORMS["full"], probes=200_000, cheap=4000, slow=100, token_renewals=4000)
 # Small caches fill early, so they cannot hide a leak. The agent's profile also keeps logs in memory.
 PROFILES = {"server": "generic-armv7", "agent": "pi-zero-2-w"}
 LANES_AT_ONCE = 18
@@ -183,8 +185,7 @@ def run(lab: Lab, form: Form) -> bool:
             if tenths == 1:
                 baseline = census.take_baseline(cluster, form.baseline_seconds)
             elif tenths < 10:
-                census.expire_events(cluster)
-                eventually(partial(census.sample, cluster, f"tenth-{tenths}"))
+                census.print_trend(cluster, f"tenth-{tenths}", form.baseline_seconds)
 
         final = census.take_final(cluster, baseline, form.tolerances)
         site.print_totals()

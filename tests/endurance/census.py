@@ -33,6 +33,7 @@ NETWORK_LISTS = {
     "addresses": "ip -oneline address",
     "routes": "sh -ec 'ip -oneline route show table all; ip rule'",
 }
+TREND_FIGURES = ("anonymous KiB: nodes", "store: KiB", "descriptors")
 SAMPLE_PAUSE_SECONDS = 3
 # A node returns free memory every 30 s.
 SETTLE_SECONDS_MAX = 75
@@ -145,6 +146,11 @@ def minima(cluster: Cluster, name: str, seconds: float) -> Iterator[Census]:
 
 def take_baseline(cluster: Cluster, seconds: float) -> Census:
     return list(minima(cluster, "first", seconds))[-1]
+
+
+def print_trend(cluster: Cluster, name: str, seconds: float) -> None:
+    least = list(minima(cluster, name, seconds))[-1]
+    print("; ".join(f"{figure} {least[figure]}" for figure in TREND_FIGURES))
 
 
 def take_final(cluster: Cluster, baseline: Census, tolerances: Tolerances) -> Census:
