@@ -1,4 +1,4 @@
-//! Time to start a container, run `true` and remove it, in alternation with runc.
+//! Time to start a container, run `true` and remove it, in alternation with runc. `CORACLE_BIN` names another shim.
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
 mod gauge;
@@ -26,7 +26,8 @@ fn main() {
         state_dir: directory.path().join("state"),
         run_dir: directory.path().join("run"),
         cgroup_root: format!("coracle-bench-{}", std::process::id()),
-        executable: PathBuf::from(env!("CARGO_BIN_EXE_coracle")),
+        executable: std::env::var_os("CORACLE_BIN")
+            .map_or_else(|| env!("CARGO_BIN_EXE_coracle").into(), PathBuf::from),
     };
     let tokio = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,47 +1,97 @@
-//! DNS answers per second on one core: names of Services, and cached names from outside the cluster.
+//! A node's answers to a pod for the names of Services, beside dnsmasq: `cargo bench --bench dns` (as root).
 //!
-//! Queries go over loopback sockets, as many at once as the server can take. The rate is based on the server's own CPU
-//! time, so the client's does not count. Debian's dnsmasq, if installed, answers the same queries.
-
+//! The rate is for a second of the server's own CPU time, so the client's does not count. dnsmasq runs on the first node.
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 
-#[path = "gauge/mod.rs"]
+#[path = "../tests/common/mod.rs"]
+mod common;
 mod gauge;
+#[path = "../tests/cluster/pod.rs"]
+#[allow(dead_code)]
+mod pod;
 
-use coracle_network::catalog::{Catalog, ServiceEndpoints, View};
-use coracle_network::dns::{Forwarder, Resolvers, Server, Sockets, Zone, serve};
+use common::background::Background;
+use common::eventually;
+use common::lab::{self, Lab};
+use gauge::builds::BUILDS;
 use gauge::{Comparison, Rows};
+use pod::Pod;
 use serde_json::json;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::process::{Command, Stdio};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio_util::sync::CancellationToken;
+use std::net::{Ipv4Addr, UdpSocket};
+use std::time::Duration;
 
-const SERVICES: usize = 1000;
-const QUESTIONS: usize = 200_000;
-/// Queries in flight.
-const IN_FLIGHT: usize = 32;
-const BUDGET: &str = "≥ 20,000/s";
-const ROUNDS: usize = 3;
-/// The kernel counts CPU time in hundredths of a second.
-const TICKS: f64 = 100.0;
+const SERVICES: usize = 100;
+const QUERIES_IN_FLIGHT: usize = 32;
+const ROUNDS: usize = 15;
+/// A node drops a pod's queries above 2,000 a second.
+const QUERIES_PER_ROUND: usize = 1900;
+const PAUSE: Duration = Duration::from_secs(1);
+/// A later answer counts as lost.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const CLUSTER_DNS: (Ipv4Addr, u16) = (Ipv4Addr::new(10, 43, 0, 10), 53);
+const DNSMASQ_PORT: u16 = 15353;
 
-fn view() -> View {
-    View::new((0..SERVICES).map(|number| {
-        let service = json!({"metadata": {"namespace": "shop", "name": format!("web-{number}")},
-            "spec": {"clusterIP": format!("10.43.{}.{}", number / 250 + 1, number % 250 + 1), "ports": [{"port": 80}]}});
-        Arc::new(ServiceEndpoints {
-            service: Arc::new(serde_json::from_value(service).unwrap()),
-            slices: Box::default(),
-        })
-    }))
+fn main() {
+    if !common::is_root() {
+        return println!("benches/dns needs root: it starts whole nodes. NOT RUN.");
+    }
+    common::network::isolate();
+
+    let mut labs = Vec::new();
+    let mut clients = Vec::new();
+    for build in &*BUILDS {
+        let lab = Lab::cluster_of(build.binary.clone(), &[], 1, 0);
+        create_services(&lab);
+        clients.push(Client::connect(&lab, CLUSTER_DNS, lab.nodes[0].pid()));
+        labs.push(lab);
+    }
+    let dnsmasq = start_dnsmasq(&labs[0]);
+    let address = (labs[0].address(0), DNSMASQ_PORT);
+    clients.push(Client::connect(&labs[0], address, dnsmasq.0.id()));
+
+    let mut rates = Comparison::of_builds(&["dnsmasq"]);
+    for _ in 0..ROUNDS {
+        std::thread::sleep(PAUSE);
+        for (index, client) in clients.iter().enumerate() {
+            rates.add(index, client.answers_per_cpu_second());
+        }
+    }
+
+    let mut rows = Rows::default();
+    rows.push("answers for a second of CPU time", rates.to_string(), "");
+    rows.print();
 }
 
-fn question(name: &str, id: u16) -> Vec<u8> {
-    let mut packet = id.to_be_bytes().to_vec();
+fn name(number: usize) -> String {
+    format!("web-{number}.default.svc.cluster.local")
+}
+
+fn create_services(lab: &Lab) {
+    let services = (0..SERVICES).map(|number| {
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": format!("web-{number}")},
+            "spec": {"ports": [{"port": 80}]}})
+    });
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": services.collect::<Vec<_>>()});
+    lab.nodes[0].apply(&list.to_string());
+}
+
+fn start_dnsmasq(lab: &Lab) -> Background {
+    let records = (0..SERVICES).map(|number| format!("--host-record={},10.43.1.1", name(number)));
+    Background::spawn(
+        lab.command_in(0, "dnsmasq")
+            .args(["--keep-in-foreground", "--no-resolv", "--no-hosts"])
+            .args(["--conf-file=/dev/null", "--pid-file", "--bind-interfaces"])
+            .arg(format!("--listen-address={}", lab.address(0)))
+            .arg(format!("--port={DNSMASQ_PORT}"))
+            .args(records),
+    )
+}
+
+/// Asks for a Service's IPv4 address (RFC 1035, 4.1).
+fn query(number: usize) -> Vec<u8> {
+    let mut packet = (number as u16).to_be_bytes().to_vec();
     packet.extend([1, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
-    for label in name.split('.') {
+    for label in name(number).split('.') {
         packet.push(label.len() as u8);
         packet.extend(label.bytes());
     }
@@ -49,153 +99,47 @@ fn question(name: &str, id: u16) -> Vec<u8> {
     packet
 }
 
-/// Answers per second of CPU time. `ticks` returns the server's CPU time.
-fn measure(server: SocketAddr, name: impl Fn(usize) -> String, ticks: impl Fn() -> u64) -> f64 {
-    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    socket.connect(server).unwrap();
-    socket
-        .set_read_timeout(Some(Duration::from_millis(200)))
-        .unwrap();
-    let packets: Vec<_> = (0..SERVICES)
-        .map(|number| question(&name(number), number as u16))
-        .collect();
-    let mut answer = [0; 1500];
-    let (before, began) = (ticks(), Instant::now());
-    let (mut sent, mut answered) = (0, 0);
-    while sent < IN_FLIGHT {
-        socket.send(&packets[sent]).unwrap();
-        sent += 1;
+/// A socket in a pod.
+struct Client {
+    socket: UdpSocket,
+    server_pid: u32,
+}
+
+impl Client {
+    /// Returns when the server knows the last Service.
+    fn connect(lab: &Lab, server: (Ipv4Addr, u16), server_pid: u32) -> Client {
+        let pod = Pod::on(lab, 0);
+        let socket = pod.space.inside(|| UdpSocket::bind("0.0.0.0:0").unwrap());
+        socket.connect(server).unwrap();
+        socket.set_read_timeout(Some(ANSWER_TIMEOUT)).unwrap();
+
+        let client = Client { socket, server_pid };
+        let last = query(SERVICES - 1);
+        let answers = eventually(|| client.socket.send(&last).is_ok() && client.receives_address());
+        assert!(answers, "{server:?} does not answer");
+        client
     }
-    while answered < QUESTIONS {
-        // A lost query is replaced by the next one.
-        if let Ok(length) = socket.recv(&mut answer) {
-            assert!(
-                length > 12 && answer[3] == 0x80 && answer[7] > 0,
-                "an address"
-            );
-            answered += 1;
+
+    fn receives_address(&self) -> bool {
+        const ANSWER_COUNT_AT: usize = 7;
+        let mut answer = [0; 512];
+        self.socket.recv(&mut answer).is_ok() && answer[ANSWER_COUNT_AT] > 0
+    }
+
+    fn answers_per_cpu_second(&self) -> f64 {
+        let queries: Vec<_> = (0..SERVICES).map(query).collect();
+        let cpu_before = gauge::cpu_time(self.server_pid);
+
+        for step in 0..QUERIES_PER_ROUND + QUERIES_IN_FLIGHT {
+            if step >= QUERIES_IN_FLIGHT {
+                assert!(self.receives_address(), "an answer is missing");
+            }
+            if step < QUERIES_PER_ROUND {
+                self.socket.send(&queries[step % SERVICES]).unwrap();
+            }
         }
-        socket.send(&packets[sent % SERVICES]).unwrap();
-        sent += 1;
+
+        let cpu = gauge::cpu_time(self.server_pid).saturating_sub(cpu_before);
+        QUERIES_PER_ROUND as f64 / cpu.as_secs_f64()
     }
-    eprintln!(
-        "{:.0}/s by wall clock",
-        answered as f64 / began.elapsed().as_secs_f64()
-    );
-    answered as f64 / ((ticks() - before) as f64 / TICKS)
-}
-
-/// An upstream server that knows every name below `example`.
-fn start_upstream() -> Ipv4Addr {
-    let address = Ipv4Addr::new(127, 53, 53, 53);
-    let socket = UdpSocket::bind((address, 53)).unwrap();
-    std::thread::spawn(move || {
-        let mut packet = [0; 1500];
-        while let Ok((length, asker)) = socket.recv_from(&mut packet) {
-            let end = 12
-                + packet[12..length]
-                    .iter()
-                    .position(|byte| *byte == 0)
-                    .unwrap()
-                + 5;
-            let mut answer = packet[..end].to_vec();
-            answer[2..12].copy_from_slice(&[0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]);
-            answer.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 14, 16, 0, 4, 192, 0, 2, 7]);
-            socket.send_to(&answer, asker).unwrap();
-        }
-    });
-    address
-}
-
-/// Adds a round of answers for Services, and of cached ones.
-fn measure_coracle(upstream: Ipv4Addr, [services, cached]: &mut [Comparison; 2]) {
-    let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("resolv.conf");
-    std::fs::write(&file, format!("nameserver {upstream}\n")).unwrap();
-    let (sender, receiver) = std::sync::mpsc::channel();
-    let stop = CancellationToken::new();
-    let stopped = stop.clone();
-    let server = std::thread::spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .unwrap();
-        runtime.block_on(async {
-            let sockets = Sockets::open(Ipv4Addr::new(127, 53, 53, 54)).await.unwrap();
-            let thread = nix::unistd::gettid();
-            sender
-                .send((sockets.udp.local_addr().unwrap(), thread))
-                .unwrap();
-            let zone = Zone {
-                server: [10, 43, 0, 10].into(),
-                ranges: Vec::new(),
-            };
-            let forwarder = Forwarder::new(Resolvers::new(file, Vec::new()), 1 << 20);
-            let names = Server::new(Catalog::fixed(view()), zone, forwarder);
-            serve(names, sockets, stopped).await;
-        });
-    });
-    let (address, thread) = receiver.recv().unwrap();
-    let ticks = || gauge::cpu_ticks_at(&format!("/proc/self/task/{thread}/stat"));
-    let rate = measure(
-        address,
-        |number| format!("web-{number}.shop.svc.cluster.local"),
-        ticks,
-    );
-    services.add(0, rate);
-    let rate = measure(address, |number| format!("www-{number}.example"), ticks);
-    cached.add(0, rate);
-    stop.cancel();
-    server.join().unwrap();
-}
-
-fn measure_dnsmasq(services: &mut Comparison) {
-    let directory = tempfile::tempdir().unwrap();
-    let hosts = directory.path().join("hosts");
-    let lines =
-        (0..SERVICES).map(|number| format!("10.43.1.1 web-{number}.shop.svc.cluster.local\n"));
-    std::fs::write(&hosts, lines.collect::<String>()).unwrap();
-    let started = Command::new("dnsmasq")
-        .args([
-            "--keep-in-foreground",
-            "--no-resolv",
-            "--no-hosts",
-            "--conf-file=/dev/null",
-            "--pid-file",
-        ])
-        .args([
-            "--user=root",
-            "--port=10053",
-            "--listen-address=127.53.53.55",
-            "--bind-interfaces",
-        ])
-        .arg(format!("--addn-hosts={}", hosts.display()))
-        .stderr(Stdio::null())
-        .spawn();
-    let Ok(mut process) = started else {
-        eprintln!("dnsmasq is not installed: apt install dnsmasq-base");
-        return;
-    };
-    std::thread::sleep(Duration::from_secs(1));
-    let pid = process.id();
-    let address = "127.53.53.55:10053".parse().unwrap();
-    let name = |number| format!("web-{number}.shop.svc.cluster.local");
-    let rate = measure(address, name, || gauge::cpu_ticks(pid));
-    services.add(1, rate);
-    process.kill().unwrap();
-    process.wait().unwrap();
-}
-
-fn main() {
-    let upstream = start_upstream();
-    let mut rates = [vec!["Coracle", "dnsmasq"], vec!["Coracle"]].map(Comparison::new);
-    for _ in 0..ROUNDS {
-        measure_coracle(upstream, &mut rates);
-        measure_dnsmasq(&mut rates[0]);
-    }
-    let mut rows = Rows::default();
-    for (what, rate) in ["Services", "others from the cache"].into_iter().zip(rates) {
-        rows.push(format!("answers/s, {what}"), rate.to_string(), BUDGET);
-    }
-    rows.print();
 }

@@ -1,8 +1,4 @@
-//! The budgets of one node, measured on a real one: `cargo bench --bench node` (as root). `-- idle` measures only the
-//! idle node.
-//!
-//! The store's speed is measured beside etcd in `benches/store.rs`, the start of a container beside runc in
-//! `benches/container.rs`.
+//! How quickly a node and its pods start, and what 50 probed pods cost: `cargo bench --bench node` (as root).
 
 #![allow(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -12,18 +8,13 @@ mod common;
 mod gauge;
 
 use common::{TestNode, busybox};
-use gauge::{
-    Rows, anonymous_bytes, context_switches, cpu_ticks, mib, millis, private_bytes, written_bytes,
-};
-use std::net::TcpListener;
+use gauge::{Rows, anonymous_bytes, cpu_ticks, mib, millis, private_bytes};
 use std::time::{Duration, Instant};
 
 /// Pods applied one after the other to measure latency.
 const APPLIES: usize = 40;
 /// Pods created at once.
 const PODS_AT_ONCE: usize = 50;
-/// Each has a pod, a Service and an Ingress.
-const IDLE_APPLICATIONS: usize = 20;
 
 fn main() {
     if !common::is_root() {
@@ -33,94 +24,8 @@ fn main() {
     common::network::isolate();
 
     let mut rows = Rows::default();
-    if !std::env::args().any(|argument| argument == "idle") {
-        starts_and_memory(&mut rows);
-    }
-    idle(&mut rows);
+    starts_and_memory(&mut rows);
     rows.print();
-}
-
-/// The cost of a node that serves applications and checks them for alerts, while nobody uses it.
-fn idle(rows: &mut Rows) {
-    /// Until the alerts' checks have slowed down to one a minute.
-    const WARM_UP: Duration = Duration::from_secs(30);
-    const WINDOW: Duration = Duration::from_mins(1);
-
-    let mut node = TestNode::prepare();
-    node.options.push("--ingress".to_owned());
-    node.up();
-    node.apply(&(0..IDLE_APPLICATIONS).map(application).collect::<String>());
-    node.kubectl(&[
-        "wait",
-        "deployments",
-        "--all",
-        "--for=condition=Available",
-        "--timeout=2m",
-    ])
-    .must();
-
-    let webhook = TcpListener::bind("127.0.0.1:0").expect("port");
-    let url = format!("http://{}", webhook.local_addr().expect("address"));
-    node.coracle(&["alerts", "set", &url]).must();
-    std::thread::sleep(WARM_UP);
-
-    let pid = node.pid();
-    let mut processes = shim_pids(&node);
-    processes.push(pid);
-    let total = |gauge: fn(u32) -> u64| processes.iter().copied().map(gauge).sum::<u64>();
-    let ticks_before = total(cpu_ticks);
-    let written_before = total(written_bytes);
-    let switches_before = context_switches(pid);
-    std::thread::sleep(WINDOW);
-
-    let percent = (total(cpu_ticks) - ticks_before) as f64 / WINDOW.as_secs_f64();
-    rows.push(
-        format!(
-            "idle CPU of node and shims: {IDLE_APPLICATIONS} pods, Services, Ingresses; alerts"
-        ),
-        format!("{percent:.2} % of one core"),
-        "≤ 0.2 %",
-    );
-    let wake_ups: u64 = context_switches(pid)
-        .iter()
-        .map(|(thread, count)| count.saturating_sub(*switches_before.get(thread).unwrap_or(&0)))
-        .sum();
-    rows.push("wake-ups in that minute", wake_ups.to_string(), "");
-    let written = total(written_bytes) - written_before;
-    rows.push("written in that minute", format!("{written} B"), "0 B");
-
-    // A cluster with a problem is checked six times as often, so its figures would not count.
-    node.coracle(&["status"]).must();
-    node.reset().must();
-}
-
-fn application(number: usize) -> String {
-    let name = format!("web-{number}");
-    format!(
-        "---
-apiVersion: apps/v1
-kind: Deployment
-metadata: {{name: {name}}}
-spec:
-  selector: {{matchLabels: {{app: {name}}}}}
-  template:
-    metadata: {{labels: {{app: {name}}}}}
-    spec: {{containers: [{{name: web, image: coracle.local/hello}}]}}
----
-apiVersion: v1
-kind: Service
-metadata: {{name: {name}}}
-spec: {{selector: {{app: {name}}}, ports: [{{port: 8080}}]}}
----
-apiVersion: networking.k8s.io/v1
-kind: Ingress
-metadata: {{name: {name}}}
-spec:
-  rules:
-    - host: {name}.test
-      http: {{paths: [{{path: /, pathType: Prefix, backend: {{service: {{name: {name}, port: {{number: 8080}}}}}}}}]}}
-"
-    )
 }
 
 fn starts_and_memory(rows: &mut Rows) {
@@ -154,29 +59,6 @@ fn starts_and_memory(rows: &mut Rows) {
         "apply to Running, p99",
         millis(latencies[APPLIES * 99 / 100]),
         "≤ 250 ms",
-    );
-    node.kubectl(&["delete", "pods", "--all", "--grace-period=1"])
-        .must();
-
-    for number in 0..10 {
-        apply_to_running(&node, 1000 + number);
-    }
-    settle(&node);
-    rows.push(
-        "anonymous memory of the node, 10 pods",
-        mib(anonymous_bytes(pid)),
-        "≤ 14 MiB",
-    );
-    let shims = shim_pids(&node);
-    let private: u64 =
-        shims.iter().map(|&pid| private_bytes(pid)).sum::<u64>() / shims.len().max(1) as u64;
-    rows.push("private memory of a shim, mean", mib(private), "≤ 0.5 MiB");
-
-    std::thread::sleep(Duration::from_mins(1));
-    rows.push(
-        "anonymous memory of the node, 10 pods, a minute later",
-        mib(anonymous_bytes(pid)),
-        "≤ 14 MiB",
     );
     node.kubectl(&["delete", "pods", "--all", "--grace-period=1"])
         .must();
@@ -234,7 +116,7 @@ fn fifty(node: &TestNode, rows: &mut Rows) {
         mib(anonymous_bytes(pid)),
         "",
     );
-    let shims = shim_pids(node);
+    let shims = gauge::shim_pids(&node.run_dir());
     let most = shims.iter().map(|&pid| private_bytes(pid)).max();
     rows.push(
         format!("private memory of a shim, most of {}", shims.len()),
@@ -357,18 +239,4 @@ fn settle(node: &TestNode) {
         std::thread::sleep(Duration::from_millis(500));
         still
     });
-}
-
-fn shim_pids(node: &TestNode) -> Vec<u32> {
-    let run_dir = node.run_dir().to_string_lossy().into_owned();
-    std::fs::read_dir("/proc")
-        .expect("/proc")
-        .flatten()
-        .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
-        .filter(|&pid| {
-            let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-            let line = String::from_utf8_lossy(&line);
-            line.contains("\0shim\0") && line.contains(&run_dir)
-        })
-        .collect()
 }

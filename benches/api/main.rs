@@ -1,6 +1,6 @@
 //! The API of one node beside its peers, in turns: `cargo bench --bench api` (as root).
 //!
-//! Peers are upstream's control plane, if `kube-apiserver` and `etcd` are installed, and the binary that
+//! Peers are upstream's control plane, if `kube-apiserver` and `etcd` are installed, and the binaries that
 //! `CORACLE_PEER_BIN` names. `cargo bench --bench api -- reads` runs one part: `writes`, `reads`, `watches`, `pods`,
 //! `idle`, `definitions`, `ten-thousand`, `size`.
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
@@ -40,14 +40,12 @@ fn main() {
     }
     common::network::isolate();
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let arguments = std::env::args().skip(1);
-    let selected: Vec<String> = arguments.filter(|word| !word.starts_with("--")).collect();
     // One thread, so that the clients take at most one core from the servers.
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build().unwrap();
     let mut rows = Rows::default();
     for part in PARTS {
-        if !selected.is_empty() && !selected.iter().any(|word| word == part) {
+        if !gauge::is_selected(part) {
             continue;
         }
         let mut servers = Server::start_all(&runtime);

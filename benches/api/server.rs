@@ -2,9 +2,10 @@
 
 use crate::common::{TestNode, files_below};
 use crate::connection::Endpoint;
+use crate::gauge::builds::{BUILDS, Build};
 use crate::upstream::Upstream;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 pub struct Server {
     pub name: &'static str,
@@ -20,10 +21,7 @@ enum Processes {
 impl Server {
     /// Nodes are started and dropped outside of `runtime`, because they use one of their own.
     pub fn start_all(runtime: &tokio::runtime::Runtime) -> Vec<Server> {
-        let mut servers = vec![Server::coracle("Coracle", None)];
-        if let Some(binary) = std::env::var_os("CORACLE_PEER_BIN") {
-            servers.push(Server::coracle("the other binary", Some(binary.into())));
-        }
+        let mut servers: Vec<Server> = BUILDS.iter().map(Server::coracle).collect();
         let upstream = runtime.block_on(Upstream::start(&servers[0].endpoint));
         if let Some((upstream, endpoint)) = upstream {
             servers.push(Server {
@@ -35,12 +33,16 @@ impl Server {
         servers
     }
 
-    fn coracle(name: &'static str, binary: Option<PathBuf>) -> Server {
+    fn coracle(build: &'static Build) -> Server {
         let mut node = TestNode::prepare();
-        node.binary = binary;
+        if let Some(binary) = &build.binary {
+            node.binary = Some(binary.clone());
+            let listen = format!("--kubelet-listen=127.0.0.1:{}", node.kubelet_port);
+            node.options.push(listen);
+        }
         node.up();
         Server {
-            name,
+            name: &build.name,
             endpoint: Endpoint::from_kubeconfig(&node.kubeconfig(), node.port),
             processes: Processes::Coracle(Box::new(node)),
         }

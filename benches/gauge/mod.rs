@@ -1,8 +1,19 @@
 //! Reads a process's cost from /proc, and prints measurements.
 #![allow(dead_code, clippy::unwrap_used)]
 
-use std::collections::BTreeMap;
+pub mod builds;
+
+use builds::BUILDS;
+use nix::sys::time::TimeSpec;
+use std::path::Path;
 use std::time::Duration;
+
+/// Whether the command line names this part of the bench, or names none.
+pub fn is_selected(part: &str) -> bool {
+    let arguments = std::env::args().skip(1);
+    let selected: Vec<String> = arguments.filter(|word| !word.starts_with("--")).collect();
+    selected.is_empty() || selected.iter().any(|word| word == part)
+}
 
 /// The sum of all lines that begin with `field`, in KiB where the file says kB.
 fn field(path: &str, field: &str) -> u64 {
@@ -23,7 +34,7 @@ pub fn anonymous_bytes(pid: u32) -> u64 {
     field(&format!("/proc/{pid}/status"), "RssAnon:") * 1024
 }
 
-/// The highest RSS since the process started, or since [`forget_peak`].
+/// The highest RSS since the process started, or since [`reset_peak`].
 pub fn peak_bytes(pid: u32) -> u64 {
     field(&format!("/proc/{pid}/status"), "VmHWM:") * 1024
 }
@@ -41,25 +52,40 @@ pub fn written_bytes(pid: u32) -> u64 {
     field(&format!("/proc/{pid}/io"), "write_bytes:")
 }
 
-/// How often each living thread has gone to sleep.
-pub fn context_switches(pid: u32) -> BTreeMap<String, u64> {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
-    let counts = threads.flatten().map(|thread| {
-        let status = format!("{}/status", thread.path().display());
-        let count = field(&status, "voluntary_ctxt_switches:");
-        (status, count)
-    });
-    counts.collect()
+/// The shims of the node with this run directory.
+pub fn shim_pids(run_dir: &Path) -> Vec<u32> {
+    let run_dir = run_dir.to_string_lossy().into_owned();
+    std::fs::read_dir("/proc")
+        .expect("/proc")
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
+        .filter(|&pid| {
+            let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+            let line = String::from_utf8_lossy(&line);
+            line.contains("\0shim\0") && line.contains(&run_dir)
+        })
+        .collect()
+}
+
+/// The exact CPU time of a process, with that of its threads that have ended.
+#[allow(unsafe_code)]
+pub fn cpu_time(pid: u32) -> Duration {
+    let mut clock = 0;
+    let mut time = TimeSpec::new(0, 0);
+    // SAFETY: each call writes one value through a valid pointer.
+    unsafe {
+        assert_eq!(
+            libc::clock_getcpuclockid(pid.cast_signed(), &raw mut clock),
+            0
+        );
+        assert_eq!(libc::clock_gettime(clock, time.as_mut()), 0);
+    }
+    time.into()
 }
 
 /// User and system CPU time in hundredths of a second.
 pub fn cpu_ticks(pid: u32) -> u64 {
-    cpu_ticks_at(&format!("/proc/{pid}/stat"))
-}
-
-/// The same for one thread: `/proc/self/task/<thread>/stat`.
-pub fn cpu_ticks_at(path: &str) -> u64 {
-    sum_of_times(path, 2)
+    sum_of_times(&format!("/proc/{pid}/stat"), 2)
 }
 
 /// The same for a process and its children that have ended.
@@ -123,8 +149,8 @@ impl Rows {
     }
 }
 
-/// One figure of Coracle and its peers, measured in rounds. Shows the medians, and Coracle's ratio to each peer: the
-/// median of the rounds' ratios, with the lowest and the highest. A peer without rounds is shown as not run.
+/// One figure of Coracle and its peers, measured in rounds. Shows each one's figures, and Coracle's ratio to each peer
+/// within a round: the median, with the lowest and the highest. A peer without rounds is shown as not run.
 pub struct Comparison {
     /// Coracle first.
     names: Vec<&'static str>,
@@ -137,36 +163,47 @@ impl Comparison {
         Comparison { names, rounds }
     }
 
+    /// Compares all builds, and after them these other programs.
+    pub fn of_builds(others: &[&'static str]) -> Comparison {
+        let builds = BUILDS.iter().map(|build| build.name.as_str());
+        Comparison::new(builds.chain(others.iter().copied()).collect())
+    }
+
     /// Adds the next round of the one with this index.
     pub fn add(&mut self, index: usize, figure: f64) {
         self.rounds[index].push(figure);
     }
 }
 
-/// Lowest, median and highest.
-fn spread(figures: impl Iterator<Item = f64>) -> [f64; 3] {
-    let mut sorted: Vec<f64> = figures.collect();
+/// The median, followed by the range if there is one.
+fn spread(figures: &[f64]) -> String {
+    let mut sorted = figures.to_vec();
     sorted.sort_by(f64::total_cmp);
-    [0, sorted.len() / 2, sorted.len() - 1].map(|index| sorted[index])
+    let [lowest, median, highest] =
+        [0, sorted.len() / 2, sorted.len() - 1].map(|index| sorted[index]);
+
+    let digits = if median >= 100.0 { 0 } else { 2 };
+    if lowest < highest {
+        format!("{median:.digits$} ({lowest:.digits$} to {highest:.digits$})")
+    } else {
+        format!("{median:.digits$}")
+    }
 }
 
 impl std::fmt::Display for Comparison {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let median = |rounds: &[f64]| match spread(rounds.iter().copied())[1] {
-            large if large >= 100.0 => format!("{large:.0}"),
-            small => format!("{small:.2}"),
-        };
         let own = &self.rounds[0];
-        write!(f, "{}", median(own))?;
+        write!(f, "{}", spread(own))?;
         for (name, rounds) in self.names.iter().zip(&self.rounds).skip(1) {
             if rounds.is_empty() {
                 write!(f, "; {name} NOT RUN")?;
                 continue;
             }
-            let [lowest, ratio, highest] = spread(own.iter().zip(rounds).map(|(a, b)| a / b));
-            write!(f, "; {name} {}, ratio {ratio:.2}", median(rounds))?;
-            if rounds.len() > 1 {
-                write!(f, " ({lowest:.2} to {highest:.2})")?;
+            write!(f, "; {name} {}", spread(rounds))?;
+
+            let ratios: Vec<f64> = own.iter().zip(rounds).map(|(a, b)| a / b).collect();
+            if ratios.iter().all(|ratio| ratio.is_finite()) {
+                write!(f, ", ratio {}", spread(&ratios))?;
             }
         }
         Ok(())

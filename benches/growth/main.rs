@@ -37,11 +37,9 @@ fn main() {
     }
     common::network::isolate();
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let arguments = std::env::args().skip(1);
-    let selected: Vec<String> = arguments.filter(|word| !word.starts_with("--")).collect();
     let mut rows = Rows::default();
     for (name, size, unit, part) in PARTS {
-        if !selected.is_empty() && !selected.iter().any(|word| word == name) {
+        if !gauge::is_selected(name) {
             continue;
         }
         let [small, large] = [size, size * FACTOR].map(|size| {

@@ -9,7 +9,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-const SECONDS: &str = "3";
+const SECONDS: &str = "1";
 const ROUND_TRIPS: usize = 2000;
 /// Longest wait for one answer; a later one counts as lost.
 const ANSWER: Duration = Duration::from_millis(200);

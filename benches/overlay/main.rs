@@ -20,6 +20,7 @@ mod pod;
 mod wireguard;
 
 use common::lab;
+use gauge::builds::BUILDS;
 use gauge::{Comparison, Rows, mib};
 use load::{Figures, measure};
 use paths::Path;
@@ -40,11 +41,8 @@ fn main() {
         println!("benches/overlay needs iperf3 (Debian: apt install iperf3). NOT RUN.");
         return;
     }
-    let selected: Vec<String> = std::env::args()
-        .skip(1)
-        .filter(|argument| !argument.starts_with("--"))
-        .collect();
-    let paths = paths::open(|name| selected.is_empty() || selected.iter().any(|word| word == name));
+    common::network::isolate();
+    let paths = paths::open(gauge::is_selected);
     let mut rounds: Vec<Vec<Figures>> = paths.iter().map(|_| Vec::new()).collect();
     for round in 1..=ROUNDS {
         for (path, figures) in paths.iter().zip(&mut rounds) {
@@ -92,11 +90,15 @@ fn print(measured: &[Measured]) {
 /// The budgets, each with the path it is compared to.
 fn budgets(measured: &[Measured]) -> Rows {
     let mut rows = Rows::default();
-    for (name, peer, budget) in [
+    let budgets = [
         ("quic", "wireguard-go", "≥ 1 Gbit/s and 3 × wireguard-go"),
         ("vxlan", "kernel-vxlan", "≥ 0.9 × kernel VXLAN"),
         ("vxlan", "kernel-vxlan-pods", "≥ 0.9 × kernel VXLAN"),
-    ] {
+    ];
+    let other_builds = BUILDS[1..]
+        .iter()
+        .map(|build| ("quic", build.name.as_str(), ""));
+    for (name, peer, budget) in budgets.into_iter().chain(other_builds) {
         let find = |name| measured.iter().find(|(path, _)| path.name == name);
         let Some((path, ours)) = find(name) else {
             continue;

@@ -3,6 +3,7 @@
 use crate::common::network::NetworkNamespace;
 use crate::common::run;
 use crate::gauge;
+use crate::gauge::builds::{BUILDS, Build};
 use crate::lab::Lab;
 use crate::load::is_installed;
 use crate::pod::Pod;
@@ -113,8 +114,12 @@ pub fn open(is_selected: impl Fn(&str) -> bool) -> Vec<Path> {
     }
     for (name, title) in [("quic", "Coracle"), ("vxlan", "Coracle, `--overlay vxlan`")] {
         if is_selected(name) {
-            paths.push(between_pods(name, title));
+            paths.push(between_pods(name, title, &BUILDS[0], name));
         }
+    }
+    if is_selected("quic") {
+        let others = BUILDS[1..].iter();
+        paths.extend(others.map(|build| between_pods(&build.name, &build.name, build, "quic")));
     }
     paths
 }
@@ -192,8 +197,13 @@ fn add_guests(lab: &Lab) -> Ipv4Addr {
 }
 
 /// A path between pods on two nodes.
-fn between_pods(name: &'static str, title: &'static str) -> Path {
-    let lab = Lab::cluster_with(&[&format!("--overlay={name}")], 2, 0);
+fn between_pods(name: &'static str, title: &'static str, build: &Build, overlay: &str) -> Path {
+    let lab = Lab::cluster_of(
+        build.binary.clone(),
+        &[&format!("--overlay={overlay}")],
+        2,
+        0,
+    );
     join(&lab);
     let (from, to) = (Pod::on(&lab, 0), Pod::on(&lab, 1));
     Path {

@@ -1,4 +1,4 @@
-//! Three etcd members beside the nodes, on the same network and disks.
+//! An etcd member beside each node, on the same network and disks.
 
 use crate::common::eventually;
 use crate::lab::Lab;
@@ -28,7 +28,7 @@ impl Etcd {
         let mut etcd = Etcd {
             members: Vec::new(),
         };
-        for number in 0..3 {
+        for number in 0..lab.nodes.len() {
             etcd.members.push(None);
             etcd.begin(lab, number);
         }
@@ -40,7 +40,7 @@ impl Etcd {
 
     /// Starts a member with etcd's default timing (100 ms heartbeats, 1 s elections).
     pub fn begin(&mut self, lab: &Lab, number: usize) {
-        let all: Vec<String> = (0..3)
+        let all: Vec<String> = (0..lab.nodes.len())
             .map(|one| format!("e{one}=http://{}:2380", lab.address(one)))
             .collect();
         let (client, peer) = (
@@ -62,6 +62,10 @@ impl Etcd {
             .spawn()
             .unwrap();
         self.members[number] = Some(child);
+    }
+
+    pub fn pid(&self, number: usize) -> u32 {
+        self.members[number].as_ref().unwrap().id()
     }
 
     pub fn kill(&mut self, number: usize) {
@@ -86,7 +90,7 @@ impl Etcd {
             })
         };
         let leader = request_status(asked)?.get("leader")?.as_str()?.to_owned();
-        (0..3).find(|number| {
+        (0..lab.nodes.len()).find(|number| {
             let status = request_status(*number);
             let own = status
                 .as_ref()

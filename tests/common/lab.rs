@@ -20,6 +20,8 @@ pub struct Lab {
     wires: Vec<Wire>,
     /// Options for every node that starts or joins from now on.
     pub options: Vec<String>,
+    /// Executable for the nodes that are added from now on, instead of the one under test.
+    pub binary: Option<PathBuf>,
 }
 
 /// A node's network namespace and its address on the bridge.
@@ -37,7 +39,7 @@ impl Lab {
     pub fn new() -> Lab {
         let number = LABS.fetch_add(1, Ordering::Relaxed);
         let process = std::process::id();
-        let net = ((process % 60) as u8) * 4 + number % 4;
+        let net = ((process % 30) as u8) * 8 + number % 8;
         let name = format!("cl{process}w{number}");
         // Without an address of its own, a bridge takes that of a port, and changes it when the port leaves.
         ip(&format!(
@@ -51,6 +53,7 @@ impl Lab {
             net,
             wires: Vec::new(),
             options: Vec::new(),
+            binary: None,
         }
     }
 
@@ -100,6 +103,7 @@ impl Lab {
 
         let mut node = TestNode::prepare_in_network_namespace(self.network_namespace(number));
         node.options.clone_from(&self.options);
+        node.binary.clone_from(&self.binary);
         self.nodes.push(node);
         number
     }
@@ -111,7 +115,18 @@ impl Lab {
 
     /// The same, with options for the first server. Joining nodes get the cluster's settings from it.
     pub fn cluster_with(options: &[&str], servers: usize, agents: usize) -> Lab {
+        Lab::cluster_of(None, options, servers, agents)
+    }
+
+    /// The same, of another executable.
+    pub fn cluster_of(
+        binary: Option<PathBuf>,
+        options: &[&str],
+        servers: usize,
+        agents: usize,
+    ) -> Lab {
         let mut lab = Lab::new();
+        lab.binary = binary;
         lab.options = options.iter().map(|one| (*one).to_owned()).collect();
         lab.start_first_server();
         lab.options.clear();
