@@ -3,7 +3,8 @@
 #
 #   ingress.sh CORACLE [ROUNDS [SECONDS]]      default: 5 rounds, and 3 seconds for each proxy and protocol
 #
-# All three run in one node's network, with the same certificate, cipher and forwarding headers, and without access logs.
+# CORACLE_PEER_BIN adds other builds, as a list like PATH.
+# All proxies run in a node's network, with the same certificate, cipher and forwarding headers, and without access logs.
 # The backend is another nginx that answers 1 KiB. The proxies take turns, and each figure is the median of the rounds.
 # Client and backend share the processors with the proxy, so CPU time per request is the steadiest figure.
 set -euo pipefail
@@ -11,12 +12,15 @@ set -euo pipefail
 coracle=$(realpath "$1") rounds=${2:-5} seconds=${3:-3}
 # shellcheck source=tests/applications/cluster.sh
 . "$(dirname "$0")/../tests/applications/cluster.sh"
+# shellcheck source=benches/gauge/spread.sh
+. "$(dirname "$0")/gauge/spread.sh"
 diagnose() { tail -n 15 "$work"/*.log; }
 for program in nginx traefik h2load openssl kubectl; do command -v "$program" > /dev/null || fail "install $program"; done
 
 BACKEND=$NET.254:8080
 proxies=(coracle nginx traefik)
-declare -A ports=([coracle]=443 [nginx]=8443 [traefik]=9443) pids
+declare -A ports=([nginx]=8443 [traefik]=9443) pids
+declare -A addresses=([nginx]=$NET.1:${ports[nginx]} [traefik]=$NET.1:${ports[traefik]})
 # 64 requests at a time.
 declare -A loads=([HTTP/1.1]='--h1 --clients 64' [HTTP/2]='--clients 8 --max-concurrent-streams 8')
 
@@ -33,9 +37,12 @@ start_backend() {
   nginx -c "$work/backend.conf" &
 }
 
+# start_coracle NAME BINARY
 start_coracle() {
-  start_node 1 --ingress
-  pids[coracle]=${nodes[1]}
+  local node=$((${#nodes[@]} + 1))
+  KUBECONFIG=$work/$node/data/admin.kubeconfig
+  coracle=$2 start_node "$node" --ingress
+  pids[$1]=${nodes[node]} addresses[$1]=$NET.$node:443
   external_service web 8080 http
   kubectl create secret tls web --cert "$work/tls.crt" --key "$work/tls.key"
   kubectl create ingress web --rule 'web.test/*=web:80,tls=web'
@@ -84,7 +91,7 @@ measure() {
   before=$(cpu_microseconds "$1")
   # shellcheck disable=SC2086 # Several options.
   h2load ${loads[$2]} --duration "$seconds" --tls13-ciphers TLS_AES_128_GCM_SHA256 --log-file "$work/requests" \
-    --connect-to "$NET.1:${ports[$1]}" https://web.test/ > "$work/h2load.log"
+    --connect-to "${addresses[$1]}" https://web.test/ > "$work/h2load.log"
   cpu=$(($(cpu_microseconds "$1") - before))
 
   grep -q ' 0 failed, 0 errored' "$work/h2load.log" || fail "requests to $1 failed"
@@ -97,9 +104,16 @@ measure() {
 
 make_certificate web.test
 start_backend
+start_coracle coracle "$coracle" > /dev/null
+start_nginx
+start_traefik
+IFS=: read -ra peers <<< "${CORACLE_PEER_BIN:-}"
+for peer in "${peers[@]}"; do
+  start_coracle "$peer" "$peer" > /dev/null
+  proxies+=("$peer")
+done
 for proxy in "${proxies[@]}"; do
-  "start_$proxy" > /dev/null
-  eventually 60 curl --fail --noproxy '*' --cacert "$work/tls.crt" --connect-to "::$NET.1:${ports[$proxy]}" https://web.test/
+  eventually 60 curl --fail --noproxy '*' --cacert "$work/tls.crt" --connect-to "::${addresses[$proxy]}" https://web.test/
   echo "$proxy before the load: $(memory_mib "$proxy" Pss_Anon) MiB of anonymous memory"
 done
 echo "$(nginx -v 2>&1); Traefik $(traefik version | awk 'NR == 1 {print $2}'); $(nproc) processors; Coracle's figures include the whole node"
@@ -110,12 +124,15 @@ for round in $(seq "$rounds"); do
   done
 done > "$work/results"
 
-echo '| Protocol | Proxy | Requests/s | p99, ms | CPU per request, µs | Anonymous memory, MiB | PSS, MiB |'
-echo '|---|---|---|---|---|---|---|'
+# figures PROXY PROTOCOL COLUMN
+figures() { awk -v proxy="$1" -v protocol="$2" -v column="$3" '$1 == proxy && $2 == protocol {print $column}' "$work/results"; }
+
+echo '| Protocol | Proxy | Requests/s | p99, ms | CPU per request, µs | Anonymous memory, MiB | PSS, MiB | Ratio of Coracle to it |'
+echo '|---|---|---|---|---|---|---|---|'
 for protocol in HTTP/1.1 HTTP/2; do
   for proxy in "${proxies[@]}"; do
     row="| $protocol | $proxy |"
-    for column in 3 4 5 6 7; do row+=" $(grep "^$proxy $protocol " "$work/results" | cut -d ' ' -f "$column" | percentile 50) |"; done
-    echo "$row"
+    for column in 3 4 5 6 7; do row+=" $(figures "$proxy" "$protocol" "$column" | spread %s) |"; done
+    echo "$row $(ratios <(figures coracle "$protocol" 3) <(figures "$proxy" "$protocol" 3) | spread %.2f) |"
   done
 done

@@ -1,11 +1,16 @@
 #!/usr/bin/env bash
 # A replicated claim beside a local one, on the same three nodes. Each has a card of its own: ext4 on a loop device. As root.
 #
-#   volumes.sh CORACLE [SECONDS [MILLISECONDS]]      of each timed load, default 15; and of each flush of a card, default 10
+#   volumes.sh CORACLE [SECONDS [MILLISECONDS]]      of each timed load, default 5; and of each flush of a card, default 10
 set -euo pipefail
-coracle=$(realpath "$1") seconds=${2:-15} flush_ms=${3:-10}
+coracle=$(realpath "$1") seconds=${2:-5} flush_ms=${3:-10}
 # shellcheck source=tests/applications/databases.sh
 . "$(dirname "$0")/../tests/applications/databases.sh"
+# shellcheck source=benches/gauge/spread.sh
+. "$(dirname "$0")/gauge/spread.sh"
+
+CLASSES=(coracle-local-path coracle-replicated)
+ROUNDS=3
 
 slow_down() { [ "$flush_ms" = 0 ] || "$(dirname "$0")/slow_flush.py" "$1" "$1" "$flush_ms"; }
 for node in 1 2 3; do give_card "$node" slow_down; done
@@ -20,21 +25,28 @@ measure() {
   before=$(written 1) flushes_before=$(flushes 1)
   read -r count took < <(in_pod "$3")
   sync --file-system "$work/1"
-  echo "$class;$1;$2;$count;$took;$(($(flushes 1) - flushes_before));$(($(written 1) - before))" >> "$work/results"
+  echo "$count $took $(($(flushes 1) - flushes_before)) $(($(written 1) - before))" |
+    awk -v OFS=';' -v name="$class;$1, $2" '{print name, $1 / $2, $3 / $1, $4 / $1 / 1024}' >> "$work/results"
 }
 
+# figures CLASS NAME COLUMN
+figures() { grep "^$1;$2;" "$work/results" | cut -d ';' -f "$3"; }
+
 print_results() {
+  local name
   echo "Each flush takes $flush_ms ms. Flushes and KiB are those of the writer's card, for each commit or MiB."
-  awk -F ';' '
-    BEGIN {printf "%-38s %21s %6s %15s %17s\n", "local / replicated", "a second", "ratio", "flushes", "KiB"}
-    $1 ~ /local/ {rate[$2] = $4 / $5; flushes[$2] = $6 / $4; kib[$2] = $7 / $4 / 1024; next}
-    {printf "%-38s %9.1f / %9.1f %6.2f %6.2f / %6.2f %7.1f / %7.1f\n", $2 ", " $3, rate[$2], $4 / $5, $4 / $5 / rate[$2],
-      flushes[$2], $6 / $4, kib[$2], $7 / $4 / 1024}' "$work/results"
+  cut -d ';' -f 2 "$work/results" | sort -u | while read -r name; do
+    echo "$name: ratio $(ratios <(figures "${CLASSES[1]}" "$name" 3) <(figures "${CLASSES[0]}" "$name" 3) | spread %.2f)"
+    for class in "${CLASSES[@]}"; do
+      echo "  $class: $(figures "$class" "$name" 3 | spread %.1f) a second," \
+        "$(figures "$class" "$name" 4 | spread %.2f) flushes, $(figures "$class" "$name" 5 | spread %.1f) KiB"
+    done
+  done
 }
 
 commits() {
   echo "python3 -c \"import sqlite3, time
-database = sqlite3.connect('/data/$1.db')
+database = sqlite3.connect('/data/$1$round.db')
 database.executescript('pragma journal_mode = $1; pragma synchronous = full; create table rows (content)')
 count, began = 0, time.time()
 while time.time() < began + $seconds:
@@ -47,18 +59,18 @@ print(count, time.time() - began)\""
 bulk_write() {
   echo "python3 -c \"import os, time
 block, began = os.urandom(1 << 20), time.time()
-with open('/data/large', 'wb') as file:
-    file.writelines([block] * 256)
+with open('/data/large$round', 'wb') as file:
+    file.writelines([block] * 128)
     file.flush()
     os.fsync(file)
-print(256, time.time() - began)\""
+print(128, time.time() - began)\""
 }
 # shellcheck disable=SC2028 # The backslashes are for sed.
-timed_dd() { echo "dd $1 bs=1M count=256 2>&1 | sed -n 's/.*copied, \([0-9.]*\) s.*/256 \1/p'"; }
+timed_dd() { echo "dd $1 bs=1M count=128 2>&1 | sed -n 's/.*copied, \([0-9.]*\) s.*/128 \1/p'"; }
 
 # shellcheck disable=SC2119 # It needs no options.
 start_cluster
-for class in coracle-local-path coracle-replicated; do
+for class in "${CLASSES[@]}"; do
   kubectl apply --filename - > /dev/null <<< "---
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $class},
  spec: {storageClassName: $class, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
@@ -70,16 +82,21 @@ for class in coracle-local-path coracle-replicated; do
 done
 are_whole() { [ "$("$coracle" volume ls | grep -c ' 2/2 ')" = "$1" ]; }
 eventually 120 are_whole 1
-for class in coracle-local-path coracle-replicated; do
-  measure "SQLite, rollback journal" commits "$(commits delete)"
-  measure "SQLite, write-ahead log" commits "$(commits wal)"
-  pgbench="/usr/lib/postgresql/15/bin/pgbench -h /tmp"
-  in_pod "initdb /data/postgres; pg_ctl start -D /data/postgres -l /tmp/log -o '-k /tmp -c jit=off'; $pgbench -i -s 2 postgres" > /dev/null 2>&1
-  measure "pgbench, 2 clients" commits "$pgbench -c 2 -T $seconds postgres 2>&1 | sed -n 's/.*actually processed: \([0-9]*\).*/\1 $seconds/p'"
-  in_pod "pg_ctl stop -D /data/postgres" > /dev/null
-  measure "sequential write" MiB "$(bulk_write)"
-  measure "sequential read" MiB "$(timed_dd 'if=/data/large of=/dev/null iflag=direct')"
+pgbench="/usr/lib/postgresql/15/bin/pgbench -h /tmp"
+for class in "${CLASSES[@]}"; do
+  in_pod "initdb --no-sync /data/postgres; pg_ctl start -D /data/postgres -l /tmp/log -o '-k /tmp -c jit=off'
+    $pgbench -i -s 2 postgres; sync -f /data" > /dev/null 2>&1
 done
+for round in $(seq "$ROUNDS"); do
+  for class in "${CLASSES[@]}"; do
+    measure "SQLite, rollback journal" commits "$(commits delete)"
+    measure "SQLite, write-ahead log" commits "$(commits wal)"
+    measure "pgbench, 2 clients" commits "$pgbench -c 2 -T $seconds postgres 2>&1 | sed -n 's/.*actually processed: \([0-9]*\).*/\1 $seconds/p'"
+    measure "sequential write" MiB "$(bulk_write)"
+    measure "sequential read" MiB "$(timed_dd "if=/data/large$round of=/dev/null iflag=direct")"
+  done
+done
+for class in "${CLASSES[@]}"; do in_pod "pg_ctl stop -D /data/postgres" > /dev/null; done
 print_results
 for pid in $(pgrep -f "volume-copy $work"); do echo "process of a copy: $(grep -E '^(Pss|Anonymous):' "/proc/$pid/smaps_rollup" | xargs)"; done
 
