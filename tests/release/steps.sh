@@ -256,10 +256,10 @@ check_debian_kernel() {
   install_kubectl
   for suite in runtime node; do
     program=$(compile_suite "$suite")
-    # The skipped test links and packages the binary, and the guest has no compiler.
+    # The demo's test needs a compiler, which the guest lacks. The other skipped tests need a debug build's crash points.
     privileged "CORACLE_DEBIAN_ROOTS=${CORACLE_DEBIAN_ROOTS:-}" CORACLE_BIN=dist/coracle-x86_64 CORACLE_TESTS_STRICT=1 \
       tests/release/debian/kernel.sh --clock guest --limit 12h "$program" --include-ignored --test-threads 2 \
-      --color never --skip demo_runs_with_each_installed_program
+      --color never --skip demo_runs_with_each_installed_program --skip crashes::at_every_step --skip nothing_stays_mounted
   done
 }
 
