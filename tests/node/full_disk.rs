@@ -24,7 +24,7 @@ const SPACE_MIB: u32 = 64;
 
 /// Starts a node on a disk with [`SPACE_MIB`] in addition to the built-in image, which holds this binary.
 fn on_a_small_disk() -> (TestNode, u32) {
-    let program = std::fs::metadata(env!("CARGO_BIN_EXE_coracle")).expect("the program");
+    let program = std::fs::metadata(crate::common::program()).expect("the program");
     let disk_mib = SPACE_MIB + (program.len() >> 20) as u32;
     let mut node = TestNode::prepare();
     node.use_tmpfs_disk(disk_mib);

@@ -172,7 +172,7 @@ fn a_full_disk_refuses_writes_and_keeps_what_it_has() {
     let data = node.data_dir();
     std::fs::create_dir_all(&data).expect("directory");
     // Space for the built-in image (this binary) and a little more.
-    let binary = std::fs::metadata(env!("CARGO_BIN_EXE_coracle"))
+    let binary = std::fs::metadata(crate::common::program())
         .expect("the binary")
         .len();
     let size = format!("size={}", binary + (96 << 20));

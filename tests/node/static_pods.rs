@@ -113,7 +113,7 @@ fn files_become_pods_and_mirrors() {
 /// have enough space. It is full from the node's start on, so the kubelet learns of pods only from the files.
 fn run_while_the_api_refuses_writes() {
     let mut node = TestNode::prepare();
-    let program = std::fs::metadata(env!("CARGO_BIN_EXE_coracle")).expect("the program");
+    let program = std::fs::metadata(crate::common::program()).expect("the program");
     node.use_tmpfs_disk(48 + (program.len() >> 20) as u32);
     let dir = node.use_manifest_dir();
     std::fs::create_dir_all(&dir).expect("directory");
