@@ -78,6 +78,8 @@ struct State {
     digest: Digest,
     /// The most bytes of rows since the files were last rewritten.
     peak_bytes: u64,
+    /// The size of the files after the last attempt to rewrite them.
+    shrunk_file_bytes: u64,
     /// A verification under way: the next key, and the digest of the rows before it.
     verified: Option<(Vec<u8>, Digest)>,
 }
@@ -146,7 +148,8 @@ impl DigestEngine {
         }
         let state = State {
             digest,
-            peak_bytes: digest.bytes.max(inner.size_on_disk()? / USUAL_OVERHEAD),
+            peak_bytes: digest.bytes,
+            shrunk_file_bytes: 0,
             verified: None,
         };
         Ok(DigestEngine {
@@ -257,6 +260,7 @@ impl Engine for DigestEngine {
         *state = State {
             digest,
             peak_bytes: state.peak_bytes.max(digest.bytes),
+            shrunk_file_bytes: state.shrunk_file_bytes,
             verified,
         };
         Ok(())
@@ -280,15 +284,25 @@ impl Engine for DigestEngine {
         self.record(stored.and_then(|stored| compare(stored.unwrap_or_default(), state.digest)))
     }
 
-    /// Only after large deletions, so that all rewrites together write less than was deleted.
+    /// Only after large deletions or a large growth of the files, so that all rewrites together write less than that.
+    ///
+    /// The files also grow while the rows do not: sled 0.34 forgets the file of a large page that it replaces as a whole.
     fn shrink(&self) -> Result<(), EngineError> {
         let mut state = self.state.lock();
         let bytes = state.digest.bytes;
-        if state.peak_bytes.saturating_sub(bytes) < bytes.max(SHRINK_BYTES_MIN) {
+        let file_bytes = self.inner.size_on_disk()?;
+        let growth = file_bytes.saturating_sub(state.shrunk_file_bytes);
+        let peak_bytes = state.peak_bytes.max(growth / USUAL_OVERHEAD);
+        if peak_bytes.saturating_sub(bytes) < bytes.max(SHRINK_BYTES_MIN) {
             return Ok(());
         }
+
+        // A failed attempt counts too, or a full disk would get one at every flush.
         state.peak_bytes = bytes;
-        self.inner.shrink()
+        state.shrunk_file_bytes = file_bytes;
+        self.inner.shrink()?;
+        state.shrunk_file_bytes = self.inner.size_on_disk()?;
+        Ok(())
     }
 
     fn size_on_disk(&self) -> Result<u64, EngineError> {
@@ -372,6 +386,22 @@ mod tests {
         };
         engine.verify(&change).unwrap();
         assert!(steps.get() >= 5, "{steps:?}");
+    }
+
+    #[test]
+    fn files_that_sled_has_forgotten_go_without_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = open(dir.path(), Trust::Never).unwrap();
+        write(&engine, 0..100, Some(2000));
+
+        let blob = dir.path().join("db/blobs/1");
+        for (mebibytes, stays) in [(8, true), (40, false), (8, true), (40, false)] {
+            let file = std::fs::File::create(&blob).unwrap();
+            file.set_len(mebibytes << 20).unwrap();
+            engine.shrink().unwrap();
+            assert_eq!(blob.exists(), stays, "{mebibytes} MiB");
+        }
+        engine.verify(&|_| {}).unwrap();
     }
 
     #[test]
