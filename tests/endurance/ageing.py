@@ -65,7 +65,14 @@ FORMS = {
     ),
 }
 # For a figure that still rises at the end of the full form: a cache levels off, and a leak does not.
-FORMS["long"] = replace(FORMS["full"], probes=200_000, cheap=4000, slow=100, token_renewals=4000)
+FORMS["long"] = replace(
+    FORMS["full"],
+    probes=200_000,
+    cheap=4000,
+    slow=100,
+    token_renewals=4000,
+    tolerances=tolerances.AFTER_TWICE_THE_OPERATIONS,
+)
 # Small caches fill early, so they cannot hide a leak. The agent's profile also keeps logs in memory.
 PROFILES = {"server": "generic-armv7", "agent": "pi-zero-2-w"}
 LANES_AT_ONCE = 18
