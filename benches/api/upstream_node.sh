@@ -49,4 +49,7 @@ evictionHard: {memory.available: 1Mi}
 volumePluginDir: $here/plugins
 CONFIG
 shift 3
-kubelet --config kubelet.yaml --kubeconfig kubeconfig --root-dir "$here/kubelet" --hostname-override upstream "$@"
+# It ends if containerd is still restoring its state. A service manager would start it again too.
+until kubelet --config kubelet.yaml --kubeconfig kubeconfig --root-dir "$here/kubelet" --hostname-override upstream "$@"; do
+  sleep 0.1
+done
