@@ -10,8 +10,8 @@ PAGE = Path(__file__).resolve().parents[1] / "docs/reference/benchmarks.md"
 WIDTH = 860
 ROW_HEIGHT = 22
 # The axis is logarithmic, so that half as fast is as far from the peer as twice as fast.
-TICKS = (0.125, 0.25, 0.5, 1, 2, 4, 8, 16)
-PEER_X = 605
+TICKS = (0.125, 0.25, 0.5, 1, 2, 4, 8, 16, 32)
+PEER_X = 520
 DOUBLING_WIDTH = 52
 
 
