@@ -22,9 +22,8 @@ AFTER_OPERATIONS = {
     "kernel KiB": 4 * MIB,
 }
 
-# Each attach adds a line to a log that is not rotated yet. The files that sled forgets stay until the store is
-# rewritten, which takes 32 MiB of them.
-AFTER_TWICE_THE_OPERATIONS = AFTER_OPERATIONS | {"run: KiB": 256, "store: files": 48}
+# Each attach adds a line to a log that is not rotated yet.
+AFTER_TWICE_THE_OPERATIONS = AFTER_OPERATIONS | {"run: KiB": 2 * AFTER_OPERATIONS["run: KiB"]}
 
 # The first tenth of a short run does not fill the nodes' caches.
 AFTER_FEW_OPERATIONS = AFTER_OPERATIONS | {"anonymous KiB: nodes": 32 * MIB}
