@@ -44,9 +44,8 @@ pub async fn run(
         let (applier, rows) = (Arc::clone(&applier), Arc::clone(&rows));
         let flush = move || {
             applier.flush()?;
-            if let Err(e) = rows.shrink() {
-                tracing::warn!("cannot give back the unused space of the store's files: {e}");
-            }
+            // The engine reports a failure itself, and the flush has succeeded.
+            drop(rows.shrink());
             Ok(())
         };
         let flushed = blocking(&*disk, flush).await;

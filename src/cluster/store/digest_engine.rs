@@ -7,11 +7,13 @@ use super::engine::{Batch, Engine, EngineError, Rows};
 use super::key_filter::KeyFilter;
 use bytes::Bytes;
 use coracle_containment::MarkOnPanic;
+use coracle_node_health::storage;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 const DIGEST_ROW: &[u8] = b"m/digest";
 /// A file in the engine's directory: opening it has ended a process.
@@ -22,6 +24,8 @@ const STEP_BYTES: u64 = 128 * 1024;
 const SHRINK_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// The usual size of sled's files, as a multiple of their rows.
 const USUAL_OVERHEAD: u64 = 4;
+/// Long enough for an alert. The store works on, and a disk that fills has its own problem.
+const FAILED_REWRITE_SHOWN: Duration = Duration::from_hours(1);
 
 /// The digest of a set of rows, in any order. It detects damage, not forgery.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -300,7 +304,7 @@ impl Engine for DigestEngine {
         // A failed attempt counts too, or a full disk would get one at every flush.
         state.peak_bytes = bytes;
         state.shrunk_file_bytes = file_bytes;
-        self.inner.shrink()?;
+        self.inner.shrink().inspect_err(report_failed_rewrite)?;
         state.shrunk_file_bytes = self.inner.size_on_disk()?;
         Ok(())
     }
@@ -308,6 +312,14 @@ impl Engine for DigestEngine {
     fn size_on_disk(&self) -> Result<u64, EngineError> {
         self.inner.size_on_disk()
     }
+}
+
+fn report_failed_rewrite(error: &EngineError) {
+    storage::report_problem(
+        format!("the store cannot give back the unused space of its files: {error}"),
+        "check the disk and its free space, then restart the node",
+        FAILED_REWRITE_SHOWN,
+    );
 }
 
 #[cfg(test)]
@@ -401,6 +413,21 @@ mod tests {
             engine.shrink().unwrap();
             assert_eq!(blob.exists(), stays, "{mebibytes} MiB");
         }
+        engine.verify(&|_| {}).unwrap();
+    }
+
+    #[test]
+    fn a_failed_rewrite_is_reported_and_keeps_the_rows() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = open(dir.path(), Trust::Never).unwrap();
+        write(&engine, 0..100, Some(2000));
+        let blob = std::fs::File::create(dir.path().join("db/blobs/1")).unwrap();
+        blob.set_len(40 << 20).unwrap();
+        std::fs::create_dir_all(dir.path().join("db.old/in-the-way")).unwrap();
+
+        engine.shrink().unwrap_err();
+        let notices = format!("{:?}", storage::report().notices);
+        assert!(notices.contains("cannot give back"), "{notices}");
         engine.verify(&|_| {}).unwrap();
     }
 
