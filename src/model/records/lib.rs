@@ -2,6 +2,7 @@
 
 pub mod annotations;
 pub mod claim_backup;
+pub mod compose;
 pub mod contention;
 pub mod generation;
 pub mod join_token;

@@ -1,0 +1,169 @@
+//! What the objects of a Compose project tell kubelets, controllers and the DNS server.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The name of the Compose project that the object belongs to.
+/// - On: Any object (label)
+/// - Set by: `coracle compose`; anybody who may change the object
+/// - Section: Names that Coracle sets
+pub const PROJECT: &str = "coracle.dev/compose-project";
+/// The Deployment of the Compose service that the object belongs to.
+/// - On: Any object (label)
+/// - Set by: `coracle compose`; anybody who may change the object
+/// - Section: Names that Coracle sets
+pub const SERVICE: &str = "coracle.dev/compose-service";
+/// The settings of Compose services that a pod has no field for, as JSON.
+/// - On: Pod
+/// - Set by: `coracle compose`; editor, only when the pod is created
+/// - Section: Names that Coracle sets
+pub const POD_OPTIONS: &str = "coracle.dev/compose";
+/// More names of the Service for the pods of its namespace, separated by commas.
+/// - On: Service
+/// - Set by: `coracle compose`; editor
+/// - Section: Names that Coracle sets
+pub const ALIASES: &str = "coracle.dev/aliases";
+/// With `true`, the node acts on `coracle.dev/compose`.
+/// - On: Node (label)
+/// - Set by: That node
+/// - Section: Names that Coracle sets
+pub const RUNS_COMPOSE: &str = "coracle.dev/runs-compose";
+/// The scheduling gate of each pod of a project.
+pub const GATE: &str = POD_OPTIONS;
+/// The name of a project's claim, and of its volume in each pod.
+pub const CLAIM: &str = "data";
+
+/// The value of [`POD_OPTIONS`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct PodOptions {
+    /// By the container's name.
+    pub containers: BTreeMap<String, ContainerOptions>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub depends_on: Vec<Dependency>,
+    /// The host's path or device that keeps the project on its node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pinned_by: Option<String>,
+}
+
+impl PodOptions {
+    /// `None`: the pod has no such annotation.
+    pub fn of(pod: &ObjectMeta) -> Result<Option<PodOptions>, serde_json::Error> {
+        let annotations = pod.annotations.as_ref();
+        let text = annotations.and_then(|annotations| annotations.get(POD_OPTIONS));
+        text.map(|text| PodOptions::parse(text)).transpose()
+    }
+
+    pub fn parse(text: &str) -> Result<PodOptions, serde_json::Error> {
+        serde_json::from_str(text)
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct ContainerOptions {
+    /// The service's name in the Compose file.
+    pub service: String,
+    pub restart: Restart,
+    /// The most restarts with [`Restart::OnFailure`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub restarts_max: Option<u32>,
+    /// `USER[:GROUP]` with a name of the image. Numbers are in the security context.
+    #[serde(skip_serializing_if = "is_default")]
+    pub user: Option<String>,
+    /// Supplementary groups: numbers, or names of the image.
+    #[serde(skip_serializing_if = "is_default")]
+    pub groups: Vec<String>,
+    /// `entrypoint: []`, which an empty `command` of a container cannot say.
+    #[serde(skip_serializing_if = "is_default")]
+    pub clears_entrypoint: bool,
+    /// Without a readiness probe, the image's `HEALTHCHECK` is one, with these changes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub image_health_check: Option<HealthCheckTiming>,
+    /// By Docker's name, such as `nofile`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ulimits: BTreeMap<String, Ulimit>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub devices: Vec<Device>,
+    /// The paths of the mounts of [`CLAIM`] that get the image's files while they are empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub filled_from_image: Vec<String>,
+    /// The directory of [`CLAIM`] for the volumes that the image declares.
+    #[serde(skip_serializing_if = "is_default")]
+    pub image_volumes: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub seeds: Vec<Seed>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Restart {
+    #[default]
+    Always,
+    OnFailure,
+    No,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct HealthCheckTiming {
+    #[serde(skip_serializing_if = "is_default")]
+    pub period_seconds: Option<i32>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub timeout_seconds: Option<i32>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub failure_threshold: Option<i32>,
+}
+
+/// -1 means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Ulimit {
+    pub soft: i64,
+    pub hard: i64,
+}
+
+/// A device, or a directory of devices.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Device {
+    /// A `hostPath` volume of the pod, which the container does not mount.
+    pub volume: String,
+    /// In the container.
+    pub path: String,
+    /// Some of `rwm`.
+    pub permissions: String,
+}
+
+/// Files of the project's directory, which are copied into the claim before the container starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Seed {
+    /// A Secret volume of the pod. Its items have the files' modes, and their paths below `directory`.
+    pub volume: String,
+    /// A directory of [`CLAIM`].
+    pub directory: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Dependency {
+    /// The label [`SERVICE`] of the pods to wait for.
+    pub deployment: String,
+    pub container: String,
+    pub condition: Condition,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Condition {
+    Started,
+    Healthy,
+    /// With exit code 0.
+    Completed,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
