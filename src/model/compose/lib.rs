@@ -1,0 +1,11 @@
+//! Loads Compose files as Docker Compose does, and translates the project into Kubernetes objects.
+//!
+//! Files are read only through [`Files`], and the environment is an argument.
+
+mod error;
+pub mod files;
+pub mod load;
+
+pub use error::{Error, ErrorKind, Location};
+pub use files::{Disk, FileKind, Files, Memory, Metadata};
+pub use load::{FILE_NAMES, LoadOptions, Project};
