@@ -137,13 +137,38 @@ pub struct Device {
 }
 
 /// Files of the project's directory, which are copied into the claim before the container starts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Seed {
     /// A Secret volume of the pod. Its items have the files' modes, and their paths below `directory`.
+    /// Empty if there are only directories.
     pub volume: String,
     /// A directory of [`CLAIM`].
     pub directory: String,
+    /// The modes of the source's directories, by their paths below `directory`. The empty path is `directory` itself.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub directories: BTreeMap<String, u32>,
+    /// By the same paths. A path without an entry has its parent's owner. Root's files go to the container's user.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub owners: BTreeMap<String, Owner>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Owner {
+    pub uid: u32,
+    pub gid: u32,
+}
+
+/// The path in [`CLAIM`] of the unnamed volume at `target`. `directory` is [`ContainerOptions::image_volumes`].
+///
+/// Existing data depends on this name. It is flat, so that no volume lies inside another.
+pub fn anonymous_volume(directory: &str, target: &str) -> String {
+    let parts = target.split('/').filter(|part| !matches!(*part, "" | "."));
+    let escaped: Vec<String> = parts
+        .map(|part| part.replace('%', "%25").replace('-', "%2D"))
+        .collect();
+    format!("{directory}/{}", escaped.join("-"))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
