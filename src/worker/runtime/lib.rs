@@ -30,7 +30,7 @@ mod spec;
 pub mod subpath;
 mod terminal;
 mod types;
-mod users;
+pub mod users;
 
 pub use attach::AttachSession;
 pub use cgroup_usage::{CgroupReader, CgroupUsage};
@@ -38,6 +38,6 @@ pub use client::{Runtime, remove_all};
 pub use exec::ExecSession;
 pub use inspect::{PodInspection, ShimState, inspect_pods};
 pub use mount_api::{bind_read_only, own_fd};
-pub use shim::shim_main;
+pub use shim::{is_in_kernel_file_system, normalize, resolve_in_container, shim_main};
 pub use shim_stream::{Input, Output};
 pub use types::*;

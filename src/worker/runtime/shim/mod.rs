@@ -33,6 +33,8 @@ mod volumes;
 
 pub(crate) use host_runtime::STATE as HOST_RUNTIME_STATE;
 
+pub use confinement::{is_in_kernel_file_system, normalize};
+pub use root::resolve_in_container;
 pub use sys::set_non_blocking;
 
 use super::cgroups;
