@@ -3,6 +3,7 @@
 //! Files are read only through [`Files`], and the environment is an argument.
 
 mod error;
+pub mod existing;
 pub mod files;
 pub mod load;
 
