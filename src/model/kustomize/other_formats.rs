@@ -20,7 +20,7 @@ pub fn guess(document: &Value) -> Option<&'static str> {
 
     if is_compose {
         Some(
-            "this is a Docker Compose file; convert it to manifests first, for example with `kompose convert`",
+            "this is a Docker Compose file; run it with `coracle compose up`, or name it compose.yaml in a manifests folder",
         )
     } else if document.field("creation_rules").is_array() {
         Some("this is the configuration of SOPS; keep it apart from the manifests")
