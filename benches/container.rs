@@ -150,5 +150,7 @@ fn spec(directory: &Path, lower: &Path, attempt: u32) -> ContainerSpec {
         device_edits: Default::default(),
         oci_runtime: None,
         is_volatile: false,
+        groups: Vec::new(),
+        rlimits: Vec::new(),
     }
 }

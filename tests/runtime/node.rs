@@ -122,6 +122,8 @@ impl Node {
             device_edits: Default::default(),
             oci_runtime: None,
             is_volatile: false,
+            groups: Vec::new(),
+            rlimits: Vec::new(),
         }
     }
 

@@ -34,6 +34,29 @@ pub const GATE: &str = POD_OPTIONS;
 /// The name of a project's claim, and of its volume in each pod.
 pub const CLAIM: &str = "data";
 
+/// A node with [`RUNS_COMPOSE`] declares this feature. An older version keeps the label, but replaces the features.
+pub const NODE_FEATURE: &str = "CoracleCompose";
+
+/// Docker's names of resource limits, each with the hard limit that containers have anyway.
+pub const ULIMITS: [(&str, u64); 15] = [
+    ("core", u64::MAX),
+    ("cpu", u64::MAX),
+    ("data", u64::MAX),
+    ("fsize", u64::MAX),
+    ("locks", u64::MAX),
+    ("memlock", 8 << 20),
+    ("msgqueue", 819_200),
+    ("nice", 0),
+    ("nofile", 1 << 20),
+    ("nproc", u64::MAX),
+    ("rss", u64::MAX),
+    ("rtprio", 0),
+    ("rttime", u64::MAX),
+    // The kernel derives it from the memory, here 256 MiB.
+    ("sigpending", 1024),
+    ("stack", u64::MAX),
+];
+
 /// The value of [`POD_OPTIONS`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]

@@ -157,6 +157,21 @@ pub struct ContainerSpec {
     /// The root file system is never synced. Otherwise its unmount syncs the whole disk that has the writable layer.
     #[serde(deserialize_with = "if_sent")]
     pub is_volatile: bool,
+    /// More supplementary groups: numbers, or names in the container's own /etc/group.
+    #[serde(deserialize_with = "if_sent")]
+    pub groups: Vec<String>,
+    #[serde(deserialize_with = "if_sent")]
+    pub rlimits: Vec<Rlimit>,
+}
+
+/// A resource limit as in the OCI runtime specification. `u64::MAX` means no limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rlimit {
+    /// Such as `RLIMIT_NOFILE`.
+    #[serde(rename = "type")]
+    pub resource: String,
+    pub soft: u64,
+    pub hard: u64,
 }
 
 /// The additions to a container for the devices of device plugins, besides variables and mounts.

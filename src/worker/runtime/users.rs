@@ -73,13 +73,7 @@ pub fn resolve(security: &Security, passwd: &str, group: &str) -> Result<User, S
     }
     let gid = match (security.gid, group_name) {
         (Some(gid), _) => gid,
-        (None, Some(wanted)) if security.uid.is_none() => rows(group)
-            .find(|row| row.first() == Some(&wanted))
-            .and_then(|row| number(&row, 2))
-            .or_else(|| wanted.parse().ok())
-            .ok_or(format!(
-                "unable to find group {wanted}: no matching entries in group file"
-            ))?,
+        (None, Some(wanted)) if security.uid.is_none() => group_id(wanted, group)?,
         _ => entry.as_ref().and_then(|row| number(row, 3)).unwrap_or(0),
     };
     // Include the primary group: some files exclude a group by their mode, and leaving the group would bypass that
@@ -110,6 +104,15 @@ pub fn resolve(security: &Security, passwd: &str, group: &str) -> Result<User, S
         additional_gids,
         home,
     })
+}
+
+/// Resolves a group's name or number. `file` is the content of /etc/group.
+pub fn group_id(wanted: &str, file: &str) -> Result<u32, String> {
+    rows(file)
+        .find(|row| row.first() == Some(&wanted))
+        .and_then(|row| number(&row, 2))
+        .or_else(|| wanted.parse().ok())
+        .ok_or_else(|| format!("unable to find group {wanted}: no matching entries in group file"))
 }
 
 fn rows(file: &str) -> impl Iterator<Item = Vec<&str>> {

@@ -224,5 +224,7 @@ pub fn container_spec(
         device_edits: Default::default(),
         oci_runtime: None,
         is_volatile: false,
+        groups: Vec::new(),
+        rlimits: Vec::new(),
     }
 }

@@ -170,6 +170,9 @@ pub fn build_config(container: &ContainerSpec, user: &User, pod: &PodContext<'_>
     if let Some(profile) = &security.apparmor {
         config.set(["process", "apparmorProfile"], json!(profile));
     }
+    if !container.rlimits.is_empty() {
+        config.set(["process", "rlimits"], json!(container.rlimits));
+    }
     let edits = &container.device_edits;
     if !edits.annotations.is_empty() {
         config.set("annotations", json!(edits.annotations));
