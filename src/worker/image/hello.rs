@@ -95,7 +95,7 @@ fn layer_contents(binary: &Digest) -> String {
     format!("{LAYER_VERSION}\n{binary}\n{PASSWD}\n{GROUP}")
 }
 
-fn config() -> ImageConfig {
+pub(super) fn config() -> ImageConfig {
     ImageConfig {
         entrypoint: vec!["/coracle".to_owned(), "hello".to_owned()],
         env: vec!["PATH=/".to_owned()],
