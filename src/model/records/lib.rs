@@ -3,6 +3,7 @@
 pub mod annotations;
 pub mod claim_backup;
 pub mod compose;
+pub mod compose_state;
 pub mod contention;
 pub mod generation;
 pub mod join_token;
