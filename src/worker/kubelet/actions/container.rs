@@ -12,6 +12,7 @@ use crate::pod::ephemeral;
 use crate::pod::record::{Blocked, ImageState};
 use crate::pod::state::Sandbox;
 use crate::spec::build::{ContainerInputs, container_spec, draft};
+use crate::spec::compose;
 use crate::spec::security::AppArmor;
 use crate::spec::volumes::referenced_by_container;
 use crate::volumes::{self, VolumeError};
@@ -227,6 +228,9 @@ impl Worker {
             .map_err(config)?;
         let pod = self.pod.clone();
         let ctx = self.ctx.clone();
+        let options = compose::options(&pod, &container.name).map_err(|e| config(e.0))?;
+        let options = options.unwrap_or_default();
+        let image_config = compose::image_config(&image.config, &options);
         let pod_ip = match &self.state.sandbox {
             Sandbox::Alive { ip } => ip.clone(),
             _ => String::new(),
@@ -252,7 +256,7 @@ impl Worker {
         let inputs = ContainerInputs {
             pod: &pod,
             container,
-            image: &with_variables(&image.config, &devices.env),
+            image: &with_variables(&image_config, &devices.env),
             sources: &sources,
             node: &ctx.facts,
             pod_ip: &pod_ip,
@@ -315,6 +319,7 @@ impl Worker {
         let block_devices = volumes::block_devices(block_devices, &self.volume_updates.places);
         let block_devices = block_devices.map_err(|e| config(e.to_string()))?;
         spec.device_edits.nodes.extend(block_devices);
+        compose::extend_spec(&mut spec, &pod, &options).map_err(|e| config(e.0))?;
         spec.oci_runtime = runtime_class::stored(&ctx.dirs, &pod);
         Ok(spec)
     }

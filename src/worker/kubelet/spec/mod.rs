@@ -7,6 +7,7 @@
 pub mod budget;
 pub mod build;
 pub mod command;
+pub mod compose;
 pub mod env;
 pub mod env_file;
 pub mod expansion;
