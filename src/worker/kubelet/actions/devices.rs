@@ -89,7 +89,7 @@ impl Worker {
             ) else {
                 continue;
             };
-            let is_lasting = !is_init || container.is_sidecar();
+            let is_lasting = (!is_init || container.is_sidecar()) && !record.stays_ended();
             if !(record.is_running() || is_lasting && should_run(&self.pod, container, &record.run))
             {
                 continue;

@@ -163,7 +163,7 @@ fn initialized(pod: &Pod, state: &PodState, phase: Phase) -> ConditionStatus {
             *init
                 && !state.record(&c.name).is_some_and(|r| {
                     if c.is_sidecar() {
-                        is_started(c, r)
+                        is_started(c, r) || r.stays_ended()
                     } else {
                         r.succeeded()
                     }
@@ -195,7 +195,10 @@ fn containers_ready(pod: &Pod, state: &PodState, phase: Phase) -> ConditionStatu
     }
     let unready: Vec<&str> = containers(pod)
         .filter(|(init, c)| {
-            (!init || c.is_sidecar()) && !state.record(&c.name).is_some_and(|r| is_ready(c, r))
+            (!init || c.is_sidecar())
+                && !state
+                    .record(&c.name)
+                    .is_some_and(|r| is_ready(c, r) || (r.stays_ended() && r.succeeded()))
         })
         .map(|(_, c)| c.name.as_str())
         .collect();

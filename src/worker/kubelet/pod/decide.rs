@@ -6,7 +6,7 @@ use super::record::{Blocked, ContainerRecord, ImageState, Run};
 use super::restart::{ended_for_restart, restarts, restarts_all, should_run};
 use super::state::{PodFailure, PodState, Sandbox, Termination, Volumes, containers};
 use super::status::{END_SHOWN_MS, FAILURE_SHOWN_MS, PULL_ERROR_SHOWN_MS};
-use super::{ephemeral, stop};
+use super::{compose, ephemeral, stop};
 use coracle_object::pod::ContainerSpec;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
@@ -195,6 +195,7 @@ pub fn advance(pod: &Pod, state: &mut PodState, now_ms: i64) {
             .get_or_insert(now_ms.saturating_add(grace_ms));
         return;
     }
+    compose::judge_exits(state);
     restart_changed(pod, state, now_ms);
 }
 
@@ -278,6 +279,9 @@ fn run_containers(pod: &Pod, state: &PodState, now_ms: i64, decision: &mut Decis
             continue;
         };
         if container.is_sidecar() {
+            if record.stays_ended() {
+                continue;
+            }
             if !record.is_running() {
                 start_when_due(&container.name, record, now_ms, decision);
             }
@@ -301,6 +305,7 @@ fn run_containers(pod: &Pod, state: &PodState, now_ms: i64, decision: &mut Decis
         if let Some(record) = state.record(&container.name)
             && !init
             && !record.is_running()
+            && !record.stays_ended()
             && (record.must_restart || should_run(pod, container, &record.run))
         {
             start_when_due(&container.name, record, now_ms, decision);

@@ -7,6 +7,7 @@
 //! number is its restart count.
 
 pub mod backoff;
+pub mod compose;
 pub mod conditions;
 pub mod decide;
 pub mod ephemeral;

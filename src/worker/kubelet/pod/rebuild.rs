@@ -2,7 +2,7 @@
 
 use super::record::{ContainerRecord, Ended, RESTARTING_ALL, Run};
 use super::state::{PodFailure, PodState, Sandbox, Volumes, containers};
-use super::{ephemeral, resize};
+use super::{compose, ephemeral, resize};
 use crate::clock::past_ms;
 use coracle_runtime::{Exit, SandboxStatus};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
@@ -36,7 +36,7 @@ impl PodState {
             .flatten()
             .chain(status.container_statuses.iter().flatten())
             .chain(status.ephemeral_container_statuses.iter().flatten());
-        for reported in reported {
+        for reported in reported.clone() {
             state
                 .containers
                 .insert(reported.name.clone(), record_from_status(reported));
@@ -47,6 +47,7 @@ impl PodState {
         for container in ephemeral::list(pod) {
             state.containers.entry(container.name.clone()).or_default();
         }
+        compose::restore(pod, reported, &mut state);
         resize::restore_from_status(pod, &mut state);
         let Some(sandbox) = sandbox else {
             for record in state.containers.values_mut() {

@@ -1,6 +1,7 @@
 //! A container's state: its newest run, the previous one, and what delays the next one.
 
 use super::backoff::Backoff;
+use super::compose::ServiceState;
 use super::health::{self, HealthStatus, Unhealthy};
 use coracle_runtime::{self as runtime, Exit};
 
@@ -122,7 +123,7 @@ pub struct StartFailure {
 }
 
 /// State of one container across its runs.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct ContainerRecord {
     pub run: Run,
     /// The run before `run` (`lastState`).
@@ -160,6 +161,8 @@ pub struct ContainerRecord {
     pub health: Option<HealthStatus>,
     /// Set if the run is being stopped because a probe failed.
     pub unhealthy: Option<Unhealthy>,
+    /// Only for a Compose service.
+    pub service: Option<Box<ServiceState>>,
 }
 
 impl ContainerRecord {

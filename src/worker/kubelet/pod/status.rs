@@ -290,7 +290,7 @@ fn waiting(
         }
         Run::Running { .. } => false,
         Run::Never => true,
-        Run::Ended(_) if over => false,
+        Run::Ended(_) if over || record.stays_ended() => false,
         Run::Ended(ended) if init && !container.is_sidecar() => ended.exit.code != 0,
         run @ Run::Ended(_) => init || record.must_restart || should_run(pod, container, run),
     };
@@ -317,7 +317,7 @@ fn waiting(
     }
     let ended = record.ended();
     let shows_end = ended.is_some_and(|e| now_ms < e.exit.finished_at_ms + END_SHOWN_MS);
-    if crashed && !shows_end {
+    if crashed && (!shows_end || record.may_stay_ended()) {
         let message = crash_message(pod, container, record);
         return Some(waiting_state("CrashLoopBackOff", Some(message)));
     }
@@ -326,10 +326,12 @@ fn waiting(
     }
     match ended {
         // Between exit and restart, upstream reports the exit.
-        Some(ended) if record.in_current_sandbox => Some(ContainerState {
-            terminated: terminated(ended).terminated,
-            ..ContainerState::default()
-        }),
+        Some(ended) if record.in_current_sandbox && !record.may_stay_ended() => {
+            Some(ContainerState {
+                terminated: terminated(ended).terminated,
+                ..ContainerState::default()
+            })
+        }
         _ => Some(waiting_state(default, None)),
     }
 }

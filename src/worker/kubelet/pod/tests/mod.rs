@@ -1,5 +1,6 @@
 //! Tests of a pod's lifecycle.
 
+mod compose;
 mod sidecars;
 pub mod simulation;
 mod starts;

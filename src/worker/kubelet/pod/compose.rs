@@ -1,0 +1,126 @@
+//! Docker's restart policies. A container that must not restart stays ended in a running pod, so that its ReplicaSet
+//! creates no other.
+//!
+//! The status shows such a container as `terminated` only when it has ended for good. That is how the decision outlives a
+//! reboot.
+
+use super::record::{ContainerRecord, StopProgress};
+use super::state::PodState;
+use coracle_records::compose::{PodOptions, Restart};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod, Probe};
+use serde::{Deserialize, Serialize};
+
+/// The state of a container that is a Compose service.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct ServiceState {
+    restart: Restart,
+    restarts_max: Option<u32>,
+    /// The newest attempt whose exit was judged.
+    judged: Option<u32>,
+    /// The attempt that no other follows.
+    last_attempt: Option<u32>,
+    pub saved: SavedState,
+}
+
+/// Saved at each start for the node's next process.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SavedState {
+    /// Since the host's boot. The restart count would also include reboots and failed starts.
+    failures: u32,
+    /// The `HEALTHCHECK` of the run's image.
+    pub image_probe: Option<Box<Probe>>,
+}
+
+impl ContainerRecord {
+    /// Whether it is a Compose service that does not always restart.
+    pub fn may_stay_ended(&self) -> bool {
+        self.service
+            .as_ref()
+            .is_some_and(|service| service.restart != Restart::Always)
+    }
+
+    pub fn stays_ended(&self) -> bool {
+        let last_attempt = self
+            .service
+            .as_ref()
+            .and_then(|service| service.last_attempt);
+        !self.must_restart
+            && self
+                .ended()
+                .is_some_and(|ended| Some(ended.attempt) == last_attempt)
+    }
+
+    pub fn image_probe(&self) -> Option<&Probe> {
+        self.service.as_ref()?.saved.image_probe.as_deref()
+    }
+}
+
+/// An invalid annotation is reported when a container starts.
+pub fn restore<'a>(
+    pod: &Pod,
+    reported: impl Iterator<Item = &'a ContainerStatus>,
+    state: &mut PodState,
+) {
+    let Ok(Some(options)) = PodOptions::of(&pod.metadata) else {
+        return;
+    };
+    let terminated: Vec<&String> = reported
+        .filter(|status| {
+            status
+                .state
+                .as_ref()
+                .is_some_and(|state| state.terminated.is_some())
+        })
+        .map(|status| &status.name)
+        .collect();
+
+    for (name, options) in &options.containers {
+        let Some(record) = state.containers.get_mut(name) else {
+            continue;
+        };
+        let is_final = options.restart != Restart::Always && terminated.contains(&name);
+        record.service = Some(Box::new(ServiceState {
+            restart: options.restart,
+            restarts_max: options.restarts_max,
+            last_attempt: record.attempt().filter(|_| is_final),
+            ..ServiceState::default()
+        }));
+    }
+}
+
+/// Decides for each new exit whether it is the container's last.
+pub fn judge_exits(state: &mut PodState) {
+    for record in state.containers.values_mut() {
+        if !record.may_stay_ended() || !has_ended_by_itself(record) {
+            continue;
+        }
+        let attempt = record.attempt();
+        let has_succeeded = record.succeeded();
+        let Some(service) = record
+            .service
+            .as_mut()
+            .filter(|service| service.judged != attempt)
+        else {
+            continue;
+        };
+
+        service.judged = attempt;
+        let is_exhausted = service
+            .restarts_max
+            .is_some_and(|max| service.saved.failures >= max);
+        if service.restart == Restart::No || has_succeeded || is_exhausted {
+            service.last_attempt = attempt;
+        } else {
+            service.saved.failures = service.saved.failures.saturating_add(1);
+        }
+    }
+}
+
+/// False if the node stopped the run, lost it, or could not start it.
+fn has_ended_by_itself(record: &ContainerRecord) -> bool {
+    let reason = record.ended().map(|ended| ended.reason.as_str());
+    record.in_current_sandbox
+        && record.stop == StopProgress::None
+        && matches!(reason, Some("Completed" | "Error" | "OOMKilled"))
+}
