@@ -230,6 +230,8 @@ impl Worker {
         let ctx = self.ctx.clone();
         let options = compose::options(&pod, &container.name).map_err(|e| config(e.0))?;
         let options = options.unwrap_or_default();
+        self.prepare_service(container, &options, image, &allowance.outputs)
+            .map_err(|e| config(e.0))?;
         let image_config = compose::image_config(&image.config, &options);
         let pod_ip = match &self.state.sandbox {
             Sandbox::Alive { ip } => ip.clone(),

@@ -1,5 +1,6 @@
 //! The worker's actions. Each stores its result in the pod's state; a failure is stored with the time of the next try.
 
+mod compose;
 mod container;
 mod devices;
 mod env_files;

@@ -87,6 +87,11 @@ impl Probes {
             }
             let attempt = *attempt;
             if !self.watched.contains_key(&container.name) {
+                let with_image_probe = record.image_probe().map(|probe| Container {
+                    readiness_probe: Some(probe.clone()),
+                    ..container.clone()
+                });
+                let container = with_image_probe.as_ref().unwrap_or(container);
                 let checks = health::checks(container);
                 if checks.is_empty() {
                     continue;
@@ -95,6 +100,7 @@ impl Probes {
                     attempt,
                     age_ms: now_ms.saturating_sub(*started_ms).max(0),
                     reported: reported(pod, container, id),
+                    is_service: record.service.is_some(),
                 };
                 let health = Health::new(&checks, from, |_| rand::random::<f64>());
                 let (sender, receiver) = watch::channel(health.status());

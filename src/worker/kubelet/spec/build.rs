@@ -16,7 +16,7 @@ use std::path::PathBuf;
 /// Memory of a container without its variables, arguments and mounts, mostly its files in the run directory.
 const CONTAINER_BYTES: usize = 16 * 1024;
 /// A running probe's command exists in the probe, the attempt, and the request to the shim with its encoded form.
-const PROBE_COPIES: usize = 4;
+pub const PROBE_COPIES: usize = 4;
 
 /// Fails if the pod's fully qualified host name is too long for the kernel.
 pub fn sandbox_spec(

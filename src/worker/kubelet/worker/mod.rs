@@ -199,6 +199,7 @@ impl Worker {
         self.state = PodState::restore(&last, sandbox.as_ref(), ip.as_deref(), now_ms);
         self.restore_started_images();
         self.restore_devices();
+        self.restore_services();
         // A new process does not know the volumes yet. Existing ones are found, not created again.
         if self.pod.spec.as_ref().is_some_and(|s| s.volumes.is_some()) {
             self.state.volumes = Volumes::Absent;

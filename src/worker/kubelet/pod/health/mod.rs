@@ -21,6 +21,11 @@ const STEADY_MS: i64 = 60_000;
 const EXTRA_PAUSE_MS_MIN: i64 = 20;
 /// They end at this pause, or at the probe's period. That allows about 30 attempts in the first minute.
 const EXTRA_PAUSE_MS_MAX: i64 = 10_000;
+/// The first pause for the command of a Compose service, which Docker runs only every 30 s by default.
+const COMMAND_PAUSE_MS_MIN: i64 = 1000;
+/// Such an extra attempt must succeed again after this time, because the images of databases run a temporary server
+/// while they initialise their data.
+const CONFIRMATION_MS: i64 = 2000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
@@ -89,11 +94,18 @@ impl Check {
     }
 
     /// The first extra attempt of a new run. A higher success threshold asks for a slow start, so it gets none.
-    fn first_extra(&self, from_ms: i64) -> Option<ExtraAttempt> {
-        let applies = self.is_network && self.kind != Kind::Liveness && self.success_threshold == 1;
+    fn first_extra(&self, from: RunInfo) -> Option<ExtraAttempt> {
+        let applies = (self.is_network || from.is_service)
+            && self.kind != Kind::Liveness
+            && self.success_threshold == 1;
         applies.then_some(ExtraAttempt {
-            due_ms: self.initial_delay_ms.max(from_ms),
-            pause_ms: EXTRA_PAUSE_MS_MIN,
+            due_ms: self.initial_delay_ms.max(from.age_ms),
+            pause_ms: if self.is_network {
+                EXTRA_PAUSE_MS_MIN
+            } else {
+                COMMAND_PAUSE_MS_MIN
+            },
+            is_confirmation: false,
         })
     }
 }
@@ -105,6 +117,7 @@ struct ExtraAttempt {
     due_ms: i64,
     /// The pause after it.
     pause_ms: i64,
+    is_confirmation: bool,
 }
 
 impl ExtraAttempt {
@@ -112,6 +125,7 @@ impl ExtraAttempt {
         (self.pause_ms < period_ms.min(EXTRA_PAUSE_MS_MAX)).then_some(ExtraAttempt {
             due_ms: now_ms + self.pause_ms,
             pause_ms: self.pause_ms + self.pause_ms / 4,
+            is_confirmation: false,
         })
     }
 }
@@ -193,6 +207,8 @@ pub struct RunInfo {
     pub age_ms: i64,
     /// An earlier kubelet process's report for this run (started, ready); valid until a probe says otherwise.
     pub reported: Option<(bool, bool)>,
+    /// The container is a Compose service.
+    pub is_service: bool,
 }
 
 impl Health {
@@ -217,9 +233,7 @@ impl Health {
             list.push(Progress {
                 check: *check,
                 due_ms,
-                extra: check
-                    .first_extra(from.age_ms)
-                    .filter(|_| from.reported.is_none()),
+                extra: check.first_extra(from).filter(|_| from.reported.is_none()),
                 is_extra: false,
                 is_running: false,
                 last: None,
@@ -303,6 +317,16 @@ impl Health {
             return;
         };
         progress.is_running = false;
+        if let Some(extra) = &mut progress.extra
+            && progress.is_extra
+            && answer == ProbeResult::Healthy
+            && !(progress.check.is_network || extra.is_confirmation)
+        {
+            extra.is_confirmation = true;
+            extra.due_ms = now_ms + CONFIRMATION_MS;
+            return;
+        }
+
         progress.extra = progress
             .extra
             .filter(|_| answer == ProbeResult::Unhealthy)
@@ -402,8 +426,8 @@ pub fn is_started(container: &Container, record: &ContainerRecord) -> bool {
 
 /// `ready` in the status of a container that is to keep running.
 pub fn is_ready(container: &Container, record: &ContainerRecord) -> bool {
-    is_started(container, record)
-        && (container.readiness_probe.is_none() || current_status(record).is_some_and(|s| s.ready))
+    let has_probe = container.readiness_probe.is_some() || record.image_probe().is_some();
+    is_started(container, record) && (!has_probe || current_status(record).is_some_and(|s| s.ready))
 }
 
 /// The failed probe because of which the current run is being stopped.

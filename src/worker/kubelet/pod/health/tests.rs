@@ -204,6 +204,7 @@ fn delays_and_phases() {
         attempt: 2,
         age_ms: 100_000,
         reported: Some((true, true)),
+        is_service: false,
     };
     let mut adopted = Health::new(&list, adopted, |_| 0.5);
     assert!(adopted.status().ready);
@@ -220,6 +221,7 @@ fn an_adopted_run_skips_its_startup_probe() {
         attempt: 0,
         age_ms: 5_000,
         reported,
+        is_service: false,
     };
     let health = Health::new(&list, from(Some((true, false))), |_| 0.0);
     assert!(health.status().started && !health.status().ready);
@@ -447,4 +449,19 @@ fn flapping_readiness_is_damped_until_it_is_steady() {
         (3100..3600).find(|second| probe(ProbeResult::Healthy, *second)),
         Some(3159)
     );
+}
+
+#[test]
+fn a_service_is_healthy_before_its_interval_after_two_successes_in_a_row() {
+    let probes = json!({"readinessProbe": {"exec": {}, "periodSeconds": 30}});
+    let from = RunInfo {
+        is_service: true,
+        ..RunInfo::default()
+    };
+    let mut health = Health::new(&checks(&container(probes)), from, |_| 0.0);
+    assert_eq!(play(&mut health, 5000, "R- R+ R- R+"), "R0 R1 R3 R4");
+    assert!(!health.status().ready);
+    assert_eq!(play(&mut health, 29_000, "R+"), "R6");
+    assert!(health.status().ready);
+    assert_eq!(health.next_ms(), Some(30_000));
 }
