@@ -1,11 +1,12 @@
 //! Nodes.
 
 use super::errors::Errors;
-use super::fields::{set_default, set_or_remove};
+use super::fields::{keep_all_but_status, set_default, set_or_remove};
 use super::{FieldError, Strategy, addresses, metadata};
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_object::names;
+use coracle_records::compose::{NODE_FEATURE, RUNS_COMPOSE};
 use serde_json::{Value, json};
 
 fn taint_identity(taint: &Value) -> (&str, &str) {
@@ -42,6 +43,21 @@ impl Strategy for Node {
         {
             taints.push(taint);
             object.set(["spec", "taints"], taints);
+        }
+    }
+
+    /// A downgraded node does not know the label that its newer version has set.
+    fn prepare_status_update(&self, old: &Value, object: &mut Value) {
+        keep_all_but_status(old, object);
+
+        let runs_compose = |node: &Value| {
+            list(node, "/status/declaredFeatures")
+                .iter()
+                .any(|feature| feature == NODE_FEATURE)
+        };
+        let is_downgraded = runs_compose(old) && !runs_compose(object);
+        if is_downgraded && let Some(labels) = object.pointer_mut("/metadata/labels") {
+            set_or_remove(labels, RUNS_COMPOSE, Value::Null);
         }
     }
 

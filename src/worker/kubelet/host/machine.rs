@@ -153,6 +153,7 @@ impl NodeProperties {
             ("kubernetes.io/arch", &self.info.architecture),
             ("beta.kubernetes.io/os", "linux"),
             ("beta.kubernetes.io/arch", &self.info.architecture),
+            (coracle_records::compose::RUNS_COMPOSE, "true"),
         ]
         .into_iter()
         .chain(role.then_some(("node-role.kubernetes.io/control-plane", "true")))
