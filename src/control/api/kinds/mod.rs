@@ -61,6 +61,7 @@ mod workload;
 
 pub use fields::set_default;
 pub use ingress::CLASS_ANNOTATION as INGRESS_CLASS_ANNOTATION;
+pub(crate) use pod::compose;
 pub use pod::is_mirror as pod_is_mirror;
 pub use pod::prepare_static_pod as complete_static_pod;
 pub use pod::{TOLERATION_SECONDS, default_tolerations, merge_tolerations};

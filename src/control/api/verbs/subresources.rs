@@ -3,7 +3,7 @@
 use super::update::check_revision;
 use crate::admission::AdmissionRequest;
 use crate::encoding::form;
-use crate::kinds::Subresource;
+use crate::kinds::{Subresource, compose};
 use crate::objects::metadata;
 use crate::request::ResourcePath;
 use crate::request::body;
@@ -68,6 +68,9 @@ impl Api {
             }
             if !list(pod, "/spec/schedulingGates").is_empty() {
                 return refuse(format!("pod {name} has non-empty .spec.schedulingGates"));
+            }
+            if let Some(error) = compose::validate_binding(pod, binding) {
+                return Err(ApiError::invalid(kind, name, &[error]));
             }
             pod.set(["spec", "nodeName"], node.as_str());
             for field in ["annotations", "labels"] {

@@ -4,6 +4,7 @@
 
 mod app_armor;
 mod claims;
+pub mod compose;
 mod containers;
 mod defaults;
 mod dns;
@@ -154,6 +155,7 @@ impl Strategy for Pod {
                 });
                 validate_mirror_annotation(old, object)
                     .into_iter()
+                    .chain(compose::validate_update(old, object))
                     .chain(class)
                     .collect()
             }
@@ -174,6 +176,7 @@ impl Strategy for Pod {
         let error = || FieldError::forbidden("spec.ephemeralContainers", "cannot be set on create");
         let mut errors: Vec<FieldError> = has_ephemeral.then(error).into_iter().collect();
         errors.extend(app_armor::validate_new(object));
+        errors.extend(compose::validate(object));
         errors
     }
 
@@ -192,6 +195,7 @@ impl Strategy for Pod {
     fn validate_update(&self, old: &Value, object: &Value) -> Vec<FieldError> {
         let mut errors = metadata::validate_update(old, object);
         errors.extend(validate_mirror_annotation(old, object));
+        errors.extend(compose::validate_update(old, object));
         errors.extend(update::validate(old, object));
         errors
     }

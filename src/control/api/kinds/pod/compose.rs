@@ -1,0 +1,159 @@
+//! Validates the annotation with the options of Compose services. Kubelets act on it as on the spec, so it is immutable.
+
+use crate::kinds::FieldError;
+use coracle_object::json_fields::{Fields, list, present, text};
+use coracle_records::compose::{
+    CLAIM, ContainerOptions, POD_OPTIONS, PodOptions, Restart, ULIMITS,
+};
+use serde_json::Value;
+
+/// Each is looked up in the image's /etc/group at every start.
+const GROUPS_MAX: usize = 256;
+
+fn annotation(pod: &Value) -> &Value {
+    pod.field(["metadata", "annotations", POD_OPTIONS])
+}
+
+fn error(detail: &str) -> FieldError {
+    FieldError::forbidden(format!("metadata.annotations[{POD_OPTIONS}]"), detail)
+}
+
+/// `None`: the pod or template has no such annotation.
+pub fn options(pod: &Value) -> Option<Result<PodOptions, serde_json::Error>> {
+    annotation(pod).as_str().map(PodOptions::parse)
+}
+
+pub fn validate_update(old: &Value, pod: &Value) -> Option<FieldError> {
+    (annotation(old) != annotation(pod))
+        .then(|| error("may not be added, changed or removed after the pod's creation"))
+}
+
+/// A binding's annotations become the pod's.
+pub fn validate_binding(pod: &Value, binding: &Value) -> Option<FieldError> {
+    validate_update(pod, binding).filter(|_| !annotation(binding).is_null())
+}
+
+pub fn validate(pod: &Value) -> Vec<FieldError> {
+    let options = match options(pod) {
+        None => return Vec::new(),
+        Some(Err(why)) => return vec![error(&why.to_string())],
+        Some(Ok(options)) => options,
+    };
+    let check = |(name, options): (&String, &ContainerOptions)| {
+        let checked = check_process(pod, name, options)
+            .and_then(|()| check_limits(options))
+            .and_then(|()| check_volumes(pod, options));
+        checked
+            .err()
+            .map(|why| error(&format!("container {name:?}: {why}")))
+    };
+    options.containers.iter().filter_map(check).collect()
+}
+
+fn require(holds: bool, rule: &'static str) -> Result<(), &'static str> {
+    holds.then_some(()).ok_or(rule)
+}
+
+fn find<'a>(pod: &'a Value, pointer: &str, name: &str) -> Option<&'a Value> {
+    list(pod, pointer)
+        .iter()
+        .find(|item| text(item, "/name") == name)
+}
+
+fn check_process(pod: &Value, name: &str, options: &ContainerOptions) -> Result<(), &'static str> {
+    let sidecar = find(pod, "/spec/initContainers", name)
+        .filter(|init| text(init, "/restartPolicy") == "Always");
+    let container = find(pod, "/spec/containers", name).or(sidecar);
+    let container = container.ok_or("the pod has no such container or sidecar")?;
+
+    if let Some(user) = &options.user {
+        require(!user.is_empty(), "user must not be empty")?;
+        let has_ids = [pod.field("spec"), container].into_iter().any(|owner| {
+            present(owner, "/securityContext/runAsUser")
+                || present(owner, "/securityContext/runAsGroup")
+        });
+        require(
+            !has_ids,
+            "user may not be set together with runAsUser or runAsGroup",
+        )?;
+    }
+    require(options.groups.len() <= GROUPS_MAX, "it has too many groups")?;
+    require(
+        !options.groups.iter().any(String::is_empty),
+        "a group must not be empty",
+    )
+}
+
+fn check_limits(options: &ContainerOptions) -> Result<(), &'static str> {
+    require(
+        options.restarts_max.is_none() || options.restart == Restart::OnFailure,
+        "restartsMax needs the restart policy on-failure",
+    )?;
+    if let Some(timing) = &options.image_health_check {
+        let values = [
+            timing.period_seconds,
+            timing.timeout_seconds,
+            timing.failure_threshold,
+        ];
+        require(
+            values.into_iter().flatten().all(|value| value > 0),
+            "the values of imageHealthCheck must be at least 1",
+        )?;
+    }
+    for (name, limit) in &options.ulimits {
+        require(
+            ULIMITS.iter().any(|(known, _)| known == name),
+            "a ulimit must have one of Docker's names, such as nofile",
+        )?;
+        require(
+            limit.soft.min(limit.hard) >= -1,
+            "a ulimit must be at least -1, which means no limit",
+        )?;
+        require(
+            limit.soft.cast_unsigned() <= limit.hard.cast_unsigned(),
+            "a soft ulimit must not exceed the hard one",
+        )?;
+    }
+    Ok(())
+}
+
+fn check_volumes(pod: &Value, options: &ContainerOptions) -> Result<(), &'static str> {
+    let volume = |name: &str| find(pod, "/spec/volumes", name).unwrap_or(&Value::Null);
+    let climbs = |path: &str| path.split('/').any(|part| part == "..");
+
+    for device in &options.devices {
+        require(
+            present(volume(&device.volume), "/hostPath"),
+            "a device needs a hostPath volume of the pod",
+        )?;
+        require(
+            device.path.starts_with('/') && !climbs(&device.path),
+            "a device's path must be absolute and without '..'",
+        )?;
+        let letters = &device.permissions;
+        require(
+            !letters.is_empty() && letters.chars().all(|letter| "rwm".contains(letter)),
+            "a device's permissions must be letters of rwm",
+        )?;
+    }
+
+    for seed in &options.seeds {
+        let source = volume(&seed.volume);
+        require(
+            present(source, "/secret") || present(source, "/projected"),
+            "a seed needs a Secret volume of the pod",
+        )?;
+    }
+    let seeded = options.seeds.iter().map(|seed| &seed.directory);
+    for directory in seeded.chain(&options.image_volumes) {
+        require(
+            !volume(CLAIM).is_null(),
+            "seeds and imageVolumes need the volume of the project's claim",
+        )?;
+        require(
+            !directory.starts_with('/') && !climbs(directory),
+            "a directory of the claim must be relative and without '..'",
+        )?;
+    }
+    Ok(())
+}
