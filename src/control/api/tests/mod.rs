@@ -7,6 +7,7 @@ mod audit;
 mod bindings;
 mod budgets;
 mod certificate_requests;
+mod compose;
 mod conversion;
 mod custom_resources;
 mod deletion;

@@ -1,7 +1,7 @@
 //! Validates the annotation with the options of Compose services. Kubelets act on it as on the spec, so it is immutable.
 
 use crate::kinds::FieldError;
-use coracle_object::json_fields::{Fields, list, present, text};
+use coracle_object::json_fields::{Fields, list, map, present, text};
 use coracle_records::compose::{
     CLAIM, ContainerOptions, POD_OPTIONS, PodOptions, Restart, ULIMITS,
 };
@@ -30,7 +30,8 @@ pub fn validate_update(old: &Value, pod: &Value) -> Option<FieldError> {
 
 /// A binding's annotations become the pod's.
 pub fn validate_binding(pod: &Value, binding: &Value) -> Option<FieldError> {
-    validate_update(pod, binding).filter(|_| !annotation(binding).is_null())
+    let is_set = map(binding, "/metadata/annotations").contains_key(POD_OPTIONS);
+    validate_update(pod, binding).filter(|_| is_set)
 }
 
 pub fn validate(pod: &Value) -> Vec<FieldError> {

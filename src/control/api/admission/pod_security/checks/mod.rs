@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/security/pod-security-standards/>
 
 mod checked_pod;
+mod compose;
 mod host;
 mod privileges;
 mod profiles;
@@ -44,6 +45,9 @@ const CHECKS: &[(Check, &[Level], RangeInclusive<u64>)] = &[
     (privileges::non_root, RESTRICTED, 0..=LATEST),
     (privileges::user, RESTRICTED, 23..=LATEST),
     (profiles::required_seccomp, RESTRICTED, 19..=LATEST),
+    (compose::devices, BOTH, 0..=LATEST),
+    (compose::ulimits, BOTH, 0..=LATEST),
+    (compose::user, RESTRICTED, 0..=LATEST),
 ];
 
 /// The rules that a pod or pod template violates, at least one.
