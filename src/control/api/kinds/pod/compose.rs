@@ -141,7 +141,7 @@ fn check_volumes(pod: &Value, options: &ContainerOptions) -> Result<(), &'static
     for seed in &options.seeds {
         let source = volume(&seed.volume);
         require(
-            present(source, "/secret") || present(source, "/projected"),
+            seed.volume.is_empty() || present(source, "/secret") || present(source, "/projected"),
             "a seed needs a Secret volume of the pod",
         )?;
     }
