@@ -2,6 +2,7 @@
 
 #![allow(dead_code, clippy::unwrap_used)]
 
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::path::Path;
 
@@ -76,7 +77,12 @@ pub fn write_archive_sized(path: &Path, mark: &str, ballast_bytes: usize) {
 
 /// Like [`write_archive_sized`], under another image name.
 pub fn write_archive_named(path: &Path, name: &str, mark: &str, ballast_bytes: usize) {
-    write(path, name, &[], layer(mark, ballast_bytes, &[], None));
+    write(
+        path,
+        name,
+        &json!({}),
+        layer(mark, ballast_bytes, &[], None),
+    );
 }
 
 /// An image that declares `volumes` and has symbolic `links` (path and target).
@@ -86,35 +92,42 @@ pub fn write_archive_with_volumes(
     volumes: &[&str],
     links: &[(&str, &str)],
 ) {
-    write(path, name, volumes, layer(name, 0, links, None));
+    let volumes: Value = volumes.iter().map(|path| (*path, json!({}))).collect();
+    write(
+        path,
+        name,
+        &json!({"Volumes": volumes}),
+        layer(name, 0, links, None),
+    );
 }
 
 /// An image that also has a program of the host.
 pub fn write_archive_with_program(path: &Path, name: &str, program: &Path) {
-    write(path, name, &[], layer(name, 0, &[], Some(program)));
+    write(path, name, &json!({}), layer(name, 0, &[], Some(program)));
 }
 
-fn write(path: &Path, name: &str, volumes: &[&str], layer: Vec<u8>) {
-    let volumes: std::collections::BTreeMap<_, _> = volumes
-        .iter()
-        .map(|path| (path, serde_json::json!({})))
-        .collect();
+/// An image with more fields in its configuration, such as `Entrypoint`.
+pub fn write_archive_with_config(path: &Path, name: &str, config: &Value) {
+    write(path, name, config, layer(name, 0, &[], None));
+}
+
+fn write(path: &Path, name: &str, more_config: &Value, layer: Vec<u8>) {
     let diff_id = format!("sha256:{}", hex(&layer));
-    let config = serde_json::json!({
+    let mut config = json!({
         "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
         "os": "linux",
         "config": {
             "Env": ["PATH=/bin", "FROM_IMAGE=yes"],
             "Cmd": ["/bin/sh", "-c", "echo started by the image; exec sleep 3600"],
             "WorkingDir": "/",
-            "Volumes": volumes,
+            "Volumes": {},
         },
         "rootfs": { "type": "layers", "diff_ids": [diff_id] },
-    })
-    .to_string()
-    .into_bytes();
+    });
+    json_patch::merge(&mut config, &json!({"config": more_config}));
+    let config = config.to_string().into_bytes();
     let config_name = format!("{}.json", hex(&config));
-    let manifest = serde_json::json!([{
+    let manifest = json!([{
         "Config": config_name,
         "RepoTags": [name],
         "Layers": ["layer.tar"],

@@ -19,6 +19,7 @@ mod cli_formats;
 mod cli_generators;
 mod cli_objects;
 mod cli_verbs;
+mod compose_options;
 mod crashes;
 mod cron_jobs;
 mod daemon_sets;
@@ -184,6 +185,7 @@ fn main() -> ExitCode {
         resource_claims,
         pod_certificates,
         pod_fields,
+        compose_options,
         sign_in,
         expectations,
         runtime_classes,
