@@ -92,6 +92,7 @@ impl ObjectError {
 pub struct Objects<'a> {
     client: &'a Client,
     entry: &'a str,
+    sets_origin: bool,
     /// The lists of `/api/v1` and its like.
     served: BTreeMap<String, Value>,
     /// The first warnings of the API about applied objects.
@@ -104,8 +105,17 @@ impl<'a> Objects<'a> {
         Objects {
             client,
             entry,
+            sets_origin: true,
             served: BTreeMap::new(),
             warnings: Vec::new(),
+        }
+    }
+
+    /// For a command: the applied objects belong to no Manifest.
+    pub fn without_origin(client: &'a Client) -> Objects<'a> {
+        Objects {
+            sets_origin: false,
+            ..Objects::new(client, "")
         }
     }
 
@@ -192,10 +202,12 @@ impl<'a> Objects<'a> {
                 ..ObjectError::waiting(&id, &why)
             }
         })?;
-        // Other types than a map are errors, which the API reports.
-        let annotations = object.field_mut(["metadata", "annotations"]);
-        if annotations.is_object() || annotations.is_null() {
-            annotations.set(ORIGIN, self.entry);
+        if self.sets_origin {
+            // Other types than a map are errors, which the API reports.
+            let annotations = object.field_mut(["metadata", "annotations"]);
+            if annotations.is_object() || annotations.is_null() {
+                annotations.set(ORIGIN, self.entry);
+            }
         }
         let dry_run = if is_dry_run { "&dryRun=All" } else { "" };
         let uri = format!(

@@ -19,6 +19,11 @@ pub const SERVICE: &str = "coracle.dev/compose-service";
 /// - Set by: `coracle compose`; editor, only when the pod is created
 /// - Section: Names that Coracle sets
 pub const POD_OPTIONS: &str = "coracle.dev/compose";
+/// The flags of `coracle compose up` that decide where the project's data lives, as JSON.
+/// - On: Namespace
+/// - Set by: `coracle compose`; anybody who may change the object
+/// - Section: Names that Coracle sets
+pub const UP_OPTIONS: &str = "coracle.dev/compose-flags";
 /// More names of the Service for the pods of its namespace, separated by commas.
 /// - On: Service
 /// - Set by: `coracle compose`; editor
