@@ -1,0 +1,312 @@
+//! Copies files of the project's directory into the claim when their source changes.
+//!
+//! The claim records the version of each source that it has got. That tells a changed source from a file that a container
+//! has changed. All files are compared before any is written.
+
+use super::claim::{Claim, Permissions};
+use super::{Error, SeedSource, metadata};
+use crate::volumes::{atomic_writer, disk, if_found};
+use crate::walk::walk;
+use coracle_records::compose::Owner;
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// Messages name the files in this directory of the claim as the Compose file does.
+const PROJECT_DIRECTORY: &str = "project";
+const RECORDS: &str = "seeds.json";
+/// Enough for 30,000 files.
+const RECORDS_BYTES_MAX: u64 = 8 << 20;
+/// The message must keep room for its advice.
+const CONFLICTS_SHOWN: usize = 10;
+
+/// By the path in the claim, so parents come first.
+pub type Sources = BTreeMap<PathBuf, Source>;
+
+pub struct Source {
+    /// `None`: a directory.
+    pub bytes: Option<Vec<u8>>,
+    pub permissions: Permissions,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Content {
+    Directory,
+    Sha256(String),
+    /// A link or a special file.
+    Other,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Version {
+    content: Content,
+    permissions: Permissions,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Records {
+    copied: BTreeMap<PathBuf, Version>,
+    /// After a power cut, each of these may or may not have arrived.
+    copying: BTreeMap<PathBuf, Version>,
+}
+
+struct Change<'a> {
+    path: &'a Path,
+    source: &'a Source,
+    writes_content: bool,
+}
+
+/// The sources are Secrets, so they fit into memory.
+pub fn read(seeds: &[SeedSource]) -> Result<Sources, Error> {
+    let mut sources = Sources::new();
+    for SeedSource { seed, volume } in seeds {
+        let mut add = |path: &Path, mode: u32, bytes| {
+            let owner = path
+                .ancestors()
+                .find_map(|above| seed.owners.get(above.to_str()?));
+            let owner = owner.copied().unwrap_or_default();
+            let permissions = Permissions {
+                owner,
+                mode: mode & 0o7777,
+            };
+            let path = Path::new(&seed.directory).join(path).components().collect();
+            sources.insert(path, Source { bytes, permissions });
+        };
+
+        for (path, mode) in &seed.directories {
+            add(Path::new(path), *mode, None);
+        }
+        let Some(volume) = volume else { continue };
+        let files = volume.join(atomic_writer::DATA);
+        for entry in walk(&files, |_| true) {
+            let path = entry.map_err(disk("read", &files))?.path();
+            if let Some(found) = metadata(&path)?.filter(|found| found.is_file()) {
+                let bytes = fs::read(&path).map_err(disk("read", &path))?;
+                add(
+                    path.strip_prefix(&files).unwrap_or(&path),
+                    found.mode(),
+                    Some(bytes),
+                );
+            }
+        }
+    }
+    Ok(sources)
+}
+
+pub fn copy(claim: &Claim, sources: &Sources, user: Owner) -> Result<(), Error> {
+    if sources.is_empty() {
+        return Ok(());
+    }
+    let mut records = Records::load(claim)?;
+    let was_interrupted = !records.copying.is_empty();
+    records.settle(claim)?;
+    let changes = plan(claim, sources, &mut records)?;
+    if changes.is_empty() && !was_interrupted {
+        return Ok(());
+    }
+
+    records.save(claim)?;
+    for change in &changes {
+        apply(claim, change, records.copied.get(change.path), user)?;
+    }
+    claim.sync()?;
+    records.copied.append(&mut records.copying);
+    records.save(claim)
+}
+
+/// Adds the changes to `records.copying`.
+fn plan<'a>(
+    claim: &Claim,
+    sources: &'a Sources,
+    records: &mut Records,
+) -> Result<Vec<Change<'a>>, Error> {
+    let mut changes = Vec::new();
+    let mut conflicts = Vec::new();
+    for (path, source) in sources {
+        let version = source.version();
+        let copied = records.copied.get(path);
+        // What a container has deleted stays deleted, except for the top of a bind, which must be mounted.
+        let is_top = path
+            .parent()
+            .is_none_or(|parent| !sources.contains_key(parent));
+        let is_lost = is_top && metadata(&claim.locate(path)?)?.is_none();
+        if copied == Some(&version) && !is_lost {
+            continue;
+        }
+
+        let copied = copied.map(|copied| &copied.content);
+        let writes_content = match content(claim, path)? {
+            None => true,
+            Some(current) if current == version.content || copied == Some(&version.content) => {
+                false
+            }
+            Some(current @ Content::Sha256(_))
+                if copied == Some(&current) && source.bytes.is_some() =>
+            {
+                true
+            }
+            Some(_) => {
+                conflicts.push(match path.strip_prefix(PROJECT_DIRECTORY) {
+                    Ok(relative) => format!("./{}", relative.display()),
+                    Err(_) => path.display().to_string(),
+                });
+                continue;
+            }
+        };
+        records.copying.insert(path.clone(), version);
+        changes.push(Change {
+            path,
+            source,
+            writes_content,
+        });
+    }
+
+    if conflicts.is_empty() {
+        return Ok(changes);
+    }
+    conflicts.truncate(CONFLICTS_SHOWN);
+    Err(Error::Conflict(conflicts))
+}
+
+fn apply(
+    claim: &Claim,
+    change: &Change,
+    copied: Option<&Version>,
+    user: Owner,
+) -> Result<(), Error> {
+    let target = claim.create_parents(change.path)?;
+    let existing = metadata(&target)?;
+    let permissions = merge_permissions(
+        change.source.permissions,
+        copied.map(|copied| copied.permissions),
+        existing.as_ref().map(Permissions::of),
+        user,
+    );
+    if !change.writes_content {
+        if existing.is_some_and(|found| !found.is_symlink()) {
+            permissions.apply(&target)?;
+        }
+        return Ok(());
+    }
+
+    let staged = claim.stage()?;
+    let created = match &change.source.bytes {
+        Some(bytes) => fs::write(&staged, bytes),
+        None => fs::create_dir(&staged),
+    };
+    created.map_err(disk("write", &target))?;
+    permissions.apply(&staged)?;
+    open(&staged)
+        .and_then(|file| file.sync_all())
+        .and_then(|()| fs::rename(&staged, &target))
+        .map_err(disk("write", &target))?;
+    Ok(())
+}
+
+/// An owner or mode that a container has set stays until the source's changes.
+fn merge_permissions(
+    source: Permissions,
+    copied: Option<Permissions>,
+    current: Option<Permissions>,
+    user: Owner,
+) -> Permissions {
+    let mut merged = source;
+    // Files of the manifests folder and of releases have no other owner.
+    if source.owner.uid == 0 && user.uid != 0 {
+        merged.owner = user;
+    }
+
+    match (copied, current) {
+        (Some(copied), Some(current)) => {
+            if copied.owner == source.owner {
+                merged.owner = current.owner;
+            }
+            if copied.mode == source.mode {
+                merged.mode = current.mode;
+            }
+            merged
+        }
+        (None, Some(current))
+            if current.owner.uid != 0 || current.let_write(user) && !merged.let_write(user) =>
+        {
+            current
+        }
+        _ => merged,
+    }
+}
+
+impl Source {
+    fn version(&self) -> Version {
+        let content = match &self.bytes {
+            Some(bytes) => Content::Sha256(HEXLOWER.encode(&Sha256::digest(bytes))),
+            None => Content::Directory,
+        };
+        Version {
+            content,
+            permissions: self.permissions,
+        }
+    }
+}
+
+fn content(claim: &Claim, path: &Path) -> Result<Option<Content>, Error> {
+    let path = claim.locate(path)?;
+    Ok(match metadata(&path)? {
+        None => None,
+        Some(found) if found.is_dir() => Some(Content::Directory),
+        Some(found) if found.is_file() => {
+            let mut hash = Sha256::new();
+            open(&path)
+                .and_then(|mut file| io::copy(&mut file, &mut hash))
+                .map_err(disk("read", &path))?;
+            Some(Content::Sha256(HEXLOWER.encode(&hash.finalize())))
+        }
+        Some(_) => Some(Content::Other),
+    })
+}
+
+/// Neither follows a link nor waits for a pipe.
+fn open(path: &Path) -> io::Result<File> {
+    let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+    File::options().read(true).custom_flags(flags).open(path)
+}
+
+impl Records {
+    fn load(claim: &Claim) -> Result<Records, Error> {
+        let path = claim.locate(&Claim::state_file(RECORDS))?;
+        let parse = |file: File| -> io::Result<Records> {
+            Ok(serde_json::from_reader(BufReader::new(
+                file.take(RECORDS_BYTES_MAX),
+            ))?)
+        };
+        let records = if_found(open(&path).and_then(parse)).map_err(disk("read", &path))?;
+        Ok(records.unwrap_or_default())
+    }
+
+    /// Finds the files that an interrupted copy has replaced. Its other steps can be repeated.
+    fn settle(&mut self, claim: &Claim) -> Result<(), Error> {
+        for (path, version) in std::mem::take(&mut self.copying) {
+            let copied = self.copied.get(&path);
+            let is_new_file = version.content != Content::Directory
+                && copied.is_none_or(|copied| copied.content != version.content);
+            if is_new_file && content(claim, &path)?.as_ref() == Some(&version.content) {
+                self.copied.insert(path, version);
+            }
+        }
+        Ok(())
+    }
+
+    fn save(&self, claim: &Claim) -> Result<(), Error> {
+        let path = claim.create_parents(&Claim::state_file(RECORDS))?;
+        serde_json::to_vec(self)
+            .map_err(io::Error::from)
+            .and_then(|bytes| coracle_host::replace_private(&path, &bytes))
+            .map_err(disk("write", &path))?;
+        Ok(())
+    }
+}
