@@ -1,0 +1,80 @@
+//! The receiving side of `coracle compose import`. It runs in a pod with the built-in image, which mounts the whole claim.
+
+use super::claim::{Claim, is_empty, rename};
+use super::{Error, archive, metadata};
+use crate::volumes::disk;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The helper's step for the pod's main process; after it comes the claim's directory.
+pub const WAIT: &str = "wait-for-import";
+/// The step that reads the archive from standard input; after it come the claim's directory, the path in it, and whether
+/// to replace data. It prints where replaced data is kept.
+pub const RECEIVE: &str = "import";
+/// The claim's directory for replaced data.
+const REPLACED: &str = "replaced";
+/// For the client to begin the transfer, and to get its result.
+const CLIENT_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Returns some time after the transfer, so that the pod ends even if its client was killed.
+pub(crate) fn wait(root: &Path) -> Result<(), Error> {
+    std::thread::sleep(CLIENT_TIMEOUT);
+    drop(Claim::lock(root)?);
+    std::thread::sleep(CLIENT_TIMEOUT);
+    Ok(())
+}
+
+/// Returns the new path in the claim of the data that was at `path`.
+pub(crate) fn receive(
+    root: &Path,
+    path: &Path,
+    replaces: bool,
+    input: impl Read,
+) -> Result<Option<PathBuf>, Error> {
+    let claim = Claim::lock(root)?;
+    let target = claim.locate(path)?;
+    let existing = metadata(&target)?;
+    let has_data = match &existing {
+        Some(found) => !found.is_dir() || !is_empty(&target)?,
+        None => false,
+    };
+    if has_data && !replaces {
+        return Err(Error::HasData(path.to_owned()));
+    }
+
+    let staged = claim.stage()?;
+    let unpacked = archive::unpack(input, staged.parent().unwrap_or(root));
+    if !unpacked.map_err(disk("write", path))? {
+        return Err(Error::Incomplete);
+    }
+    claim.create_parents(path)?;
+    claim.sync()?;
+
+    let kept = has_data.then(|| unused_name(&claim)).transpose()?;
+    let moved = if let Some(kept) = &kept {
+        // The old data must never be in the staging directory, which is discarded after a power cut.
+        let kept = claim.create_parents(kept)?;
+        rename(&staged, &kept, libc::RENAME_NOREPLACE)
+            .and_then(|()| rename(&kept, &target, libc::RENAME_EXCHANGE))
+    } else {
+        // Both steps fail if data has appeared meanwhile.
+        existing
+            .map_or(Ok(()), |_| std::fs::remove_dir(&target))
+            .and_then(|()| rename(&staged, &target, libc::RENAME_NOREPLACE))
+    };
+    moved.map_err(disk("move the files to", path))?;
+    claim.sync()?;
+    Ok(kept)
+}
+
+fn unused_name(claim: &Claim) -> Result<PathBuf, Error> {
+    let mut number = 1_u64;
+    loop {
+        let path = Path::new(REPLACED).join(number.to_string());
+        if metadata(&claim.locate(&path)?)?.is_none() {
+            return Ok(path);
+        }
+        number += 1;
+    }
+}
