@@ -19,7 +19,7 @@ use coracle_runtime::cgroups::limits::Limiter;
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fs, io};
 use tokio::sync::watch;
@@ -40,7 +40,11 @@ pub struct Pauses {
     active: watch::Sender<Vec<ActivePause>>,
     /// The uids of the backups that have got their turn. Each has it until its pod has finished.
     turns: parking_lot::Mutex<Vec<String>>,
+    writers: parking_lot::Mutex<Vec<Weak<Writer>>>,
 }
+
+/// A pod to whose claim the node copies files. That process is not in the pod's cgroup, so a pause waits for it.
+pub struct Writer(Arc<Pod>);
 
 pub struct ActivePause {
     /// The backup's pod.
@@ -62,6 +66,7 @@ impl Pauses {
             directory: run_dir.to_owned(),
             active: watch::Sender::default(),
             turns: parking_lot::Mutex::default(),
+            writers: parking_lot::Mutex::default(),
         };
         let ended = fs::read_dir(run_dir).and_then(|entries| {
             for entry in entries {
@@ -90,6 +95,27 @@ impl Pauses {
             .wait_for(|all| !all.iter().any(|pause| pause.freezes(uid)))
             .await;
         active
+    }
+
+    /// Waits until the pod is not paused. No backup of its claims starts until the result is dropped.
+    pub async fn begin_writing(&self, pod: &Arc<Pod>) -> Arc<Writer> {
+        loop {
+            // Register first, so that a pause that begins now sees the writer, or the writer sees it.
+            let writer = Arc::new(Writer(pod.clone()));
+            self.writers.lock().retain(|other| other.strong_count() > 0);
+            self.writers.lock().push(Arc::downgrade(&writer));
+            if !self.is_paused(pod) {
+                return writer;
+            }
+            drop(writer);
+            sleep(POLL).await;
+        }
+    }
+
+    fn has_writer(&self, holder: &Pod) -> bool {
+        let writers = self.writers.lock();
+        let mut writers = writers.iter().filter_map(Weak::upgrade);
+        writers.any(|writer| is_paused_by(&writer.0, holder))
     }
 
     /// Fails while another backup of one of the pod's claims is at work.
@@ -313,6 +339,9 @@ async fn pause(
             pause.file(),
             format!("{}\n{}", cgroup(pod), others.join("\n")),
         )?;
+        while pauses.has_writer(pod) {
+            sleep(POLL).await;
+        }
         // All at once: one pod may wait for another.
         while others
             .iter()
