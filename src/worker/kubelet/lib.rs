@@ -116,7 +116,7 @@ pub use host::power_status::{FIRMWARE_FILE, PowerStatus, Sensors};
 pub use node::conditions::{SHUTDOWN_MESSAGE, fault_conditions};
 pub use node::ips::NodeIps;
 pub use node::lease::Heartbeat;
-pub use volumes::{HELPER_VERB, helper_main, unmount};
+pub use volumes::{HELPER_VERB, compose as compose_claim, helper_main, unmount};
 
 /// The kubelet's dependencies, passed in by node.rs.
 pub struct KubeletDeps {

@@ -266,7 +266,7 @@ impl Worker {
             services: &services,
             policy: &ctx.policy,
         };
-        let draft = draft(&inputs).map_err(|e| config(e.to_string()))?;
+        let mut draft = draft(&inputs).map_err(|e| config(e.to_string()))?;
         if let coracle_runtime::Seccomp::Localhost(path) = &draft.security.seccomp {
             coracle_runtime::seccomp::check_profile(path).map_err(create)?;
         }
@@ -276,6 +276,9 @@ impl Worker {
             let loaded = Box::pin(profile.ensure_loaded()).await;
             loaded.map_err(|e| create(e.to_string()))?;
         }
+        let writable = ctx.dirs.writable(&self.uid, &container.name, attempt);
+        let preparing = Box::pin(self.prepare_claim(&options, image, &writable, &mut draft));
+        preparing.await.map_err(config)?;
         let bytes = volumes::mount_bytes(&draft.mounts, &self.volume_updates.places);
         allowance.outputs.charge(bytes).map_err(|e| config(e.0))?;
         let part = Part::Container(container.name.clone());
@@ -295,7 +298,6 @@ impl Worker {
         self.prepare_log_dir(&container.name, attempt)
             .and_then(|()| self.keep_log_in_memory(&log_path, &container.name, attempt))
             .map_err(|e| create(e.to_string()))?;
-        let writable = ctx.dirs.writable(&self.uid, &container.name, attempt);
         // A power cut leaves the layers of earlier runs, and perhaps one of this run with torn files.
         let unused = match self.state.record(&container.name) {
             Some(record) if record.removed_from_runtime => {

@@ -1,6 +1,7 @@
 //! The worker's actions. Each stores its result in the pod's state; a failure is stored with the time of the next try.
 
 mod compose;
+mod compose_claim;
 mod container;
 mod devices;
 mod env_files;

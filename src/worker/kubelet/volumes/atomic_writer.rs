@@ -11,7 +11,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown, symlink};
 use std::path::Path;
 
-const DATA: &str = "..data";
+pub const DATA: &str = "..data";
 const DATA_NEXT: &str = "..data_tmp";
 /// The same as upstream's.
 const VOLUME_MODE: u32 = 0o777;

@@ -2,12 +2,16 @@
 //! process then stays responsive, and can end.
 
 use super::Ownership;
+use super::compose::{self, ClaimMount, Request, import};
 use super::nfs::program as nfs;
 use coracle_host::back_off;
 use coracle_runtime::subpath;
 use nix::mount::{MntFlags, umount2};
+use nix::sys::memfd::{MemFdCreateFlag, memfd_create};
 use std::ffi::OsStr;
-use std::io::Read;
+use std::fs::File;
+use std::io::{self, BufReader, Read, Seek};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
@@ -20,6 +24,10 @@ const UNMOUNT: &str = "unmount";
 const SET_GROUP: &str = "set-group";
 /// Creates and checks a sub path; after it come the volume's directory and the path.
 const SUB_PATH: &str = "sub-path";
+/// Prepares the claim of a Compose project; the request and the answer are JSON on the standard streams.
+const PREPARE_CLAIM: &str = "prepare-claim";
+/// Enough to copy several gigabytes of an image on an SD card.
+const PREPARE_CLAIM_DEADLINE: Duration = Duration::from_mins(30);
 /// The container waits after this time, and is tried again.
 const SUB_PATH_DEADLINE: Duration = Duration::from_secs(10);
 /// Enough for millions of files on an SD card.
@@ -63,6 +71,14 @@ pub fn main(arguments: &[String]) -> ExitCode {
         [SUB_PATH, root, path] => subpath::open_or_create(Path::new(root), Path::new(path))
             .map(drop)
             .map_err(|error| error.to_string()),
+        [PREPARE_CLAIM] => answer_claim_request().map_err(|error| error.to_string()),
+        [import::WAIT, root] => import::wait(Path::new(root)).map_err(|error| error.to_string()),
+        [import::RECEIVE, root, path, replaces] => {
+            let input = io::stdin().lock();
+            import::receive(Path::new(root), Path::new(path), *replaces == "true", input)
+                .map(|kept| print!("{}", kept.unwrap_or_default().display()))
+                .map_err(|error| error.to_string())
+        }
         _ => Err(
             "`coracle volume-helper` is an internal command; the node process runs it".to_owned(),
         ),
@@ -76,16 +92,23 @@ pub fn main(arguments: &[String]) -> ExitCode {
     }
 }
 
+fn answer_claim_request() -> io::Result<()> {
+    let request = serde_json::from_reader(io::stdin().lock())?;
+    let added = compose::prepare(&request).map_err(io::Error::other)?;
+    println!("{}", serde_json::to_string(&added)?);
+    Ok(())
+}
+
 /// Runs this program with the arguments, at most until the deadline. Blocks.
 pub fn run(arguments: &[&OsStr], deadline: Duration) -> Ended {
     let mut command = Command::new(PROGRAM);
     command.arg(VERB).args(arguments);
+    command.stdin(Stdio::null()).stdout(Stdio::null());
     run_command(&mut command, deadline)
 }
 
 fn run_command(command: &mut Command, deadline: Duration) -> Ended {
     let started = Instant::now();
-    command.stdin(Stdio::null()).stdout(Stdio::null());
     let mut child = match command.stderr(Stdio::piped()).spawn() {
         Ok(child) => child,
         Err(error) => return Ended::WithError(format!("cannot start a process: {error}")),
@@ -153,6 +176,29 @@ pub fn prepare_sub_path(root: &Path, path: &str) -> Result<(), String> {
         Ended::Successfully => Ok(()),
         Ended::WithError(message) => Err(message),
         Ended::ByDeadline => Err("the volume does not answer".to_owned()),
+    }
+}
+
+/// Prepares the claim of a Compose project, and returns the mounts for the image's volumes. Blocks.
+pub(crate) fn prepare_claim(request: &Request) -> io::Result<Vec<ClaimMount>> {
+    // Unlike pipes, files in memory never make one process wait for the other.
+    let create = || memfd_create(c"claim", MemFdCreateFlag::MFD_CLOEXEC).map(File::from);
+    let input = create()?;
+    let mut output = create()?;
+    input.write_all_at(&serde_json::to_vec(request)?, 0)?;
+
+    let mut command = Command::new(PROGRAM);
+    command.args([VERB, PREPARE_CLAIM]);
+    command.stdin(input).stdout(output.try_clone()?);
+    match run_command(&mut command, PREPARE_CLAIM_DEADLINE) {
+        Ended::Successfully => {
+            output.rewind()?;
+            Ok(serde_json::from_reader(BufReader::new(output))?)
+        }
+        Ended::WithError(message) => Err(io::Error::other(message)),
+        Ended::ByDeadline => Err(io::Error::other(
+            "the project's claim was not prepared within 30 minutes",
+        )),
     }
 }
 

@@ -12,6 +12,7 @@ mod atomic_writer;
 mod certificates;
 pub(crate) mod claim_pause;
 mod claims;
+pub mod compose;
 mod empty_dir;
 pub mod exclusive;
 mod helper;
@@ -29,6 +30,7 @@ mod trust_bundles;
 mod updates;
 
 pub use claims::{claim_name, paths as claim_paths, resolve as resolve_claims};
+pub(crate) use helper::prepare_claim;
 pub use helper::{VERB as HELPER_VERB, apply_in_child, main as helper_main, unmount};
 pub use mount_table::is_mount_point;
 pub use object_versions::ObjectVersionWatcher;

@@ -1,5 +1,6 @@
 //! Finds the objects and images a pod refers to.
 
+use coracle_records::compose::{CLAIM, PodOptions};
 use k8s_openapi::api::core::v1::{Container, EnvFromSource, EnvVar, Pod};
 use std::collections::BTreeSet;
 
@@ -19,7 +20,26 @@ pub fn used_volumes(pod: &Pod) -> BTreeSet<&str> {
             .filter_map(|variable| variable.value_from.as_ref()?.file_key_ref.as_ref());
         used.extend(files.map(|file| file.volume_name.as_str()));
     }
+    used.extend(used_by_compose(pod));
     used
+}
+
+/// The volumes that files are copied from or to before a Compose service starts.
+fn used_by_compose(pod: &Pod) -> impl Iterator<Item = &str> {
+    // An invalid annotation is reported when a container starts.
+    let options = PodOptions::of(&pod.metadata).ok().flatten();
+    let mut names = BTreeSet::new();
+    for container in options.unwrap_or_default().containers.into_values() {
+        if container.image_volumes.is_some() || !container.seeds.is_empty() {
+            names.insert(CLAIM.to_owned());
+        }
+        names.extend(container.seeds.into_iter().map(|seed| seed.volume));
+    }
+
+    let volumes = pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
+    volumes
+        .map(|volume| volume.name.as_str())
+        .filter(move |name| names.contains(*name))
 }
 
 /// ConfigMaps and Secrets used by a pod's volumes, each list sorted.

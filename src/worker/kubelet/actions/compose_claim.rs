@@ -1,0 +1,122 @@
+//! Prepares the claim of a Compose project for the start of a container.
+
+use super::volumes::pod_volumes;
+use crate::spec::build::{Draft, DraftMount};
+use crate::spec::volumes::holds_files;
+use crate::volumes::compose::{ClaimMount, Request, SeedSource};
+use crate::volumes::{self, VolumePath};
+use crate::worker::Worker;
+use coracle_image::Image;
+use coracle_records::compose::{CLAIM, ContainerOptions, Seed};
+use coracle_runtime::{Propagation, normalize};
+use k8s_openapi::api::core::v1::Volume;
+use std::path::Path;
+
+impl Worker {
+    /// Copies seeds and the image's files, and adds the image's volumes to the draft's mounts.
+    pub(super) async fn prepare_claim(
+        &mut self,
+        options: &ContainerOptions,
+        image: &Image,
+        scratch: &Path,
+        draft: &mut Draft,
+    ) -> Result<(), String> {
+        // A container that only mounts the claim must not see half of another's interrupted copy either.
+        let uses_claim = !image.config.volumes.is_empty()
+            || draft.mounts.iter().any(|mount| mount.volume == CLAIM);
+        let is_needed = !options.seeds.is_empty()
+            || !options.filled_from_image.is_empty()
+            || options.image_volumes.is_some() && uses_claim;
+        if !is_needed {
+            return Ok(());
+        }
+
+        // A failed start may have left the directory.
+        self.remove_dirs(vec![scratch.to_owned()]).await;
+        let request = self.claim_request(options, image, scratch, draft)?;
+        let _writing = self.ctx.pauses.begin_writing(&self.pod).await;
+        let preparing =
+            coracle_containment::spawn_blocking(move || volumes::prepare_claim(&request));
+        let added = preparing.await.map_err(|error| error.to_string())?;
+        let added = added.map_err(|error| error.to_string())?;
+
+        draft
+            .mounts
+            .extend(added.into_iter().map(|mount| DraftMount {
+                volume: CLAIM.to_owned(),
+                sub_path: mount.sub_path,
+                target: mount.target,
+                read_only: false,
+                propagation: Propagation::None,
+                recursive_read_only: false,
+                options: Vec::new(),
+            }));
+        Ok(())
+    }
+
+    fn claim_request(
+        &self,
+        options: &ContainerOptions,
+        image: &Image,
+        scratch: &Path,
+        draft: &Draft,
+    ) -> Result<Request, String> {
+        let claim = self
+            .volume_path(CLAIM, |volume| volume.persistent_volume_claim.is_some())
+            .filter(|claim| !claim.is_block)
+            .ok_or_else(|| format!("volume {CLAIM:?} must be a claim with a file system"))?;
+        let filled = options
+            .filled_from_image
+            .iter()
+            .map(|target| claim_mount(draft, target));
+        let seeds = options.seeds.iter().map(|seed| self.seed_source(seed));
+        let root_fs = self.ctx.puller.images().root_fs(image, scratch);
+        let root_fs = root_fs.map_err(|error| error.to_string())?;
+
+        Ok(Request {
+            claim: claim.path.clone(),
+            is_read_only: claim.read_only,
+            layers: root_fs.lower,
+            scratch: root_fs.merged,
+            security: draft.security.clone(),
+            mounted: draft
+                .mounts
+                .iter()
+                .map(|mount| mount.target.clone())
+                .collect(),
+            filled: filled.collect::<Result<_, _>>()?,
+            declared: image.config.volumes.clone(),
+            image_volumes: options.image_volumes.clone(),
+            seeds: seeds.collect::<Result<_, _>>()?,
+        })
+    }
+
+    fn seed_source(&self, seed: &Seed) -> Result<SeedSource, String> {
+        let volume = self.volume_path(&seed.volume, holds_files);
+        if volume.is_none() && !seed.volume.is_empty() {
+            return Err(format!("volume {:?} must be a Secret", seed.volume));
+        }
+        Ok(SeedSource {
+            seed: seed.clone(),
+            volume: volume.map(|volume| volume.path.clone()),
+        })
+    }
+
+    fn volume_path(&self, name: &str, is_allowed: fn(&Volume) -> bool) -> Option<&VolumePath> {
+        let mut volumes = pod_volumes(&self.pod).iter();
+        let volume = volumes.find(|volume| volume.name == name && is_allowed(volume))?;
+        self.volume_updates.places.get(&volume.name)
+    }
+}
+
+fn claim_mount(draft: &Draft, path: &str) -> Result<ClaimMount, String> {
+    let target = normalize(Path::new(path));
+    let mut mounts = draft.mounts.iter();
+    let mount = mounts
+        .find(|mount| mount.volume == CLAIM && normalize(&mount.target) == target)
+        .ok_or_else(|| {
+            format!("{path} is to be filled from the image, but is not a mount of volume {CLAIM:?}")
+        })?;
+    let sub_path = mount.sub_path.clone();
+    Ok(ClaimMount { sub_path, target })
+}

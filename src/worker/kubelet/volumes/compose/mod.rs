@@ -1,0 +1,118 @@
+//! Puts files into the claim of a Compose project: an image's, those of the project's directory, and imported ones.
+//!
+//! It runs in `coracle volume-helper`, because the claim's device may wait for the node process. Invariants: nothing that a
+//! container has written is overwritten or deleted, and the next process finishes or discards an interrupted change.
+
+pub mod archive;
+mod claim;
+mod image_files;
+pub mod import;
+mod jail;
+mod seeds;
+#[cfg(test)]
+mod tests;
+
+use super::{VolumeError, disk};
+use claim::Claim;
+use coracle_records::compose::{Owner, Seed};
+use coracle_runtime::{Security, users};
+use jail::Jail;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+
+/// What one container needs in the claim before it starts.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub claim: PathBuf,
+    pub is_read_only: bool,
+    /// The image's layers, topmost first.
+    pub layers: Vec<PathBuf>,
+    /// An empty directory to mount on.
+    pub scratch: PathBuf,
+    pub security: Security,
+    /// The paths in the container of all its mounts.
+    pub mounted: Vec<PathBuf>,
+    /// The mounts that get the image's files.
+    pub filled: Vec<ClaimMount>,
+    /// The volumes that the image declares.
+    pub declared: Vec<PathBuf>,
+    /// Their directory in the claim.
+    pub image_volumes: Option<String>,
+    pub seeds: Vec<SeedSource>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ClaimMount {
+    pub sub_path: String,
+    pub target: PathBuf,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SeedSource {
+    pub seed: Seed,
+    /// The directory of the seed's volume.
+    pub volume: Option<PathBuf>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Disk(#[from] VolumeError),
+    /// The runtime's message about a path or user of the image.
+    #[error("{0}")]
+    Image(String),
+    #[error("{0:?} is not a valid path in the project's claim")]
+    InvalidPath(PathBuf),
+    #[error(
+        "{0} in the project's claim is a link or a file, but a directory is needed; replace it with \
+         `coracle compose import --replace`"
+    )]
+    NotADirectory(PathBuf),
+    #[error(
+        "{} changed both in the project's directory and in its claim, so nothing was copied. To keep the claim's \
+         version, undo your change and run `coracle compose up`, or add `--claim-path` with the bind's source. To use \
+         yours, run `coracle compose stop`, `coracle compose import --replace FILE FILE` and `coracle compose up`",
+        .0.join(", ")
+    )]
+    Conflict(Vec<String>),
+    #[error("{0} in the project's claim already has data; --replace moves it aside")]
+    HasData(PathBuf),
+    #[error("{0} changed during the import; stop the programs that write to it")]
+    SourceChanged(PathBuf),
+    #[error("the transfer ended early")]
+    Incomplete,
+}
+
+/// Returns the mounts for the image's volumes. Changes the root of the process, which must have a single thread.
+pub(super) fn prepare(request: &Request) -> Result<Vec<ClaimMount>, Error> {
+    let jail = Jail::mount(request)?;
+    let image = jail.image();
+    let user = users::resolve(
+        &request.security,
+        &users::read_in_container(&image, "/etc/passwd"),
+        &users::read_in_container(&image, "/etc/group"),
+    );
+    let users::User { uid, gid, .. } = user.map_err(Error::Image)?;
+    let user = Owner { uid, gid };
+
+    let added = image_files::unmounted_volumes(&image, request)?;
+    let mut filled = [request.filled.as_slice(), &added].concat();
+    for mount in &mut filled {
+        mount.target = image_files::resolve(&image, &mount.target)?;
+    }
+    let sources = seeds::read(&request.seeds)?;
+
+    jail.enter()?;
+    let claim = Claim::lock(Path::new(jail::CLAIM))?;
+    seeds::copy(&claim, &sources, user)?;
+    for mount in &filled {
+        let source = image_files::below(Path::new(jail::IMAGE), &mount.target);
+        image_files::fill(&claim, Path::new(&mount.sub_path), &source, user)?;
+    }
+    Ok(added)
+}
+
+/// Follows no link at the end of the path. `None`: there is no such file.
+fn metadata(path: &Path) -> Result<Option<std::fs::Metadata>, VolumeError> {
+    super::if_found(path.symlink_metadata()).map_err(disk("read", path))
+}

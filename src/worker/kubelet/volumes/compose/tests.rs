@@ -1,0 +1,295 @@
+use super::archive::Tree;
+use super::claim::Permissions;
+use super::seeds::{Source, Sources};
+use super::*;
+use std::fs;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
+use tempfile::TempDir;
+
+const VOLUME: &str = "volumes/v";
+
+fn user() -> Owner {
+    Owner {
+        uid: nix::unistd::geteuid().as_raw(),
+        gid: nix::unistd::getegid().as_raw(),
+    }
+}
+
+fn write(root: &TempDir, path: &str, text: &str) {
+    let path = root.path().join(path);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, text).unwrap();
+}
+
+fn directory(files: &[(&str, &str)]) -> TempDir {
+    let root = tempfile::tempdir().unwrap();
+    for (path, text) in files {
+        write(&root, path, text);
+    }
+    root
+}
+
+fn read(root: &TempDir, path: &str) -> String {
+    fs::read_to_string(root.path().join(path)).unwrap()
+}
+
+fn stat(root: &TempDir, path: &str) -> Option<fs::Metadata> {
+    metadata(&root.path().join(path)).unwrap()
+}
+
+fn fill(root: &TempDir, image: &TempDir) -> Result<(), Error> {
+    image_files::fill(
+        &Claim::lock(root.path())?,
+        Path::new(VOLUME),
+        image.path(),
+        user(),
+    )
+}
+
+fn seed(root: &TempDir, files: &[(&str, &str)]) -> Result<(), Error> {
+    let source = |bytes| Source {
+        bytes,
+        permissions: Permissions {
+            owner: user(),
+            mode: 0o750,
+        },
+    };
+    let mut sources = Sources::from([("project".into(), source(None))]);
+    for (name, text) in files {
+        sources.insert(
+            Path::new("project").join(name),
+            source(Some(text.as_bytes().to_vec())),
+        );
+    }
+    seeds::copy(&Claim::lock(root.path())?, &sources, user())
+}
+
+fn pack(source: &Path) -> Vec<u8> {
+    let mut stream = Vec::new();
+    Tree::scan(source).unwrap().pack(&mut stream).unwrap();
+    stream
+}
+
+fn receive(root: &TempDir, replaces: bool, stream: &[u8]) -> Result<Option<PathBuf>, Error> {
+    import::receive(root.path(), Path::new(VOLUME), replaces, stream)
+}
+
+#[test]
+fn an_empty_volume_is_filled_in_place_and_only_once() {
+    let root = directory(&[]);
+    fs::create_dir_all(root.path().join(VOLUME)).unwrap();
+    let mounted = stat(&root, VOLUME).unwrap().ino();
+    let image = directory(&[("deep/a", "1")]);
+    crate::volumes::set_mode(image.path(), 0o1710).unwrap();
+
+    fill(&root, &image).unwrap();
+    fill(&root, &directory(&[("deep/a", "2"), ("b", "2")])).unwrap();
+
+    let volume = stat(&root, VOLUME).unwrap();
+    assert_eq!((volume.ino(), volume.mode()), (mounted, 0o41710));
+    assert_eq!(read(&root, "volumes/v/deep/a"), "1");
+    assert!(stat(&root, "volumes/v/b").is_none());
+}
+
+#[test]
+fn an_interrupted_fill_is_discarded_or_finished() {
+    let root = directory(&[(".coracle/staging/content/torn", "")]);
+    let image = directory(&[("a", "image"), ("b", "image")]);
+    let claim = Claim::lock(root.path()).unwrap();
+    coracle_image::copy_directory(image.path(), &claim.stage().unwrap()).unwrap();
+    claim.commit(Path::new(VOLUME)).unwrap();
+    drop(claim);
+    write(&root, "volumes/v/a", "container");
+
+    Claim::lock(root.path()).unwrap();
+
+    assert_eq!(read(&root, "volumes/v/a"), "container");
+    assert_eq!(read(&root, "volumes/v/b"), "image");
+    assert!(stat(&root, "volumes/v/torn").is_none());
+    assert!(claim::is_empty(&root.path().join(".coracle")).unwrap());
+}
+
+#[test]
+fn only_a_mount_at_its_path_replaces_a_declared_volume() {
+    let image = directory(&[("run/file", "")]);
+    symlink("/run", image.path().join("link")).unwrap();
+    let declared = [
+        "/app/",
+        "app/a-b/",
+        "/app/a/b",
+        "/link/x",
+        "/run/file",
+        "/sys/fs/cgroup",
+        "/",
+    ];
+    let request = Request {
+        mounted: vec!["/app".into(), "/run/x".into()],
+        declared: declared.map(PathBuf::from).into(),
+        image_volumes: Some("web".into()),
+        ..Request::default()
+    };
+
+    let mounts = image_files::unmounted_volumes(image.path(), &request).unwrap();
+
+    let paths: Vec<_> = mounts.iter().map(|mount| mount.sub_path.as_str()).collect();
+    assert_eq!(paths, ["web/app-a%2Db", "web/app-a-b"]);
+}
+
+#[test]
+fn a_seed_changes_only_the_files_whose_source_changed() {
+    let root = directory(&[]);
+    seed(
+        &root,
+        &[
+            ("ours", "1"),
+            ("theirs", "1"),
+            ("deleted", "1"),
+            ("dropped", "1"),
+        ],
+    )
+    .unwrap();
+    write(&root, "project/theirs", "container");
+    fs::remove_file(root.path().join("project/deleted")).unwrap();
+
+    let second = [("ours", "2"), ("theirs", "1"), ("deleted", "1")];
+    seed(&root, &second).unwrap();
+
+    assert_eq!(read(&root, "project/ours"), "2");
+    assert_eq!(read(&root, "project/theirs"), "container");
+    assert_eq!(read(&root, "project/dropped"), "1");
+    assert!(stat(&root, "project/deleted").is_none());
+
+    let records = fs::File::open(root.path().join(".coracle/seeds.json")).unwrap();
+    seed(&root, &second).unwrap();
+    assert_eq!(
+        records.metadata().unwrap().nlink(),
+        1,
+        "an unchanged seed writes nothing"
+    );
+}
+
+#[test]
+fn a_conflict_copies_nothing_until_both_sides_agree() {
+    let root = directory(&[("project/new", "container")]);
+    seed(&root, &[("a", "1"), ("b", "1")]).unwrap();
+    write(&root, "project/b", "container");
+
+    let refused = seed(&root, &[("a", "2"), ("b", "2"), ("new", "2")]);
+    assert!(matches!(refused, Err(Error::Conflict(paths)) if paths == ["./b", "./new"]));
+    assert_eq!(read(&root, "project/a"), "1");
+
+    seed(&root, &[("b", "container")]).unwrap();
+    seed(&root, &[("b", "2")]).unwrap();
+    assert_eq!(read(&root, "project/b"), "2");
+}
+
+#[test]
+fn any_version_can_follow_an_interrupted_seed() {
+    for next in ["1", "2", "3"] {
+        let root = directory(&[]);
+        seed(&root, &[("a", "1"), ("z", "1")]).unwrap();
+        // It fails between `a` and `z`, because `m` is no directory.
+        seed(&root, &[("a", "2"), ("m", ""), ("m/m", ""), ("z", "2")]).unwrap_err();
+        assert_eq!(
+            [read(&root, "project/a"), read(&root, "project/z")],
+            ["2", "1"]
+        );
+
+        seed(&root, &[("a", next), ("z", next)]).unwrap();
+        assert_eq!(
+            [read(&root, "project/a"), read(&root, "project/z")],
+            [next, next]
+        );
+    }
+}
+
+#[test]
+fn links_in_the_claim_are_not_followed() {
+    let image = directory(&[("a", "1")]);
+    for link in [
+        ".coracle",
+        "volumes",
+        VOLUME,
+        "project",
+        "project/d",
+        "project/d/a",
+    ] {
+        let root = directory(&[]);
+        let outside = directory(&[]);
+        let path = root.path().join(link);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        symlink(outside.path(), path).unwrap();
+
+        let result = fill(&root, &image).and_then(|()| seed(&root, &[("d/a", "1")]));
+
+        assert!(
+            matches!(result, Err(Error::NotADirectory(_) | Error::Conflict(_))),
+            "{link}"
+        );
+        assert!(claim::is_empty(outside.path()).unwrap(), "{link}");
+    }
+}
+
+#[test]
+fn an_import_keeps_modes_links_and_pipes() {
+    let long = "n".repeat(200);
+    let source = directory(&[(&long, "text")]);
+    let at = |name: &str| source.path().join(name);
+    crate::volumes::set_mode(&at(&long), 0o4640).unwrap();
+    fs::hard_link(at(&long), at("hard")).unwrap();
+    symlink("/nowhere", at("soft")).unwrap();
+    nix::unistd::mkfifo(&at("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+    std::os::unix::net::UnixListener::bind(at("socket")).unwrap();
+    let root = directory(&[]);
+
+    receive(&root, false, &pack(source.path())).unwrap();
+
+    let hard = stat(&root, "volumes/v/hard").unwrap();
+    assert_eq!((hard.nlink(), hard.mode(), hard.len()), (2, 0o104_640, 4));
+    assert!(stat(&root, "volumes/v/soft").unwrap().is_symlink());
+    assert!(stat(&root, "volumes/v/pipe").unwrap().file_type().is_fifo());
+    assert!(stat(&root, "volumes/v/socket").is_none());
+}
+
+#[test]
+fn a_cut_or_torn_import_leaves_nothing() {
+    let source = directory(&[("a", "1"), ("b", "2")]);
+    let tree = Tree::scan(source.path()).unwrap();
+    let whole = pack(source.path());
+    write(&source, "a", "changed");
+    let mut torn = Vec::new();
+    assert!(matches!(tree.pack(&mut torn), Err(Error::SourceChanged(_))));
+
+    // Two empty blocks follow the last entry.
+    let cuts = (0..whole.len() - 1024)
+        .step_by(256)
+        .map(|end| &whole[..end]);
+    for stream in cuts.chain([torn.as_slice()]) {
+        let root = directory(&[]);
+        receive(&root, false, stream).unwrap_err();
+        assert!(stat(&root, VOLUME).is_none() && stat(&root, ".coracle/staging").is_none());
+    }
+}
+
+#[test]
+fn an_import_never_destroys_data() {
+    let root = directory(&[("volumes/v/a", "old")]);
+    let source = directory(&[("a", "new")]);
+    let stream = pack(&source.path().join("a"));
+
+    assert!(matches!(
+        receive(&root, false, &stream),
+        Err(Error::HasData(_))
+    ));
+    assert_eq!(
+        receive(&root, true, &stream).unwrap(),
+        Some("replaced/1".into())
+    );
+    assert_eq!(
+        receive(&root, true, &stream).unwrap(),
+        Some("replaced/2".into())
+    );
+
+    assert_eq!(read(&root, VOLUME), "new");
+    assert_eq!(read(&root, "replaced/1/a"), "old");
+}
