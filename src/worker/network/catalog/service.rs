@@ -10,12 +10,16 @@ use std::time::Duration;
 const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
 /// Default timeout of client IP affinity (upstream's default).
 const AFFINITY_DEFAULT_S: u64 = 10_800;
+/// Each node keeps them, and searches them for each unknown name in the namespace.
+const ALIASES_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "raw::Service")]
 pub struct Service {
     pub namespace: Box<str>,
     pub name: Box<str>,
+    /// Further DNS names in its namespace, in lower case.
+    pub aliases: Box<[Box<str>]>,
     pub kind: Kind,
     /// Empty for headless Services and `ExternalName`. The first is of the Service's primary family.
     pub cluster_ips: Box<[IpAddr]>,
@@ -120,8 +124,9 @@ impl Service {
 
 /// JSON form. Invalid fields are ignored, so that one bad object does not hide the others.
 mod raw {
-    use super::{AFFINITY_DEFAULT_S, Kind, OTHER_PROXY, Port, Protocol};
+    use super::{AFFINITY_DEFAULT_S, ALIASES_MAX, Kind, OTHER_PROXY, Port, Protocol};
     use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS, ingress};
+    use coracle_records::compose::ALIASES;
     use serde::Deserialize;
     use std::collections::BTreeMap;
     use std::net::IpAddr;
@@ -212,6 +217,17 @@ mod raw {
         texts.filter_map(|text| text.parse().ok()).collect()
     }
 
+    fn aliases(annotation: &str) -> Box<[Box<str>]> {
+        let names = annotation
+            .split(',')
+            .map(|name| name.trim().trim_end_matches('.'));
+        names
+            .filter(|name| !name.is_empty())
+            .take(ALIASES_MAX)
+            .map(|name| name.to_ascii_lowercase().into())
+            .collect()
+    }
+
     /// A port number; 0 is invalid.
     fn number(port: Option<i64>) -> Option<u16> {
         u16::try_from(port?).ok().filter(|port| *port != 0)
@@ -272,6 +288,7 @@ mod raw {
             super::Service {
                 namespace: raw.metadata.namespace,
                 name: raw.metadata.name,
+                aliases: aliases(annotations.get(ALIASES).map_or("", String::as_str)),
                 load_balancer_ips: match &kind {
                     Kind::LoadBalancer => addresses(own.filter_map(|ingress| ingress.ip.as_ref())),
                     _ => Box::default(),

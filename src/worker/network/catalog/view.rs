@@ -49,6 +49,8 @@ pub struct View {
     services: Box<[Arc<ServiceEndpoints>]>,
     /// Cluster addresses in ascending order, with the index of their Service.
     addresses: Box<[(IpAddr, u32)]>,
+    /// Those of `services` that have aliases.
+    aliased: Box<[Arc<ServiceEndpoints>]>,
 }
 
 impl View {
@@ -63,6 +65,11 @@ impl View {
         addresses.sort_unstable();
         View {
             is_complete: true,
+            aliased: services
+                .iter()
+                .filter(|service| !service.aliases.is_empty())
+                .cloned()
+                .collect(),
             services,
             addresses: addresses.into(),
         }
@@ -83,6 +90,18 @@ impl View {
             .services
             .binary_search_by(|entry| key(entry).cmp(&(namespace, name)));
         self.services.get(found.ok()?)
+    }
+
+    /// The Services of the namespace that have aliases.
+    pub fn with_aliases(&self, namespace: &str) -> impl Iterator<Item = &ServiceEndpoints> {
+        let first = self
+            .aliased
+            .partition_point(|service| &*service.namespace < namespace);
+        self.aliased
+            .iter()
+            .skip(first)
+            .take_while(move |service| &*service.namespace == namespace)
+            .map(Arc::as_ref)
     }
 
     /// The Service of the built-in ingress.

@@ -1,6 +1,8 @@
 //! Answers questions about the cluster's domain from its Services, as the Kubernetes DNS specification requires. Pure.
 //! <https://github.com/kubernetes/dns/blob/master/docs/specification.md>
 
+mod aliases;
+
 use super::names::{ClusterName, DOMAIN, NAME_SERVER, ServiceName, label, parse};
 use super::reply::Reply;
 use super::reverse;
@@ -60,7 +62,8 @@ pub fn answer(
         };
     };
     let query_type = question.query_type();
-    let Some(mut found) = find(&cluster_name, question, view, zone)? else {
+    let found = find(&cluster_name, question, view, zone)?;
+    let Some(mut found) = found.or_else(|| aliases::find(name, view)) else {
         return negative(ResponseCode::NXDomain);
     };
     if let [record] = &found.answers[..]
@@ -218,11 +221,7 @@ fn of_service(
         target.set_fqdn(true);
         return Ok(Some(vec![record(name, RData::CNAME(CNAME(target)))].into()));
     }
-    let addresses = if endpoints.is_headless() {
-        addresses(endpoints, None)
-    } else {
-        endpoints.cluster_ips.to_vec()
-    };
+    let addresses = service_addresses(endpoints);
     if addresses.is_empty() {
         return Ok(None);
     }
@@ -231,6 +230,14 @@ fn of_service(
     }
     let own = addresses.into_iter().map(|ip| address_record(name, ip));
     Ok(Some(own.collect::<Vec<_>>().into()))
+}
+
+fn service_addresses(service: &ServiceEndpoints) -> Vec<IpAddr> {
+    if service.is_headless() {
+        addresses(service, None)
+    } else {
+        service.cluster_ips.to_vec()
+    }
 }
 
 /// Whether DNS names include the endpoint.

@@ -4,8 +4,15 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 fn service(name: &str, spec: Value, slices: &[Value]) -> Arc<ServiceEndpoints> {
+    let aliases = match name {
+        "web" => "Shop_Web_1, www.a.b.example.,both,late,db-0.db",
+        "early" => "both,web",
+        "late" => "later",
+        _ => "",
+    };
+    let annotations = json!({coracle_records::compose::ALIASES: aliases});
     let service: Service = serde_json::from_value(
-        json!({"metadata": {"namespace": "shop", "name": name}, "spec": spec}),
+        json!({"metadata": {"namespace": "shop", "name": name, "annotations": annotations}, "spec": spec}),
     )
     .unwrap();
     let slice = |slice: &Value| {
@@ -186,4 +193,30 @@ fn rotates_addresses() {
     };
     assert_ne!(first(0), first(1));
     assert_eq!(first(0), first(2));
+}
+
+#[test]
+fn aliases_answer_where_no_service_has_the_name() {
+    for (name, want) in [
+        ("shop_WEB_1.Shop.SVC", "10.43.0.7"),
+        ("www.a.b.example.shop.svc", "10.43.0.7"),
+        ("both.shop.svc", "10.42.0.9, 10.43.0.7"),
+        ("web.shop.svc", "10.43.0.7"),
+        ("db-0.db.shop.svc", "10.42.0.5"),
+        ("late.shop.svc", "NXDOMAIN"),
+        ("later.shop.svc", "NXDOMAIN"),
+        ("a.both.shop.svc", "NXDOMAIN"),
+        ("both.other.svc", "NXDOMAIN"),
+        ("both.shop.pod", "NXDOMAIN"),
+    ] {
+        assert_eq!(
+            short(&format!("{name}.cluster.local."), RecordType::A),
+            want,
+            "{name}"
+        );
+    }
+    assert_eq!(
+        short("both.shop.svc.cluster.local.", RecordType::MX),
+        "NODATA"
+    );
 }
