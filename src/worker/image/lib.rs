@@ -253,6 +253,26 @@ impl Images {
             .await
     }
 
+    /// Like [`Images::pull`], for an update. If the registry does not have the name or cannot be reached, only an
+    /// imported image will do, and this node's comes first: another node's may be older.
+    pub async fn pull_update(
+        &self,
+        reference: &str,
+        keyring: &Keyring,
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Result<Image, ImageError> {
+        let pulled = self
+            .pull_with(reference, keyring, PullOptions::for_pod(), progress)
+            .await?;
+        match pulled.origin.without_registry {
+            Some(without) if !self.is_imported(&pulled.image) => Err(ImageError::Unreachable {
+                registry: Reference::parse(reference)?.registry().to_owned(),
+                why: without.why,
+            }),
+            _ => Ok(pulled.image),
+        }
+    }
+
     async fn pull_with(
         &self,
         reference: &str,

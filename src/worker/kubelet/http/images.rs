@@ -1,6 +1,6 @@
 //! Image management over HTTP, used by `coracle image`.
 
-use super::{HttpError, Server, query, value};
+use super::{HttpError, Server, flag, query, value};
 use crate::gc::in_use;
 use ::http::{Request, Response, StatusCode};
 use axum::body::{Body, Bytes};
@@ -61,6 +61,7 @@ pub async fn pull(
     request: Request<Body>,
 ) -> Result<Response<Body>, HttpError> {
     let reference = reference(&request)?;
+    let is_update = flag(&query(request.uri()), "update");
     let keyring = credentials(request.into_body()).await?;
     let (lines, body) = channel();
     let images = server.ctx.puller.images().clone();
@@ -69,7 +70,11 @@ pub async fn pull(
     tokio::spawn(async move {
         let progress_lines = lines.clone();
         let progress = move |progress: Progress| send_progress(&progress_lines, &progress);
-        let result = images.pull(&reference, &keyring, &progress).await;
+        let result = if is_update {
+            images.pull_update(&reference, &keyring, &progress).await
+        } else {
+            images.pull(&reference, &keyring, &progress).await
+        };
         let name = Reference::parse(&reference).map(|name| name.display_name());
         let result = result.and_then(|image| Ok(vec![image.only_named(&[name?])]));
         finish(&lines, result.map_err(|e| e.to_string())).await;
