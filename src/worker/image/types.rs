@@ -37,6 +37,17 @@ pub struct Image {
 }
 
 impl Image {
+    /// The `imageID` of a container that names the image by `reference`: a digest of that repository if there is one.
+    pub fn status_id(&self, reference: &str) -> &str {
+        let own = crate::Reference::parse(reference).ok().and_then(|name| {
+            let prefix = name.with_digest("");
+            self.digests
+                .iter()
+                .find(|digest| digest.starts_with(&prefix))
+        });
+        own.or(self.digests.first()).unwrap_or(&self.id)
+    }
+
     /// The image with only these of its names.
     #[must_use]
     pub fn only_named(mut self, names: &[String]) -> Image {

@@ -52,10 +52,8 @@ impl Worker {
                 .or(container.image.clone())
                 .unwrap_or_default();
             record.image_id = image
-                .digests
-                .first()
-                .cloned()
-                .unwrap_or_else(|| image.id.clone());
+                .status_id(container.image.as_deref().unwrap_or_default())
+                .into();
         }
         let part = Part::Container(name.to_owned());
         let mut allowance = Allowance::small(&part);

@@ -10,6 +10,8 @@ use crate::pod::record::ImageState;
 use crate::spec::budget::{Budget, ENTRY_BYTES};
 use crate::worker::Worker;
 use coracle_image::{Image, ImageConfig, Keyring, PullOrigin, PulledImage};
+use coracle_records::compose::POD_OPTIONS;
+use coracle_records::compose_state::PinnedImage;
 use k8s_openapi::api::core::v1::{Container, Pod, Secret};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -24,12 +26,15 @@ const FULL_KEYRINGS_MAX: u64 = 8;
 
 impl Worker {
     pub(crate) fn ensure_image(&mut self, name: &str) {
-        let Some((init, container)) = self.container(name) else {
+        let Some((init, mut container)) = self.container(name) else {
             return;
         };
         let about = Some((init, name));
         let now_ms = now_ms();
         let reference = container.image.clone().unwrap_or_default();
+        if let Some(previous) = self.kept_image(name, &reference) {
+            container.image = Some(previous);
+        }
         let need = pull_decision(self.ctx.puller.images(), &container);
         let failed = |reason: &'static str, message: String| ImageState::Failed {
             reason,
@@ -80,6 +85,13 @@ impl Worker {
             record.image_state = image_state;
             record.spec_image = reference;
         }
+    }
+
+    /// A Compose service restarts with the image of its previous run, even if a pull has moved the tag since.
+    fn kept_image(&self, name: &str, reference: &str) -> Option<String> {
+        self.pod.metadata.annotations.as_ref()?.get(POD_OPTIONS)?;
+        let image_id = &self.state.record(name)?.image_id;
+        Some(PinnedImage::new(name, reference, image_id)?.pinned)
     }
 
     /// Remembers only which image it is, because its configuration may be large and all containers may use it.

@@ -8,6 +8,7 @@ use super::state::{PodFailure, PodState, Sandbox, Termination, Volumes, containe
 use super::status::{END_SHOWN_MS, FAILURE_SHOWN_MS, PULL_ERROR_SHOWN_MS};
 use super::{compose, ephemeral, stop};
 use coracle_object::pod::ContainerSpec;
+use coracle_records::compose::POD_OPTIONS;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 /// One action of the worker. It runs them in order and records the results in the state.
@@ -216,6 +217,15 @@ fn restart_changed(pod: &Pod, state: &mut PodState, now_ms: i64) {
                 record.pull_backoff = Backoff::default();
                 record.blocked = None;
                 record.spec_image = String::new();
+                // A Compose service would restart with the image of its previous run.
+                if pod
+                    .metadata
+                    .annotations
+                    .as_ref()
+                    .is_some_and(|all| all.contains_key(POD_OPTIONS))
+                {
+                    record.image_id.clear();
+                }
             }
         } else if !init || container.is_sidecar() {
             let message = format!(
