@@ -86,6 +86,12 @@ pub enum Action {
         resource_version: Option<String>,
         patch: Value,
     },
+    /// A strategic merge patch, which can change single items of a list.
+    StrategicPatch {
+        target: Target,
+        resource_version: Option<String>,
+        patch: Value,
+    },
     /// A merge patch after which the fields have their former managers again, so that their next apply meets no conflict.
     PatchKeepingManagers {
         target: Target,

@@ -391,6 +391,18 @@ async fn write(client: &Client, action: Action) -> Outcome {
             let result = client.send_value(Method::PATCH, &path, content).await;
             (target, result)
         }
+        Action::StrategicPatch {
+            target,
+            resource_version,
+            mut patch,
+        } => {
+            patch.set(["metadata", "resourceVersion"], resource_version);
+            let content = Some((PatchType::StrategicMerge.content_type(), &patch));
+            let result = client
+                .send_value(Method::PATCH, &path(&target, None), content)
+                .await;
+            (target, result)
+        }
         Action::SetStatus {
             target,
             resource_version,

@@ -57,7 +57,8 @@ fn describe_action(action: &Action) -> Option<String> {
             part.unwrap_or_default(),
             short(patch.to_string())
         ),
-        Action::PatchKeepingManagers { target, patch, .. } => {
+        Action::PatchKeepingManagers { target, patch, .. }
+        | Action::StrategicPatch { target, patch, .. } => {
             format!("patch {} {}", on(target), short(patch.to_string()))
         }
         Action::SetStatus { target, status, .. } => {
