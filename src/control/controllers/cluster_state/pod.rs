@@ -4,8 +4,10 @@ use super::condition::Condition;
 use super::small_map::SmallMap;
 use coracle_object::interner::Interner;
 use coracle_object::pod::ContainerSpec;
+use coracle_records::compose;
 use k8s_openapi::api::core::v1::{
-    ContainerPort, PersistentVolumeClaimTemplate, PodCondition, PodIP, PodReadinessGate, Toleration,
+    ContainerPort, PersistentVolumeClaimTemplate, PodCondition, PodIP, PodReadinessGate,
+    PodSchedulingGate, Toleration,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::{Deserialize, Deserializer};
@@ -80,15 +82,40 @@ static INTERNED_TEMPLATES: Interner<PodTemplateView> = Interner::new();
 
 /// Can be decoded from a complete Pod. Lists are boxed slices, because a `Vec` may have spare capacity.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
-#[serde(default)]
+#[serde(from = "PodFields")]
 pub struct PodView {
     /// Only with annotations of Kubernetes and Coracle.
-    #[serde(deserialize_with = "metadata")]
     pub metadata: ObjectMeta,
-    #[serde(deserialize_with = "or_default")]
     pub spec: PodSpecView,
-    #[serde(deserialize_with = "or_default")]
     pub status: PodStatusView,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct PodFields {
+    #[serde(deserialize_with = "metadata")]
+    metadata: ObjectMeta,
+    #[serde(deserialize_with = "or_default")]
+    spec: PodSpecView,
+    #[serde(deserialize_with = "or_default")]
+    status: PodStatusView,
+}
+
+impl From<PodFields> for PodView {
+    fn from(fields: PodFields) -> PodView {
+        let mut pod = PodView {
+            metadata: fields.metadata,
+            spec: fields.spec,
+            status: fields.status,
+        };
+        if !pod.is_compose() {
+            let init = pod.status.init_container_statuses.iter_mut();
+            for status in init.chain(&mut pod.status.container_statuses) {
+                status.image_id = None;
+            }
+        }
+        pod
+    }
 }
 
 /// Fields that differ between pods of a template. Dereferences to the shared ones.
@@ -129,6 +156,7 @@ pub struct PodTemplateView {
     pub overhead: SmallMap,
     /// Whether it mounts a server's or driver's volume without a claim.
     pub has_remote_volume: bool,
+    pub has_compose_gate: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -157,6 +185,8 @@ struct SpecFields {
     resources: ResourcesView,
     #[serde(deserialize_with = "or_default")]
     overhead: SmallMap,
+    #[serde(deserialize_with = "or_default")]
+    scheduling_gates: Vec<PodSchedulingGate>,
     affinity: PodAffinityView,
 }
 
@@ -188,6 +218,10 @@ impl From<SpecFields> for PodSpecView {
                 resources: fields.resources,
                 overhead: fields.overhead,
                 has_remote_volume,
+                has_compose_gate: fields
+                    .scheduling_gates
+                    .iter()
+                    .any(|gate| gate.name == compose::GATE),
             }),
         }
     }
@@ -269,7 +303,6 @@ pub struct PodStatusView {
     pub qos_class: Option<String>,
 }
 
-/// A container's restart count, and how it terminated.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ContainerStatusView {
@@ -279,11 +312,17 @@ pub struct ContainerStatusView {
     pub restart_count: i32,
     #[serde(deserialize_with = "or_default")]
     pub state: ContainerStateView,
+    #[serde(deserialize_with = "or_default")]
+    pub ready: bool,
+    /// Only kept for the pods of Compose projects.
+    #[serde(rename = "imageID")]
+    pub image_id: Option<Box<str>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct ContainerStateView {
+    pub running: Option<serde::de::IgnoredAny>,
     pub terminated: Option<TerminatedView>,
 }
 
@@ -366,6 +405,33 @@ impl PodView {
         } else {
             Err(Some(at))
         }
+    }
+
+    /// Whether it runs services of a Compose project.
+    pub fn is_compose(&self) -> bool {
+        let annotations = self.metadata.annotations.as_ref();
+        annotations.is_some_and(|all| all.contains_key(compose::POD_OPTIONS))
+    }
+
+    /// Whether nothing in it will serve again. The pod of a Compose service keeps running after its containers' end.
+    pub fn has_ended(&self) -> bool {
+        self.is_finished()
+            || self.is_compose()
+                && !self.status.container_statuses.is_empty()
+                && self
+                    .container_statuses()
+                    .all(|status| status.state.terminated.is_some())
+    }
+
+    fn container_statuses(&self) -> impl Iterator<Item = &ContainerStatusView> {
+        self.status
+            .init_container_statuses
+            .iter()
+            .chain(&self.status.container_statuses)
+    }
+
+    pub fn container_status(&self, name: &str) -> Option<&ContainerStatusView> {
+        self.container_statuses().find(|status| status.name == name)
     }
 
     /// Whether it is the mirror pod of a static pod.

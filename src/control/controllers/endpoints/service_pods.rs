@@ -43,7 +43,7 @@ pub fn pods<'a>(
                 .map(|(label, value)| (label.as_str(), value.as_str()));
             state.pods.with_labels(namespace, labels)
         });
-    pods.filter(move |pod| !pod.is_finished() && (ending || !pod.is_terminating()))
+    pods.filter(move |pod| !pod.has_ended() && (ending || !pod.is_terminating()))
         .filter_map(move |pod| Some((pod, address(pod, family)?)))
 }
 
@@ -115,7 +115,7 @@ type EndpointFields<'a> = (
 fn endpoint_fields(pod: &PodView) -> EndpointFields<'_> {
     (
         [address(pod, "IPv4"), address(pod, "IPv6")],
-        [pod.is_ready(), pod.is_terminating(), pod.is_finished()],
+        [pod.is_ready(), pod.is_terminating(), pod.has_ended()],
         pod.labels(),
         pod.spec.node_name.as_ref(),
         pod.metadata.uid.as_ref(),
