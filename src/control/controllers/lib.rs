@@ -20,6 +20,7 @@ mod attach_detach;
 mod canonical_template;
 mod clock;
 mod cluster_role_aggregation;
+mod compose;
 mod controller_revisions;
 mod creation_budget;
 pub mod cron_job;
@@ -101,6 +102,7 @@ pub fn all(settings: Settings) -> Vec<Box<dyn Controller>> {
         Box::new(attach_detach::VolumeAttachments),
         Box::new(backups::BackupSchedules),
         Box::new(cluster_role_aggregation::AggregatedRoles),
+        Box::new(compose::ComposeProjects),
         Box::new(cron_job::CronJobs {
             time_zone: coracle_object::cron::local_time_zone::host_time_zone(),
         }),

@@ -20,7 +20,7 @@ pub use identity::lags_behind;
 pub use jobs::{
     Repository, claim_volume, container, inspection_job, job_spec, set_variable, variable,
 };
-pub use schedule::{CLUSTER, VOLUME, current_job_spec, nodes_with_data};
+pub use schedule::{CLUSTER, VOLUME, annotation, current_job_spec, nodes_with_data};
 pub(crate) use schedule::{exit_code, revision};
 pub use settings::Settings;
 
@@ -39,7 +39,7 @@ use coracle_replication::Record;
 use jiff::Timestamp;
 use k8s_openapi::Resource;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use schedule::{Schedule, annotation};
+use schedule::Schedule;
 use serde_json::{Value, json};
 use std::time::Duration;
 

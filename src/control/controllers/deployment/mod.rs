@@ -19,7 +19,7 @@ mod tests;
 
 pub use conditions::seconds;
 pub use replica_sets::int_or_percent;
-pub use template::hash;
+pub use template::{has_template, hash};
 
 use super::action::{Action, Plan, Target};
 use super::cluster_state::{self, Change, ClusterState, Key, ObjectId, controller, key};

@@ -46,7 +46,7 @@ pub fn readiness(node: &Node) -> &str {
 }
 
 /// Whether the node's readiness changed, or the node was added or removed.
-fn readiness_changed(diff: &Diff<Node>) -> bool {
+pub fn readiness_changed(diff: &Diff<Node>) -> bool {
     let of =
         |node: &Option<std::sync::Arc<Node>>| node.as_ref().map(|node| readiness(node).to_owned());
     of(&diff.old) != of(&diff.new)

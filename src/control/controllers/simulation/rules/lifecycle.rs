@@ -18,6 +18,11 @@ pub fn namespaces_have_defaults(state: &ClusterState) -> Vec<String> {
     bare.collect()
 }
 
+pub fn gates_are_lifted(state: &ClusterState) -> Vec<String> {
+    let gated = state.pods.iter().filter(|pod| pod.spec.has_compose_gate);
+    gated.map(|pod| named(&pod.metadata)).collect()
+}
+
 pub fn orphans(state: &ClusterState) -> Vec<String> {
     let alone = |node: &&Node| {
         let mut owners = node.meta.owners().iter().peekable();

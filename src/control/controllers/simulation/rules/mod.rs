@@ -135,6 +135,11 @@ const RULES: &[(&[&str], &str, Rule)] = &[
         lifecycle::nodes_have_no_eviction_taints,
     ),
     (
+        &["compose-controller"],
+        "no pod keeps a Compose project's gate",
+        lifecycle::gates_are_lifted,
+    ),
+    (
         &["pod-garbage-collector"],
         "pods are on existing nodes",
         lifecycle::pods_have_existing_nodes,

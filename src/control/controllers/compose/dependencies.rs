@@ -1,0 +1,125 @@
+//! Decides what a gated pod still waits for.
+
+use super::replica_set;
+use crate::cluster_state::{ClusterState, PackedDeployment, PodView, controller, key};
+use crate::deployment::has_template;
+use crate::endpoints::SERVICE_NAME;
+use crate::node::readiness;
+use coracle_records::compose::{Condition, Dependency, SERVICE};
+use coracle_records::compose_state::Wait;
+
+pub fn first_wait(
+    state: &ClusterState,
+    pod: &PodView,
+    dependencies: &[Dependency],
+) -> Option<Wait> {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    previous_pod(state, namespace, pod).or_else(|| {
+        dependencies
+            .iter()
+            .find_map(|dependency| unmet(state, namespace, dependency))
+    })
+}
+
+/// A ReplicaSet replaces a deleted pod at once, but its database may still be writing.
+fn previous_pod(state: &ClusterState, namespace: &str, pod: &PodView) -> Option<Wait> {
+    let service = pod.labels().get(SERVICE)?;
+    let siblings = state
+        .pods
+        .with_labels(namespace, [(SERVICE, service.as_str())]);
+    siblings
+        .filter(|other| other.is_terminating() && !other.is_finished())
+        .find_map(|other| {
+            Some(Wait::PreviousPod {
+                pod: key(&other.metadata).1,
+                node: other.spec.node_name.clone()?,
+            })
+        })
+}
+
+fn unmet(state: &ClusterState, namespace: &str, dependency: &Dependency) -> Option<Wait> {
+    let name = dependency.deployment.clone();
+    let Some(deployment) = state.deployments.get(&(namespace.to_owned(), name.clone())) else {
+        return Some(Wait::MissingDependency { deployment: name });
+    };
+
+    // A service that the user has stopped has no replicas, and must not hold up a failover of the others.
+    let replicas = usize::try_from(deployment.replicas.unwrap_or(1)).unwrap_or(0);
+    let pods = current_pods(state, namespace, deployment);
+    let satisfied = pods
+        .iter()
+        .filter(|pod| satisfies(state, pod, dependency))
+        .count();
+    (satisfied < replicas || deployment.stopped_for.is_some()).then(|| Wait::Dependency {
+        deployment: name,
+        container: dependency.container.clone(),
+        condition: dependency.condition,
+    })
+}
+
+/// The pods that have the Deployment's template, and whose status a ready node keeps up to date.
+fn current_pods<'a>(
+    state: &'a ClusterState,
+    namespace: &'a str,
+    packed: &'a PackedDeployment,
+) -> Vec<&'a PodView> {
+    // The Deployment's own controller reports this error.
+    let Ok(deployment) = packed.unpack() else {
+        return Vec::new();
+    };
+    let is_up_to_date = |pod: &PodView| {
+        replica_set(state, pod).is_some_and(|set| {
+            controller(&set.metadata).map(|owner| &owner.uid) == packed.identity.uid.as_ref()
+                && has_template(set, &deployment.spec.template)
+        })
+    };
+    let has_ready_node = |pod: &PodView| {
+        let name = pod.spec.node_name.clone().unwrap_or_default();
+        state
+            .nodes
+            .get(&(String::new(), name))
+            .is_some_and(|node| readiness(node) == "True")
+    };
+
+    let service = packed.identity.name.as_deref().unwrap_or_default();
+    let pods = state.pods.with_labels(namespace, [(SERVICE, service)]);
+    pods.filter(|pod| pod.is_active() && has_ready_node(pod) && is_up_to_date(pod))
+        .map(AsRef::as_ref)
+        .collect()
+}
+
+fn satisfies(state: &ClusterState, pod: &PodView, dependency: &Dependency) -> bool {
+    let Some(status) = pod.container_status(&dependency.container) else {
+        return false;
+    };
+    let has_started = status.state.running.is_some() || status.restart_count > 0;
+
+    match (dependency.condition, &status.state.terminated) {
+        (Condition::Started, None) => has_started && is_published(state, pod),
+        (Condition::Started, Some(_)) => true,
+        (Condition::Healthy, _) => status.ready && is_published(state, pod),
+        (Condition::Completed, end) => end.as_ref().is_some_and(|end| end.exit_code == 0),
+    }
+}
+
+/// Whether DNS has the pod's address. Many programs resolve a name once, and exit if that fails.
+fn is_published(state: &ClusterState, pod: &PodView) -> bool {
+    let mut naming = state.services.selecting(&pod.metadata).filter(|service| {
+        let spec = service.spec.as_ref();
+        spec.is_some_and(|spec| {
+            spec.cluster_ip.as_deref() == Some("None")
+                && spec.publish_not_ready_addresses == Some(true)
+        })
+    });
+
+    naming.all(|service| {
+        let (namespace, name) = key(&service.metadata);
+        let slices = state
+            .slices
+            .with_labels(&namespace, [(SERVICE_NAME, name.as_str())]);
+        slices
+            .flat_map(|slice| slice.endpoints.iter().flatten())
+            .filter_map(|endpoint| endpoint.target_ref.as_ref())
+            .any(|target| target.uid == pod.metadata.uid)
+    })
+}

@@ -1,0 +1,236 @@
+use super::*;
+use coracle_records::compose::SERVICE;
+
+const DELETED: &str = "2026-01-01T00:00:00Z";
+
+fn object(api_version: &str, kind: &str, name: &str, fields: &Value) -> Value {
+    let namespace = (!matches!(kind, "Node" | "Namespace")).then_some("shop");
+    let metadata = json!({"namespace": namespace, "name": name, "uid": name});
+    let mut object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata});
+    json_patch::merge(&mut object, fields);
+    object
+}
+
+fn owners(kind: &str, name: &str) -> Value {
+    json!([{"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": name, "controller": true}])
+}
+
+fn annotated(name: &str, value: &Value) -> Value {
+    json!({"metadata": {"annotations": {name: value.to_string()}}})
+}
+
+fn running(name: &str, image: &str) -> Value {
+    json!({"spec": {"containers": [{"name": name, "image": image}]}})
+}
+
+/// Reconciles a project whose database is healthy and whose pod `web` is gated. `changes` has a merge patch for each
+/// object's name.
+fn reconcile(changes: &Value) -> Vec<Action> {
+    let spec = json!({"selector": {}, "template": running("db", "db:16")});
+    let db = json!({
+        "metadata": {"labels": {SERVICE: "db"}, "annotations": {POD_OPTIONS: "{}"},
+            "ownerReferences": owners("ReplicaSet", "set")},
+        "spec": {"nodeName": "pi", "containers": [{"name": "db", "image": "db:16"}]},
+        "status": {"containerStatuses": [
+            {"name": "db", "ready": true, "imageID": "db@sha256:1", "state": {"running": {}}}]},
+    });
+    let web = json!({
+        "metadata": {"labels": {SERVICE: "web"}, "annotations": {POD_OPTIONS: "{}"}},
+        "spec": {"schedulingGates": [{"name": GATE}], "containers": [{"name": "web", "image": "web"}]},
+    });
+    let service =
+        json!({"clusterIP": "None", "publishNotReadyAddresses": true, "selector": {SERVICE: "db"}});
+    let slice = json!({
+        "metadata": {"labels": {crate::endpoints::SERVICE_NAME: "service"}}, "addressType": "IPv4",
+        "endpoints": [{"addresses": ["10.42.0.2"], "targetRef": {"uid": "pod"}}],
+    });
+    let set = json!({"metadata": {"ownerReferences": owners("Deployment", "db")}, "spec": spec});
+
+    let objects = [
+        (
+            "v1",
+            "Namespace",
+            "shop",
+            json!({"metadata": {"labels": {PROJECT: "shop"}}}),
+        ),
+        (
+            "v1",
+            "Node",
+            "pi",
+            json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}}),
+        ),
+        ("apps/v1", "Deployment", "db", json!({"spec": spec})),
+        ("apps/v1", "ReplicaSet", "set", set),
+        ("v1", "Pod", "pod", db),
+        ("v1", "Pod", "web", web),
+        ("v1", "Service", "service", json!({"spec": service})),
+        ("discovery.k8s.io/v1", "EndpointSlice", "slice", slice),
+    ];
+    let objects = objects.map(|(api_version, kind, name, mut fields)| {
+        json_patch::merge(&mut fields, changes.get(name).unwrap_or(&json!({})));
+        object(api_version, kind, name, &fields)
+    });
+    let key = (String::new(), "shop".to_owned());
+    ComposeProjects
+        .reconcile(&ClusterState::of(&objects), &key, Timestamp::UNIX_EPOCH)
+        .actions
+}
+
+fn pod_patch(changes: &Value) -> Value {
+    match reconcile(changes).pop() {
+        Some(Action::StrategicPatch { patch, .. }) => patch,
+        other => panic!("{changes}: {other:?}"),
+    }
+}
+
+/// Null if the record is not written.
+fn written_record(changes: &Value) -> Value {
+    let Some(Action::Patch { patch, .. }) = reconcile(changes).into_iter().next() else {
+        return Value::Null;
+    };
+    serde_json::from_str(patch["metadata"]["annotations"][RECORD].as_str().unwrap()).unwrap()
+}
+
+fn record(container: &str, reference: &str, pinned: &str) -> Value {
+    json!({"images": [{"container": container, "reference": reference, "pinned": pinned}]})
+}
+
+#[test]
+fn conditions_are_judged_on_current_pods() {
+    let state = |state: Value| json!({"pod": {"status": {"containerStatuses": [{"name": "db", "state": state}]}}});
+    let restoring = json!({"annotations": {crate::replacement::STOPPED_FOR: "data"}});
+    for (mut changes, expected) in [
+        (json!({}), "started healthy"),
+        (state(json!({"waiting": {}})), ""),
+        (state(json!({"running": {}})), "started"),
+        (
+            state(json!({"terminated": {"exitCode": 0}})),
+            "started completed",
+        ),
+        (state(json!({"terminated": {"exitCode": 1}})), "started"),
+        (
+            json!({"pod": {"metadata": {"deletionTimestamp": DELETED}}}),
+            "",
+        ),
+        (json!({"pod": {"status": {"phase": "Failed"}}}), ""),
+        (
+            json!({"pi": {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}}),
+            "",
+        ),
+        (json!({"slice": {"endpoints": []}}), ""),
+        (
+            json!({"db": {"spec": {"template": running("db", "db:17")}}}),
+            "",
+        ),
+        (json!({"db": {"metadata": {"uid": "recreated"}}}), ""),
+        (json!({"db": {"metadata": {"name": "other"}}}), ""),
+        (json!({"db": {"spec": {"replicas": 2}}}), ""),
+        (
+            json!({"db": {"spec": {"replicas": 0}}}),
+            "started healthy completed",
+        ),
+        (
+            json!({"db": {"metadata": restoring, "spec": {"replicas": 0}}}),
+            "",
+        ),
+    ] {
+        let mut met = vec!["started", "healthy", "completed"];
+        met.retain(|condition| {
+            let dependency = json!({"deployment": "db", "container": "db", "condition": condition});
+            changes["web"] = annotated(POD_OPTIONS, &json!({"dependsOn": [dependency]}));
+            pod_patch(&changes)["spec"]["schedulingGates"].is_array()
+        });
+        assert_eq!(met.join(" "), expected, "{changes}");
+    }
+}
+
+#[test]
+fn a_pod_that_must_wait_is_told_why_once() {
+    let previous = json!({"metadata": {"deletionTimestamp": DELETED, "labels": {SERVICE: "web"}}, "status": null});
+    for (mut changes, expected) in [
+        (
+            json!({"pod": previous}),
+            Wait::PreviousPod {
+                pod: "pod".into(),
+                node: "pi".into(),
+            },
+        ),
+        (
+            json!({"shop": {"metadata": {"labels": null}}}),
+            Wait::ForeignNamespace,
+        ),
+        (
+            json!({"shop": annotated(RECORD, &json!(1))}),
+            unreadable(RECORD),
+        ),
+    ] {
+        let patch = pod_patch(&changes);
+        assert_eq!(Wait::of(&patch), Some(expected));
+
+        changes["web"] = patch;
+        assert_eq!(reconcile(&changes), []);
+    }
+}
+
+#[test]
+fn the_first_digest_of_a_reference_stays() {
+    let first = record("db", "db:16", "db@sha256:1");
+    let stored =
+        |reference| json!({"shop": annotated(RECORD, &record("db", reference, "db@sha256:0"))});
+    for (changes, expected) in [
+        (json!({}), &first),
+        (
+            json!({"pod": {"metadata": {"deletionTimestamp": DELETED}}}),
+            &first,
+        ),
+        (stored("db:15"), &first),
+        (stored("db:16"), &Value::Null),
+        (json!({"pod": running("db", "db:edited")}), &Value::Null),
+    ] {
+        assert_eq!(&written_record(&changes), expected, "{changes}");
+    }
+}
+
+#[test]
+fn a_new_pod_gets_the_recorded_image() {
+    let stored = annotated(RECORD, &record("web", "web:1", "web@sha256:5"));
+    for (reference, expected) in [
+        ("web:1", "web@sha256:5"),
+        ("web:2", "web:2"),
+        ("web@sha256:6", "web@sha256:6"),
+        ("db:16", "db@sha256:1"),
+    ] {
+        let patch = pod_patch(&json!({"shop": stored, "web": running("web", reference)}));
+        assert_eq!(patch["spec"]["containers"][0]["image"], expected);
+    }
+}
+
+#[test]
+fn a_pinned_project_keeps_its_node_unless_another_is_named() {
+    let pinned = annotated(POD_OPTIONS, &json!({"pinnedBy": "a device"}));
+    let stored = annotated(RECORD, &json!({"node": "old"}));
+    let term =
+        json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["new"]}]});
+    let mut named = pinned.clone();
+    named["spec"]["affinity"]["nodeAffinity"] =
+        json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}});
+
+    for (changes, expected) in [
+        (json!({"web": pinned}), None),
+        (json!({"web": pinned, "pod": pinned}), Some("pi")),
+        (json!({"web": pinned, "shop": stored}), Some("old")),
+        (json!({"web": named, "shop": stored}), None),
+        (json!({"shop": stored}), None),
+    ] {
+        let patch = pod_patch(&changes);
+        assert_eq!(
+            patch["spec"]["nodeSelector"]["kubernetes.io/hostname"].as_str(),
+            expected,
+            "{changes}"
+        );
+    }
+    assert_eq!(
+        written_record(&json!({"pod": pinned, "shop": stored}))["node"],
+        "pi"
+    );
+}
