@@ -8,6 +8,7 @@
 
 pub mod add_ons;
 mod ages;
+pub mod compose;
 pub mod conditions;
 mod jobs;
 pub mod kinds;

@@ -78,6 +78,10 @@ pub fn assess(pod: &Value, _: &Context<'_>, now: i64) -> Assessment {
         _ => {}
     }
 
+    if let Some(assessment) = crate::compose::assess(pod, now) {
+        return assessment;
+    }
+
     let of_containers = containers(pod).filter_map(|container| container.assess(pod, now));
     if let Some(worst) = of_containers.max_by_key(|assessment| assessment.state) {
         return worst;
