@@ -11,6 +11,7 @@ mod applied_manifest;
 pub mod cause;
 pub mod claim_conditions;
 pub mod cluster;
+mod compose;
 mod conditions;
 mod config;
 mod container_exit;

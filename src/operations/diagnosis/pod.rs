@@ -4,10 +4,11 @@ use super::cause::Cause;
 use super::container_exit;
 use super::containers::{Container, Role, all_containers};
 use super::pod_facts::PodFacts;
-use super::{config, deletion, images, pod_failure, readiness, scheduling, storage};
+use super::{compose, config, deletion, images, pod_failure, readiness, scheduling, storage};
 use coracle_client::status_texts::PULL_ADVANCES;
 use coracle_object::json_fields::{boolean, list, present, text};
 use coracle_object_status::assess;
+use coracle_object_status::compose::{has_ended, is_completed};
 use serde_json::Value;
 
 /// The causes, the most immediate first; empty if nothing is wrong.
@@ -23,9 +24,11 @@ pub fn diagnose(facts: &PodFacts) -> Vec<Cause> {
         return failed_pod(facts);
     }
     if text(&facts.pod, "/spec/nodeName").is_empty() {
-        return scheduling::causes(facts);
+        let stranded = compose::stranded_pod(facts);
+        return stranded.map_or_else(|| scheduling::causes(facts), |cause| vec![cause]);
     }
     let mut causes = scheduling::node_problems(facts);
+    causes.extend(compose::stranded_pod(facts));
     let ready = text(facts.condition("Ready"), "/status") == "True";
     if ready && phase == "Running" {
         if assess("Pod", &facts.pod, facts.now).has_failed() {
@@ -61,7 +64,7 @@ fn between_crashes(facts: &PodFacts) -> Option<Cause> {
 }
 
 pub fn finished(facts: &PodFacts) -> bool {
-    text(&facts.pod, "/status/phase") == "Succeeded"
+    text(&facts.pod, "/status/phase") == "Succeeded" || is_completed(&facts.pod)
 }
 
 /// Facts worth knowing that are no problem at present.
@@ -224,10 +227,11 @@ fn container(facts: &PodFacts, part: &Container) -> Option<Cause> {
         };
     }
     let end = part.exit()?;
-    if end["exitCode"] == 0 && part.role == Role::Init {
+    let has_ended = has_ended(&facts.pod, part.status);
+    if end["exitCode"] == 0 && (part.role == Role::Init || has_ended) {
         return None;
     }
-    let after = if restarts(facts, part, end) {
+    let after = if !has_ended && restarts(facts, part, end) {
         container_exit::AfterExit::Restarts
     } else {
         container_exit::AfterExit::Stopped
@@ -258,7 +262,10 @@ fn waiting(facts: &PodFacts, part: &Container, reason: &str, message: &str) -> O
         | "InvalidImageName"
         | "ImageInspectError"
         | "RegistryUnavailable"
-        | "SignatureValidationFailed" => Some(images::cause(facts, part, reason, message)),
+        | "SignatureValidationFailed" => {
+            let cause = images::cause(facts, part, reason, message);
+            Some(compose::with_recorded_image(facts, part, cause))
+        }
         "CreateContainerConfigError" => Some(config::cause(facts, part, message)),
         "CrashLoopBackOff" => Some(container_exit::crash_loop(facts, part)),
         "PostStartHookError" => Some(readiness::post_start_failure(facts, part, message)),

@@ -33,6 +33,9 @@ pub fn causes(facts: &PodFacts) -> Vec<Cause> {
     if text(scheduled, "/reason") == "SchedulingGated"
         || present(&facts.pod, "/spec/schedulingGates/0")
     {
+        if let Some(cause) = super::compose::waiting(facts) {
+            return vec![cause];
+        }
         let gates: Vec<&str> = list(&facts.pod, "/spec/schedulingGates")
             .iter()
             .map(|gate| text(gate, "/name"))

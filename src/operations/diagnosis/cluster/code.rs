@@ -79,6 +79,16 @@ coracle_node_health::codes! {
     /// - Fix: Delete or scale down the objects that the message names, or give the servers more memory.
     /// - Section: Cluster
     ClusterFull,
+    /// A Compose project has data, but no services.
+    /// - Severity: watch
+    /// - Fix: Start it again under its name, or delete the data with `coracle compose -p NAME down -v`.
+    /// - Section: Volumes
+    ComposeClaimAbandoned,
+    /// A Compose project uses a path or device of a node that cannot run it now, so it does not fail over.
+    /// - Severity: watch
+    /// - Fix: Bring the node back, or provide the path on another node and run `coracle compose up --node NODE`.
+    /// - Section: Workloads
+    ComposeProjectPinned,
     /// A container was killed for its memory in the last hour, and runs again.
     /// - Severity: watch
     /// - Fix: Raise its memory limit, or find the leak.

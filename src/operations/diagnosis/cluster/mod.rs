@@ -5,6 +5,7 @@ mod backups;
 mod capacity;
 mod code;
 mod collect;
+mod compose;
 mod consequences;
 mod contention;
 pub mod daily_hours;

@@ -272,6 +272,7 @@ fn prerequisites(facts: &PodFacts) -> Vec<ObjectName> {
         .collect();
 
     if text(&facts.pod, "/spec/nodeName").is_empty() {
+        objects.extend(crate::compose::prerequisite(facts));
         let selected = text(&facts.pod, "/spec/nodeSelector/kubernetes.io~1hostname");
         let nodes = claims
             .flat_map(|claim| &claim.volume_nodes)

@@ -1,4 +1,5 @@
 //! Table tests: facts and the words that the report must contain.
+mod compose;
 mod config;
 mod container_exit;
 mod failed;

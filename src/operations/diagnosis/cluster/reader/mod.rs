@@ -3,6 +3,7 @@
 mod custom_kinds;
 mod workloads;
 
+use crate::cluster::compose::Projects;
 use crate::cluster::objects::{
     claim_problem, controller, failure, is_ignored, is_temporary, name_of, progress, scale_target,
 };
@@ -85,6 +86,7 @@ pub async fn read_objects(
         uptime_seconds,
         problems: Vec::new(),
         pods: None,
+        projects: None,
         jobs: BTreeMap::new(),
         owned: BTreeMap::new(),
         ignored: BTreeSet::new(),
@@ -139,6 +141,8 @@ struct Reader<'a> {
     problems: Vec<Problem>,
     /// `None` until all pods are read.
     pods: Option<PodSurvey>,
+    /// `None` until all workloads are read.
+    projects: Option<Projects>,
     /// By their owner, without their templates.
     jobs: BTreeMap<ObjectName, Vec<Value>>,
     /// The objects that are not current, by their owner.
@@ -314,6 +318,7 @@ impl Reader<'_> {
     async fn storage(&mut self, nodes: &[Value], volumes: &mut VolumeStates) {
         let now = self.now;
         let mut filled = replacements::FilledClaims::default();
+        let projects = self.projects.take();
         let mut classes = Vec::new();
         if self
             .read("/apis/storage.k8s.io/v1/storageclasses", &mut |class| {
@@ -323,6 +328,11 @@ impl Reader<'_> {
         {
             let mut visit = |claim: &Value, problems: &mut Vec<Problem>| {
                 filled.add(claim);
+                problems.extend(
+                    projects
+                        .as_ref()
+                        .and_then(|projects| projects.abandoned(claim)),
+                );
                 problems.extend(claim_conditions::problems(claim));
                 let abandoned = replacements::abandoned_problem(claim);
                 problems.extend(abandoned.or_else(|| claim_problem(claim.clone(), &classes, now)));

@@ -4,6 +4,7 @@ use super::{Reader, owner_of};
 use crate::cluster::backups::{
     self, backup_problems, explain_failed_job, is_explained_by_schedule,
 };
+use crate::cluster::compose::Projects;
 use crate::cluster::failed_jobs::failed_jobs;
 use crate::cluster::objects::{controller, inactive_problem, is_ignored, name_of};
 use crate::cluster::references::References;
@@ -44,6 +45,7 @@ impl Reader<'_> {
         let now = self.now;
         let mut routing = Routing::default();
         let mut references = References::default();
+        let mut projects = Projects::default();
         let mut is_complete = self
             .read("/api/v1/services", &mut |service| {
                 routing.add_service(&service);
@@ -54,6 +56,7 @@ impl Reader<'_> {
         let mut ignored = Vec::new();
         let mut take = |pod: Value| {
             routing.add_pod(&pod);
+            projects.add_pod(&pod, nodes);
             survey.add(&pod, now);
             if is_ignored(&pod) {
                 ignored.push(name_of("Pod", &pod));
@@ -72,6 +75,7 @@ impl Reader<'_> {
         for [api_version, plural, kind] in WORKLOADS {
             let mut visit = |workload: &Value, problems: &mut Vec<Problem>| {
                 routing.add_workload(kind, workload);
+                projects.add_workload(kind, workload);
                 if !is_ignored(workload) {
                     references.add(kind, workload, now);
                 }
@@ -95,6 +99,9 @@ impl Reader<'_> {
                 .assess_all(&Resource::new(api_version, plural, kind), &mut visit)
                 .await;
         }
+
+        self.problems.extend(projects.stranded());
+        self.projects = is_complete.then_some(projects);
 
         self.judge_jobs(jobs, &schedules);
         self.problems

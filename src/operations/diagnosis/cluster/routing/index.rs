@@ -6,6 +6,7 @@ use crate::cluster::ObjectName;
 use crate::cluster::objects::{is_ignored, name_of, workload_of};
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{boolean, integer, list, present, text};
+use coracle_object_status::compose::is_completed;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,6 +21,8 @@ pub struct Routing {
     pub(super) labels: BTreeMap<String, BTreeSet<Arc<Labels>>>,
     /// The Services that give the pods of StatefulSets their names.
     pub(super) governing: BTreeSet<ObjectName>,
+    /// Compose services with a pod that has ended well, which gets no traffic.
+    completed: BTreeSet<ObjectName>,
     /// By the first label of their selectors: `NAMESPACE/KEY=VALUE`.
     by_label: BTreeMap<String, Vec<ObjectName>>,
 }
@@ -124,6 +127,10 @@ impl Routing {
         if matches!(text(pod, "/status/phase"), "Succeeded" | "Failed") {
             return;
         }
+        if is_completed(pod) {
+            self.completed.insert(workload_of(pod));
+            return;
+        }
         let namespace = text(pod, "/metadata/namespace");
         let labels = self.intern(namespace, labels_at(pod, "/metadata/labels"));
         if present(pod, "/metadata/deletionTimestamp") {
@@ -145,7 +152,7 @@ impl Routing {
 
     pub fn add_workload(&mut self, kind: &str, workload: &Value) {
         let name = name_of(kind, workload);
-        let wants_pods = integer(workload, "/spec/replicas") > 0
+        let wants_pods = integer(workload, "/spec/replicas") > 0 && !self.completed.contains(&name)
             || integer(workload, "/status/desiredNumberScheduled") > 0;
         if kind == "StatefulSet" && wants_pods {
             self.governing.insert(ObjectName::new(
