@@ -63,7 +63,7 @@ pub async fn run(args: ImageArgs, client: ClientArgs) -> Outcome {
     let session = client.connect()?;
     let here = coracle_node::name_of(&client.data_dir);
     let node = node(&session.client, args.node, here).await?;
-    let images = format!("/api/v1/nodes/{}/proxy/images", encode_segment(&node));
+    let images = path(&node);
     match args.verb {
         ImageVerb::Ls { no_trunc } => list(&session, &images, no_trunc).await,
         ImageVerb::Rm { references } => remove(&session, &images, references).await,
@@ -77,7 +77,17 @@ pub async fn run(args: ImageArgs, client: ClientArgs) -> Outcome {
                 None => None,
                 Some(username) => Some(json!({"username": username, "password": read_password()?})),
             };
-            pull(&session, &images, references, credentials).await
+            for reference in &references {
+                pull_one(
+                    &session,
+                    &images,
+                    reference,
+                    Purpose::Fetch,
+                    credentials.as_ref(),
+                )
+                .await?;
+            }
+            Ok(ExitCode::SUCCESS)
         }
     }
 }
@@ -129,10 +139,23 @@ fn read_password() -> Result<String, anyhow::Error> {
     Ok(password)
 }
 
-async fn list(session: &Session, images: &str, full_ids: bool) -> Outcome {
+/// The route of a node's images.
+pub(super) fn path(node: &str) -> String {
+    format!("/api/v1/nodes/{}/proxy/images", encode_segment(node))
+}
+
+pub(super) async fn fetch_all(
+    session: &Session,
+    images: &str,
+) -> Result<Vec<Image>, anyhow::Error> {
     let answer = read_value(get(&session.client, images, &[], "application/json").await?).await?;
     let images: Vec<Image> = serde_json::from_value(answer)
         .map_err(|cause| ClientError::Decode(format!("the list of images: {cause}")))?;
+    Ok(images)
+}
+
+async fn list(session: &Session, images: &str, full_ids: bool) -> Outcome {
+    let images = fetch_all(session, images).await?;
     let header = ["IMAGE", "TAG", "IMAGE ID", "SIZE"].map(str::to_owned);
     let mut lines: Vec<_> = images
         .iter()
@@ -200,27 +223,32 @@ async fn remove(session: &Session, images: &str, references: Vec<String>) -> Out
     Ok(ExitCode::SUCCESS)
 }
 
-async fn pull(
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Without a registry, another node's image of that name will do.
+    Fetch,
+    /// Without a registry, only an imported image will do.
+    Update,
+}
+
+pub(super) async fn pull_one(
     session: &Session,
     images: &str,
-    references: Vec<String>,
-    credentials: Option<Value>,
-) -> Outcome {
-    for reference in references {
-        let query = [("reference", reference.clone())];
-        let body = match &credentials {
-            None => Body::empty(),
-            Some(credentials) => Body::from(credentials.to_string()),
-        };
-        let headers = [(header::CONTENT_TYPE, "application/json")];
-        let path = format!("{images}/pull");
-        let request = request(Method::POST, &path, &query, &headers, body)?;
-        let response = session.client.request(request).await?;
-        progress::follow(Lines::new(response.into_body()))
-            .await
-            .with_context(|| reference.clone())?;
-    }
-    Ok(ExitCode::SUCCESS)
+    reference: &str,
+    purpose: Purpose,
+    credentials: Option<&Value>,
+) -> Result<(), anyhow::Error> {
+    let mut query = vec![("reference", reference.to_owned())];
+    query.extend((purpose == Purpose::Update).then(|| ("update", "true".to_owned())));
+    let body = credentials.map_or_else(Body::empty, |login| Body::from(login.to_string()));
+    let headers = [(header::CONTENT_TYPE, "application/json")];
+    let path = format!("{images}/pull");
+
+    let request = request(Method::POST, &path, &query, &headers, body)?;
+    let response = session.client.request(request).await?;
+    progress::follow(Lines::new(response.into_body()))
+        .await
+        .with_context(|| reference.to_owned())
 }
 
 async fn import(session: &Session, images: &str, archives: Vec<PathBuf>) -> Outcome {
