@@ -10,6 +10,7 @@
 
 mod actors;
 mod api_server;
+mod compose;
 mod converge;
 mod convergence;
 mod manifests;
