@@ -109,6 +109,9 @@ pub struct ContainerOptions {
     /// Without a readiness probe, the image's `HEALTHCHECK` is one, with these changes.
     #[serde(skip_serializing_if = "is_default")]
     pub image_health_check: Option<HealthCheckTiming>,
+    /// For this long after the start, `coracle compose` does not count failed health checks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub start_period_seconds: u32,
     /// By Docker's name, such as `nofile`.
     #[serde(skip_serializing_if = "is_default")]
     pub ulimits: BTreeMap<String, Ulimit>,
