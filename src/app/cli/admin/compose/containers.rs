@@ -1,0 +1,311 @@
+//! Reads Deployments and pods as Docker's services and containers.
+
+use super::deployed::{annotation, label, name_of};
+use crate::admin::volume::job::is_terminating;
+use anyhow::Context;
+use coracle_client::status_texts::PULL_ADVANCES;
+use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
+use coracle_object::time::unix_seconds;
+use coracle_records::compose::{HealthCheckTiming, POD_OPTIONS, PodOptions, SERVICE};
+use coracle_records::compose_state::Wait;
+use serde_json::Value;
+
+/// Docker's defaults stand in for the `HEALTHCHECK` of an image, which only the node knows.
+const HEALTH_INTERVAL_SECONDS: i32 = 30;
+const HEALTH_RETRIES: i32 = 3;
+
+/// A Deployment. It has several services if they share a network namespace.
+pub struct Workload {
+    pub deployment: Value,
+    pub options: PodOptions,
+    /// Oldest first, with those that are terminating.
+    pub pods: Vec<Value>,
+    pub containers: Vec<Container>,
+}
+
+impl Workload {
+    /// `pods`: those of the whole project.
+    pub fn new(deployment: Value, pods: &[Value]) -> Result<Workload, anyhow::Error> {
+        let name = name_of(&deployment);
+        let options = annotation(deployment.field(["spec", "template"]), POD_OPTIONS);
+        let options = PodOptions::parse(options.unwrap_or("{}"))
+            .with_context(|| format!("cannot read {POD_OPTIONS} of Deployment {name}"))?;
+
+        // Evicted pods stay for a while beside their successors.
+        let is_own = |pod: &&Value| {
+            label(pod, SERVICE) == name
+                && !matches!(text(pod, "/status/phase"), "Failed" | "Succeeded")
+        };
+        let mut pods: Vec<Value> = pods.iter().filter(is_own).cloned().collect();
+        pods.sort_by_key(|pod| {
+            (
+                is_terminating(pod),
+                unix_seconds(text(pod, "/metadata/creationTimestamp")),
+            )
+        });
+
+        let mut workload = Workload {
+            deployment,
+            options,
+            pods,
+            containers: Vec::new(),
+        };
+        workload.containers = workload.read_containers();
+        Ok(workload)
+    }
+
+    /// Without pods, the template stands for one.
+    fn read_containers(&self) -> Vec<Container> {
+        let template = self.deployment.field(["spec", "template"]);
+        let stand_in = self.pods.is_empty().then_some(template);
+        let is_stopped = self.pods.is_empty() && self.replicas() == 0;
+
+        let mut containers = Vec::new();
+        for (index, pod) in (1..).zip(self.pods.iter().chain(stand_in)) {
+            for (name, options) in &self.options.containers {
+                let find = |pod: &Value, lists: [&str; 2]| {
+                    let mut all = lists.into_iter().flat_map(|pointer| list(pod, pointer));
+                    all.find(|entry| text(entry, "/name") == name)
+                        .cloned()
+                        .unwrap_or_default()
+                };
+                let status = find(
+                    pod,
+                    ["/status/containerStatuses", "/status/initContainerStatuses"],
+                );
+                containers.push(Container {
+                    service: options.service.clone(),
+                    index,
+                    name: name.clone(),
+                    pod: pod.clone(),
+                    spec: find(template, ["/spec/containers", "/spec/initContainers"]),
+                    state: if is_stopped {
+                        State::Stopped
+                    } else {
+                        State::of(pod, &status)
+                    },
+                    status,
+                    image_health_check: options.image_health_check.clone().unwrap_or_default(),
+                    start_period_seconds: options.start_period_seconds.into(),
+                });
+            }
+        }
+        containers
+    }
+
+    pub fn name(&self) -> &str {
+        name_of(&self.deployment)
+    }
+
+    pub fn services(&self) -> impl Iterator<Item = &String> {
+        self.options
+            .containers
+            .values()
+            .map(|container| &container.service)
+    }
+
+    /// The services, for messages.
+    pub fn title(&self) -> String {
+        self.services().cloned().collect::<Vec<_>>().join(", ")
+    }
+
+    pub fn replicas(&self) -> i64 {
+        integer(&self.deployment, "/spec/replicas")
+    }
+
+    pub fn is_observed(&self) -> bool {
+        integer(&self.deployment, "/status/observedGeneration")
+            >= integer(&self.deployment, "/metadata/generation")
+    }
+
+    /// Whether it has exactly the pods of its current template.
+    pub fn is_rolled_out(&self) -> bool {
+        let counts = ["/status/replicas", "/status/updatedReplicas"]
+            .map(|pointer| integer(&self.deployment, pointer));
+        self.is_observed()
+            && counts == [self.replicas(); 2]
+            && self.pods.len() as i64 == self.replicas()
+            && !self.pods.iter().any(is_terminating)
+    }
+
+    /// The names of the Deployments that it waits for.
+    pub fn dependencies(&self) -> impl Iterator<Item = &str> {
+        self.options
+            .depends_on
+            .iter()
+            .map(|dependency| dependency.deployment.as_str())
+    }
+}
+
+/// Groups workloads in the order of stopping: each comes before its dependencies.
+pub fn dependants_first<'a>(
+    workloads: impl IntoIterator<Item = &'a Workload>,
+) -> Vec<Vec<&'a Workload>> {
+    let mut rest: Vec<&Workload> = workloads.into_iter().collect();
+    let mut waves = Vec::new();
+    while !rest.is_empty() {
+        let (needed, free): (Vec<&Workload>, Vec<&Workload>) = rest.iter().partition(|workload| {
+            rest.iter()
+                .any(|other| other.dependencies().any(|name| name == workload.name()))
+        });
+        // Services from different versions of a file can form a cycle.
+        if free.is_empty() {
+            waves.push(needed);
+            break;
+        }
+        waves.push(free);
+        rest = needed;
+    }
+    waves
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    /// Its pod still has the scheduling gate.
+    Waiting,
+    Starting,
+    /// Its image, its settings or its program keep it from starting.
+    Blocked,
+    Running,
+    Restarting(i64),
+    Exited(i64),
+    Stopping,
+    Stopped,
+}
+
+impl State {
+    fn of(pod: &Value, status: &Value) -> State {
+        let last_exit = integer(status, "/lastState/terminated/exitCode");
+        match text(status, "/state/waiting/reason") {
+            _ if is_terminating(pod) => State::Stopping,
+            _ if !list(pod, "/spec/schedulingGates").is_empty() => State::Waiting,
+            _ if present(status, "/state/running") => State::Running,
+            _ if present(status, "/state/terminated") => {
+                State::Exited(integer(status, "/state/terminated/exitCode"))
+            }
+            "" | "ContainerCreating" | "PodInitializing" => State::Starting,
+            "CrashLoopBackOff" if text(status, "/lastState/terminated/reason") != "StartError" => {
+                State::Restarting(last_exit)
+            }
+            _ => State::Blocked,
+        }
+    }
+
+    pub fn has_started(self) -> bool {
+        matches!(
+            self,
+            State::Running | State::Restarting(_) | State::Exited(_)
+        )
+    }
+
+    /// Only a new pod starts it without delay.
+    pub fn is_stuck(self) -> bool {
+        matches!(
+            self,
+            State::Exited(_) | State::Blocked | State::Restarting(_)
+        )
+    }
+
+    pub fn has_ended(self) -> bool {
+        matches!(self, State::Exited(_) | State::Stopped)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Health {
+    Starting,
+    Healthy,
+    Unhealthy,
+}
+
+#[derive(Clone)]
+pub struct Container {
+    pub service: String,
+    /// The number of the replica, from 1.
+    pub index: usize,
+    /// Its name in the pod.
+    pub name: String,
+    pub pod: Value,
+    /// From the template, which has the image as the file names it.
+    pub spec: Value,
+    pub status: Value,
+    pub state: State,
+    image_health_check: HealthCheckTiming,
+    start_period_seconds: i64,
+}
+
+impl Container {
+    /// Such as `web-1`.
+    pub fn title(&self) -> String {
+        format!("{}-{}", self.service, self.index)
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.state == State::Running && boolean(&self.status, "/ready")
+    }
+
+    pub fn restarts(&self) -> i64 {
+        integer(&self.status, "/restartCount")
+    }
+
+    pub fn running_seconds(&self, now: i64) -> i64 {
+        unix_seconds(text(&self.status, "/state/running/startedAt"))
+            .map_or(0, |start| (now - start).max(0))
+    }
+
+    /// `None`: it does not run, or is not known to have a health check.
+    pub fn health(&self, now: i64) -> Option<Health> {
+        let probe = self.spec.field("readinessProbe");
+        if self.state != State::Running {
+            return None;
+        }
+        if self.is_ready() {
+            return probe.is_object().then_some(Health::Healthy);
+        }
+
+        let timing = &self.image_health_check;
+        let setting =
+            |name: &str, default: i32| probe.field(name).as_i64().unwrap_or(default.into());
+        let interval = setting(
+            "periodSeconds",
+            timing.period_seconds.unwrap_or(HEALTH_INTERVAL_SECONDS),
+        );
+        let retries = setting(
+            "failureThreshold",
+            timing.failure_threshold.unwrap_or(HEALTH_RETRIES),
+        );
+        let is_overdue =
+            self.running_seconds(now) > self.start_period_seconds + interval * (retries + 1);
+        Some(if is_overdue {
+            Health::Unhealthy
+        } else {
+            Health::Starting
+        })
+    }
+
+    /// The state in words.
+    pub fn describe(&self, now: i64) -> String {
+        match (self.state, self.health(now)) {
+            (State::Waiting, _) => Wait::of(&self.pod)
+                .map_or_else(|| "Created".to_owned(), |wait| format!("Created, {wait}")),
+            (State::Starting, _)
+                if text(&self.status, "/state/waiting/message") == PULL_ADVANCES =>
+            {
+                "Pulling".to_owned()
+            }
+            (State::Starting, _) => "Starting".to_owned(),
+            (State::Blocked, _) => format!(
+                "Cannot start ({})",
+                text(&self.status, "/state/waiting/reason")
+            ),
+            (State::Running, None) => "Up".to_owned(),
+            (State::Running, Some(Health::Starting)) => "Up (health: starting)".to_owned(),
+            (State::Running, Some(Health::Healthy)) => "Up (healthy)".to_owned(),
+            (State::Running, Some(Health::Unhealthy)) => "Up (unhealthy)".to_owned(),
+            (State::Restarting(code), _) => format!("Restarting ({code})"),
+            (State::Exited(code), _) => format!("Exited ({code})"),
+            (State::Stopping, _) => "Stopping".to_owned(),
+            (State::Stopped, _) => "Stopped".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! A project as the cluster has it.
+
+use super::containers::{Container, Workload};
+use super::context::is_declared;
+use crate::admin::volume::job::{
+    DEPLOYMENT, Kind, Objects, POD, POLL, SECRET, if_present, is_terminating,
+};
+use anyhow::{Context, bail, ensure};
+use coracle_client::{ClientError, PatchType, object_path};
+use coracle_compose::{Project, names};
+use coracle_controllers::replacement::STOPPED_FOR;
+use coracle_diagnosis::gather::fetch;
+use coracle_kubectl::connect::{ClientArgs, Session};
+use coracle_manifests::manifest::RELEASE;
+use coracle_manifests::objects::ORIGIN;
+use coracle_object::json_fields::{Fields, text};
+use coracle_records::compose::PROJECT;
+use coracle_records::compose_state::{ProjectRecord, RECORD};
+use http::Method;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+pub const SERVICES: Kind = Kind("", "services");
+/// The kinds of a project besides its Namespace, claim and Deployments.
+const SUPPORTING_KINDS: [(&str, Kind); 3] = [
+    ("Service", SERVICES),
+    ("Secret", SECRET),
+    (
+        "NetworkPolicy",
+        Kind("networking.k8s.io", "networkpolicies"),
+    ),
+];
+/// An election or a server's restart must not end a command that waits.
+pub const OUTAGE_MAX: Duration = Duration::from_secs(30);
+
+pub struct Deployed {
+    pub name: String,
+    /// Its namespace is the project's.
+    pub session: Session,
+    /// It may belong to somebody else.
+    pub namespace: Option<Value>,
+    /// The Compose file, if the name came from one.
+    pub file: Option<Project>,
+}
+
+impl Deployed {
+    pub async fn find(client: &ClientArgs, name: &str) -> Result<Deployed, anyhow::Error> {
+        // The name becomes part of label selectors.
+        let is_allowed = |letter| matches!(letter, 'a'..='z' | '0'..='9' | '-' | '_');
+        ensure!(
+            !name.is_empty() && name.chars().all(is_allowed),
+            "invalid project name {name:?}: use lowercase letters, digits, `-` and `_`"
+        );
+
+        let session = Session {
+            namespace: names::namespace(name),
+            ..client.connect()?
+        };
+        let mut deployed = Deployed {
+            name: name.to_owned(),
+            session,
+            namespace: None,
+            file: None,
+        };
+        deployed.namespace = deployed.read_namespace().await?;
+        Ok(deployed)
+    }
+
+    pub fn objects(&self) -> Objects<'_> {
+        Objects(&self.session)
+    }
+
+    pub fn owns(&self, object: &Value) -> bool {
+        label(object, PROJECT) == self.name
+    }
+
+    /// The node on which the project last ran with paths or devices of the host.
+    pub fn pinned_node(&self) -> Result<Option<String>, anyhow::Error> {
+        let text = self
+            .namespace
+            .as_ref()
+            .and_then(|namespace| annotation(namespace, RECORD));
+        let record = ProjectRecord::parse(text).with_context(|| {
+            format!(
+                "cannot read {RECORD} of namespace {}",
+                self.session.namespace
+            )
+        })?;
+        Ok(record.node)
+    }
+
+    pub fn namespace_path(&self) -> String {
+        object_path(
+            "",
+            "v1",
+            "namespaces",
+            None,
+            Some(&self.session.namespace),
+            None,
+        )
+    }
+
+    pub async fn read_namespace(&self) -> Result<Option<Value>, ClientError> {
+        if_present(fetch(&self.session.client, &self.namespace_path(), &[]).await)
+    }
+
+    pub async fn annotate_namespace(
+        &self,
+        key: &str,
+        value: Option<String>,
+    ) -> Result<(), ClientError> {
+        let patch = json!({"metadata": {"annotations": {key: value}}});
+        let content = Some((PatchType::Merge.content_type(), &patch));
+        let client = &self.session.client;
+        client
+            .send_value(Method::PATCH, &self.namespace_path(), content)
+            .await
+            .map(drop)
+    }
+
+    /// The project's objects of a kind.
+    pub async fn list(&self, kind: Kind) -> Result<Vec<Value>, ClientError> {
+        let selector = format!("{PROJECT}={}", self.name);
+        let began = Instant::now();
+        loop {
+            match self.objects().list(kind, &selector).await {
+                Err(error)
+                    if error.code().is_none_or(|code| code >= 500)
+                        && began.elapsed() < OUTAGE_MAX =>
+                {
+                    tokio::time::sleep(POLL).await
+                }
+                result => return result,
+            }
+        }
+    }
+
+    pub async fn workloads(&self) -> Result<Vec<Workload>, anyhow::Error> {
+        // In this order, the pods are at least as new as the status that counts them.
+        let deployments = self.list(DEPLOYMENT).await?;
+        let pods = self.list(POD).await?;
+        deployments
+            .into_iter()
+            .map(|deployment| Workload::new(deployment, &pods))
+            .collect()
+    }
+
+    /// The workloads of these services, or else all. Fails for a name that neither the cluster nor the file knows.
+    pub async fn select(&self, services: &[String]) -> Result<Vec<Workload>, anyhow::Error> {
+        let mut workloads = self.workloads().await?;
+        for service in services {
+            let is_deployed = workloads
+                .iter()
+                .flat_map(Workload::services)
+                .any(|name| name == service);
+            let is_in_file = self
+                .file
+                .as_ref()
+                .is_some_and(|file| is_declared(file, service));
+            ensure!(
+                is_deployed || is_in_file,
+                "no such service in project {}: {service}",
+                self.name
+            );
+        }
+
+        workloads.retain(|workload| workload.services().any(|name| is_selected(services, name)));
+        Ok(workloads)
+    }
+
+    /// The containers of these services, or else all.
+    pub async fn containers(&self, services: &[String]) -> Result<Vec<Container>, anyhow::Error> {
+        let workloads = self.select(services).await?;
+        let all = workloads
+            .into_iter()
+            .flat_map(|workload| workload.containers);
+        Ok(all
+            .filter(|container| is_selected(services, &container.service))
+            .collect())
+    }
+
+    /// Refuses a foreign namespace, and a project that something else manages.
+    pub async fn ensure_changeable(&self) -> Result<(), anyhow::Error> {
+        let Some(namespace) = &self.namespace else {
+            return Ok(());
+        };
+        let name = &self.name;
+        ensure!(
+            self.owns(namespace),
+            "namespace {} does not belong to project {name}: choose another name with -p",
+            name_of(namespace)
+        );
+        ensure!(
+            !is_terminating(namespace),
+            "project {name} is being deleted: try again when namespace {} is gone",
+            name_of(namespace)
+        );
+
+        // Namespace and claim keep their origin after their file is removed, so only the Deployments count.
+        for deployment in self.list(DEPLOYMENT).await? {
+            match annotation(&deployment, ORIGIN) {
+                None => {}
+                Some(RELEASE) => {
+                    bail!("project {name} belongs to a release: publish a new release to change it")
+                }
+                Some(entry) => bail!(
+                    "project {name} comes from {entry} in the manifests folder: change or remove it there"
+                ),
+            }
+            if let Some(claim) = annotation(&deployment, STOPPED_FOR) {
+                bail!(
+                    "the data of project {name} is being copied: wait for that, or run `{}`",
+                    self.session.command(&format!("volume cancel {claim}"))
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes Services, Secrets and NetworkPolicies. `is_unused` gets the kind and the object.
+    pub async fn prune(&self, is_unused: impl Fn(&str, &Value) -> bool) -> Result<(), ClientError> {
+        for (kind_name, kind) in SUPPORTING_KINDS {
+            for object in self.list(kind).await? {
+                if is_unused(kind_name, &object) {
+                    self.objects().discard(kind, name_of(&object)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A command that names no services means all.
+pub fn is_selected(services: &[String], service: &String) -> bool {
+    services.is_empty() || services.contains(service)
+}
+
+pub fn name_of(object: &Value) -> &str {
+    text(object, "/metadata/name")
+}
+
+pub fn label<'a>(object: &'a Value, key: &str) -> &'a str {
+    object
+        .field(["metadata", "labels", key])
+        .as_str()
+        .unwrap_or_default()
+}
+
+pub fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
+    object.field(["metadata", "annotations", key]).as_str()
+}
