@@ -1,0 +1,110 @@
+//! `coracle compose config`: prints the merged file, or the objects that it becomes.
+
+use super::context::{Context, names_in, warn};
+use super::options::{Remembered, TranslateArgs};
+use coracle_compose::translate::translate;
+use coracle_compose::{Disk, Project};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::print::{document, output};
+use coracle_object::json_fields::Fields;
+use serde_json::json;
+use std::process::ExitCode;
+
+#[derive(Debug, clap::Args)]
+pub struct ConfigArgs {
+    /// Only these services and their dependencies.
+    #[arg(value_name = "SERVICE")]
+    selected: Vec<String>,
+    /// Format of the file or the objects.
+    #[arg(long, default_value = "yaml", conflicts_with = "names")]
+    format: Format,
+    /// Only check the file. With --objects, also check that Coracle can run it.
+    #[arg(short, long)]
+    quiet: bool,
+    /// List the services.
+    #[arg(long, group = "names")]
+    services: bool,
+    /// List the volumes.
+    #[arg(long, group = "names")]
+    volumes: bool,
+    /// List the networks.
+    #[arg(long, group = "names")]
+    networks: bool,
+    /// List the images.
+    #[arg(long, group = "names")]
+    images: bool,
+    /// List the profiles.
+    #[arg(long, group = "names")]
+    profiles: bool,
+    /// Print the Kubernetes objects, Secrets included. The flags of an earlier `up` do not apply.
+    #[arg(long, conflicts_with = "names")]
+    objects: bool,
+    #[command(flatten)]
+    translate: TranslateArgs,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Format {
+    Yaml,
+    Json,
+}
+
+pub fn run(args: &ConfigArgs, context: &Context) -> Outcome {
+    anyhow::ensure!(
+        args.objects || args.translate == TranslateArgs::default(),
+        "--replicated, --node, --claim-path, --host-path and --without need --objects"
+    );
+
+    let project = context.load(&args.selected)?;
+    let text = match (names(args, &project), args.format) {
+        _ if args.objects => objects(args, &project)?,
+        (Some(names), _) => names.into_iter().map(|name| name + "\n").collect(),
+        (None, Format::Yaml) => project.to_yaml(),
+        (None, Format::Json) => project.to_json(),
+    };
+
+    if !args.quiet {
+        output::write_bytes(text.as_bytes());
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn names(args: &ConfigArgs, project: &Project) -> Option<Vec<String>> {
+    let image = |service: String| match project
+        .model
+        .field(["services", &service, "image"])
+        .as_str()
+    {
+        Some(image) => image.to_owned(),
+        None => format!("{}-{service}", project.name),
+    };
+    match args {
+        ConfigArgs { services: true, .. } => Some(names_in(project, "services")),
+        ConfigArgs { volumes: true, .. } => Some(names_in(project, "volumes")),
+        ConfigArgs { networks: true, .. } => Some(names_in(project, "networks")),
+        ConfigArgs { images: true, .. } => Some(
+            names_in(project, "services")
+                .into_iter()
+                .map(image)
+                .collect(),
+        ),
+        ConfigArgs { profiles: true, .. } => Some(project.profiles()),
+        _ => None,
+    }
+}
+
+fn objects(args: &ConfigArgs, project: &Project) -> Result<String, anyhow::Error> {
+    let flags = Remembered::default().with(&args.translate, &project.directory);
+    let translation = translate(project, &flags.options(&args.translate), &Disk)?;
+    warn(&translation.warnings);
+
+    match args.format {
+        Format::Json => document::json(
+            &json!({"apiVersion": "v1", "kind": "List", "items": translation.objects}),
+        ),
+        Format::Yaml => {
+            let documents = translation.objects.iter().map(document::yaml);
+            Ok(documents.collect::<Result<Vec<_>, _>>()?.join("---\n"))
+        }
+    }
+}
