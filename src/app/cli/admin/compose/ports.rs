@@ -1,0 +1,160 @@
+//! The addresses at which a project's ports are published.
+
+use super::containers::{Container, State};
+use super::deployed::{Deployed, SERVICES, label, name_of};
+use crate::admin::volume::job::POLL;
+use coracle_diagnosis::cluster::{Code, ObjectName, routing_problems};
+use coracle_object::json_fields::{boolean, integer, list, text};
+use coracle_records::compose::SERVICE;
+use serde_json::Value;
+use std::fmt;
+use std::time::{Duration, Instant};
+
+/// Until then, a warning about the Service may be from before this command.
+const ASSIGNMENT_GRACE: Duration = Duration::from_secs(3);
+
+/// The fields are those of `docker compose ps --format json`.
+#[derive(serde::Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Publisher {
+    #[serde(rename = "URL")]
+    address: String,
+    target_port: i64,
+    published_port: i64,
+    protocol: String,
+}
+
+impl fmt::Display for Publisher {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.address.as_str() {
+            "" => formatter.write_str("<pending>")?,
+            address if address.contains(':') => write!(formatter, "[{address}]")?,
+            address => formatter.write_str(address)?,
+        }
+        write!(
+            formatter,
+            ":{}->{}/{}",
+            self.published_port, self.target_port, self.protocol
+        )
+    }
+}
+
+/// `services`: the project's Services.
+pub fn publishers(container: &Container, services: &[Value]) -> Vec<Publisher> {
+    if container.state.has_ended() {
+        return Vec::new();
+    }
+    let node_address = text(&container.pod, "/status/hostIP");
+    let publisher = |address: &str, port: &Value, published, target| Publisher {
+        address: address.to_owned(),
+        target_port: integer(port, target),
+        published_port: integer(port, published),
+        protocol: text(port, "/protocol").to_lowercase(),
+    };
+
+    let mut found = Vec::new();
+    for port in list(&container.spec, "/ports") {
+        let address = Some(text(port, "/hostIP")).filter(|address| !address.is_empty());
+        found.push(publisher(
+            address.unwrap_or(node_address),
+            port,
+            "/hostPort",
+            "/containerPort",
+        ));
+    }
+
+    for service in services
+        .iter()
+        .filter(|service| label(service, SERVICE) == container.name)
+    {
+        // Without an address pool, the Service has the address of each node.
+        let addresses = || {
+            list(service, "/status/loadBalancer/ingress")
+                .iter()
+                .map(|entry| text(entry, "/ip"))
+        };
+        let address = addresses()
+            .min_by_key(|address| *address != node_address)
+            .unwrap_or_default();
+        for port in list(service, "/spec/ports") {
+            match text(service, "/spec/type") {
+                "LoadBalancer" => found.push(publisher(address, port, "/port", "/targetPort")),
+                "NodePort" => found.push(publisher(node_address, port, "/nodePort", "/targetPort")),
+                _ => {}
+            }
+        }
+    }
+
+    found.retain(|publisher| publisher.published_port != 0);
+    found
+}
+
+pub fn join(publishers: &[Publisher]) -> String {
+    publishers
+        .iter()
+        .map(Publisher::to_string)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+/// Waits until the ports of these Deployments have addresses, and prints those.
+pub async fn print_addresses(deployed: &Deployed, names: &[&str]) -> Result<(), anyhow::Error> {
+    let services = await_addresses(deployed, names).await?;
+
+    for container in deployed.containers(&[]).await? {
+        if container.index > 1 || container.state != State::Running {
+            continue;
+        }
+        let publishers = publishers(&container, &services);
+        if !publishers.is_empty() {
+            println!("{}: {}", container.service, join(&publishers));
+        } else if boolean(&container.pod, "/spec/hostNetwork") {
+            println!(
+                "{}: {} (the node's network)",
+                container.service,
+                text(&container.pod, "/status/hostIP")
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn await_addresses(deployed: &Deployed, names: &[&str]) -> Result<Vec<Value>, anyhow::Error> {
+    let session = &deployed.session;
+    let is_pending = |service: &&Value| {
+        names.contains(&label(service, SERVICE))
+            && text(service, "/spec/type") == "LoadBalancer"
+            && list(service, "/status/loadBalancer/ingress").is_empty()
+    };
+    let id = |service: &Value| ObjectName::new("Service", &session.namespace, name_of(service));
+
+    let began = Instant::now();
+    loop {
+        let services = deployed.list(SERVICES).await?;
+        let pending: Vec<ObjectName> = services.iter().filter(is_pending).map(id).collect();
+        if pending.is_empty() {
+            return Ok(services);
+        }
+
+        if began.elapsed() > ASSIGNMENT_GRACE {
+            let mut problems =
+                Box::pin(routing_problems(&session.client, &session.namespace)).await;
+            problems.retain(|problem| {
+                problem.code == Code::Unknown
+                    || (problem.code == Code::LoadBalancerPending
+                        && pending.iter().any(|id| problem.concerns(id)))
+            });
+            if let Some(problem) = problems.iter().find(|problem| !problem.is_early) {
+                anyhow::bail!(
+                    "a port cannot be published\n{}",
+                    problem.details().trim_end()
+                );
+            }
+            // Some Services get their address only with a running pod.
+            if problems.is_empty() {
+                return Ok(services);
+            }
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
