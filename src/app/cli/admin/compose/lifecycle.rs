@@ -1,0 +1,160 @@
+//! `coracle compose stop` and `start`, and the steps that `up` and `down` share with them.
+
+use super::containers::{State, Workload, dependants_first};
+use super::context::Context;
+use super::deployed::{Deployed, annotation, is_selected, label, name_of};
+use super::wait::{self, Goal};
+use crate::admin::volume::job::{DEPLOYMENT, POD};
+use anyhow::ensure;
+use coracle_kubectl::Outcome;
+use coracle_records::compose::SERVICE;
+use serde_json::json;
+use std::process::ExitCode;
+
+/// The number of replicas to which `coracle compose start` returns.
+/// - On: Deployment
+/// - Set by: `coracle compose`; editor
+/// - Section: Names that Coracle sets
+const STOPPED_REPLICAS: &str = "coracle.dev/compose-replicas";
+
+#[derive(Debug, clap::Args)]
+pub struct ServiceArgs {
+    /// Default: all services.
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+pub async fn stop(args: &ServiceArgs, context: &Context) -> Outcome {
+    let deployed = context.connect().await?;
+    let workloads = select_to_stop(&deployed, &args.services).await?;
+    scale_down(&deployed, &workloads).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub async fn start(args: &ServiceArgs, context: &Context) -> Outcome {
+    let deployed = context.connect().await?;
+    deployed.ensure_changeable().await?;
+    let workloads = deployed.select(&args.services).await?;
+    ensure!(
+        !workloads.is_empty(),
+        "there is nothing to start: run `coracle compose up`"
+    );
+
+    let all = deployed.workloads().await?;
+    let mut names: Vec<&str> = workloads.iter().map(Workload::name).collect();
+    let mut needed = Vec::new();
+    for workload in dependants_first(&all).into_iter().flatten() {
+        if names.contains(&workload.name()) {
+            names.extend(workload.dependencies());
+            needed.push(workload);
+        }
+    }
+
+    for workload in needed.into_iter().rev() {
+        if workload.replicas() == 0 {
+            let before = annotation(&workload.deployment, STOPPED_REPLICAS)
+                .and_then(|count| count.parse().ok());
+            scale(&deployed, workload, before.unwrap_or(0)).await?;
+        } else if workload
+            .services()
+            .any(|service| is_selected(&args.services, service))
+        {
+            replace_pods(&deployed, workload, State::is_stuck).await?;
+        }
+    }
+
+    wait::until(&deployed, &names, Goal::Started).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses to stop a service that was not named.
+pub async fn select_to_stop(
+    deployed: &Deployed,
+    services: &[String],
+) -> Result<Vec<Workload>, anyhow::Error> {
+    deployed.ensure_changeable().await?;
+    let workloads = deployed.select(services).await?;
+    for workload in &workloads {
+        ensure!(
+            workload
+                .services()
+                .all(|service| is_selected(services, service)),
+            "the services {} share a network and stop together: name them all",
+            workload.title()
+        );
+    }
+    Ok(workloads)
+}
+
+async fn scale(
+    deployed: &Deployed,
+    workload: &Workload,
+    replicas: i64,
+) -> Result<(), anyhow::Error> {
+    let before = (replicas == 0).then(|| workload.replicas().to_string());
+    let patch = json!({"metadata": {"annotations": {STOPPED_REPLICAS: before}}, "spec": {"replicas": replicas}});
+    deployed
+        .objects()
+        .patch(DEPLOYMENT, workload.name(), &patch)
+        .await?;
+    Ok(())
+}
+
+/// Stops dependants before their dependencies, and returns when all pods are gone.
+pub async fn scale_down<'a>(
+    deployed: &Deployed,
+    workloads: impl IntoIterator<Item = &'a Workload>,
+) -> Result<(), anyhow::Error> {
+    for wave in dependants_first(workloads) {
+        for workload in wave.iter().filter(|workload| workload.replicas() > 0) {
+            scale(deployed, workload, 0).await?;
+        }
+        let names: Vec<&str> = wave.into_iter().map(Workload::name).collect();
+        wait::until(deployed, &names, Goal::Stopped).await?;
+    }
+    Ok(())
+}
+
+/// Stops workloads and deletes their objects.
+pub async fn remove(deployed: &Deployed, workloads: &[&Workload]) -> Result<(), anyhow::Error> {
+    scale_down(deployed, workloads.iter().copied()).await?;
+
+    // The Deployments go last, so that a repeated command finds what an interrupted one has left.
+    deployed
+        .prune(|_, object| {
+            workloads
+                .iter()
+                .any(|workload| workload.name() == label(object, SERVICE))
+        })
+        .await?;
+    for workload in workloads {
+        deployed
+            .objects()
+            .discard(DEPLOYMENT, workload.name())
+            .await?;
+        wait::report(&workload.title(), "Removed");
+    }
+    Ok(())
+}
+
+/// Deletes the pods with a container in such a state. Their successors start when they have ended.
+pub async fn replace_pods(
+    deployed: &Deployed,
+    workload: &Workload,
+    is_due: impl Fn(State) -> bool,
+) -> Result<(), anyhow::Error> {
+    if workload.pods.is_empty() {
+        return Ok(());
+    }
+    for container in workload
+        .containers
+        .iter()
+        .filter(|container| is_due(container.state))
+    {
+        deployed
+            .objects()
+            .discard(POD, name_of(&container.pod))
+            .await?;
+    }
+    Ok(())
+}
