@@ -1,0 +1,195 @@
+//! `coracle compose down`: removes services, and with `--volumes` the project's data.
+
+use super::containers::Workload;
+use super::context::{Context, is_declared, is_enabled};
+use super::deployed::{Deployed, name_of};
+use super::lifecycle;
+
+use crate::admin::volume::job::{CLAIM, POD, POLL, is_terminating};
+use crate::admin::why::collections;
+use anyhow::{Context as _, bail, ensure};
+use coracle_diagnosis::gather::fetch;
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::items;
+use coracle_kubectl::discovery::Discovery;
+use coracle_object::json_fields::{list, text};
+use coracle_records::compose;
+use http::Method;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+const DELETION_TIMEOUT: Duration = Duration::from_mins(1);
+
+#[derive(Debug, clap::Args)]
+pub struct DownArgs {
+    /// Default: all services.
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Delete the project's claim: all its volumes, and the binds that live in it.
+    #[arg(short, long)]
+    volumes: bool,
+    /// Also remove services that are no longer in the file.
+    #[arg(long, conflicts_with = "services")]
+    remove_orphans: bool,
+}
+
+pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
+    ensure!(
+        !args.volumes || args.services.is_empty(),
+        "--volumes deletes the data of all services, which share one claim: leave out either it or the services' names"
+    );
+    let deployed = context.connect().await?;
+    if deployed.namespace.is_none() {
+        eprintln!(
+            "Warning: there is no project {}; `coracle compose ls` lists the projects.",
+            deployed.name
+        );
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let workloads = lifecycle::select_to_stop(&deployed, &args.services).await?;
+    let mut removed = Vec::new();
+    for workload in &workloads {
+        match reason_to_keep(args, &deployed, workload) {
+            None => removed.push(workload),
+            Some(reason) if args.volumes => {
+                bail!("service {} would lose its data: {reason}", workload.title())
+            }
+            Some(reason) => eprintln!("Warning: service {} stays: {reason}.", workload.title()),
+        }
+    }
+    if args.volumes {
+        ensure_no_other_user(&deployed).await?;
+    }
+
+    lifecycle::remove(&deployed, &removed).await?;
+    if deployed.workloads().await?.is_empty() {
+        deployed.prune(|_, _| true).await?;
+    }
+
+    let claim = deployed.objects().find(CLAIM, compose::CLAIM).await?;
+    let has_claim = claim.is_some_and(|claim| deployed.owns(&claim));
+    if args.volumes {
+        if has_claim {
+            delete_claim(&deployed).await?;
+        }
+        delete_namespace(&deployed).await?;
+    } else if has_claim && args.services.is_empty() {
+        println!(
+            "The data stays in claim {}/{}; `down -v` deletes it.",
+            deployed.session.namespace,
+            compose::CLAIM
+        );
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn reason_to_keep(
+    args: &DownArgs,
+    deployed: &Deployed,
+    workload: &Workload,
+) -> Option<&'static str> {
+    let file = deployed.file.as_ref()?;
+    if !args.services.is_empty() || workload.services().any(|service| is_enabled(file, service)) {
+        None
+    } else if workload
+        .services()
+        .any(|service| is_declared(file, service))
+    {
+        Some("its profile is not enabled; `--profile '*' down` removes it")
+    } else {
+        (!args.remove_orphans).then_some("it is no longer in the file; --remove-orphans removes it")
+    }
+}
+
+/// The claim would be deleted at some later time, when that pod ends.
+async fn ensure_no_other_user(deployed: &Deployed) -> Result<(), anyhow::Error> {
+    for pod in deployed.objects().list(POD, "").await? {
+        let has_ended = matches!(text(&pod, "/status/phase"), "Succeeded" | "Failed");
+        let uses_claim = list(&pod, "/spec/volumes")
+            .iter()
+            .any(|volume| text(volume, "/persistentVolumeClaim/claimName") == compose::CLAIM);
+        ensure!(
+            !uses_claim || has_ended || deployed.owns(&pod),
+            "pod {} uses the project's data: wait for it or delete it",
+            name_of(&pod)
+        );
+    }
+    Ok(())
+}
+
+async fn delete_claim(deployed: &Deployed) -> Result<(), anyhow::Error> {
+    let session = &deployed.session;
+    let deletion = tokio::time::timeout(
+        DELETION_TIMEOUT,
+        deployed.objects().delete(CLAIM, compose::CLAIM),
+    );
+    let why = session.command(&format!("why pvc/{}", compose::CLAIM));
+    deletion
+        .await
+        .ok()
+        .with_context(|| format!("the claim is still being deleted: see `{why}`"))??;
+
+    println!("Deleted claim {}/{}.", session.namespace, compose::CLAIM);
+    Ok(())
+}
+
+async fn delete_namespace(deployed: &Deployed) -> Result<(), anyhow::Error> {
+    let name = &deployed.session.namespace;
+    if let Some(node) = deployed.pinned_node()? {
+        println!(
+            "The host paths on node {node} stay. So does namespace {name}, which remembers that node."
+        );
+        return Ok(());
+    }
+    if let Some(object) = foreign_object(deployed).await? {
+        println!("Namespace {name} stays, because {object} is not part of the project.");
+        return Ok(());
+    }
+
+    deployed
+        .session
+        .client
+        .send_value(Method::DELETE, &deployed.namespace_path(), None)
+        .await?;
+    let began = Instant::now();
+    while deployed
+        .read_namespace()
+        .await?
+        .as_ref()
+        .is_some_and(is_terminating)
+    {
+        ensure!(
+            began.elapsed() < DELETION_TIMEOUT,
+            "the namespace is still being deleted: see `coracle why namespace/{name}`"
+        );
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
+}
+
+/// An object that somebody has added to the namespace, such as a claim or the password of the backups.
+async fn foreign_object(deployed: &Deployed) -> Result<Option<String>, anyhow::Error> {
+    let session = &deployed.session;
+    let discovery = Discovery::load(&session.client).await?;
+
+    for collection in collections(&discovery, &session.namespace) {
+        // Metrics are not stored.
+        if collection.path.contains("metrics.k8s.io") {
+            continue;
+        }
+        for object in items(fetch(&session.client, &collection.path, &[]).await?) {
+            let is_foreign = match (collection.plural.as_str(), name_of(&object)) {
+                ("serviceaccounts", "default") | ("configmaps", "kube-root-ca.crt") => false,
+                ("persistentvolumeclaims", _) => true,
+                _ => {
+                    !deployed.owns(&object) && list(&object, "/metadata/ownerReferences").is_empty()
+                }
+            };
+            if is_foreign {
+                return Ok(Some(format!("{}/{}", collection.plural, name_of(&object))));
+            }
+        }
+    }
+    Ok(None)
+}
