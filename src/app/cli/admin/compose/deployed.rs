@@ -128,7 +128,7 @@ impl Deployed {
                     if error.code().is_none_or(|code| code >= 500)
                         && began.elapsed() < OUTAGE_MAX =>
                 {
-                    tokio::time::sleep(POLL).await
+                    tokio::time::sleep(POLL).await;
                 }
                 result => return result,
             }

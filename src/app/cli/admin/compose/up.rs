@@ -1,0 +1,352 @@
+//! `coracle compose up`: checks a project, applies it, and waits until its services have started.
+
+use super::changes::{Changes, is_deployment};
+use super::containers::{Container, Workload, dependants_first};
+use super::context::{Context, names_in};
+use super::deployed::{is_selected, name_of};
+use super::logs::{LogsArgs, PrefixArgs};
+use super::options::TranslateArgs;
+use super::plan::Plan;
+use super::wait::{self, Goal};
+use super::{lifecycle, ports, pull};
+use crate::admin::up::stop_signals::StopSignals;
+use crate::admin::volume::job::IMAGE;
+use anyhow::{Context as _, ensure};
+use coracle_compose::Project;
+use coracle_compose::existing::holds_data;
+use coracle_kubectl::Outcome;
+use coracle_object::clock;
+use coracle_object::json_fields::{Fields, FieldsMut};
+use jiff::Timestamp;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// The exit code of a program that SIGINT has ended.
+const INTERRUPTED: u8 = 130;
+
+#[derive(Debug, clap::Args)]
+pub struct UpArgs {
+    /// Only these services and their dependencies.
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Return when the services have started. Otherwise their logs follow, and Ctrl-C stops them.
+    #[arg(short, long)]
+    detach: bool,
+    /// Return when the services are healthy.
+    #[arg(long)]
+    wait: bool,
+    /// Fail if the services need longer than this; 0 means no limit.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    wait_timeout: u64,
+    /// Do not start or update the dependencies of the named services.
+    #[arg(long)]
+    no_deps: bool,
+    /// With `always`, update the images. Default: each service's `pull_policy`.
+    #[arg(long, value_name = "POLICY", value_parser = ["always", "missing", "never"])]
+    pull: Option<String>,
+    /// Also replace containers that have not changed.
+    #[arg(long)]
+    force_recreate: bool,
+    /// Remove services that are no longer in the file. Their data stays.
+    #[arg(long)]
+    remove_orphans: bool,
+    /// Run this many containers of a service.
+    #[arg(long, value_name = "SERVICE=COUNT", value_parser = parse_scale)]
+    scale: Vec<(String, u16)>,
+    /// Check everything and list the changes, but make none.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    translate: TranslateArgs,
+    /// An image with sh, cp and sync, which copies existing data for --replicated.
+    #[arg(long, value_name = "IMAGE", default_value = IMAGE)]
+    copy_image: String,
+    /// Print the time of each log line.
+    #[arg(long)]
+    timestamps: bool,
+    #[command(flatten)]
+    prefix: PrefixArgs,
+    #[arg(long, hide = true)]
+    build: bool,
+}
+
+fn parse_scale(text: &str) -> Result<(String, u16), &'static str> {
+    let parts = text.split_once('=');
+    let parsed = parts.and_then(|(service, count)| Some((service.to_owned(), count.parse().ok()?)));
+    parsed.ok_or("expected a service and a number, such as web=2")
+}
+
+pub async fn run(args: &UpArgs, context: &Context) -> Outcome {
+    ensure!(
+        !args.build,
+        "--build is not supported: {}",
+        super::alternative("build")
+    );
+    let (project, selected) = load(args, context)?;
+    let plan = Plan::for_project(context, project, &selected, &args.translate).await?;
+    let live = plan.deployed.workloads().await?;
+
+    let mut changes = Changes::new(&plan.project, &plan.translation, &selected, &live)?;
+    ensure!(!changes.names.is_empty(), "no service selected");
+    if !args.remove_orphans {
+        for orphan in changes.orphans.drain(..) {
+            eprintln!(
+                "Warning: service {} is no longer in the file; --remove-orphans removes it.",
+                orphan.title()
+            );
+        }
+    }
+
+    let updated = plan.dry_run(&changes.objects).await?;
+    let up = Up {
+        args,
+        plan: &plan,
+        changes,
+        live: &live,
+        updated,
+    };
+    if args.dry_run {
+        up.print_changes();
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    if plan.deployed.namespace.is_none() && !names_in(&plan.project, "volumes").is_empty() {
+        eprintln!(
+            "Project {} is new, and so are its volumes. `coracle compose import` copies data from Docker.",
+            plan.project.name
+        );
+    }
+    let began = clock::now();
+    Box::pin(up.apply()).await?;
+    if args.detach || args.wait {
+        up.await_start().await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    Box::pin(up.attach(began)).await
+}
+
+/// Returns the whole project and the services to start, because a service's objects also depend on the others.
+fn load(args: &UpArgs, context: &Context) -> Result<(Project, Vec<String>), anyhow::Error> {
+    let mut project = context.load(&args.services)?;
+    let mut selected = names_in(&project, "services");
+    if !args.services.is_empty() {
+        let enabled = names_in(&context.load_quietly(&[])?, "services");
+        project = context.load_quietly(&[enabled, args.services.clone()].concat())?;
+    }
+    if args.no_deps {
+        selected.retain(|service| is_selected(&args.services, service));
+    }
+
+    for (name, count) in &args.scale {
+        ensure!(
+            selected.contains(name),
+            "--scale names {name}, which is not among the services to start"
+        );
+        let service = project.model.field_mut(["services", name]);
+        service.set("scale", *count);
+        if !service.field(["deploy", "replicas"]).is_null() {
+            service.set(["deploy", "replicas"], *count);
+        }
+    }
+    if let Some(policy) = &args.pull {
+        for name in &selected {
+            project
+                .model
+                .set(["services", name, "pull_policy"], policy.as_str());
+        }
+    }
+    Ok((project, selected))
+}
+
+struct Up<'a> {
+    args: &'a UpArgs,
+    plan: &'a Plan,
+    changes: Changes<'a>,
+    live: &'a [Workload],
+    /// The Deployments that replace their pods by themselves.
+    updated: BTreeSet<String>,
+}
+
+impl Up<'_> {
+    fn selected(&self) -> impl Iterator<Item = &Workload> {
+        let wanted = self.changes.wanted.iter();
+        wanted.filter(|workload| self.changes.names.contains(&workload.name()))
+    }
+
+    fn removed(&self) -> Vec<&Workload> {
+        [self.changes.replaced.as_slice(), &self.changes.orphans].concat()
+    }
+
+    /// As with Docker, the flag spares the dependencies of named services.
+    fn is_forced(&self, workload: &Workload) -> bool {
+        self.args.force_recreate
+            && workload
+                .services()
+                .any(|service| is_selected(&self.args.services, service))
+    }
+
+    fn pulls(&self, workload: &Workload) -> bool {
+        let model = &self.plan.project.model;
+        workload
+            .services()
+            .any(|service| model.field(["services", service, "pull_policy"]) == "always")
+    }
+
+    fn print_changes(&self) {
+        if let Some(size) = &self.plan.conversion {
+            println!("The data would be copied to a replicated volume of {size}.");
+        }
+        for workload in self.removed() {
+            println!("{} would be removed", workload.title());
+        }
+
+        for wanted in self.selected() {
+            let change = match self.live.iter().find(|live| live.name() == wanted.name()) {
+                None => "be created",
+                Some(_) if self.updated.contains(wanted.name()) || self.is_forced(wanted) => {
+                    "be recreated"
+                }
+                Some(live) if live.replicas() != wanted.replicas() => "be scaled",
+                Some(live)
+                    if live
+                        .containers
+                        .iter()
+                        .any(|container| container.state.is_stuck()) =>
+                {
+                    "start again"
+                }
+                Some(_) if self.pulls(wanted) => "be recreated if its image has changed",
+                Some(_) => "keep its containers",
+            };
+            println!("{} would {change}", wanted.title());
+        }
+    }
+
+    async fn apply(&self) -> Result<(), anyhow::Error> {
+        let Up { plan, changes, .. } = self;
+        let deployed = &plan.deployed;
+        plan.convert_claim(&self.args.copy_image).await?;
+        plan.create_claim().await?;
+        let pulled = self.pull().await?;
+
+        // Removals come first, because they free ports and names.
+        let removed = self.removed();
+        lifecycle::remove(deployed, &removed).await?;
+        let others = self
+            .live
+            .iter()
+            .filter(|workload| !changes.names.contains(&workload.name()));
+        let is_whole = others.count() == removed.len();
+        deployed
+            .prune(|kind, object| changes.is_unused(kind, object, is_whole))
+            .await?;
+
+        for object in &changes.objects {
+            if !holds_data(object) && !is_deployment(object) {
+                plan.apply(object.clone()).await?;
+            }
+        }
+
+        // Dependencies come first, or their old pods would count for the new dependants.
+        let live = deployed.workloads().await?;
+        for wanted in dependants_first(&changes.wanted)
+            .into_iter()
+            .rev()
+            .flatten()
+        {
+            plan.apply(wanted.deployment.clone()).await?;
+            let name = wanted.name();
+            if let Some(live) = live.iter().find(|live| live.name() == name)
+                && !self.updated.contains(name)
+            {
+                let replaces_all = self.is_forced(wanted) || pulled.contains(name);
+                lifecycle::replace_pods(deployed, live, |state| replaces_all || state.is_stuck())
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the Deployments whose images have changed.
+    async fn pull(&self) -> Result<BTreeSet<String>, anyhow::Error> {
+        let pulling = self.selected().filter(|workload| self.pulls(workload));
+        let deployments: Vec<Value> = pulling
+            .map(|workload| workload.deployment.clone())
+            .collect();
+        if deployments.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+
+        let node = self
+            .plan
+            .translation
+            .node
+            .as_deref()
+            .or(self.plan.default_node.as_deref());
+        pull::pull(&self.plan.deployed.session, &deployments, node).await
+    }
+
+    async fn await_start(&self) -> Result<(), anyhow::Error> {
+        let deployed = &self.plan.deployed;
+        let goal = if self.args.wait {
+            Goal::Healthy
+        } else {
+            Goal::Started
+        };
+        let start = Box::pin(async {
+            wait::until(deployed, &self.changes.names, goal).await?;
+            ports::print_addresses(deployed, &self.changes.names).await
+        });
+
+        match self.args.wait_timeout {
+            0 => start.await?,
+            seconds => {
+                let result = tokio::time::timeout(Duration::from_secs(seconds), start)
+                    .await
+                    .ok();
+                result.with_context(|| {
+                    format!(
+                        "the services are not ready after {seconds} s: see `coracle compose ps -a`"
+                    )
+                })??;
+            }
+        }
+        self.plan.print_storage().await
+    }
+
+    /// Follows the logs until the services end, or a signal stops them.
+    async fn attach(&self, began: Timestamp) -> Outcome {
+        let Up { args, plan, .. } = self;
+        let services = self.selected().flat_map(Workload::services);
+        let services: Vec<String> = services
+            .filter(|service| is_selected(&args.services, service))
+            .cloned()
+            .collect();
+        let logs = LogsArgs::attached(services.clone(), args.timestamps, args.prefix);
+
+        // Only new pods are shown from their first line.
+        let after = |container: &Container| {
+            let mut old_pods = self.live.iter().flat_map(|workload| &workload.pods);
+            old_pods
+                .any(|pod| name_of(pod) == name_of(&container.pod))
+                .then_some(began)
+        };
+
+        let mut signals = StopSignals::new()?;
+        let attached =
+            futures::future::try_join(self.await_start(), logs.follow(&plan.deployed, after));
+        tokio::select! {
+            result = attached => return result.map(|_| ExitCode::SUCCESS),
+            () = signals.wait() => eprintln!("Stopping; press Ctrl-C again to stop waiting."),
+        }
+
+        let workloads = plan.deployed.select(&services).await?;
+        tokio::select! {
+            result = lifecycle::scale_down(&plan.deployed, &workloads) => result?,
+            () = signals.wait() => eprintln!("Some services may still run: `coracle compose stop` stops them."),
+        }
+        Ok(ExitCode::from(INTERRUPTED))
+    }
+}
