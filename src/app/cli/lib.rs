@@ -20,9 +20,9 @@ pub use coracle_api::Source;
 use admin::up::status_file::StatusFile;
 use admin::up::{self, config_file};
 use admin::{
-    alerts, audit, certs, configure, console, demo, doctor, encryption, hello, image, kubeconfig,
-    net, node, profile, ps, recover, release, report, reset, secrets_key, site, snapshot, status,
-    tls, token, ui, upgrade, volume, why, witness,
+    alerts, audit, certs, compose, configure, console, demo, doctor, encryption, hello, image,
+    kubeconfig, net, node, profile, ps, recover, release, report, reset, secrets_key, site,
+    snapshot, status, tls, token, ui, upgrade, volume, why, witness,
 };
 use clap::{Parser, Subcommand};
 use coracle_kubectl::print::object_format::FormatError;
@@ -64,6 +64,8 @@ enum Verb {
     Configure,
     /// Run a temporary node with sample workloads, then remove it.
     Demo(demo::DemoArgs),
+    /// Run the services of a Compose file, with the verbs and flags of `docker compose`.
+    Compose(Box<compose::ComposeArgs>),
     /// List objects.
     Get(get::GetArgs),
     /// Show details of objects, with their events.
@@ -313,7 +315,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
             | Verb::Upgrade(_)
             | Verb::Recover(_)
             | Verb::Reset(_)
-    );
+    ) || matches!(&verb, Verb::Compose(args) if args.changes_project());
     if !goes_on {
         terminal::restore_sigpipe();
     }
@@ -323,6 +325,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
         Verb::Witness(args) => witness::run(args, client.data_dir),
         Verb::Configure => client_verb(configure::run()),
         Verb::Demo(args) => demo::run(&args),
+        Verb::Compose(args) => client_verb(Box::pin(compose::run(*args, client))),
         Verb::Get(args) => client_verb(get::run(args, client, get_local::session)),
         Verb::Describe(args) => client_verb(describe_verb::run(args, client)),
         Verb::Apply(args) => client_verb(apply::run(args, client)),

@@ -3,6 +3,7 @@
 pub mod alerts;
 pub mod audit;
 pub mod certs;
+pub mod compose;
 pub mod configure;
 mod confirm;
 pub mod console;

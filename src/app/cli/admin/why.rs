@@ -132,7 +132,7 @@ async fn explain_object(session: &Session, typed: &str) -> Result<Explanation, a
 }
 
 /// The collections in a namespace, without its events.
-fn collections(discovery: &Discovery, namespace: &str) -> Vec<Collection> {
+pub(super) fn collections(discovery: &Discovery, namespace: &str) -> Vec<Collection> {
     discovery
         .resources
         .iter()

@@ -93,7 +93,7 @@ pub async fn run(args: ImageArgs, client: ClientArgs) -> Outcome {
 }
 
 /// The node from the flag, the one on this host, or the only one.
-async fn node(
+pub(super) async fn node(
     client: &Client,
     named: Option<String>,
     here: Option<String>,

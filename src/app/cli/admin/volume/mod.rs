@@ -1,11 +1,11 @@
 //! `coracle volume`: replicated volumes, and backups of claims.
 
 mod backup;
-mod job;
+pub(super) mod job;
 mod progress;
 mod recovery;
 mod repairs;
-mod replace;
+pub(super) mod replace;
 mod rest_server;
 mod restore;
 mod schedule;

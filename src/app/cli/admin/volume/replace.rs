@@ -46,6 +46,19 @@ pub struct ReplicateArgs {
     image: String,
 }
 
+impl ReplicateArgs {
+    pub fn new(claim: &str, size: &str, image: &str) -> ReplicateArgs {
+        ReplicateArgs {
+            claim: claim.to_owned(),
+            new: NewClaim {
+                size: Some(size.to_owned()),
+                class: None,
+            },
+            image: image.to_owned(),
+        }
+    }
+}
+
 pub struct Order<'a> {
     pub claim: &'a str,
     pub new: &'a NewClaim,

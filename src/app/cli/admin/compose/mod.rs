@@ -1,0 +1,133 @@
+//! `coracle compose`: runs Compose projects, with the verbs and flags of `docker compose`.
+//!
+//! `coracle_compose` turns the files into objects. These verbs apply and watch them, and keep no state of their own.
+
+mod changes;
+mod config;
+mod containers;
+mod context;
+mod deployed;
+mod down;
+mod exec;
+mod lifecycle;
+mod list;
+mod logs;
+mod options;
+mod plan;
+mod ports;
+mod ps;
+mod pull;
+mod up;
+mod wait;
+
+use anyhow::{bail, ensure};
+use context::{Context, ProjectArgs};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::ClientArgs;
+
+#[derive(Debug, clap::Args)]
+pub struct ComposeArgs {
+    #[command(flatten)]
+    project: ProjectArgs,
+    #[command(subcommand)]
+    verb: ComposeVerb,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum ComposeVerb {
+    /// Print the merged Compose file, or its Kubernetes objects. Needs no cluster.
+    Config(config::ConfigArgs),
+    /// Create or update the services, and start them.
+    Up(up::UpArgs),
+    /// Stop and remove the services. Their data stays, unless you add --volumes.
+    Down(down::DownArgs),
+    /// List the containers of the project.
+    Ps(ps::PsArgs),
+    /// Print the logs of the services.
+    Logs(logs::LogsArgs),
+    /// Run a command in the container of a service.
+    Exec(exec::ExecArgs),
+    /// List all projects, also those of which only the data is left.
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Stop services. Their containers and logs are removed.
+    Stop(lifecycle::ServiceArgs),
+    /// Start stopped services.
+    Start(lifecycle::ServiceArgs),
+    /// Stop services and start them again. Only `up` applies changes of the file.
+    Restart(lifecycle::ServiceArgs),
+    #[command(external_subcommand)]
+    Other(Vec<String>),
+}
+
+impl ComposeArgs {
+    /// Such a verb works in steps, and a closed pipe must not end it between two.
+    pub fn changes_project(&self) -> bool {
+        use ComposeVerb::{Config, Exec, Logs, Ls, Ps};
+        !matches!(self.verb, Config(_) | Ps(_) | Logs(_) | Exec(_) | Ls)
+    }
+}
+
+pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
+    // Docker's `logs -n` is `--tail`, but the parser takes it for the global `--namespace`.
+    if let ComposeVerb::Logs(logs) = &mut args.verb
+        && let Some(Ok(lines)) = client.namespace.as_deref().map(logs::parse_tail)
+    {
+        logs.tail = lines;
+        client.namespace = None;
+    }
+    ensure!(
+        client.namespace.is_none(),
+        "a project has its own namespace: use `coracle compose -p NAME` instead of --namespace"
+    );
+
+    let context = &Context::new(args.project, client)?;
+    match args.verb {
+        ComposeVerb::Config(args) => config::run(&args, context),
+        ComposeVerb::Up(args) => Box::pin(up::run(&args, context)).await,
+        ComposeVerb::Down(args) => Box::pin(down::run(&args, context)).await,
+        ComposeVerb::Ps(args) => ps::run(&args, context).await,
+        ComposeVerb::Logs(args) => logs::run(&args, context).await,
+        ComposeVerb::Exec(args) => exec::run(&args, context).await,
+        ComposeVerb::Ls => list::run(context).await,
+        ComposeVerb::Stop(args) => lifecycle::stop(&args, context).await,
+        ComposeVerb::Start(args) => lifecycle::start(&args, context).await,
+        ComposeVerb::Restart(args) => {
+            lifecycle::stop(&args, context).await?;
+            lifecycle::start(&args, context).await
+        }
+        ComposeVerb::Other(words) => {
+            let verb = words.first().map_or("", String::as_str);
+            bail!(
+                "`coracle compose` has no verb {verb:?}: {}",
+                alternative(verb)
+            )
+        }
+    }
+}
+
+/// What to do instead of another verb of `docker compose`.
+fn alternative(verb: &str) -> &'static str {
+    match verb {
+        "build" | "commit" | "publish" | "push" | "watch" => {
+            "build images with Docker, then push them to a registry or use `coracle image import`"
+        }
+        "pull" => "`coracle compose up -d --pull always` updates the images",
+        "run" => {
+            "use `coracle compose exec`, or give the command a service with a profile and run `coracle compose up SERVICE`"
+        }
+        "create" => "use `coracle compose up -d`",
+        "scale" => "use `coracle compose up -d --scale SERVICE=COUNT`",
+        "kill" | "pause" | "unpause" => "use `coracle compose stop` and `start`",
+        "rm" => "use `coracle compose down SERVICE`",
+        "images" | "port" | "wait" => "`coracle compose ps -a` shows images, ports and exit codes",
+        "attach" => "use `coracle -n PROJECT attach deploy/SERVICE`",
+        "cp" | "export" => "use `coracle -n PROJECT cp` with a pod from `coracle compose ps -q`",
+        "events" => "use `coracle -n PROJECT events`",
+        "stats" | "top" => "use `coracle -n PROJECT top pods`",
+        "volumes" => "use `coracle compose config --volumes`",
+        "bridge" | "convert" => "use `coracle compose config --objects`",
+        "version" => "use `coracle version`",
+        _ => "see `coracle compose --help`",
+    }
+}
