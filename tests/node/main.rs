@@ -20,6 +20,7 @@ mod cli_generators;
 mod cli_objects;
 mod cli_verbs;
 mod compose_options;
+mod compose_verbs;
 mod crashes;
 mod cron_jobs;
 mod daemon_sets;
@@ -186,6 +187,7 @@ fn main() -> ExitCode {
         pod_certificates,
         pod_fields,
         compose_options,
+        compose_verbs,
         sign_in,
         expectations,
         runtime_classes,
