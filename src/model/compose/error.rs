@@ -1,8 +1,12 @@
 //! An error or a warning, with the file, line and key that it is about.
 
+use coracle_object::excerpt::excerpt;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+
+/// Longest part of a file that an error repeats.
+const QUOTED_CHARS_MAX: usize = 100;
 
 /// A line of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +49,33 @@ impl Error {
             key: String::new(),
             message: message.to_string(),
         }
+    }
+
+    pub(crate) fn of_kind(self, kind: ErrorKind) -> Error {
+        Error { kind, ..self }
+    }
+
+    /// Adds the location, unless the error has one.
+    pub(crate) fn at(mut self, location: &Location) -> Error {
+        self.location.get_or_insert_with(|| location.clone());
+        self
+    }
+
+    /// Prepends a part to the key.
+    pub(crate) fn below(mut self, parent: impl fmt::Display) -> Error {
+        let parent = parent.to_string();
+        let parent = excerpt(&parent, QUOTED_CHARS_MAX);
+        let separator = if self.key.is_empty() { "" } else { "." };
+        self.key = format!("{}{separator}{}", parent.escape_debug(), self.key);
+        self
+    }
+
+    /// Says that a value is not what was `expected`.
+    pub(crate) fn invalid(value: &str, expected: &str) -> Error {
+        Error::new(format!(
+            "{:?} is not {expected}",
+            excerpt(value, QUOTED_CHARS_MAX)
+        ))
     }
 }
 
