@@ -9,4 +9,4 @@ pub mod load;
 
 pub use error::{Error, ErrorKind, Location};
 pub use files::{Disk, FileKind, Files, Memory, Metadata};
-pub use load::{FILE_NAMES, LoadOptions, Project};
+pub use load::{FILE_NAMES, LoadOptions, Project, load};

@@ -1,8 +1,12 @@
 //! A loaded project.
 
+use super::fields::Fields;
+use super::node::Node;
 use crate::Error;
+use coracle_object::yaml;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::path::PathBuf;
 
 /// A project after merging, interpolation and normalisation.
@@ -20,4 +24,48 @@ pub struct Project {
     /// Every file that was read.
     pub files: Vec<PathBuf>,
     pub warnings: Vec<Error>,
+    /// The merged files, which know where each value was written.
+    pub(super) source: Node,
+}
+
+impl Project {
+    /// An error about a key of the model; an item of a list is named by its index. It has the line of that key, or of
+    /// the nearest parent that a file names.
+    pub fn error(&self, path: &[&str], message: impl Display) -> Error {
+        self.source.locate(path, Error::new(message))
+    }
+
+    /// Whether the source of the bind at `target` was written as a relative path.
+    pub fn is_relative_bind(&self, service: &str, target: &str) -> bool {
+        let mounts = self.source.find(&["services", service, "volumes"]);
+        let mut mounts = mounts.into_iter().flat_map(Node::items);
+        let mount = mounts.find(|mount| mount.text_of("target") == Some(target));
+        mount
+            .and_then(|mount| mount.get("source"))
+            .is_some_and(|source| source.was_relative)
+    }
+
+    /// The profiles that any service names, sorted.
+    pub fn profiles(&self) -> Vec<String> {
+        let enabled = self
+            .model
+            .field("services")
+            .entries()
+            .map(|(_, service)| service);
+        let services = enabled.chain(self.disabled_services.values());
+        let profiles: BTreeSet<_> = services
+            .flat_map(|service| service.field("profiles").texts())
+            .collect();
+        profiles.into_iter().map(str::to_owned).collect()
+    }
+
+    /// The model as a Compose file in JSON.
+    pub fn to_json(&self) -> String {
+        format!("{:#}\n", yaml::sorted(&self.model)).replace('$', "$$")
+    }
+
+    /// The model as a Compose file in YAML.
+    pub fn to_yaml(&self) -> String {
+        super::print::to_yaml(&self.model).replace('$', "$$")
+    }
 }
