@@ -168,6 +168,15 @@ check_backups() {
   privileged tests/applications/backups.sh "$SHIPPED"
 }
 
+step compose "$HOST" 'a Compose project keeps its data through an update, a reboot, a dead board and a restore'
+check_compose() {
+  install_packages "${NODE_PACKAGES[@]}" curl debian-archive-keyring e2fsprogs iproute2 mmdebstrap python3-venv
+  has npm || install_packages npm
+  install_kubectl
+  install_restic
+  privileged tests/applications/compose.sh "$SHIPPED"
+}
+
 step releases "$HOST last-release" 'sites of this and the last release follow a channel; needs micromamba'
 check_releases() {
   install_for_applications
