@@ -15,6 +15,7 @@ mod certificates;
 mod claim_restores;
 mod clocks;
 mod cluster_upgrades;
+mod compose;
 mod console;
 mod containment;
 mod failures;
@@ -70,6 +71,7 @@ fn main() -> std::process::ExitCode {
         backups,
         volume_recovery,
         volume_sizes,
+        compose,
         access,
         agents,
         alerts,
