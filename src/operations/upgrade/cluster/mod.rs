@@ -21,7 +21,7 @@ use crate::binary::{Binary, SignedDigest};
 use crate::version::Version;
 pub use lock::current_holder;
 pub use progress::{NodeState, Progress, State};
-pub use step::{STEP_VERB, StepOutcome, StepReport, StepRequest};
+pub use step::{BUILT_IN_IMAGE, STEP_VERB, StepOutcome, StepReport, StepRequest};
 pub use unattended::{RETRY, UnattendedError, Upgrader, UpgraderSettings};
 
 use anyhow::Context;

@@ -9,6 +9,7 @@ mod context;
 mod deployed;
 mod down;
 mod exec;
+mod import;
 mod lifecycle;
 mod list;
 mod logs;
@@ -47,6 +48,8 @@ enum ComposeVerb {
     Logs(logs::LogsArgs),
     /// Run a command in the container of a service.
     Exec(exec::ExecArgs),
+    /// Copy a local directory into a volume or bind of the stopped project.
+    Import(import::ImportArgs),
     /// List all projects, also those of which only the data is left.
     #[command(visible_alias = "list")]
     Ls,
@@ -89,6 +92,7 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
         ComposeVerb::Ps(args) => ps::run(&args, context).await,
         ComposeVerb::Logs(args) => logs::run(&args, context).await,
         ComposeVerb::Exec(args) => exec::run(&args, context).await,
+        ComposeVerb::Import(args) => Box::pin(import::run(&args, context)).await,
         ComposeVerb::Ls => list::run(context).await,
         ComposeVerb::Stop(args) => lifecycle::stop(&args, context).await,
         ComposeVerb::Start(args) => lifecycle::start(&args, context).await,
