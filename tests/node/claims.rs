@@ -14,7 +14,7 @@ tests![
     unsupported_volumes_are_refused,
 ];
 
-fn claim(name: &str, spec: &str) -> String {
+pub fn claim(name: &str, spec: &str) -> String {
     format!(
         "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: {name}}}\nspec: {{resources: {{requests: {{storage: 64Mi}}}}, {spec}}}\n"
     )

@@ -15,6 +15,7 @@ mod board_image;
 mod budgets;
 mod calendar;
 mod claims;
+mod compose_data;
 mod cli_formats;
 mod cli_generators;
 mod cli_objects;
@@ -168,6 +169,7 @@ fn main() -> ExitCode {
         volumes,
         mounts,
         claims,
+        compose_data,
         drivers,
         network_policies,
         ingress,

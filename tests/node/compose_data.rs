@@ -1,0 +1,144 @@
+//! The data of a Compose project: files of the image, files of the project's directory, and imports.
+
+use crate::common::{CommandResult, TestNode, busybox, eventually};
+use crate::volumes::{apply, wait_inside};
+use crate::{namespace, shared};
+use serde_json::{Value, json};
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, lchown, symlink};
+use std::path::Path;
+
+tests![
+    a_claim_gets_the_files_of_image_and_project,
+    an_import_keeps_owners_and_overwrites_nothing,
+];
+
+const SPACE: &str = "compose-data";
+const IMAGE: &str = "test.local/compose-data:1";
+
+/// Creates a pod whose seed has one file with this text.
+fn start(node: &TestNode, name: &str, text: &str, is_read_only: bool) {
+    let options = json!({"containers": {"main": {
+        "service": "main",
+        "user": "sailor",
+        "filledFromImage": ["/bin"],
+        "imageVolumes": "anonymous/main",
+        "seeds": [{"volume": "seed", "directory": "project", "directories": {"": 0o755, "empty": 0o700}}],
+    }}});
+    let mount = |path: &str, sub_path: &str| -> Value {
+        json!({"name": "data", "mountPath": path, "subPath": sub_path})
+    };
+    let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": {"file": text}});
+    let pod = json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": name, "annotations": {"coracle.dev/compose": options.to_string()}},
+        "spec": {
+            "terminationGracePeriodSeconds": 0,
+            "volumes": [
+                {"name": "data", "persistentVolumeClaim": {"claimName": "data", "readOnly": is_read_only}},
+                {"name": "seed", "secret": {"secretName": name}},
+            ],
+            "containers": [{
+                "name": "main",
+                "image": IMAGE,
+                "volumeMounts": [mount("/bin", "volumes/bin"), mount("/app", "project")],
+            }],
+        },
+    });
+    apply(
+        node,
+        SPACE,
+        &json!({"apiVersion": "v1", "kind": "List", "items": [secret, pod]}).to_string(),
+    );
+}
+
+#[track_caller]
+fn expect_refusal(node: &TestNode, name: &str, expected: &str) {
+    let mut message = String::new();
+    let is_shown = eventually(|| {
+        message = node.value(
+            SPACE,
+            &format!("pod/{name}"),
+            "{.status.containerStatuses[0].state.waiting.message}",
+        );
+        message.contains(expected)
+    });
+    assert!(is_shown, "{message}");
+    node.kubectl(&["-n", SPACE, "delete", "pod", name]).must();
+}
+
+fn a_claim_gets_the_files_of_image_and_project() {
+    let node = namespace(SPACE);
+    let archive = tempfile::NamedTempFile::new().expect("temporary file");
+    busybox::write_archive_with_volumes(archive.path(), IMAGE, &["/tmp", "/app/inner"], &[]);
+    node.coracle(&["image", "import", &archive.path().to_string_lossy()])
+        .must();
+    apply(
+        &node,
+        SPACE,
+        &crate::claims::claim("data", "accessModes: [ReadWriteOnce]"),
+    );
+
+    start(&node, "read-only", "1", true);
+    expect_refusal(&node, "read-only", "Read-only file system");
+
+    // The shell itself comes from the filled volume.
+    start(&node, "first", "1", false);
+    let script = "echo kept > /tmp/f && touch /app/empty/f && grep -c /app/inner /proc/mounts && cat /app/file";
+    wait_inside(&node, SPACE, "first", script, "1\n1");
+
+    start(&node, "second", "2", false);
+    wait_inside(
+        &node,
+        SPACE,
+        "second",
+        "cat /tmp/f /app/file && echo own > /app/file",
+        "kept\n2",
+    );
+
+    start(&node, "third", "3", false);
+    expect_refusal(&node, "third", "./file changed both");
+    wait_inside(&node, SPACE, "second", "cat /app/file", "own\n");
+}
+
+fn compose(node: &TestNode, file: &Path, arguments: &[&str]) -> CommandResult {
+    node.coracle(&[&["compose", "-f", &file.to_string_lossy()], arguments].concat())
+}
+
+fn an_import_keeps_owners_and_overwrites_nothing() {
+    let node = shared();
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let file = directory.path().join("compose.yaml");
+    let service =
+        json!({"image": busybox::IMAGE, "stop_grace_period": "1s", "volumes": ["db:/db"]});
+    let project =
+        json!({"name": "compose-import", "services": {"db": service}, "volumes": {"db": {}}});
+    fs::write(&file, project.to_string()).expect("Compose file");
+
+    let source = directory.path().join("_data");
+    fs::create_dir(&source).expect("directory");
+    fs::set_permissions(&source, fs::Permissions::from_mode(0o700)).expect("mode");
+    fs::write(source.join("table"), vec![1; 2 << 20]).expect("file");
+    symlink("table", source.join("link")).expect("link");
+    for name in ["", "table", "link"] {
+        lchown(source.join(name), Some(999), Some(70)).expect("owner");
+    }
+    let import = |target| compose(&node, &file, &["import", &source.to_string_lossy(), target]);
+
+    import("other").must_fail_with("no service mounts a volume");
+    import("db").must();
+    import("db").must_fail_with("already has data");
+    compose(&node, &file, &["up", "-d"]).must();
+    import("db").must_fail_with("is running");
+
+    let script = "stat -c '%u:%g %a' /db /db/link; stat -c '%u %s' /db/table";
+    wait_inside(
+        &node,
+        "compose-import",
+        "deploy/db",
+        script,
+        "999:70 700\n999:70 777\n999 2097152\n",
+    );
+    compose(&node, &file, &["down"]).must();
+}
