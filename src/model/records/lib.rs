@@ -9,3 +9,4 @@ pub mod generation;
 pub mod join_token;
 pub mod replacement;
 pub mod server_options;
+pub mod sysctls;

@@ -5,25 +5,10 @@
 use crate::pod::state::{PodFailure, containers};
 use crate::spec::hostname::host_network;
 use crate::spec::security::{AppArmor, SecurityPolicy};
+use coracle_records::sysctls::SAFE_SYSCTLS;
 use coracle_runtime::apparmor::{BuiltInProfile, is_enabled, is_loaded};
 use k8s_openapi::api::core::v1::Pod;
 use std::path::Path;
-
-/// Sysctls that are namespaced and cannot harm other pods.
-const SAFE_SYSCTLS: [&str; 12] = [
-    "kernel.shm_rmid_forced",
-    "net.ipv4.ip_local_port_range",
-    "net.ipv4.ip_local_reserved_ports",
-    "net.ipv4.ip_unprivileged_port_start",
-    "net.ipv4.ping_group_range",
-    "net.ipv4.tcp_fin_timeout",
-    "net.ipv4.tcp_keepalive_intvl",
-    "net.ipv4.tcp_keepalive_probes",
-    "net.ipv4.tcp_keepalive_time",
-    "net.ipv4.tcp_rmem",
-    "net.ipv4.tcp_syncookies",
-    "net.ipv4.tcp_wmem",
-];
 
 /// Profiles that the node's owner can load as the default for all containers, in order of preference.
 const HOST_DEFAULTS: [&str; 2] = ["coracle-default", "cri-containerd.apparmor.d"];
