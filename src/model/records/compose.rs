@@ -73,6 +73,9 @@ pub struct PodOptions {
     /// The host's path or device that keeps the project on its node.
     #[serde(skip_serializing_if = "is_default")]
     pub pinned_by: Option<String>,
+    /// Names in `/etc/hosts` for the node's address: Docker's `host-gateway`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub node_aliases: Vec<String>,
 }
 
 impl PodOptions {

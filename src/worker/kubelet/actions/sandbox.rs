@@ -127,7 +127,11 @@ impl Worker {
         let host = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
         let facts = &self.ctx.facts;
         let ips = facts.pod_ips(&self.pod, ip);
-        let text = hostname::hosts(&self.pod, &ips, &facts.name, &host);
+        let mut text = hostname::hosts(&self.pod, &ips, &facts.name, &host);
+        if let Some(address) = facts.ip.all().next() {
+            text += &hostname::node_aliases(&self.pod, &address.to_string())
+                .map_err(|e| e.to_string())?;
+        }
         self.ctx
             .runtime
             .set_hosts(&self.uid, &text)

@@ -1,6 +1,7 @@
 //! Host name and `/etc/hosts` of a pod.
 //! <https://kubernetes.io/docs/concepts/services-networking/dns-pod-service/>
 
+use coracle_records::compose::PodOptions;
 use k8s_openapi::api::core::v1::Pod;
 use std::fmt::Write as _;
 
@@ -100,6 +101,15 @@ pub fn hosts(pod: &Pod, ips: &[String], node_name: &str, host: &str) -> String {
         }
     }
     text
+}
+
+/// The lines of `/etc/hosts` for a Compose service's `host-gateway`.
+pub fn node_aliases(pod: &Pod, node_address: &str) -> Result<String, serde_json::Error> {
+    let options = PodOptions::of(&pod.metadata)?.unwrap_or_default();
+    let names = options.node_aliases.iter();
+    Ok(names
+        .map(|name| format!("{node_address}\t{name}\n"))
+        .collect())
 }
 
 #[cfg(test)]
