@@ -1,0 +1,75 @@
+//! The names of a project's objects, and the paths in its claim.
+//!
+//! Existing data is found by these names, so they must never change.
+
+use sha2::{Digest, Sha256};
+
+/// A DNS label has 63 characters, and the names of Services and Secrets add a suffix.
+const OBJECT_NAME_MAX: usize = 48;
+const HASH_DIGITS: usize = 6;
+
+/// The directory of the claim for binds below the project's directory.
+pub const PROJECT_DIRECTORY: &str = "project";
+
+/// Two projects can have the same result. The namespace's label says which one owns it.
+pub fn namespace(project: &str) -> String {
+    project.replace('_', "-")
+}
+
+/// The name of a service's Deployment, container and headless Service.
+///
+/// A name that Kubernetes would refuse gets a hash, which keeps `my_db` apart from `my-db`.
+pub fn object_name(service: &str) -> String {
+    let lowercase = service.to_ascii_lowercase();
+    let dashed = lowercase.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let mut name = dashed.trim_matches('-').to_owned();
+    if !name.starts_with(|c: char| c.is_ascii_lowercase()) {
+        name.insert(0, 's');
+    }
+    if name == service && name.len() <= OBJECT_NAME_MAX {
+        return name;
+    }
+
+    name.truncate(OBJECT_NAME_MAX - HASH_DIGITS - 1);
+    format!("{name}-{}", hash(service.as_bytes(), HASH_DIGITS))
+}
+
+/// `volume` is a key of the top-level `volumes`, or its `name` if the file sets one.
+pub fn volume_path(volume: &str) -> String {
+    format!("volumes/{volume}")
+}
+
+/// `relative` is a normalised path from the project's directory. It is empty for that directory,
+/// and may start with `..`: `../../media` is `parent-2/media`.
+pub fn project_path(relative: &str) -> String {
+    match relative.split('/').filter(|part| *part == "..").count() {
+        0 => below(PROJECT_DIRECTORY, relative),
+        levels => below(&format!("parent-{levels}"), relative),
+    }
+}
+
+/// For a normalised absolute path that `claim_paths` moves into the claim.
+pub fn host_path(absolute: &str) -> String {
+    below("host", absolute)
+}
+
+/// The directory of a service's volumes without a name.
+pub fn anonymous_directory(service: &str) -> String {
+    format!("anonymous/{}", object_name(service))
+}
+
+fn below(directory: &str, path: &str) -> String {
+    let parts = path.split('/');
+    let parts = parts.filter(|part| !matches!(*part, "" | "." | ".."));
+    parts.fold(directory.to_owned(), |joined, part| joined + "/" + part)
+}
+
+pub(crate) fn short_hash(text: &str) -> String {
+    hash(text.as_bytes(), 2 * HASH_DIGITS)
+}
+
+fn hash(content: &[u8], digits: usize) -> String {
+    let mut hexadecimal = format!("{:x}", Sha256::digest(content));
+    hexadecimal.truncate(digits);
+    hexadecimal
+}
