@@ -1,0 +1,122 @@
+//! Reads a file or directory of the project, within the limits of a Secret.
+
+use super::Context;
+use crate::{FileKind, Metadata};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The API's limit.
+pub const SECRET_BYTES_MAX: u64 = 1 << 20;
+/// Servers and the project's node keep the Secrets in memory.
+const PROJECT_BYTES_MAX: u64 = 8 << 20;
+/// Each file is an item in the pod's spec.
+const ENTRIES_MAX: usize = 500;
+
+#[derive(Debug, thiserror::Error)]
+pub enum TreeError {
+    #[error("it has more than 1 MiB")]
+    TooLarge,
+    #[error("the project's files have more than 8 MiB together")]
+    ProjectTooLarge,
+    #[error("it has more than {ENTRIES_MAX} files and directories")]
+    TooManyEntries,
+    #[error("{0} is a symbolic link, socket, pipe or device")]
+    Special(PathBuf),
+    #[error("the name of {0} is not UTF-8, or starts with two dots")]
+    Name(PathBuf),
+    #[error("cannot read {0}: {1}")]
+    Unreadable(PathBuf, io::Error),
+}
+
+pub struct Entry {
+    pub metadata: Metadata,
+    /// Empty for a directory.
+    pub content: Vec<u8>,
+}
+
+/// Entries by their relative paths. The empty path is the root, which may be a file.
+#[derive(Default)]
+pub struct FileTree(pub BTreeMap<String, Entry>);
+
+impl FileTree {
+    /// Returns `None` if `root` does not exist.
+    pub fn read(context: &Context, root: &Path) -> Result<Option<FileTree>, TreeError> {
+        let mut tree = FileTree::default();
+        let mut bytes_left = SECRET_BYTES_MAX;
+        let mut pending = vec![root.to_owned()];
+
+        while let Some(path) = pending.pop() {
+            let unreadable = |error: io::Error| match error.kind() {
+                io::ErrorKind::FileTooLarge => TreeError::TooLarge,
+                _ => TreeError::Unreadable(path.clone(), error),
+            };
+            // Following a link inside the tree would send files that Docker does not show.
+            let metadata = match context.files.metadata(&path).map_err(unreadable)? {
+                None if path == root => return Ok(None),
+                Some(found)
+                    if found.kind != FileKind::Other && (path == root || !found.is_link) =>
+                {
+                    found
+                }
+                _ => return Err(TreeError::Special(path)),
+            };
+            let relative = path.strip_prefix(root).ok().and_then(Path::to_str);
+            let Some(relative) = relative.filter(|relative| !relative.starts_with("..")) else {
+                return Err(TreeError::Name(path));
+            };
+
+            let mut content = Vec::new();
+            if metadata.kind == FileKind::File {
+                content = context.files.read(&path, bytes_left).map_err(unreadable)?;
+                bytes_left = bytes_left.saturating_sub(content.len() as u64);
+            } else {
+                let children = context.files.list(&path).map_err(unreadable)?;
+                let travels = |child: &PathBuf| {
+                    context.options.placement(context.project, child)
+                        == context.options.placement(context.project, root)
+                };
+                pending.extend(children.into_iter().filter(travels));
+            }
+            tree.0
+                .insert(relative.to_owned(), Entry { metadata, content });
+            if tree.0.len() + pending.len() > ENTRIES_MAX {
+                return Err(TreeError::TooManyEntries);
+            }
+        }
+
+        context
+            .file_bytes
+            .update(|total| total + SECRET_BYTES_MAX - bytes_left);
+        if context.file_bytes.get() > PROJECT_BYTES_MAX {
+            return Err(TreeError::ProjectTooLarge);
+        }
+        Ok(Some(tree))
+    }
+
+    pub fn entries(&self, kind: FileKind) -> impl Iterator<Item = (&String, &Entry)> {
+        self.0
+            .iter()
+            .filter(move |(_, entry)| entry.metadata.kind == kind)
+    }
+
+    /// A Secret volume cannot have one.
+    pub fn has_empty_directory(&self) -> bool {
+        self.entries(FileKind::Directory).any(|(directory, _)| {
+            !self
+                .entries(FileKind::File)
+                .any(|(file, _)| Path::new(file).starts_with(directory))
+        })
+    }
+
+    /// Moves the root to `name`.
+    pub fn below(self, name: &str) -> FileTree {
+        let moved = |path: String| format!("{name}/{path}").trim_end_matches('/').to_owned();
+        FileTree(
+            self.0
+                .into_iter()
+                .map(|(path, entry)| (moved(path), entry))
+                .collect(),
+        )
+    }
+}

@@ -1,0 +1,495 @@
+//! Decides where each mount of a service comes from. Reads no files.
+
+use super::groups::referenced;
+use super::keys;
+use super::options::{Placement, TranslateOptions};
+use super::setting::Setting;
+use crate::files::clean;
+use crate::load::parse_bytes;
+use crate::names;
+use coracle_records::compose::anonymous_volume;
+use std::path::{Component, Path, PathBuf};
+
+/// Of a project. Each bind is compared with all others.
+const MOUNTS_MAX: usize = 1000;
+/// These hold no data and serve the same purpose on every board, so they pin nothing.
+const PORTABLE_PATHS: &str = "/etc/localtime /etc/timezone /etc/TZ /usr/share/zoneinfo \
+    /etc/ssl/certs /etc/os-release /etc/resolv.conf /lib/modules /usr/lib/modules /proc \
+    /sys/fs/cgroup /dev/net /dev/fuse /dev/null /dev/zero /dev/random /dev/urandom /dev/shm";
+const ENGINE_SOCKETS: [&str; 4] = [
+    "docker.sock",
+    "docker.sock.raw",
+    "podman.sock",
+    "balena-engine.sock",
+];
+
+/// A mount that has a place in the claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Storage {
+    pub service: String,
+    pub target: String,
+    /// For a volume, its root, even if the service mounts only a `subpath`.
+    pub claim_path: String,
+    pub source: StorageSource,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StorageSource {
+    Volume { key: String, docker_name: String },
+    Bind(PathBuf),
+    Anonymous,
+}
+
+#[derive(Clone)]
+pub struct Mount<'a> {
+    pub entry: Setting<'a>,
+    pub service: String,
+    pub target: String,
+    pub read_only: bool,
+    pub source: Source<'a>,
+}
+
+#[derive(Clone)]
+pub enum Source<'a> {
+    /// Lives only in the claim.
+    Claim {
+        claim_path: String,
+        origin: StorageSource,
+    },
+    /// A relative bind, whose files travel with the project.
+    Project {
+        claim_path: String,
+        path: PathBuf,
+    },
+    Host(PathBuf),
+    Device(PathBuf),
+    Nfs {
+        server: &'a str,
+        path: &'a str,
+    },
+    Memory {
+        bytes: Option<i64>,
+    },
+    /// The definition of a secret or config.
+    Content(Setting<'a>),
+}
+
+impl<'a> Mount<'a> {
+    fn new(service: &Setting, entry: &Setting<'a>, target: &str, source: Source<'a>) -> Self {
+        let target = clean(Path::new(target));
+        if !target.is_absolute() || target.parent().is_none() {
+            entry.refuse(format!(
+                "the path in the container must be absolute and below /, unlike \"{}\"",
+                target.display()
+            ));
+        }
+        Mount {
+            entry: entry.clone(),
+            service: service.key().to_owned(),
+            target: target.display().to_string(),
+            read_only: entry.get("read_only").is_set() || matches!(source, Source::Content(_)),
+            source,
+        }
+    }
+
+    pub fn pin(&self) -> Option<String> {
+        match &self.source {
+            Source::Host(path) | Source::Device(path) if !is_portable(path) => {
+                Some(path.display().to_string())
+            }
+            _ => None,
+        }
+    }
+
+    pub fn claim_path(&self) -> Option<&str> {
+        match &self.source {
+            Source::Claim { claim_path, .. } | Source::Project { claim_path, .. } => {
+                Some(claim_path)
+            }
+            _ => None,
+        }
+    }
+
+    /// The source of a bind, wherever it is placed.
+    pub fn bind_path(&self) -> Option<&Path> {
+        match &self.source {
+            Source::Claim {
+                origin: StorageSource::Bind(path),
+                ..
+            }
+            | Source::Project { path, .. }
+            | Source::Host(path) => Some(path),
+            _ => None,
+        }
+    }
+
+    pub fn storage(&self) -> Option<Storage> {
+        Some(Storage {
+            service: self.service.clone(),
+            target: self.target.clone(),
+            claim_path: self.claim_path()?.to_owned(),
+            source: match &self.source {
+                Source::Claim { origin, .. } => origin.clone(),
+                _ => StorageSource::Bind(self.bind_path()?.to_owned()),
+            },
+        })
+    }
+}
+
+pub fn of<'a>(services: &[Setting<'a>], options: &TranslateOptions) -> Vec<Mount<'a>> {
+    let mut all = Vec::new();
+    for service in services {
+        let mut mounts = volumes(service, options);
+        mounts.extend(memory(service));
+        mounts.extend(contents(service));
+        mounts.extend(devices(service));
+        let own_count = mounts.len();
+        mounts.extend(inherited(service, services, options));
+        if all.len() + mounts.len() > MOUNTS_MAX {
+            service.refuse(format!(
+                "the project has more than {MOUNTS_MAX} mounts; mount whole directories"
+            ));
+            break;
+        }
+
+        let mut kept: Vec<Mount> = Vec::new();
+        for (index, mount) in mounts.into_iter().enumerate() {
+            let is_device = matches!(mount.source, Source::Device(_));
+            if is_device || !kept.iter().any(|other| other.target == mount.target) {
+                kept.push(mount);
+            } else if index < own_count {
+                mount.entry.warn(format!(
+                    "has no effect, because {} is already mounted",
+                    mount.target
+                ));
+            }
+        }
+        // A directory must be mounted before the mounts inside it.
+        kept.sort_by(|one, other| one.target.cmp(&other.target));
+        all.extend(kept);
+    }
+    all
+}
+
+fn volumes<'a>(service: &Setting<'a>, options: &TranslateOptions) -> Vec<Mount<'a>> {
+    let mut mounts = Vec::new();
+    for entry in service.get("volumes").children() {
+        let target = entry.get("target").text();
+        let source = match (entry.get("type").text(), entry.get("source").text()) {
+            ("bind", path) => {
+                if ENGINE_SOCKETS.iter().any(|name| {
+                    Path::new(path).ends_with(name) || Path::new(target).ends_with(name)
+                }) {
+                    entry.refuse(format!(
+                        "Coracle has no Docker socket; remove the mount if the service works without it, \
+                         or leave the service out with --without {}",
+                        service.key()
+                    ));
+                }
+                bind(
+                    &entry,
+                    path,
+                    service.project().is_relative_bind(service.key(), target),
+                    options,
+                )
+            }
+            ("volume", "") => {
+                let target = clean(Path::new(target));
+                let directory = names::anonymous_directory(service.key());
+                Source::Claim {
+                    claim_path: anonymous_volume(&directory, &target.to_string_lossy()),
+                    origin: StorageSource::Anonymous,
+                }
+            }
+            ("volume", key) => named_volume(&entry.definition("volumes", key), options),
+            ("tmpfs", _) => Source::Memory {
+                bytes: entry.get("tmpfs").get("size").integer(),
+            },
+            (other, _) => {
+                entry.refuse(format!(
+                    "the type {other:?} is not supported; use volume, bind or tmpfs"
+                ));
+                continue;
+            }
+        };
+        mounts.push(Mount::new(service, &entry, target, source));
+    }
+    mounts
+}
+
+fn bind<'a>(
+    entry: &Setting,
+    source: &str,
+    is_relative: bool,
+    options: &TranslateOptions,
+) -> Source<'a> {
+    let project = entry.project();
+    let path = clean(Path::new(source));
+    if !path.is_absolute() {
+        entry.refuse(format!(
+            "{source:?} is not a path on a board; start it with / or ./"
+        ));
+    }
+    let is_in_project = is_relative || path.starts_with(&project.directory);
+    let claim_path = if is_relative {
+        names::project_path(&relative_to(&project.directory, &path).to_string_lossy())
+    } else {
+        names::host_path(&path.to_string_lossy())
+    };
+
+    match options.placement(project, &path) {
+        Some(Placement::Claim) if is_relative || !is_portable(&path) => Source::Claim {
+            claim_path,
+            origin: StorageSource::Bind(path),
+        },
+        None if is_relative => Source::Project { claim_path, path },
+        placement => {
+            let home = project
+                .environment
+                .get("HOME")
+                .filter(|home| home.len() > 1);
+            if is_in_project && options.forbids_host_paths {
+                entry.refuse("the project's directory cannot be mounted from the board; use an absolute path outside it");
+            } else if path.starts_with("/var/lib/docker") {
+                entry.warn("Coracle keeps no containers or logs in Docker's directory");
+            } else if placement.is_none()
+                && (is_in_project || home.is_some_and(|home| path.starts_with(home)))
+            {
+                entry.warn(format!(
+                    "mounts {} of the board, or an empty directory if that is missing; \
+                     `~` and $PWD depend on who runs this command, and where",
+                    path.display()
+                ));
+            }
+            Source::Host(path)
+        }
+    }
+}
+
+fn named_volume<'a>(volume: &Setting<'a>, options: &TranslateOptions) -> Source<'a> {
+    keys::check(volume, "volumes.*");
+    if !matches!(volume.get("driver").text(), "" | "local") {
+        volume
+            .get("driver")
+            .refuse("only `local` is supported; mount the storage on the board, and bind its path");
+    }
+    if let Some(source) = driver_source(&volume.get("driver_opts"), options) {
+        return source;
+    }
+
+    // As under Docker, the data follows the name when the key changes.
+    let docker_name = volume.get("name").text();
+    let prefix = format!("{}_", volume.project().name);
+    let name = docker_name.strip_prefix(&prefix).unwrap_or(docker_name);
+    if matches!(name, "" | "." | "..") || name.contains('/') {
+        volume.refuse(format!(
+            "{docker_name:?} is not the name of a volume; use a bind for a path"
+        ));
+    } else if volume.definition("volumes", docker_name).get("name").text()
+        == format!("{prefix}{docker_name}")
+    {
+        volume
+            .get("name")
+            .refuse("is the key of another volume; rename one");
+    } else if name == docker_name {
+        volume.get("name").warn(format!(
+            "{name} is not shared with Docker or other projects; `coracle compose import` copies existing data into it"
+        ));
+    }
+
+    let origin = StorageSource::Volume {
+        key: volume.key().to_owned(),
+        docker_name: docker_name.to_owned(),
+    };
+    Source::Claim {
+        claim_path: names::volume_path(name),
+        origin,
+    }
+}
+
+/// The options of Docker's `local` driver are the arguments of mount(8).
+fn driver_source<'a>(driver: &Setting<'a>, options: &TranslateOptions) -> Option<Source<'a>> {
+    let device = driver.get("device").text();
+    let flags: Vec<&str> = driver
+        .get("o")
+        .text()
+        .split(',')
+        .filter(|flag| *flag != "rw")
+        .collect();
+    let address = flags.iter().find_map(|flag| flag.strip_prefix("addr="));
+
+    match (
+        driver.get("type").text(),
+        flags.as_slice(),
+        device.rsplit_once(':'),
+    ) {
+        (_, ["bind" | "rbind"], _) => Some(bind(driver, device, false, options)),
+        ("nfs" | "nfs4", _, Some((host, path)))
+            if path.starts_with('/') && !address.unwrap_or(host).is_empty() =>
+        {
+            if flags.contains(&"ro") {
+                driver.get("o").refuse("move `ro` to the services' mounts");
+            } else if flags
+                .iter()
+                .any(|flag| !flag.is_empty() && !flag.starts_with("addr="))
+            {
+                driver.get("o").warn(
+                    "only `addr` is used; the node mounts the export with its default options",
+                );
+            }
+            Some(Source::Nfs {
+                server: address.unwrap_or(host),
+                path,
+            })
+        }
+        _ => {
+            if driver.children().iter().any(Setting::is_set) {
+                driver.refuse("only `o: bind` and `type: nfs` are supported; mount the storage on the board, and bind its path");
+            }
+            None
+        }
+    }
+}
+
+fn memory<'a>(service: &Setting<'a>) -> Vec<Mount<'a>> {
+    let mut mounts = Vec::new();
+    for entry in service.get("tmpfs").children() {
+        let (target, flags) = entry.text().split_once(':').unwrap_or((entry.text(), ""));
+        let mut mount = Mount::new(service, &entry, target, Source::Memory { bytes: None });
+        for flag in flags.split(',') {
+            match (flag, flag.strip_prefix("size=").and_then(parse_bytes)) {
+                (_, bytes @ Some(_)) => mount.source = Source::Memory { bytes },
+                ("ro", _) => mount.read_only = true,
+                ("" | "rw" | "exec" | "mode=1777", _) => {}
+                _ => entry.warn("only `size` in bytes and `ro` are used; every user may write and run files there"),
+            }
+        }
+        mounts.push(mount);
+    }
+
+    let size = service.get("shm_size");
+    if size.is_set() && service.get("ipc").text() != "host" {
+        mounts.push(Mount::new(
+            service,
+            &size,
+            "/dev/shm",
+            Source::Memory {
+                bytes: size.integer(),
+            },
+        ));
+    }
+    mounts
+}
+
+fn contents<'a>(service: &Setting<'a>) -> Vec<Mount<'a>> {
+    let mut mounts = Vec::new();
+    for (section, directory) in [("secrets", "/run/secrets"), ("configs", "/")] {
+        for entry in service.get(section).children() {
+            let definition = entry.definition(section, entry.get("source").text());
+            keys::check(&definition, &format!("{section}.*"));
+            let target =
+                Path::new(directory).join(entry.get("target").or(entry.get("source")).text());
+            mounts.push(Mount::new(
+                service,
+                &entry,
+                &target.to_string_lossy(),
+                Source::Content(definition),
+            ));
+        }
+    }
+    mounts
+}
+
+fn devices<'a>(service: &Setting<'a>) -> Vec<Mount<'a>> {
+    let mut mounts = Vec::new();
+    for entry in service.get("devices").children() {
+        let path = clean(Path::new(entry.get("source").text()));
+        if path.is_absolute() {
+            let target = entry.get("target").or(entry.get("source")).text();
+            mounts.push(Mount::new(service, &entry, target, Source::Device(path)));
+        } else {
+            entry.refuse("name the device by its path, such as /dev/ttyUSB0");
+        }
+    }
+    mounts
+}
+
+/// The mounts of `volumes_from`.
+fn inherited<'a>(
+    service: &Setting<'a>,
+    services: &[Setting<'a>],
+    options: &TranslateOptions,
+) -> Vec<Mount<'a>> {
+    let mut mounts = Vec::new();
+    // The last entry wins.
+    for entry in service.get("volumes_from").children().iter().rev() {
+        let name = entry.text().trim_end_matches(":ro").trim_end_matches(":rw");
+        let other = services
+            .iter()
+            .find(|other| other.key() == name)
+            .or(referenced(name, services));
+        let Some(other) = other
+            .filter(|other| other.get("volumes").is_set() && !other.get("volumes_from").is_set())
+        else {
+            entry.refuse("must name a service of the project that lists all its `volumes` itself; use a named volume in both");
+            continue;
+        };
+
+        entry.warn(
+            "shares the volumes that the file lists, but not those that only the image declares",
+        );
+        mounts.extend(volumes(other, options).into_iter().map(|mount| Mount {
+            service: service.key().to_owned(),
+            read_only: mount.read_only || entry.text().ends_with(":ro"),
+            ..mount
+        }));
+    }
+    mounts
+}
+
+/// Under Docker, a bind shows the files of the binds below it.
+pub fn warn_of_separated_binds(mounts: &[Mount]) {
+    let binds = || {
+        mounts
+            .iter()
+            .filter_map(|mount| Some((mount, mount.bind_path()?)))
+    };
+    for (outer, outer_path) in binds().filter(|(_, path)| path.parent().is_some()) {
+        let separated = binds().find(|(inner, path)| {
+            path.starts_with(outer_path)
+                && match (outer.claim_path(), inner.claim_path()) {
+                    (Some(outer), Some(inner)) => !Path::new(inner).starts_with(outer),
+                    (outer, inner) => outer != inner,
+                }
+        });
+        if let Some((inner, _)) = separated {
+            outer.entry.warn(format!(
+                "does not show what {} has at {}, which is stored elsewhere",
+                inner.service, inner.target
+            ));
+        }
+    }
+}
+
+fn is_portable(path: &Path) -> bool {
+    PORTABLE_PATHS
+        .split(' ')
+        .any(|prefix| path.starts_with(prefix))
+}
+
+/// The path as a file would write it: `./data` or `../data`.
+pub fn relative_to(directory: &Path, path: &Path) -> PathBuf {
+    let shared = directory
+        .iter()
+        .zip(path)
+        .take_while(|(ours, theirs)| ours == theirs)
+        .count();
+    let start = match directory.iter().count() - shared {
+        0 => vec![Component::CurDir],
+        levels => vec![Component::ParentDir; levels],
+    };
+    start
+        .into_iter()
+        .chain(path.components().skip(shared))
+        .collect()
+}

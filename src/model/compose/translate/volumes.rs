@@ -1,0 +1,347 @@
+//! Turns a mount into a pod's volumes, with the Secrets and seeds that carry its files.
+
+use super::container::Container;
+use super::file_tree::{Entry, FileTree};
+use super::mounts::{Mount, Source, StorageSource, relative_to};
+use super::pod::Pod;
+use super::setting::Setting;
+use super::{Context, add};
+use crate::files::clean;
+use crate::{FileKind, Metadata, names};
+use coracle_object::json_fields::{Fields, FieldsMut};
+use coracle_records::compose::{CLAIM, Device, Owner, Seed};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// Mounting this path of a Secret volume hides the kubelet's links, such as `..data`.
+const CONTENT: &str = "content";
+const READ_AND_EXECUTE: u32 = 0o5;
+
+/// A path in a volume of the pod.
+struct VolumePath {
+    volume: String,
+    path: String,
+}
+
+impl VolumePath {
+    fn new(volume: impl Into<String>, path: &str) -> Self {
+        VolumePath {
+            volume: volume.into(),
+            path: path.to_owned(),
+        }
+    }
+}
+
+pub fn attach(context: &Context, mount: &Mount, pod: &mut Pod, container: &mut Container) {
+    let Some(VolumePath { volume, path }) = provide(context, mount, pod, container) else {
+        return;
+    };
+    let mut spec = json!({"name": volume, "mountPath": mount.target});
+    if mount.read_only {
+        spec.set("readOnly", true);
+    }
+
+    let subpath = mount.entry.get("volume").get("subpath");
+    if subpath.text().starts_with('/') || subpath.text().split('/').any(|part| part == "..") {
+        subpath.refuse("must be a relative path without `..`");
+    }
+    let path = clean(&Path::new(&path).join(subpath.text()));
+    if !path.as_os_str().is_empty() {
+        spec.set("subPath", path.to_string_lossy());
+    }
+
+    let propagation = mount.entry.get("bind").get("propagation");
+    let is_privileged = container.spec.field(["securityContext", "privileged"]) == true;
+    match propagation.text() {
+        "" | "private" | "rprivate" => {}
+        _ if !matches!(mount.source, Source::Host(_)) => {
+            propagation.refuse("needs a path of the board; use an absolute path or --host-path")
+        }
+        "slave" | "rslave" => spec.set("mountPropagation", "HostToContainer"),
+        "shared" | "rshared" if is_privileged => spec.set("mountPropagation", "Bidirectional"),
+        _ => propagation.refuse("use rslave, or rshared with `privileged: true`"),
+    }
+    add(container.spec.field_mut("volumeMounts"), spec);
+}
+
+/// Returns `None` for a device, which is not mounted, and after a refusal.
+fn provide(
+    context: &Context,
+    mount: &Mount,
+    pod: &mut Pod,
+    container: &mut Container,
+) -> Option<VolumePath> {
+    let volume = match &mount.source {
+        Source::Claim { claim_path, origin } => {
+            let is_volume = mount.entry.get("type").text() == "volume";
+            if is_volume && !mount.entry.get("volume").get("nocopy").is_set() {
+                container
+                    .options
+                    .filled_from_image
+                    .push(mount.target.clone());
+            }
+            if matches!(origin, StorageSource::Bind(path) if looks_like_file(path)) {
+                mount.entry.warn("is a directory of the claim, unless `coracle compose import` has put a file there");
+            }
+            return Some(VolumePath::new(CLAIM, claim_path));
+        }
+        Source::Project { claim_path, path } => {
+            if let Some(tree) = read_bind(context, mount, path) {
+                if !may_change(context, path) && !tree.has_empty_directory() {
+                    return Some(read_only_files(mount, tree, pod));
+                }
+                container
+                    .options
+                    .seeds
+                    .push(seed(mount, claim_path, tree, pod));
+            }
+            return Some(VolumePath::new(CLAIM, claim_path));
+        }
+        Source::Content(definition) => {
+            let tree = read_content(context, &mount.entry, definition)?;
+            return Some(read_only_files(mount, tree, pod));
+        }
+        Source::Device(path) => {
+            container.options.devices.push(device(mount, path, pod));
+            return None;
+        }
+        Source::Host(path) => pod.add_volume("hostPath", "", host_path(mount, path)),
+        Source::Nfs { server, path } => {
+            pod.add_volume("nfs", "", json!({"server": server, "path": path}))
+        }
+        Source::Memory { bytes } => {
+            let mut source = json!({"medium": "Memory"});
+            if let Some(bytes @ 1..) = *bytes {
+                source.set("sizeLimit", bytes.to_string());
+            }
+            pod.add_volume(
+                "emptyDir",
+                &format!("{}{}", mount.service, mount.target),
+                source,
+            )
+        }
+    };
+    Some(VolumePath::new(volume, ""))
+}
+
+fn device(mount: &Mount, path: &Path, pod: &mut Pod) -> Device {
+    let permissions = match mount.entry.get("permissions").text() {
+        "" => "rwm",
+        given => given,
+    };
+    if !permissions.chars().all(|letter| "rwm".contains(letter)) {
+        mount.entry.refuse("the permissions must be some of `rwm`");
+    }
+    Device {
+        volume: pod.add_volume(
+            "hostPath",
+            "device",
+            json!({"path": path.to_string_lossy()}),
+        ),
+        path: mount.target.clone(),
+        permissions: permissions.to_owned(),
+    }
+}
+
+/// Without a type, the kubelet creates a missing directory, as Docker does for a bind.
+fn host_path(mount: &Mount, path: &Path) -> Value {
+    let mut source = json!({"path": path.to_string_lossy()});
+    if mount.entry.get("type").text() == "volume" {
+        source.set("type", "Directory");
+    } else if must_exist(mount) && mount.pin().is_some() {
+        source.set(
+            "type",
+            if looks_like_file(path) {
+                "File"
+            } else {
+                "Directory"
+            },
+        );
+    }
+    source
+}
+
+fn must_exist(mount: &Mount) -> bool {
+    mount.entry.get("bind").get("create_host_path").is_false()
+}
+
+fn looks_like_file(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let extension = path.extension().unwrap_or_default().to_string_lossy();
+    name == ".env"
+        || name == "Caddyfile"
+        || (extension != "d" && extension.starts_with(char::is_alphabetic))
+}
+
+fn read_bind(context: &Context, mount: &Mount, path: &Path) -> Option<FileTree> {
+    let written = relative_to(&context.project.directory, path);
+    let written = written.display();
+    match FileTree::read(context, path) {
+        Ok(None) if must_exist(mount) => mount.entry.refuse(format!("{written} does not exist; create it")),
+        Ok(None) if looks_like_file(path) => mount.entry.warn(format!(
+            "{written} does not exist, so it becomes a directory; if it should be a file, create it first"
+        )),
+        Ok(tree) => return tree,
+        Err(error) if context.options.forbids_host_paths => mount.entry.refuse(format!(
+            "cannot send {written}: {error}; put the files into an image, or list the path in \
+             `x-coracle.claim_paths` and copy it once with `coracle compose import`"
+        )),
+        Err(error) => mount.entry.refuse(format!(
+            "cannot send {written}: {error}; copy it once with `coracle compose import {written} {written} \
+             --claim-path {written}` and give `up` that flag too, or leave it on the board with --host-path {written}"
+        )),
+    }
+    None
+}
+
+/// Whether any service, even of an inactive profile, can write at, above or below the path.
+fn may_change(context: &Context, path: &Path) -> bool {
+    let overlaps = |other: &Path| other.starts_with(path) || path.starts_with(other);
+    let active = context.mounts.iter().filter(|mount| match mount.source {
+        Source::Project { .. } => !mount.read_only,
+        Source::Claim { .. } => true,
+        _ => false,
+    });
+    let inactive = context
+        .project
+        .disabled_services
+        .values()
+        .filter_map(|service| service.field("volumes").as_array())
+        .flatten()
+        .filter(|volume| volume.field("type") == "bind" && volume.field("read_only") != true)
+        .filter_map(|volume| volume.field("source").as_str().map(Path::new));
+    active
+        .filter_map(Mount::bind_path)
+        .chain(inactive)
+        .any(overlaps)
+}
+
+/// Reads a secret or config.
+fn read_content(context: &Context, entry: &Setting, definition: &Setting) -> Option<FileTree> {
+    let file = definition.get("file");
+    if file.is_set() {
+        if ["uid", "gid", "mode"]
+            .iter()
+            .any(|key| entry.get(key).is_set())
+        {
+            entry.warn("a file keeps its own owner and mode, as under Docker");
+        }
+        match FileTree::read(context, Path::new(file.text())) {
+            Ok(Some(tree)) if tree.entries(FileKind::File).next().is_some() => return Some(tree),
+            Ok(_) => file.refuse(format!("there is no file {}; create it", file.text())),
+            Err(error) => file.refuse(format!("cannot send {}: {error}; use a bind", file.text())),
+        }
+        return None;
+    }
+
+    let variable = definition.get("environment");
+    let content = match context.project.environment.get(variable.text()) {
+        _ if !variable.is_set() => definition.get("content").text(),
+        Some(value) => value,
+        None => {
+            variable.refuse(format!(
+                "the variable {} is not set; add it to .env",
+                variable.text()
+            ));
+            return None;
+        }
+    };
+    let metadata = Metadata {
+        kind: FileKind::File,
+        size: content.len() as u64,
+        mode: u32::from_str_radix(entry.get("mode").text(), 8).unwrap_or(0o444),
+        uid: entry.get("uid").integer().unwrap_or(0),
+        gid: entry.get("gid").integer().unwrap_or(0),
+        is_link: false,
+    };
+    let root = Entry {
+        metadata,
+        content: content.into(),
+    };
+    Some(FileTree(BTreeMap::from([(String::new(), root)])))
+}
+
+fn read_only_files(mount: &Mount, tree: FileTree, pod: &mut Pod) -> VolumePath {
+    let item = |metadata: &Metadata| {
+        let mut mode = metadata.mode & 0o777;
+        // An item has no group, so all users of the container get the group's access.
+        if metadata.gid != 0 {
+            mode |= (mode >> 3) & READ_AND_EXECUTE;
+        }
+        let only_owner_may = (mode >> 6) & !mode & READ_AND_EXECUTE;
+        if metadata.uid != 0 && only_owner_may != 0 {
+            json!({"mode": mode, "user": metadata.uid})
+        } else {
+            json!({"mode": mode})
+        }
+    };
+    VolumePath::new(
+        secret_volume(mount, &tree.below(CONTENT), pod, item),
+        CONTENT,
+    )
+}
+
+fn seed(mount: &Mount, claim_path: &str, tree: FileTree, pod: &mut Pod) -> Seed {
+    let is_file = tree.entries(FileKind::Directory).next().is_none();
+    let (directory, tree) = match claim_path.rsplit_once('/') {
+        Some((parent, name)) if is_file => (parent, tree.below(name)),
+        _ => (claim_path, tree),
+    };
+    let mut seed = Seed {
+        directory: directory.to_owned(),
+        ..Seed::default()
+    };
+    if tree.entries(FileKind::File).next().is_some() {
+        seed.volume = secret_volume(
+            mount,
+            &tree,
+            pod,
+            |metadata| json!({"mode": metadata.mode & 0o777}),
+        );
+    }
+
+    let owner = |entry: &Entry| Owner {
+        uid: entry.metadata.uid,
+        gid: entry.metadata.gid,
+    };
+    for (path, entry) in &tree.0 {
+        if entry.metadata.kind == FileKind::Directory {
+            seed.directories.insert(path.clone(), entry.metadata.mode);
+        }
+        let parent = Path::new(path)
+            .parent()
+            .and_then(|parent| tree.0.get(parent.to_str()?));
+        if owner(entry) != parent.map(owner).unwrap_or_default() {
+            seed.owners.insert(path.clone(), owner(entry));
+        }
+    }
+    seed
+}
+
+/// Adds a Secret with the tree's files, and returns the name of its volume.
+fn secret_volume(
+    mount: &Mount,
+    tree: &FileTree,
+    pod: &mut Pod,
+    permissions: fn(&Metadata) -> Value,
+) -> String {
+    let mut data = BTreeMap::new();
+    let mut items = Vec::new();
+    for (path, file) in tree.entries(FileKind::File) {
+        let key = names::short_hash(path);
+        let mut item = permissions(&file.metadata);
+        item.set("key", key.as_str());
+        item.set("path", path.as_str());
+        items.push(item);
+        data.insert(key, file.content.as_slice());
+    }
+
+    let name = format!(
+        "{}-files-{}",
+        names::object_name(&mount.service),
+        names::short_hash(&mount.target)
+    );
+    pod.add_secret(&mount.entry, &name, &data);
+    pod.add_volume("secret", "", json!({"secretName": name, "items": items}))
+}
