@@ -1,0 +1,328 @@
+//! A service's container: image, command, environment, health check, restarts and limits.
+
+use super::pod::Pod;
+use super::setting::Setting;
+use super::{add, security};
+use crate::names::{self, object_name};
+use coracle_object::json_fields::FieldsMut;
+use coracle_object::names::{check_data_key, check_environment_name};
+use coracle_records::compose::{ContainerOptions, HealthCheckTiming, Restart, ULIMITS, Ulimit};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// Docker's default for both the interval and the timeout.
+const HEALTH_CHECK_SECONDS: i32 = 30;
+const HEALTH_CHECK_RETRIES: i32 = 3;
+const CPU_PERIOD_US: f64 = 100_000.0;
+/// Linux's signals 1 to 31.
+const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM \
+    STKFLT CHLD CONT STOP TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+
+pub struct Container {
+    pub name: String,
+    pub spec: Value,
+    pub options: ContainerOptions,
+}
+
+pub enum HealthCheck {
+    Disabled,
+    OfImage,
+    Command(Vec<String>),
+}
+
+impl HealthCheck {
+    pub fn of(service: &Setting) -> HealthCheck {
+        let check = service.get("healthcheck");
+        match check.get("test").texts().as_slice() {
+            _ if check.get("disable").is_set() => HealthCheck::Disabled,
+            [] => HealthCheck::OfImage,
+            ["NONE", ..] => HealthCheck::Disabled,
+            ["CMD", words @ ..] if !words.is_empty() => HealthCheck::Command(escaped(words)),
+            ["CMD-SHELL", words @ ..] if !words.is_empty() => {
+                HealthCheck::Command(escaped(&[&["/bin/sh", "-c"], words].concat()))
+            }
+            _ => {
+                check
+                    .get("test")
+                    .refuse("must be NONE, or CMD or CMD-SHELL with a command");
+                HealthCheck::Disabled
+            }
+        }
+    }
+}
+
+impl Container {
+    pub fn new(service: &Setting, pod: &mut Pod) -> Container {
+        let name = object_name(service.key());
+        let mut container = Container {
+            spec: json!({"name": name}),
+            name,
+            options: ContainerOptions {
+                service: service.key().to_owned(),
+                image_volumes: Some(names::anonymous_directory(service.key())),
+                ..ContainerOptions::default()
+            },
+        };
+
+        container.set_image(service);
+        container.set_command(service);
+        container.set_environment(&service.get("environment"), pod);
+        container.set_health_check(service);
+        container.set_restart(service);
+        container.set_hooks(service);
+        container.set_stop_signal(&service.get("stop_signal"));
+        container.set_limits(service);
+        container.set_ulimits(&service.get("ulimits"));
+        security::set_context(service, &mut container);
+        container
+    }
+
+    fn set_image(&mut self, service: &Setting) {
+        let build = service.get("build");
+        let policy = service.get("pull_policy");
+        let never_pulls = matches!(policy.text(), "never" | "build");
+        let mut image = service.get("image").text().to_owned();
+
+        if image.is_empty() {
+            // The name that `docker compose build` gives. In a registry it could be a stranger's.
+            image = format!("{}-{}", service.project().name, service.key()).to_lowercase();
+            if build.is_set() && policy.text() != "never" {
+                build.refuse(format!(
+                    "Coracle builds no images; name one with `image:`, or build {image} elsewhere, \
+                     load it with `coracle image import` and set `pull_policy: never`"
+                ));
+            }
+        } else if image.contains(char::is_whitespace)
+            || image.split(['/', ':', '@']).any(str::is_empty)
+        {
+            service.get("image").refuse(format!(
+                "{image:?} is not the name of an image; is a variable unset?"
+            ));
+        }
+        if build.is_set() {
+            build.warn(format!(
+                "nothing is built; the service runs the existing image {image}"
+            ));
+        }
+        if !never_pulls && !matches!(policy.text(), "" | "missing" | "if_not_present") {
+            policy.warn("the project keeps its images until `coracle compose up --pull always`");
+        }
+        self.spec.set("image", image);
+        self.spec.set(
+            "imagePullPolicy",
+            if never_pulls { "Never" } else { "IfNotPresent" },
+        );
+    }
+
+    fn set_command(&mut self, service: &Setting) {
+        for (key, field) in [("entrypoint", "command"), ("command", "args")] {
+            let words = service.get(key).texts();
+            if key == "entrypoint" && matches!(words.as_slice(), [] | [""]) {
+                self.options.clears_entrypoint = service.get(key).value.is_array();
+            } else if !words.is_empty() {
+                self.spec.set(field, escaped(&words));
+            }
+        }
+
+        for (key, field) in [
+            ("working_dir", "workingDir"),
+            ("stdin_open", "stdin"),
+            ("tty", "tty"),
+        ] {
+            let setting = service.get(key);
+            if setting.is_set() {
+                self.spec.set(field, setting.value.clone());
+            }
+        }
+    }
+
+    /// The kubelet expands no `$` in values from a Secret.
+    fn set_environment(&mut self, environment: &Setting, pod: &mut Pod) {
+        let secret = format!("{}-env", self.name);
+        let mut data = BTreeMap::new();
+        let mut references = Vec::new();
+        let mut has_renamed_keys = false;
+
+        for variable in environment
+            .children()
+            .iter()
+            .filter(|variable| !variable.value.is_null())
+        {
+            let name = variable.key();
+            if let Err(reason) = check_environment_name(name) {
+                variable.refuse(reason);
+            }
+            // A Secret's key cannot be a name such as `Logging:Level`.
+            let key =
+                check_data_key(name).map_or_else(|_| names::short_hash(name), |()| name.to_owned());
+            has_renamed_keys |= key != name;
+            let source = json!({"secretKeyRef": {"name": secret, "key": key}});
+            references.push(json!({"name": name, "valueFrom": source}));
+            data.insert(key, variable.text().as_bytes());
+        }
+        if data.is_empty() {
+            return;
+        }
+
+        pod.add_secret(environment, &secret, &data);
+        if has_renamed_keys {
+            self.spec.set("env", references);
+        } else {
+            add(
+                self.spec.field_mut("envFrom"),
+                json!({"secretRef": {"name": secret}}),
+            );
+        }
+    }
+
+    fn set_health_check(&mut self, service: &Setting) {
+        let check = service.get("healthcheck");
+        let positive = |number: &i32| *number > 0;
+        let timing = HealthCheckTiming {
+            period_seconds: check.get("interval").seconds().filter(positive),
+            timeout_seconds: check.get("timeout").seconds().filter(positive),
+            failure_threshold: check.get("retries").integer().filter(positive),
+        };
+
+        match HealthCheck::of(service) {
+            HealthCheck::Disabled => {}
+            HealthCheck::OfImage => self.options.image_health_check = Some(timing),
+            HealthCheck::Command(command) => {
+                let probe = json!({
+                    "exec": {"command": command},
+                    "periodSeconds": timing.period_seconds.unwrap_or(HEALTH_CHECK_SECONDS),
+                    "timeoutSeconds": timing.timeout_seconds.unwrap_or(HEALTH_CHECK_SECONDS),
+                    "failureThreshold": timing.failure_threshold.unwrap_or(HEALTH_CHECK_RETRIES),
+                });
+                self.spec.set("readinessProbe", probe);
+            }
+        }
+    }
+
+    fn set_restart(&mut self, service: &Setting) {
+        let policy = service.get("deploy").get("restart_policy");
+        let setting = policy.get("condition").or(service.get("restart"));
+        let (condition, attempts) = setting
+            .text()
+            .split_once(':')
+            .unwrap_or((setting.text(), "0"));
+
+        self.options.restart = match (condition, attempts.parse::<u32>()) {
+            ("" | "no" | "none", Ok(0)) => Restart::No,
+            ("always" | "unless-stopped" | "any", Ok(0)) => Restart::Always,
+            ("on-failure", Ok(attempts)) => {
+                let attempts = policy.get("max_attempts").integer().unwrap_or(attempts);
+                self.options.restarts_max = (attempts > 0).then_some(attempts);
+                Restart::OnFailure
+            }
+            _ => {
+                return setting
+                    .refuse("must be \"no\", always, unless-stopped or on-failure[:NUMBER]");
+            }
+        };
+        if self.options.restart == Restart::Always && policy.get("max_attempts").is_set() {
+            policy
+                .get("max_attempts")
+                .warn("counts only with the condition on-failure");
+        }
+    }
+
+    fn set_hooks(&mut self, service: &Setting) {
+        for (key, field) in [("post_start", "postStart"), ("pre_stop", "preStop")] {
+            match service.get(key).children().as_slice() {
+                [] => {}
+                [hook] if hook.get("command").is_set() => {
+                    self.spec.set(
+                        ["lifecycle", field, "exec", "command"],
+                        hook.get("command").texts(),
+                    );
+                }
+                _ => service
+                    .get(key)
+                    .refuse("needs exactly one command; join several with `sh -c`"),
+            }
+        }
+    }
+
+    fn set_stop_signal(&mut self, signal: &Setting) {
+        if !signal.is_set() {
+            return;
+        }
+        let uppercase = signal.text().to_uppercase();
+        let name = uppercase.strip_prefix("SIG").unwrap_or(&uppercase);
+        let standard = (1..).zip(SIGNALS.split(' ').map(str::to_owned));
+        let real_time = (1..=15).map(|offset| (34 + offset, format!("RTMIN+{offset}")));
+
+        match standard
+            .chain(real_time)
+            .find(|(number, known)| known == name || name.parse::<u8>() == Ok(*number))
+        {
+            Some((_, known)) => self
+                .spec
+                .set(["lifecycle", "stopSignal"], format!("SIG{known}")),
+            None => signal.refuse("unknown signal; use a name such as SIGINT"),
+        }
+    }
+
+    fn set_limits(&mut self, service: &Setting) {
+        let limits = service.get("deploy").get("resources").get("limits");
+        let memory = limits
+            .get("memory")
+            .or(service.get("mem_limit"))
+            .integer::<i64>();
+        let period = service
+            .get("cpu_period")
+            .value
+            .as_f64()
+            .unwrap_or(CPU_PERIOD_US);
+        let quota = service
+            .get("cpu_quota")
+            .value
+            .as_f64()
+            .map(|quota| quota / period);
+        let cpus = limits
+            .get("cpus")
+            .or(service.get("cpus"))
+            .value
+            .as_f64()
+            .or(quota);
+        let millicores = cpus.map(|cpus| (cpus * 1000.0).round() as i64);
+
+        for (resource, amount, unit) in [("memory", memory, ""), ("cpu", millicores, "m")] {
+            if let Some(amount @ 1..) = amount {
+                self.spec
+                    .set(["resources", "limits", resource], format!("{amount}{unit}"));
+                // A missing request would default to the limit, which may exceed a small board.
+                self.spec.set(["resources", "requests", resource], "0");
+            }
+        }
+    }
+
+    fn set_ulimits(&mut self, ulimits: &Setting) {
+        let known = ULIMITS.map(|(name, _)| name);
+        for limit in ulimits.children() {
+            let bound = |key| {
+                limit
+                    .value
+                    .as_i64()
+                    .or(limit.get(key).integer())
+                    .unwrap_or(0)
+            };
+            let (soft, hard) = (bound("soft"), bound("hard"));
+            if !known.contains(&limit.key()) {
+                limit.refuse(format!("unknown limit; use one of {}", known.join(", ")));
+            } else if soft.min(hard) < -1 || soft.cast_unsigned() > hard.cast_unsigned() {
+                limit
+                    .refuse("the soft limit must be between 0 and the hard limit; -1 is unlimited");
+            }
+            self.options
+                .ulimits
+                .insert(limit.key().to_owned(), Ulimit { soft, hard });
+        }
+    }
+}
+
+/// The kubelet would replace `$(NAME)` and `$$`.
+fn escaped(words: &[&str]) -> Vec<String> {
+    words.iter().map(|word| word.replace('$', "$$")).collect()
+}

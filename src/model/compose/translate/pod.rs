@@ -1,0 +1,199 @@
+//! A group's Deployment, and the Secrets that its pods use.
+
+use super::container::Container;
+use super::file_tree::SECRET_BYTES_MAX;
+use super::groups::Group;
+use super::ports::{self, Port};
+use super::setting::Setting;
+use super::{Context, add, networks, security, volumes};
+use crate::names;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use coracle_object::json_fields::{Fields, FieldsMut};
+use coracle_records::compose::{
+    CLAIM, Condition, GATE, POD_OPTIONS, PROJECT, PodOptions, RUNS_COMPOSE,
+};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// A hash of the variables and files of a Compose service, so that a change replaces its pods.
+/// - On: Pod
+/// - Set by: `coracle compose`; editor
+/// - Section: Names that Coracle sets
+const CHECKSUM: &str = "coracle.dev/compose-checksum";
+/// Docker's default.
+const GRACE_SECONDS: i32 = 10;
+/// Docker's default `start_interval`.
+const STARTUP_PERIOD_SECONDS: i32 = 5;
+
+pub struct Pod<'a> {
+    group: &'a Group<'a>,
+    spec: Value,
+    secrets: BTreeMap<String, Value>,
+}
+
+impl Pod<'_> {
+    pub fn add_secret(&mut self, origin: &Setting, name: &str, data: &BTreeMap<String, &[u8]>) {
+        if data
+            .values()
+            .map(|content| content.len() as u64)
+            .sum::<u64>()
+            > SECRET_BYTES_MAX
+        {
+            origin.refuse("is larger than 1 MiB; put the content into a volume");
+        }
+        let mut secret = self.group.object("v1", "Secret", name);
+        for (key, content) in data {
+            secret.set(["data", key], BASE64_STANDARD.encode(content));
+        }
+        self.secrets.insert(name.to_owned(), secret);
+    }
+
+    /// Returns the volume's name. Volumes of one kind and identity are the same volume.
+    pub fn add_volume(&mut self, kind: &str, identity: &str, source: Value) -> String {
+        let hash = names::short_hash(&format!("{identity} {source}"));
+        let name = format!("{}-{hash}", kind.to_lowercase());
+        add(
+            self.spec.field_mut("volumes"),
+            json!({"name": name, kind: source}),
+        );
+        name
+    }
+
+    /// A container that others of the pod wait for is a sidecar, because those start in order.
+    fn add_container(&mut self, name: &str, mut container: Value) {
+        let group = self.group;
+        let awaited = group
+            .dependencies
+            .iter()
+            .filter(|dependency| dependency.container == name);
+        let conditions: Vec<Condition> = awaited.map(|dependency| dependency.condition).collect();
+        if conditions.is_empty() {
+            return add(self.spec.field_mut("containers"), container);
+        }
+
+        if conditions.contains(&Condition::Healthy) {
+            let mut probe = container.field("readinessProbe").clone();
+            probe.set("periodSeconds", STARTUP_PERIOD_SECONDS);
+            // A health check never kills.
+            probe.set("failureThreshold", i32::MAX);
+            container.set("startupProbe", probe);
+        }
+        container.set("restartPolicy", "Always");
+        add(self.spec.field_mut("initContainers"), container);
+    }
+}
+
+pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
+    let mut pod = Pod {
+        group,
+        spec: spec(context, group),
+        secrets: BTreeMap::new(),
+    };
+    let mut options = PodOptions {
+        depends_on: group.outside_dependencies().cloned().collect(),
+        pinned_by: context.pinned_by.clone(),
+        ..PodOptions::default()
+    };
+    networks::set_hosts(group, &mut pod.spec, &mut options);
+
+    for service in &group.services {
+        let mut container = Container::new(service, &mut pod);
+        for mount in context
+            .mounts
+            .iter()
+            .filter(|mount| mount.service == service.key())
+        {
+            volumes::attach(context, mount, &mut pod, &mut container);
+        }
+        if container.name == group.name {
+            ports::set_host_ports(context, group, ports, &mut container.spec);
+        }
+        pod.add_container(&container.name, container.spec);
+        options.containers.insert(container.name, container.options);
+    }
+
+    let mut labels = group.selector();
+    labels.set(PROJECT, context.project.name.as_str());
+    for label in networks::labels(group) {
+        labels.set(&label, "true");
+    }
+    let annotations = json!({
+        POD_OPTIONS: json!(options).to_string(),
+        CHECKSUM: names::short_hash(&json!(pod.secrets).to_string()),
+    });
+    let spec = json!({
+        "replicas": group.replicas,
+        "strategy": {"type": "Recreate"},
+        "selector": {"matchLabels": group.selector()},
+        "template": {"metadata": {"labels": labels, "annotations": annotations}, "spec": pod.spec},
+    });
+
+    let mut deployment = group.object("apps/v1", "Deployment", &group.name);
+    deployment.set("spec", spec);
+    pod.secrets.into_values().chain([deployment]).collect()
+}
+
+/// The pod's spec without containers.
+fn spec(context: &Context, group: &Group) -> Value {
+    let grace_periods = group.services.iter().map(|service| {
+        service
+            .get("stop_grace_period")
+            .seconds()
+            .unwrap_or(GRACE_SECONDS)
+    });
+    let mut spec = json!({
+        "os": {"name": "linux"},
+        "automountServiceAccountToken": false,
+        "enableServiceLinks": false,
+        // With 0 the API would remove a pod at once, and its successor could start beside it.
+        "terminationGracePeriodSeconds": grace_periods.fold(1, i32::max),
+        "schedulingGates": [{"name": GATE}],
+        "nodeSelector": {RUNS_COMPOSE: "true"},
+        // Even without a mount, the claim keeps the pod on the project's board.
+        "volumes": [{"name": CLAIM, "persistentVolumeClaim": {"claimName": CLAIM}}],
+    });
+
+    // The scheduler only prefers a single node for a replicated claim.
+    let required = "requiredDuringSchedulingIgnoredDuringExecution";
+    let together = json!([{
+        "labelSelector": {"matchLabels": {PROJECT: context.project.name}},
+        "topologyKey": "kubernetes.io/hostname",
+    }]);
+    spec.set(["affinity", "podAffinity", required], together);
+    if let Some(node) = &context.node {
+        let name = json!({"key": "metadata.name", "operator": "In", "values": [node]});
+        spec.set(
+            ["affinity", "nodeAffinity", required, "nodeSelectorTerms"],
+            json!([{"matchFields": [name]}]),
+        );
+    }
+    for service in &group.services {
+        check_runtime(service);
+    }
+
+    security::set_namespaces(group, &mut spec);
+    security::set_sysctls(group, &mut spec);
+    networks::set_resolver(context, group, &mut spec);
+    spec
+}
+
+fn check_runtime(service: &Setting) {
+    let runtime = service.get("runtime");
+    if !matches!(runtime.text(), "" | "runc") {
+        runtime.refuse(
+            "only the built-in runtime runs projects; write a manifest with a RuntimeClass",
+        );
+    }
+
+    let driver = service.get("logging").get("driver");
+    if !matches!(driver.text(), "" | "json-file" | "local") {
+        driver.warn("has no effect; the node keeps the logs for `coracle compose logs`");
+    }
+
+    let platform = service.get("platform");
+    if platform.text().starts_with("linux") {
+        platform.warn("the node takes the image for its own architecture");
+    } else if platform.is_set() {
+        platform.refuse("nodes run only images for Linux; use such an image");
+    }
+}

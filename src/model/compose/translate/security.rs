@@ -1,0 +1,171 @@
+//! Users, privileges, kernel namespaces and sysctls.
+
+use super::add;
+use super::container::Container;
+use super::groups::{Group, referenced};
+use super::setting::Setting;
+use coracle_object::json_fields::FieldsMut;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+pub fn set_context(service: &Setting, container: &mut Container) {
+    let mut context = Value::Null;
+
+    // Unset variables leave `:` or `1000:`, which Docker accepts.
+    let user = service.get("user").text().trim_end_matches(':');
+    let user = if user.starts_with(':') {
+        format!("0{user}")
+    } else {
+        user.to_owned()
+    };
+    let numbers: Result<Vec<i32>, _> = user.split(':').map(str::parse).collect();
+    match numbers.as_deref() {
+        Ok(ids @ ([0..] | [0.., 0..])) => {
+            for (field, id) in ["runAsUser", "runAsGroup"].into_iter().zip(ids) {
+                context.set(field, *id);
+            }
+        }
+        Ok(_) => service.get("user").refuse("must be USER or USER:GROUP"),
+        Err(_) => container.options.user = (!user.is_empty()).then_some(user),
+    }
+    let groups = service.get("group_add").texts().into_iter();
+    container.options.groups = groups
+        .filter(|group| !group.is_empty())
+        .map(str::to_owned)
+        .collect();
+
+    for (key, field) in [
+        ("privileged", "privileged"),
+        ("read_only", "readOnlyRootFilesystem"),
+    ] {
+        if service.get(key).is_set() {
+            context.set(field, true);
+        }
+    }
+    for (key, field) in [("cap_add", "add"), ("cap_drop", "drop")] {
+        for name in service.get(key).texts() {
+            let name = name.to_uppercase();
+            add(
+                context.field_mut(["capabilities", field]),
+                name.trim_start_matches("CAP_").into(),
+            );
+        }
+    }
+    for option in service.get("security_opt").children() {
+        set_option(service, &option, &mut context);
+    }
+
+    if !context.is_null() {
+        container.spec.set("securityContext", context);
+    }
+}
+
+fn set_option(service: &Setting, option: &Setting, context: &mut Value) {
+    let is_privileged = service.get("privileged").is_set();
+    match option
+        .text()
+        .split_once([':', '='])
+        .unwrap_or((option.text(), "true"))
+    {
+        ("no-new-privileges", "true") if is_privileged => {
+            option.refuse("cannot be combined with `privileged`; remove one")
+        }
+        ("no-new-privileges", "true") => context.set("allowPrivilegeEscalation", false),
+        ("no-new-privileges", "false") => {}
+        ("systempaths", "unconfined") if is_privileged => {}
+        ("seccomp", "unconfined") => context.set(["seccompProfile", "type"], "Unconfined"),
+        ("apparmor", "unconfined") => context.set(["appArmorProfile", "type"], "Unconfined"),
+        ("apparmor", "docker-default") => {
+            context.set(["appArmorProfile", "type"], "RuntimeDefault")
+        }
+        ("apparmor", name) if !name.is_empty() => {
+            context.set(
+                "appArmorProfile",
+                json!({"type": "Localhost", "localhostProfile": name}),
+            );
+        }
+        ("label", "disable") => context.set(["seLinuxOptions", "type"], "spc_t"),
+        _ => option
+            .refuse("use no-new-privileges, seccomp:unconfined, apparmor:PROFILE or label:disable"),
+    }
+}
+
+/// Sets what Docker has for each container, and Kubernetes only for a whole pod.
+pub fn set_namespaces(group: &Group, spec: &mut Value) {
+    for service in &group.services {
+        for key in ["pid", "ipc", "uts", "cgroup", "userns_mode"] {
+            let mode = service.get(key);
+            match (key, mode.text()) {
+                (_, "" | "private")
+                | ("pid" | "ipc" | "userns_mode", "host")
+                | ("ipc", "shareable") => {}
+                ("uts", "host") if group.uses_host_network() => {}
+                ("ipc", other) if referenced(other, &group.services).is_some() => {}
+                ("uts" | "ipc", other) if other != "none" => {
+                    mode.refuse(format!("also needs `network_mode: {other}`"))
+                }
+                (_, other) => mode.refuse(format!(
+                    "a pod cannot have the mode {other:?}; remove the key"
+                )),
+            }
+        }
+    }
+
+    let all_have = |key: &str, value: Value| {
+        let (with, without): (Vec<_>, Vec<_>) = group
+            .services
+            .iter()
+            .partition(|service| *service.get(key).value == value);
+        if let (Some(service), Some(other)) = (with.first(), without.first()) {
+            service.get(key).refuse(format!(
+                "would also apply to {}, which shares the network; set it for both or neither",
+                other.key()
+            ));
+        }
+        without.is_empty()
+    };
+    if all_have("ipc", json!("host")) {
+        spec.set("hostIPC", true);
+    }
+    if all_have("pid", json!("host")) {
+        spec.set("hostPID", true);
+    } else if all_have("init", json!(true)) {
+        spec.set("shareProcessNamespace", true);
+    }
+}
+
+pub fn set_sysctls(group: &Group, spec: &mut Value) {
+    let mut values = BTreeMap::new();
+    for sysctl in group
+        .services
+        .iter()
+        .flat_map(|service| service.get("sysctls").children())
+    {
+        let (name, value) = (sysctl.key(), sysctl.text());
+        let is_of_ipc = ["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."]
+            .iter()
+            .any(|prefix| name.starts_with(prefix));
+        let is_of_pod = if is_of_ipc {
+            group.owner.get("ipc").text() != "host"
+        } else {
+            name.starts_with("net.") && !group.uses_host_network()
+        };
+
+        if !is_of_pod {
+            sysctl.refuse("would change the whole board; set it there, in /etc/sysctl.d");
+        } else if values
+            .insert(name.to_owned(), value)
+            .is_some_and(|other| other != value)
+        {
+            sysctl.refuse("a service that shares the network sets another value; remove one");
+        } else if !coracle_records::sysctls::SAFE_SYSCTLS.contains(&name) {
+            sysctl.warn(format!(
+                "the service starts only on a node with --allowed-unsafe-sysctls {name}"
+            ));
+        }
+        add(
+            spec.field_mut(["securityContext", "sysctls"]),
+            json!({"name": name, "value": value}),
+        );
+    }
+}
