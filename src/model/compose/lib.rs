@@ -6,6 +6,8 @@ mod error;
 pub mod existing;
 pub mod files;
 pub mod load;
+pub mod names;
+pub mod translate;
 
 pub use error::{Error, ErrorKind, Location};
 pub use files::{Disk, FileKind, Files, Memory, Metadata};

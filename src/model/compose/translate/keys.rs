@@ -190,13 +190,13 @@ pub fn check(setting: &Setting, scope: &str) {
         match rows.iter().find(|(_, keys, _)| has_word(keys, key)) {
             None if key.starts_with("x-") => {}
             None => {
-                child.refuse("Coracle does not know this key; check its spelling, or remove it")
+                child.refuse("Coracle does not know this key; check its spelling, or remove it");
             }
             Some((Refused, _, advice)) if child.is_set() => {
-                child.refuse(format!("is not supported; {advice}"))
+                child.refuse(format!("is not supported; {advice}"));
             }
             Some((Warned, _, advice)) if child.is_set() || child.is_false() => {
-                child.warn(format!("has no effect; {advice}"))
+                child.warn(format!("has no effect; {advice}"));
             }
             Some((Done, ..)) if !scope.is_empty() => {
                 check(&child, &format!("{scope}.{key}"));

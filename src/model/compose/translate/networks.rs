@@ -235,7 +235,7 @@ pub fn set_hosts(group: &Group, spec: &mut Value, options: &mut PodOptions) {
         let name = name.to_lowercase();
         match address.parse::<IpAddr>() {
             _ if check_subdomain(&name).is_err() => {
-                entry.refuse("the name may have only letters, digits, `-` and `.`")
+                entry.refuse("the name may have only letters, digits, `-` and `.`");
             }
             Ok(address) => add(
                 names_by_address.field_mut(&address.to_string()),
@@ -271,7 +271,7 @@ fn set_hostname(group: &Group, spec: &mut Value) {
         "" => spec.set("hostname", group.name.as_str()),
         name if check_label(name).is_ok() => spec.set("hostname", name),
         name if check_subdomain(name).is_ok() && name.len() <= HOSTNAME_BYTES_MAX => {
-            spec.set("hostnameOverride", name)
+            spec.set("hostnameOverride", name);
         }
         name => {
             hostname.warn(format!(

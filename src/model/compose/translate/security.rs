@@ -68,7 +68,7 @@ fn set_option(service: &Setting, option: &Setting, context: &mut Value) {
         .unwrap_or((option.text(), "true"))
     {
         ("no-new-privileges", "true") if is_privileged => {
-            option.refuse("cannot be combined with `privileged`; remove one")
+            option.refuse("cannot be combined with `privileged`; remove one");
         }
         ("no-new-privileges", "true") => context.set("allowPrivilegeEscalation", false),
         ("no-new-privileges", "false") => {}
@@ -76,7 +76,7 @@ fn set_option(service: &Setting, option: &Setting, context: &mut Value) {
         ("seccomp", "unconfined") => context.set(["seccompProfile", "type"], "Unconfined"),
         ("apparmor", "unconfined") => context.set(["appArmorProfile", "type"], "Unconfined"),
         ("apparmor", "docker-default") => {
-            context.set(["appArmorProfile", "type"], "RuntimeDefault")
+            context.set(["appArmorProfile", "type"], "RuntimeDefault");
         }
         ("apparmor", name) if !name.is_empty() => {
             context.set(
@@ -102,7 +102,7 @@ pub fn set_namespaces(group: &Group, spec: &mut Value) {
                 ("uts", "host") if group.uses_host_network() => {}
                 ("ipc", other) if referenced(other, &group.services).is_some() => {}
                 ("uts" | "ipc", other) if other != "none" => {
-                    mode.refuse(format!("also needs `network_mode: {other}`"))
+                    mode.refuse(format!("also needs `network_mode: {other}`"));
                 }
                 (_, other) => mode.refuse(format!(
                     "a pod cannot have the mode {other:?}; remove the key"

@@ -56,7 +56,7 @@ pub fn attach(context: &Context, mount: &Mount, pod: &mut Pod, container: &mut C
     match propagation.text() {
         "" | "private" | "rprivate" => {}
         _ if !matches!(mount.source, Source::Host(_)) => {
-            propagation.refuse("needs a path of the board; use an absolute path or --host-path")
+            propagation.refuse("needs a path of the board; use an absolute path or --host-path");
         }
         "slave" | "rslave" => spec.set("mountPropagation", "HostToContainer"),
         "shared" | "rshared" if is_privileged => spec.set("mountPropagation", "Bidirectional"),

@@ -1,0 +1,252 @@
+//! Turns a loaded project into ordinary objects.
+//!
+//! A project is one Namespace and one claim. Each [`Group`] of services is a Deployment with its
+//! Secrets, Services and NetworkPolicy. Every step continues after a refusal, so that the user
+//! sees all of them at once. Equal input gives equal objects.
+
+mod container;
+mod file_tree;
+mod groups;
+mod keys;
+mod mounts;
+mod networks;
+mod options;
+mod pod;
+mod ports;
+mod security;
+mod setting;
+#[cfg(test)]
+mod tests;
+mod volumes;
+
+pub use mounts::{Storage, StorageSource};
+pub use options::TranslateOptions;
+
+use crate::{Error, Files, Project, names};
+use coracle_object::json_fields::{Fields, FieldsMut};
+use coracle_object::names::check_label;
+use coracle_object::storage::LOCAL_PATH_CLASS;
+use coracle_records::compose::{CLAIM, PROJECT};
+use groups::Group;
+use mounts::Mount;
+use serde_json::{Value, json};
+use setting::{Report, Setting};
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// A claim must name a size, which a local one does not enforce.
+const LOCAL_CLAIM_SIZE: &str = "1Gi";
+/// All pods of a project run on one node, which has a /24.
+const SERVICES_MAX: usize = 250;
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Translation {
+    pub namespace: String,
+    /// In the order of applying.
+    pub objects: Vec<Value>,
+    pub warnings: Vec<String>,
+    /// The host's path, device or address that keeps the project on its node.
+    pub pinned_by: Option<String>,
+    /// The node that the options name, or the default node of a pinned project.
+    pub node: Option<String>,
+    /// The name of each service's Deployment.
+    pub deployments: BTreeMap<String, String>,
+}
+
+/// Everything that cannot be translated. Prints one refusal a line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusals(pub Vec<Error>);
+
+impl fmt::Display for Refusals {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lines: Vec<String> = self.0.iter().map(Error::to_string).collect();
+        formatter.write_str(&lines.join("\n"))
+    }
+}
+
+impl std::error::Error for Refusals {}
+
+/// What the translation of one group needs to know of the whole project.
+struct Context<'a> {
+    project: &'a Project,
+    options: &'a TranslateOptions,
+    files: &'a dyn Files,
+    groups: &'a [Group<'a>],
+    mounts: &'a [Mount<'a>],
+    pinned_by: Option<String>,
+    node: Option<String>,
+    /// The size of all files read so far.
+    file_bytes: Cell<u64>,
+}
+
+pub fn translate(
+    project: &Project,
+    options: &TranslateOptions,
+    files: &dyn Files,
+) -> Result<Translation, Refusals> {
+    let report = Report::new(project);
+    let root = report.root();
+    let options = read_options(&root, options);
+    let services = services(&root, &options);
+    keys::check(&root, "");
+    for service in &services {
+        keys::check(service, "services.*");
+    }
+
+    let groups = groups::of(&services);
+    let mounts = mounts::of(&services, &options);
+    mounts::warn_of_separated_binds(&mounts);
+    let ports = ports::of(&groups);
+
+    let pinned_by = mounts
+        .iter()
+        .find_map(Mount::pin)
+        .or_else(|| ports.iter().flatten().find_map(ports::Port::pin));
+    let default_node = pinned_by.as_ref().and(options.default_node.clone());
+    if let (Some(cause), Some(_)) = (&pinned_by, &options.replicated) {
+        root.get(options::EXTENSION).get("replicated").warn(format!(
+            "the project cannot fail over while it uses {cause} of its board; \
+             --claim-path moves a directory into the claim"
+        ));
+    }
+    let context = Context {
+        project,
+        options: &options,
+        files,
+        groups: &groups,
+        mounts: &mounts,
+        pinned_by,
+        node: options.node.clone().or(default_node),
+        file_bytes: Cell::new(0),
+    };
+
+    let mut objects = namespace_and_claim(&root, &options);
+    let mut deployments = BTreeMap::new();
+    for (group, ports) in groups.iter().zip(&ports) {
+        objects.extend(networks::objects(&context, group, ports));
+        objects.extend(ports::services(group, ports));
+        objects.extend(pod::objects(&context, group, ports));
+        for service in &group.services {
+            deployments.insert(service.key().to_owned(), group.name.clone());
+        }
+    }
+    // Names must resolve, and policies hold, before the first pod starts.
+    objects.sort_by_key(|object| object.field("kind") == "Deployment");
+    refuse_equal_names(&root, &objects);
+
+    Ok(Translation {
+        namespace: names::namespace(&project.name),
+        objects,
+        warnings: report.finish()?,
+        pinned_by: context.pinned_by,
+        node: context.node,
+        deployments,
+    })
+}
+
+/// Only the project's Namespace and claim.
+pub fn foundation(project: &Project, options: &TranslateOptions) -> Result<Vec<Value>, Refusals> {
+    let report = Report::new(project);
+    let root = report.root();
+    let objects = namespace_and_claim(&root, &read_options(&root, options));
+    report.finish().map(|_| objects)
+}
+
+/// The mounts that have a place in the claim. Reads no files.
+pub fn storage(project: &Project, options: &TranslateOptions) -> Result<Vec<Storage>, Refusals> {
+    let report = Report::new(project);
+    let root = report.root();
+    let options = read_options(&root, options);
+    let mounts = mounts::of(&services(&root, &options), &options);
+    report.finish()?;
+    Ok(mounts.iter().filter_map(Mount::storage).collect())
+}
+
+fn read_options(root: &Setting, flags: &TranslateOptions) -> TranslateOptions {
+    let extension = root.get(options::EXTENSION);
+    keys::check(&extension, options::EXTENSION);
+    flags.merged_with(&extension)
+}
+
+fn services<'a>(root: &Setting<'a>, options: &TranslateOptions) -> Vec<Setting<'a>> {
+    let section = root.get("services");
+    let mut services = section.children();
+    services.retain(|service| !options.without.iter().any(|name| name == service.key()));
+    if services.len() > SERVICES_MAX {
+        section.refuse(format!(
+            "more than {SERVICES_MAX} services; split the project"
+        ));
+        services.clear();
+    }
+    services
+}
+
+fn namespace_and_claim(root: &Setting, options: &TranslateOptions) -> Vec<Value> {
+    let project = root.project();
+    let name = names::namespace(&project.name);
+    if check_label(&name).is_err() || name == "default" || name.starts_with("kube-") {
+        root.get("name").refuse(format!(
+            "a project cannot have the namespace {name:?}; choose another name with `name:` or -p"
+        ));
+    }
+
+    let keep = json!({"helm.sh/resource-policy": "keep"});
+    let namespace = json!({
+        "apiVersion": "v1",
+        "kind": "Namespace",
+        "metadata": {"name": name, "labels": {PROJECT: project.name}, "annotations": keep},
+    });
+
+    let (class, size) = match &options.replicated {
+        Some(size) => (coracle_replication::CLASS, size.as_str()),
+        None => (LOCAL_PATH_CLASS, LOCAL_CLAIM_SIZE),
+    };
+    let spec = json!({
+        "storageClassName": class,
+        "accessModes": ["ReadWriteOnce"],
+        "resources": {"requests": {"storage": size}},
+    });
+    let mut claim = object(project, "v1", "PersistentVolumeClaim", CLAIM);
+    claim.set(["metadata", "annotations"], keep);
+    claim.set("spec", spec);
+    vec![namespace, claim]
+}
+
+fn object(project: &Project, api_version: &str, kind: &str, name: &str) -> Value {
+    json!({
+        "apiVersion": api_version,
+        "kind": kind,
+        "metadata": {
+            "name": name,
+            "namespace": names::namespace(&project.name),
+            "labels": {PROJECT: project.name},
+        },
+    })
+}
+
+/// A service `web-ports` would replace the load balancer of `web`.
+fn refuse_equal_names(root: &Setting, objects: &[Value]) {
+    let mut seen = BTreeSet::new();
+    for object in objects {
+        let kind = object.field("kind").as_str().unwrap_or_default();
+        let name = object
+            .field(["metadata", "name"])
+            .as_str()
+            .unwrap_or_default();
+        if !seen.insert((kind, name)) {
+            root.definition("services", name).refuse(format!(
+                "two services need a {kind} named {name}; rename one"
+            ));
+        }
+    }
+}
+
+/// Appends to a list that may be missing, unless it has the item.
+fn add(list: &mut Value, item: Value) {
+    match list {
+        Value::Array(items) if items.contains(&item) => {}
+        Value::Array(items) => items.push(item),
+        _ => *list = Value::Array(vec![item]),
+    }
+}

@@ -1,0 +1,1 @@
+//! Translates files from memory.
