@@ -104,7 +104,7 @@ impl Container {
                 "nothing is built; the service runs the existing image {image}"
             ));
         }
-        if !never_pulls && !matches!(policy.text(), "" | "missing" | "if_not_present") {
+        if !never_pulls && !matches!(policy.text(), "" | "missing" | "if_not_present" | "always") {
             policy.warn("the project keeps its images until `coracle compose up --pull always`");
         }
         self.spec.set("image", image);
@@ -183,6 +183,9 @@ impl Container {
             timeout_seconds: check.get("timeout").seconds().filter(positive),
             failure_threshold: check.get("retries").integer().filter(positive),
         };
+
+        let start_period = check.get("start_period").seconds();
+        self.options.start_period_seconds = start_period.map_or(0, i32::unsigned_abs);
 
         match HealthCheck::of(service) {
             HealthCheck::Disabled => {}

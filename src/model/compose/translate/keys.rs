@@ -50,7 +50,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Done, "runtime", "only `runc`"),
         (Done, "post_start pre_stop", "one command each"),
         (Done, "pull_policy",
-            "`missing` and `never`; with others, a warning says that images change only with `up --pull always`"),
+            "`missing`, `never`, and `always` for `up`; intervals get a warning"),
         (RefusedAlone, "build",
             "nothing is built; it is accepted with a warning beside `image`, or with `pull_policy: never` for an imported image `PROJECT-SERVICE`"),
         (Harmless, "platform",
@@ -83,9 +83,8 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Warned, "restart", "restart the service yourself after its dependency has changed"),
     ]),
     ("services.*.healthcheck", &[
-        (Done, "test interval timeout retries disable", "times are rounded up to seconds"),
-        (Harmless, "start_period start_interval",
-            "dependents wait until the first success, and checks are more frequent at first"),
+        (Done, "test interval timeout retries start_period disable", "times are rounded up to seconds"),
+        (Harmless, "start_interval", "checks are more frequent at first anyway"),
     ]),
     ("services.*.post_start services.*.pre_stop", &[
         (Done, "command", ""),

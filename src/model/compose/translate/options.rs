@@ -49,7 +49,8 @@ impl TranslateOptions {
             let text = flag.as_deref().unwrap_or(setting.text());
             (!text.is_empty()).then(|| text.to_owned())
         };
-        let list = |flags: &[String], key| {
+        let absolute = |path: &str| clean(&extension.project().directory.join(path));
+        let list = |flags: &[String], opposite_flags: &[String], key| {
             let setting = extension.get(key);
             let texts = setting.texts();
             if setting.is_set() && setting.value.as_array().map(Vec::len) != Some(texts.len()) {
@@ -57,6 +58,11 @@ impl TranslateOptions {
             }
             texts
                 .into_iter()
+                .filter(|text| {
+                    !opposite_flags
+                        .iter()
+                        .any(|flag| absolute(flag) == absolute(text))
+                })
                 .map(str::to_owned)
                 .chain(flags.iter().cloned())
                 .collect()
@@ -65,9 +71,9 @@ impl TranslateOptions {
         let merged = TranslateOptions {
             replicated: single(&self.replicated, "replicated"),
             node: single(&self.node, "node"),
-            claim_paths: list(&self.claim_paths, "claim_paths"),
-            host_paths: list(&self.host_paths, "host_paths"),
-            without: list(&self.without, "without"),
+            claim_paths: list(&self.claim_paths, &self.host_paths, "claim_paths"),
+            host_paths: list(&self.host_paths, &self.claim_paths, "host_paths"),
+            without: list(&self.without, &[], "without"),
             ..self.clone()
         };
         merged.check(extension);

@@ -20,7 +20,7 @@ pub fn set_context(service: &Setting, container: &mut Container) {
     };
     let numbers: Result<Vec<i32>, _> = user.split(':').map(str::parse).collect();
     match numbers.as_deref() {
-        Ok(ids @ ([0..] | [0.., 0..])) => {
+        Ok(ids) if ids.len() <= 2 && ids.iter().all(|id| *id >= 0) => {
             for (field, id) in ["runAsUser", "runAsGroup"].into_iter().zip(ids) {
                 context.set(field, *id);
             }
