@@ -55,6 +55,7 @@ mod tests {
                         name: (*name).to_owned(),
                         path: Path::new("/m").join(name),
                         content: Ok(String::new()),
+                        is_project_file: false,
                     })
                     .collect()),
                 Err(problem) => Err(problem.to_owned()),

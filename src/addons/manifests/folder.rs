@@ -1,8 +1,10 @@
 //! Reads a folder. Each file or directory in it is an entry, whose objects are applied and removed together.
 
+use crate::compose::{self, ProjectSource};
 use crate::manifest::ObjectId;
 use crate::{charts, documents};
 use anyhow::{Context, anyhow, ensure};
+use coracle_compose::existing::project_of;
 use coracle_host::mounts;
 use coracle_host::writers;
 use coracle_kustomize::{self as kustomize, Budget, Found};
@@ -11,7 +13,7 @@ use data_encoding::HEXLOWER;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -45,15 +47,50 @@ pub struct Entry {
     pub path: PathBuf,
     /// The checksum of its objects, or what is wrong with them.
     pub content: Result<String, String>,
+    /// It has no valid manifests, but a Compose project uses it.
+    pub is_project_file: bool,
+}
+
+/// Objects, and the warnings about their files.
+#[derive(Debug, Default)]
+pub struct Rendered {
+    pub objects: Vec<Value>,
+    pub warnings: Vec<String>,
+}
+
+impl Rendered {
+    pub(crate) fn extend(&mut self, other: Rendered) {
+        self.objects.extend(other.objects);
+        self.warnings.extend(other.warnings);
+    }
+
+    /// Warnings count, because an edit may change nothing else.
+    pub(crate) fn checksum(&self) -> String {
+        let of_objects = checksum(&self.objects);
+        if self.warnings.is_empty() {
+            return of_objects;
+        }
+        hex((of_objects + &self.warnings.concat()).as_bytes())
+    }
 }
 
 /// Reads files, and remembers the directories in which changes may change the result.
 #[derive(Debug, Default)]
 pub struct Reader {
     directories: RefCell<BTreeSet<PathBuf>>,
+    project_files: RefCell<BTreeSet<PathBuf>>,
+    /// For a release: the texts that stand for its values in Compose files.
+    pub placeholders: Option<BTreeMap<String, String>>,
 }
 
 impl Reader {
+    pub fn for_release(placeholders: BTreeMap<String, String>) -> Reader {
+        Reader {
+            placeholders: Some(placeholders),
+            ..Reader::default()
+        }
+    }
+
     pub fn into_directories(self) -> BTreeSet<PathBuf> {
         self.directories.into_inner()
     }
@@ -92,18 +129,32 @@ impl Reader {
             paths.len() <= ENTRIES_MAX,
             "more than {ENTRIES_MAX} files and directories: put some of them into a directory"
         );
+
+        let mut shared = Vec::new();
         let entries = paths.into_iter().map(|path| {
-            let objects = self.objects(&path);
+            let rendered = self.render(&path);
+            let used = self.project_files.take().into_iter();
+            shared.extend(used.filter(|file| !compose::contains(&path, file)));
             Entry {
                 name: object_name(&path.file_name().unwrap_or_default().to_string_lossy()),
-                content: match objects {
-                    Ok(objects) => Ok(checksum(&objects)),
+                content: match rendered {
+                    Ok(rendered) => Ok(rendered.checksum()),
                     Err(error) => Err(format!("{error:#}")),
                 },
                 path,
+                is_project_file: false,
             }
         });
-        Ok(entries.collect())
+        let mut entries: Vec<Entry> = entries.collect();
+
+        for entry in entries.iter_mut().filter(|entry| entry.content.is_err()) {
+            entry.is_project_file = !compose::is_default_file(&entry.path)
+                && !compose::is_project(&entry.path)
+                && shared
+                    .iter()
+                    .any(|file| compose::contains(&entry.path, file));
+        }
+        Ok(entries)
     }
 
     /// The manifests and directories in a directory, sorted. Hidden files and other extensions are an editor's or for
@@ -129,18 +180,28 @@ impl Reader {
         Ok(paths)
     }
 
-    /// Reads the objects of an entry, in the order in which they should be applied.
     pub fn objects(&self, path: &Path) -> Result<Vec<Value>, anyhow::Error> {
+        Ok(self.render(path)?.objects)
+    }
+
+    /// Reads the objects of an entry, in the order in which they should be applied.
+    pub fn render(&self, path: &Path) -> Result<Rendered, anyhow::Error> {
         let is_kustomization = kustomization_in(&[path.to_owned()]).is_some();
         let budget = Budget::new(ENTRY_BYTES_MAX);
-        let objects = match path.parent() {
-            Some(folder) if is_kustomization => self.build(folder, &budget)?,
-            _ => {
-                let mut objects = Vec::new();
-                self.collect(path, DEPTH_MAX, &budget, &mut objects)?;
-                kustomize::sort_objects(objects)
-            }
-        };
+        let folder = path.parent().unwrap_or(path);
+        let mut rendered = Rendered::default();
+        if is_kustomization {
+            rendered.objects = self.build(folder, &budget)?;
+        } else if compose::is_default_file(path) {
+            // The folder's other files stay entries, or adding this one would delete their objects.
+            rendered = ProjectSource::new(folder, folder)?.read(self, &budget)?;
+        } else {
+            self.collect(folder, path, DEPTH_MAX, &budget, &mut rendered)?;
+            rendered.objects = sort_objects(rendered.objects);
+        }
+
+        let objects = &rendered.objects;
+        compose::check_names(objects)?;
         // Editors empty a file before they write it, and a power cut leaves empty files.
         ensure!(
             !objects.is_empty(),
@@ -150,15 +211,28 @@ impl Reader {
             objects.len() <= OBJECTS_MAX,
             "more than {OBJECTS_MAX} objects: use several directories"
         );
-        Ok(objects)
+        Ok(rendered)
+    }
+
+    /// Reads a project's directory or Compose file that is in no manifests folder.
+    pub fn single_project(&self, path: &Path) -> Result<Rendered, anyhow::Error> {
+        let budget = Budget::new(ENTRY_BYTES_MAX);
+        if path.is_file() {
+            return ProjectSource::of_file(path)?.read(self, &budget);
+        }
+
+        let mut rendered = Rendered::default();
+        self.collect(path, path, DEPTH_MAX, &budget, &mut rendered)?;
+        Ok(rendered)
     }
 
     fn collect(
         &self,
+        folder: &Path,
         path: &Path,
         depth: usize,
         budget: &Budget,
-        objects: &mut Vec<Value>,
+        rendered: &mut Rendered,
     ) -> Result<(), anyhow::Error> {
         let name = path.display().to_string();
         budget.allocate(PATH_BYTES).with_context(|| name.clone())?;
@@ -166,12 +240,20 @@ impl Reader {
             ensure!(depth > 0, "{name}: directories are nested too deep");
             let paths = self.list(path).with_context(|| name.clone())?;
             if kustomization_in(&paths).is_some() {
-                objects.extend(self.build(path, budget)?);
+                rendered.objects.extend(self.build(path, budget)?);
+                return Ok(());
+            }
+            if compose::is_project(path) {
+                let source = ProjectSource::new(folder, path)?;
+                rendered.extend(source.read(self, budget).context(name)?);
+                rendered
+                    .warnings
+                    .extend(compose::skipped_manifests(self, &paths));
                 return Ok(());
             }
             return paths
                 .iter()
-                .try_for_each(|path| self.collect(path, depth - 1, budget, objects));
+                .try_for_each(|path| self.collect(folder, path, depth - 1, budget, rendered));
         };
         // Comments and spaces take no memory, but time.
         budget
@@ -191,7 +273,7 @@ impl Reader {
                     budget.allocate(json_fields::text(&object, "/spec/chartContent").len())
                 })
                 .with_context(|| location)?;
-            objects.push(object);
+            rendered.objects.push(object);
         }
         Ok(())
     }
@@ -226,13 +308,34 @@ impl Reader {
         Ok(found)
     }
 
+    /// Records that a project uses the path.
+    pub fn add_project_file(&self, path: &Path) {
+        self.project_files.borrow_mut().insert(path.to_owned());
+        self.remember(path.parent().unwrap_or(path));
+    }
+
+    pub fn is_project_file(&self, path: &Path) -> bool {
+        let files = self.project_files.borrow();
+        files.iter().any(|file| compose::contains(path, file))
+    }
+
     /// Of a directory that is missing, the closest one above it, where it may appear.
-    fn remember(&self, directory: &Path) {
+    pub fn remember(&self, directory: &Path) {
         let mut above = directory.ancestors();
         if let Some(found) = above.find_map(|path| path.canonicalize().ok()) {
             self.directories.borrow_mut().insert(found);
         }
     }
+}
+
+/// Sorts objects for applying. The Deployments of Compose projects keep their order, which has dependencies first.
+pub fn sort_objects(objects: Vec<Value>) -> Vec<Value> {
+    let (services, others): (Vec<_>, Vec<_>) = objects.into_iter().partition(|object| {
+        json_fields::text(object, "/kind") == "Deployment" && project_of(object).is_some()
+    });
+    let mut sorted = kustomize::sort_objects(others);
+    sorted.extend(services);
+    sorted
 }
 
 fn kustomization_in(paths: &[PathBuf]) -> Option<&Path> {
@@ -441,7 +544,13 @@ mod tests {
         }
         let budget = Budget::new(1 << 20);
         let error = Reader::default()
-            .collect(&dir.join("0"), DEPTH_MAX, &budget, &mut Vec::new())
+            .collect(
+                dir,
+                &dir.join("0"),
+                DEPTH_MAX,
+                &budget,
+                &mut Rendered::default(),
+            )
             .unwrap_err();
         assert!(
             format!("{error:#}").contains("bytes of memory"),

@@ -9,6 +9,7 @@
 
 mod absence;
 mod charts;
+pub mod compose;
 mod decide;
 pub mod documents;
 mod folder;
@@ -18,10 +19,11 @@ pub mod other_kinds;
 mod sync;
 pub mod warnings;
 
-pub use folder::checksum;
+pub use folder::{Rendered, checksum, sort_objects};
 
 use anyhow::Context;
 use coracle_client::Client;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -38,21 +40,27 @@ pub async fn run(settings: Settings, client: Client, stop: CancellationToken) {
     stop.run_until_cancelled(sync.run()).await;
 }
 
-/// The objects of all entries of a folder.
-pub fn render(path: &Path) -> Result<Vec<serde_json::Value>, anyhow::Error> {
-    let (reader, mut objects) = (folder::Reader::default(), Vec::new());
-    for entry in reader
-        .read_folder(path)
-        .entries
-        .map_err(|why| anyhow::anyhow!("{}: {why}", path.display()))?
-    {
-        objects.extend(
-            reader
-                .objects(&entry.path)
-                .with_context(|| entry.name.clone())?,
-        );
+/// Reads the source of a release: all entries of a folder, or a Compose project's directory or file.
+///
+/// `placeholders` has the text that stands for each of the release's values in Compose files.
+pub fn render(
+    path: &Path,
+    placeholders: &BTreeMap<String, String>,
+) -> Result<Rendered, anyhow::Error> {
+    let reader = folder::Reader::for_release(placeholders.clone());
+    if compose::is_file(path) || compose::is_project(path) {
+        return reader.single_project(path);
     }
-    Ok(objects)
+
+    let entries = reader.read_folder(path).entries;
+    let mut all = Rendered::default();
+    for entry in entries.map_err(|why| anyhow::anyhow!("{}: {why}", path.display()))? {
+        if !entry.is_project_file {
+            all.extend(reader.render(&entry.path).context(entry.name)?);
+        }
+    }
+    compose::check_names(&all.objects)?;
+    Ok(all)
 }
 
 /// What the Manifest of this entry says once it is applied.

@@ -77,6 +77,13 @@ impl ObjectError {
         }
     }
 
+    pub(crate) fn refused(id: &ObjectId, why: &str) -> ObjectError {
+        ObjectError {
+            is_final: true,
+            ..ObjectError::waiting(id, why)
+        }
+    }
+
     pub fn waiting(id: &ObjectId, why: &str) -> ObjectError {
         ObjectError {
             message: format!("{id}: {why}"),

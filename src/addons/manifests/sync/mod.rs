@@ -1,13 +1,15 @@
 //! Keeps the cluster as the folders say. Each round compares everything, so it does not matter what was missed.
 
+mod admission;
 mod removal;
 
 use crate::Settings;
 use crate::absence::check_deleted;
 use crate::decide::{Found, Location, Step, decide};
-use crate::folder::{Entry, Folder, Reader, checksum};
+use crate::folder::{Entry, Folder, Reader};
 use crate::manifest::{self, COLLECTION, Manifest, ObjectId, Progress, Source, Status};
 use crate::objects::{ObjectError, Objects};
+use admission::Admitted;
 use coracle_client::back_off::BackOff;
 use coracle_client::informer::{self, Event, Scope};
 use coracle_client::{Client, ClientError, ListParams, encode_segment};
@@ -295,8 +297,13 @@ impl Sync {
     /// The entries of all folders, and those that are not there any more.
     fn items<'a>(&self, folders: &'a [Folder]) -> Vec<Item<'a>> {
         let mut items = Vec::new();
+        // A manifest with an error keeps its objects, even if a project mounts it.
+        let counts = |entry: &&Entry| {
+            let manifest = self.manifests.get(&entry.name);
+            !entry.is_project_file || manifest.is_some_and(|known| !known.status.objects.is_empty())
+        };
         for folder in folders {
-            items.extend(entries(folder).iter().map(|entry| Item {
+            items.extend(entries(folder).iter().filter(counts).map(|entry| Item {
                 name: entry.name.clone(),
                 path: entry.path.clone(),
                 mount_point: &folder.mount_point,
@@ -418,44 +425,23 @@ impl Sync {
         mut status: Status,
     ) -> Result<Option<Outdated>, ClientError> {
         let path = item.path.clone();
-        let reading = coracle_containment::spawn_blocking(move || Reader::default().objects(&path));
-        let objects = match reading.await {
+        let reading = coracle_containment::spawn_blocking(move || Reader::default().render(&path));
+        let rendered = match reading.await {
             // Otherwise it has just changed, and is read again.
-            Ok(Ok(objects)) if checksum(&objects) == source.checksum => objects,
+            Ok(Ok(rendered)) if rendered.checksum() == source.checksum => rendered,
             _ => return Ok(None),
         };
-        let (mut ids, mut errors, mut accepted) = (Vec::new(), Vec::new(), Vec::new());
+
         let is_unchanged = status.checksum == source.checksum && status.errors.is_empty();
-        for object in objects {
-            let id = ObjectId::of(&object);
-            if self.is_in_release(&id) {
-                // A release takes over what a folder has set up. Only a later edit of the file is a mistake.
-                errors.extend((!is_unchanged).then(|| ObjectError {
-                    message: format!("{id}: the site's release has it too"),
-                    is_final: true,
-                    code: None,
-                    needs: None,
-                }));
-                ids.push(id);
-            } else if let Some(other) = self.other_entry(&item.name, &id) {
-                errors.push(ObjectError {
-                    message: format!("{id}: {other} has it too"),
-                    is_final: true,
-                    code: None,
-                    needs: None,
-                });
-            } else {
-                ids.push(id);
-                accepted.push(object);
-            }
-        }
-        let is_new = |id: &ObjectId| !ids.iter().any(|new| new.is_same(id));
-        let outdated: Vec<ObjectId> = status
-            .objects
-            .iter()
-            .filter(|id| is_new(id))
-            .cloned()
-            .collect();
+        let admitted = self.admit(&item.name, rendered.objects, is_unchanged).await;
+        let outdated = admitted.outdated(&status.objects);
+        let Admitted {
+            ids,
+            accepted,
+            mut errors,
+            warnings,
+        } = admitted;
+
         let all: Vec<ObjectId> = ids.iter().chain(&outdated).cloned().collect();
         let checksum = source.checksum.clone();
         let is_known = status.checksum == checksum && status.objects == all;
@@ -477,7 +463,7 @@ impl Sync {
         for object in accepted {
             errors.extend(api.apply(object).await.err());
         }
-        status.set_warnings(&api.warnings);
+        status.set_warnings(&[warnings, rendered.warnings, api.warnings].concat());
         let outdated = Outdated {
             name: item.name.clone(),
             path: item.path.clone(),
@@ -489,29 +475,6 @@ impl Sync {
         }
         self.report(outdated, errors).await?;
         Ok(None)
-    }
-
-    fn is_in_release(&self, id: &ObjectId) -> bool {
-        let release = self.manifests.get(manifest::RELEASE);
-        release.is_some_and(|release| release.status.objects.iter().any(|known| known.is_same(id)))
-    }
-
-    /// Another entry that has the object at present.
-    fn other_entry(&self, name: &str, id: &ObjectId) -> Option<&str> {
-        let has = |other: &&Manifest| {
-            let status = &other.status;
-            other.metadata.name != name
-                && status.objects.iter().any(|known| known.is_same(id))
-                && status.sources.iter().any(|source| {
-                    // Of this server's entries, the folder is newer than what the cluster knows.
-                    let is_here = source.node == self.settings.node;
-                    let found = self.found.get(Path::new(&source.path));
-                    let is_current = !is_here || found == Some(&source.checksum);
-                    is_current && source.checksum == status.checksum
-                })
-        };
-        let other = self.manifests.values().find(has);
-        other.map(|other| other.metadata.name.as_str())
     }
 
     /// Removes what an entry does not have any more, and writes that it is complete.
