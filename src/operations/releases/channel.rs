@@ -218,11 +218,15 @@ pub struct NoObjects;
 
 /// Whether `version` is at least `least`. `None`: that is no version such as `1.2.3`.
 pub fn reaches(version: &Version, least: &str) -> Option<bool> {
-    let numbers = |text: &str| {
-        let parts: Option<Vec<u64>> = text.split('.').map(|part| part.parse().ok()).collect();
-        parts.filter(|parts| parts.len() == 3)
-    };
-    Some(numbers(least)? <= numbers(version.to_string().split(['v', '-', '+']).nth(1)?)?)
+    Some(
+        version_numbers(least)?
+            <= version_numbers(version.to_string().split(['v', '-', '+']).nth(1)?)?,
+    )
+}
+
+pub(crate) fn version_numbers(text: &str) -> Option<Vec<u64>> {
+    let parts: Option<Vec<u64>> = text.split('.').map(|part| part.parse().ok()).collect();
+    parts.filter(|parts| parts.len() == 3)
 }
 
 impl Release {

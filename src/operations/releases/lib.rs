@@ -9,6 +9,7 @@
 
 mod binding;
 pub mod channel;
+mod compose;
 mod damage;
 mod download;
 mod files;

@@ -1,6 +1,8 @@
 //! Values that differ between sites. They replace `${NAME}` inside the strings of parsed objects, so a value cannot
 //! change an object's structure.
 
+use crate::compose;
+use coracle_compose::existing::project_of;
 use coracle_object::json_fields::{FieldsMut, text};
 use coracle_object::text::split_while;
 use data_encoding::BASE64;
@@ -51,6 +53,10 @@ pub enum ValueError {
         "the secret {0} can only be used in `stringData` or `data` of a Secret; refer to it with `secretKeyRef`"
     )]
     SecretExposed(String),
+    #[error(
+        "the secret {0} can only be used in a service's environment; put it there, and write $${0} in a command that a shell runs"
+    )]
+    SecretInCommand(String),
     #[error("the values add more than 16 MiB to the objects")]
     TooLarge,
 }
@@ -68,7 +74,8 @@ pub fn is_name(name: &str) -> bool {
     !name.is_empty() && name.chars().all(is_name_character)
 }
 
-/// Replaces the names that `values` has. `$${NAME}` gives a literal `${NAME}` for them; all other text stays.
+/// Replaces the names that `values` has. `$${NAME}` gives a literal `${NAME}` for them; all other text stays. In the
+/// objects of a Compose project it replaces only markers.
 ///
 /// Returns all names that the objects mention, also those without a value.
 pub fn substitute(
@@ -79,8 +86,10 @@ pub fn substitute(
         values,
         mentioned: BTreeSet::new(),
         inserted_bytes: 0,
+        is_compose: false,
     };
     for object in objects {
+        substitution.is_compose = project_of(object).is_some();
         let is_secret = text(object, "/kind") == "Secret" && text(object, "/apiVersion") == "v1";
         let data = if is_secret {
             substitution.take_secret_data(object)?
@@ -123,6 +132,8 @@ struct Substitution<'a> {
     values: &'a BTreeMap<String, Replacement>,
     mentioned: BTreeSet<String>,
     inserted_bytes: usize,
+    /// Whether the current object belongs to a Compose project.
+    is_compose: bool,
 }
 
 impl Substitution<'_> {
@@ -160,7 +171,7 @@ impl Substitution<'_> {
 
     fn walk(&mut self, value: &mut Value) -> Result<(), ValueError> {
         match value {
-            Value::String(template) if template.contains("${") => {
+            Value::String(template) if self.is_compose || template.contains("${") => {
                 let expanded = self.expand(template, false)?;
                 *template = String::from_utf8_lossy(&expanded).into_owned();
                 Ok(())
@@ -172,6 +183,10 @@ impl Substitution<'_> {
     }
 
     fn expand(&mut self, template: &str, allows_secrets: bool) -> Result<Vec<u8>, ValueError> {
+        if self.is_compose {
+            return self.expand_markers(template, allows_secrets);
+        }
+
         let mut out = Vec::new();
         let mut rest = template;
         while let Some((before, inside)) = rest.split_once("${") {
@@ -195,15 +210,56 @@ impl Substitution<'_> {
                 Replacement::Secret(bytes) if allows_secrets => bytes,
                 Replacement::Secret(_) => return Err(ValueError::SecretExposed(name.to_owned())),
             };
-            self.inserted_bytes += bytes.len();
-            if self.inserted_bytes > INSERTED_BYTES_MAX {
-                return Err(ValueError::TooLarge);
-            }
-            out.extend(bytes);
+            self.insert(bytes, &mut out)?;
             rest = after;
         }
         out.extend(rest.as_bytes());
         Ok(out)
+    }
+
+    fn expand_markers(
+        &mut self,
+        template: &str,
+        is_secret_data: bool,
+    ) -> Result<Vec<u8>, ValueError> {
+        let mut out = Vec::new();
+        let mut rest = template;
+        while let Some((before, inside)) = rest.split_once(compose::MARKER_START) {
+            out.extend(before.as_bytes());
+            rest = inside;
+
+            let found = compose::split_name(inside);
+            let replacement = found.as_ref().and_then(|(name, _)| {
+                self.mentioned.insert(name.clone());
+                self.values.get(name)
+            });
+            let Some(((name, after), replacement)) = found.zip(replacement) else {
+                out.extend(compose::MARKER_START.as_bytes());
+                continue;
+            };
+
+            match (replacement, is_secret_data) {
+                (Replacement::Text(value), true) => self.insert(value.as_bytes(), &mut out)?,
+                // The kubelet expands `$(NAME)` and `$$` in commands.
+                (Replacement::Text(value), false) => {
+                    self.insert(value.replace('$', "$$").as_bytes(), &mut out)?;
+                }
+                (Replacement::Secret(bytes), true) => self.insert(bytes, &mut out)?,
+                (Replacement::Secret(_), false) => return Err(ValueError::SecretInCommand(name)),
+            }
+            rest = after;
+        }
+        out.extend(rest.as_bytes());
+        Ok(out)
+    }
+
+    fn insert(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), ValueError> {
+        self.inserted_bytes += bytes.len();
+        if self.inserted_bytes > INSERTED_BYTES_MAX {
+            return Err(ValueError::TooLarge);
+        }
+        out.extend(bytes);
+        Ok(())
     }
 }
 

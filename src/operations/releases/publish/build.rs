@@ -6,12 +6,12 @@ use super::error::{PublishError, at};
 use super::listing::{ListedRelease, damaged_files, describe_releases};
 use super::objects::{self, ObjectKey, Objects};
 use super::repack::{self, ImageInput, RepackedImage};
-use super::{Publisher, declarations, immutable, legacy, sites};
+use super::{Publisher, declarations, immutable, legacy, projects, sites};
 use crate::binding::bind;
 use crate::channel::{File, PLACES, Release, Role, SignedImage, reaches};
 use crate::render::ObjectList;
 use crate::site::untried_changes;
-use crate::values::Declaration;
+use crate::values::{Declaration, SiteTable};
 use coracle_upgrade::{Binary, Version};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -90,8 +90,8 @@ fn bind_all(objects: &mut [Value], previous: &Objects, images: &[SignedImage]) -
 impl Publisher {
     pub fn build(mut self, contents: &Contents) -> Result<Built, PublishError> {
         let mut findings = Findings::default();
-        let mut objects = objects::read(&contents.manifests, &self.scratch, &mut findings)?;
         let sites = sites::read_table(&self.blobs, self.channel.sites.as_ref())?;
+        let mut objects = self.read_objects(contents, &sites, &mut findings)?;
         let values = declarations::declare(
             &mut objects,
             &contents.values,
@@ -101,10 +101,11 @@ impl Publisher {
         )?;
         declarations::check_with_samples(&objects, &values, &mut findings)?;
 
-        let mut min_version = contents
+        let given_version = contents
             .min_version
             .as_deref()
             .map(|text| text.trim_start_matches('v'));
+        let mut min_version = projects::min_version(&objects, given_version);
         let binaries = read_binaries(contents, min_version)?;
         let repacked = repack::read_images(&contents.images, &self.scratch)?;
         let images: Vec<_> = repacked.iter().map(|image| image.signed.clone()).collect();
@@ -178,6 +179,22 @@ impl Publisher {
         self.set_catalog(catalog)?;
         self.commit()?;
         self.report(findings)
+    }
+
+    fn read_objects(
+        &self,
+        contents: &Contents,
+        sites: &SiteTable,
+        findings: &mut Findings,
+    ) -> Result<Vec<Value>, PublishError> {
+        let markers = projects::markers(&contents.values, &self.channel.declared);
+        let objects = objects::read(&contents.manifests, &self.scratch, &markers, findings)?;
+
+        if objects.iter().any(coracle_manifests::compose::is_namespace) {
+            projects::check_undeclared(&contents.manifests, &markers, sites, findings);
+        }
+        projects::warn_of_readable_secrets(&objects, findings);
+        Ok(objects)
     }
 
     fn report(&self, mut findings: Findings) -> Result<Built, PublishError> {
@@ -263,7 +280,7 @@ impl Publisher {
         for (key, old) in &previous {
             if let Some(warning) = objects
                 .get(key)
-                .and_then(|new| immutable::resize_warning(old, new))
+                .and_then(|new| immutable::claim_warning(old, new))
             {
                 findings.warn(format!("{key} {warning}"));
             }

@@ -5,6 +5,7 @@ use super::checks::{Findings, check_schema};
 use super::objects::ObjectKey;
 use super::sites::{check_value, missing};
 use crate::values::{Declaration, Replacement, SiteTable, substitute};
+use coracle_compose::existing::project_of;
 use coracle_object::json_fields::map;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -51,7 +52,7 @@ pub(super) fn declare(
             .values()
             .any(|site| site.values.contains_key(name) || site.secrets.contains_key(name))
         {
-            findings.object(format!("${{{name}}} would not be replaced, although a site has it; add --value {name} or --secret {name}"));
+            findings.object(undeclared(name));
         }
     }
 
@@ -66,6 +67,12 @@ pub(super) fn declare(
         }
     }
     Ok(declarations)
+}
+
+pub(super) fn undeclared(name: &str) -> String {
+    format!(
+        "${{{name}}} would not be replaced, although a site has it; add --value {name} or --secret {name}"
+    )
 }
 
 pub(super) fn check_with_samples(
@@ -104,7 +111,7 @@ pub(super) fn check_with_samples(
         let has_data = ["/data", "/stringData"]
             .iter()
             .any(|field| !map(object, field).is_empty());
-        if key.kind == "Secret" && has_data && !is_sealed {
+        if key.kind == "Secret" && has_data && !is_sealed && project_of(object).is_none() {
             findings.warn(format!(
                 "anybody who can read the channel can read {key}; see --secret"
             ));

@@ -64,7 +64,7 @@ pub enum PublishError {
     EmptySecret(String),
     #[error("{0:?} is no version such as 1.2.3")]
     InvalidVersion(String),
-    #[error("{0} is older than --min-version")]
+    #[error("{0} is older than --min-version, or too old for a Compose project")]
     BinaryTooOld(PathBuf),
     #[error("{0:#}")]
     Manifests(anyhow::Error),

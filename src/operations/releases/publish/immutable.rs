@@ -2,15 +2,19 @@
 //!
 //! Manifests lack the server's defaults, so only certain changes count. A site's dry run finds the others.
 
+use coracle_compose::existing::holds_data;
 use coracle_object::json_fields::{boolean, text};
 use coracle_object::quantity::Quantity;
 use serde_json::Value;
 use std::cmp::Ordering;
 
+const CLASS: &str = "/spec/storageClassName";
 const STORAGE: &str = "/spec/resources/requests/storage";
 
 fn immutable_fields(old: &Value) -> &'static [&'static str] {
     match text(old, "/kind") {
+        // Sites fit a Compose project's claim to the one that they have.
+        _ if holds_data(old) => &[],
         "Deployment" | "DaemonSet" | "ReplicaSet" => &["/spec/selector"],
         "StatefulSet" => &[
             "/spec/selector",
@@ -115,8 +119,14 @@ pub(super) fn changed_fields(old: &Value, new: &Value) -> Vec<String> {
         .collect()
 }
 
-/// What sites do with a claim whose size has changed.
-pub(super) fn resize_warning(old: &Value, new: &Value) -> Option<&'static str> {
+/// What sites do with a claim whose size or class has changed.
+pub(super) fn claim_warning(old: &Value, new: &Value) -> Option<&'static str> {
+    if holds_data(new) && text(old, CLASS) != text(new, CLASS) {
+        return Some(
+            "keeps its class at the sites that have it; to replicate it, run `coracle volume replicate` there",
+        );
+    }
+
     let size = |claim: &Value| {
         Quantity::parse(text(claim, STORAGE))
             .ok()
@@ -139,7 +149,7 @@ mod tests {
     #[test]
     fn a_resized_claim_is_a_warning() {
         let claim = |size: &str| json!({"spec": {"resources": {"requests": {"storage": size}}}});
-        let warning = |size| resize_warning(&claim("1Gi"), &claim(size));
+        let warning = |size| claim_warning(&claim("1Gi"), &claim(size));
         assert_eq!(warning("1024Mi"), None);
         assert!(warning("2Gi").unwrap().contains("grows"));
         assert!(warning("1Mi").unwrap().contains("keep their size"));

@@ -12,6 +12,7 @@ mod legacy;
 mod listing;
 mod maintain;
 mod objects;
+mod projects;
 mod repack;
 mod sites;
 #[cfg(test)]

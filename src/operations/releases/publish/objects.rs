@@ -3,6 +3,7 @@
 use super::checks::Findings;
 use super::error::{PublishError, at};
 use crate::channel::KEPT_KINDS;
+use coracle_manifests::{Rendered, compose};
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, present, text};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -76,15 +77,19 @@ pub(super) fn is_kept(object: &Value) -> bool {
     object.field(RESOURCE_POLICY) == "keep"
 }
 
-/// `path` is a folder of manifests, a kustomization or one file.
+/// `path` is a folder of manifests, a kustomization, a Compose project or one file.
 pub(super) fn read(
     path: &Path,
     scratch: &Path,
+    markers: &BTreeMap<String, String>,
     findings: &mut Findings,
 ) -> Result<Vec<Value>, PublishError> {
+    let rendered = parse(path, scratch, markers, findings)?;
+    findings.warnings.extend(rendered.warnings);
+
     let mut objects: Vec<Value> = Vec::new();
     let mut positions = BTreeMap::from([(ObjectKey::of(&marker(0)), usize::MAX)]);
-    for mut object in parse(path, scratch, findings)? {
+    for mut object in rendered.objects {
         let key = ObjectKey::of(&object);
         if !is_installed(&key, &object, findings) {
             continue;
@@ -112,7 +117,12 @@ fn is_kustomization(path: &Path) -> bool {
         && path.is_file()
 }
 
-fn parse(path: &Path, scratch: &Path, findings: &mut Findings) -> Result<Vec<Value>, PublishError> {
+fn parse(
+    path: &Path,
+    scratch: &Path,
+    markers: &BTreeMap<String, String>,
+    findings: &mut Findings,
+) -> Result<Rendered, PublishError> {
     let folder = if fs::metadata(path).map_err(at(path))?.is_dir() {
         if path.join("Chart.yaml").is_file() {
             return Err(PublishError::Chart(path.display().to_string()));
@@ -121,6 +131,8 @@ fn parse(path: &Path, scratch: &Path, findings: &mut Findings) -> Result<Vec<Val
         path.to_owned()
     } else if is_kustomization(path) {
         path.with_file_name(".")
+    } else if compose::is_file(path) {
+        path.to_owned()
     } else {
         let folder = scratch.join("manifests");
         let copy = folder
@@ -134,7 +146,7 @@ fn parse(path: &Path, scratch: &Path, findings: &mut Findings) -> Result<Vec<Val
                 )
             })
             .map_err(at(path))?;
-        return coracle_manifests::render(&folder).map_err(|error| {
+        return coracle_manifests::render(&folder, markers).map_err(|error| {
             let message = format!("{error:#}");
             let original = path.to_string_lossy();
             let message = message
@@ -143,7 +155,7 @@ fn parse(path: &Path, scratch: &Path, findings: &mut Findings) -> Result<Vec<Val
             PublishError::Manifests(anyhow::Error::msg(message))
         });
     };
-    coracle_manifests::render(&folder).map_err(PublishError::Manifests)
+    coracle_manifests::render(&folder, markers).map_err(PublishError::Manifests)
 }
 
 /// Warns of files that look like manifests, but that a folder of manifests skips.
@@ -151,7 +163,10 @@ fn find_skipped(folder: &Path, depth: usize, findings: &mut Findings) -> Result<
     let entries: Vec<fs::DirEntry> = fs::read_dir(folder)
         .and_then(Iterator::collect)
         .map_err(at(folder))?;
-    if depth == 0 || entries.iter().any(|entry| is_kustomization(&entry.path())) {
+    if depth == 0
+        || compose::is_project(folder)
+        || entries.iter().any(|entry| is_kustomization(&entry.path()))
+    {
         return Ok(());
     }
 

@@ -22,8 +22,10 @@ pub async fn survey(
     client: &Client,
     state: &State,
     release: &Release,
-    objects: Vec<Value>,
+    mut objects: Vec<Value>,
 ) -> Result<Survey, SiteError> {
+    fit_projects(client, &mut objects).await?;
+
     let with_owners = client.clone().with_managed_fields();
     let mut api = Objects::new(&with_owners, RELEASE);
     let mut survey = Survey {
@@ -95,6 +97,20 @@ pub async fn survey(
             .find_map(stopped_rollout)
             .map_or(Ok(survey), Err),
     }
+}
+
+/// The release waits after an error, because its cause can be removed at the site.
+async fn fit_projects(client: &Client, objects: &mut [Value]) -> Result<(), SiteError> {
+    let fitted = coracle_manifests::compose::fit_to_cluster(client, objects).await;
+    let warnings = fitted.map_err(|error| SiteError::DryRun {
+        message: error.message,
+        is_final: false,
+    })?;
+
+    for warning in warnings {
+        tracing::warn!("release: {warning}");
+    }
+    Ok(())
 }
 
 /// Returns the node ports that change their Service. Their holders count as changed, so that a rollback restores them.

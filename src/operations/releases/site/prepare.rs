@@ -253,7 +253,7 @@ impl Preparation<'_> {
                 .iter_mut()
                 .for_each(super::adoption::claim_account_alias);
             pod_specs::add_checksums(&mut objects, &key);
-            Ok(coracle_kustomize::sort_objects(objects))
+            Ok(coracle_manifests::sort_objects(objects))
         })
         .await?
     }

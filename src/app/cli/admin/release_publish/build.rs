@@ -35,7 +35,7 @@ pub struct PushArgs {
 
 #[derive(Debug, clap::Args)]
 struct ContentArgs {
-    /// A folder of manifests, a kustomization or one file.
+    /// A folder of manifests, a kustomization, a Compose project or one file.
     manifests: PathBuf,
     /// From `coracle release keygen`.
     #[arg(long, value_name = "FILE")]

@@ -1,6 +1,7 @@
 //! Publishes to a directory, and reads it as a site does.
 
 mod copies;
+mod projects;
 
 use super::*;
 use crate::channel::{BLOBS, Blob, INDEX, Role};

@@ -1,0 +1,116 @@
+//! Releases of Compose projects.
+
+use super::*;
+use data_encoding::BASE64;
+
+const SHOP: &str = "services:\n  web:\n    image: shop:1\n";
+
+fn project() -> Fixture {
+    let mut fixture = Fixture::new();
+    fs::create_dir(&fixture.contents.manifests).unwrap();
+    fixture.contents.images = vec![fixture.archive("amd64", b"layer")];
+    fixture.contents.values = ["TOWN", "TOKEN"]
+        .map(|name| Declaration {
+            name: name.to_owned(),
+            default: None,
+            is_secret: name == "TOKEN",
+        })
+        .to_vec();
+    fixture
+}
+
+fn build(fixture: &Fixture, lines: &str) -> Result<Built, PublishError> {
+    let file = fixture.directory.path().join("manifests/compose.yaml");
+    fs::write(file, format!("{SHOP}{lines}")).unwrap();
+    fixture.open().build(&fixture.contents)
+}
+
+#[tokio::test]
+async fn values_stay_text_and_literal_placeholders_stay_literal() {
+    let fixture = project();
+    fs::write(fixture.contents.manifests.join("run.sh"), "echo ${TOWN}").unwrap();
+    let lines = "    command: greet $TOWN $${TOWN}
+    environment: {A: '$$${TOWN}', B: '$TOKEN'}
+    volumes: ['./run.sh:/run.sh:ro']";
+    let built = build(&fixture, lines).unwrap();
+    assert!(
+        built
+            .warnings
+            .concat()
+            .contains("can read the environment and files")
+    );
+
+    let key = SiteKey::generate();
+    for change in [
+        SiteChange::Add(key.public()),
+        SiteChange::Set(
+            [
+                ("TOWN".to_owned(), "a' $(B)".to_owned()),
+                ("SIZE".to_owned(), "1".to_owned()),
+            ]
+            .into(),
+        ),
+        SiteChange::Seal {
+            name: "TOKEN".to_owned(),
+            secret: b"s$$".to_vec(),
+        },
+    ] {
+        fixture.open().change_site("one", change).unwrap();
+    }
+    let mut objects = fixture.render(Some(&key)).await.unwrap();
+    objects
+        .iter_mut()
+        .for_each(crate::values::encode_string_data);
+
+    let container = objects
+        .iter()
+        .find_map(|object| object.pointer("/spec/template/spec/containers/0"))
+        .unwrap();
+    assert_eq!(container["args"], json!(["greet", "a' $$(B)", "$${TOWN}"]));
+    assert!(container["image"].as_str().unwrap().contains("@sha256:"));
+    let all = json!(objects).to_string();
+    for content in ["$a' $(B)", "s$$", "echo ${TOWN}"] {
+        assert!(
+            all.contains(&format!("\"{}\"", BASE64.encode(content.as_bytes()))),
+            "{content}"
+        );
+    }
+
+    for (lines, words) in [
+        (
+            "    hostname: $TOWN",
+            "compose.yaml:4: services.web.hostname",
+        ),
+        (
+            "    command: greet $TOKEN",
+            "only be used in a service's environment",
+        ),
+        ("    command: greet ${SIZE:-2}", "add --value SIZE"),
+    ] {
+        let error = build(&fixture, lines).unwrap_err().to_string();
+        assert!(error.contains(words), "{lines}: {error}");
+    }
+}
+
+#[test]
+fn a_project_needs_sites_that_can_run_it() {
+    let mut fixture = project();
+    fixture.contents.manifests.push("compose.yaml");
+    for (given, expected) in [
+        (None, "0.3.0"),
+        (Some("0.2.0"), "0.3.0"),
+        (Some("0.10.0"), "0.10.0"),
+    ] {
+        fixture.contents.min_version = given.map(str::to_owned);
+        let release = build(&fixture, "").unwrap().release;
+        assert_eq!(release.min_version.as_deref(), Some(expected));
+    }
+}
+
+#[test]
+fn replicating_a_released_project_warns_of_existing_claims() {
+    let fixture = project();
+    build(&fixture, "").unwrap();
+    let built = build(&fixture, "x-coracle: {replicated: 2Gi, node: '${TOWN}'}").unwrap();
+    assert!(built.warnings.concat().contains("coracle volume replicate"));
+}
