@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # A server and an agent of the last release follow a channel that it has begun, and that this version continues. They
-# go back from a withdrawn release, and get the binary that a release with values needs. As root.
+# go back from a withdrawn release, and get a new binary with a release that has values. As root.
 #
 #   releases_upgrade.sh RELEASE CORACLE
 # shellcheck disable=SC2016 # The placeholder is for the site, and the variable for the pods.
@@ -63,16 +63,22 @@ await_site 'three Rye'
 revisions=$(kubectl get controllerrevisions -o yaml)
 [[ $revisions == *Rye* && $revisions != *'${TOWN}'* ]] || fail "a placeholder was applied"
 eventually 120 "$coracle" status
-echo "ok: the site upgraded itself, followed the key change, and only then applied the release with values"
+echo "ok: the site upgraded itself, followed the key change, and applied the release with values"
 
-# The old version would take release 1 as its first, and delete what that lacks.
 restart_server() {
   kill "${nodes[1]}"
   wait "${nodes[1]}" || true
   coracle=$1 start_node 1 "${follow[@]}"
 }
-restart_server "$release"
-coracle=$release eventually 180 status_says "takes no release until you upgrade it again"
+# A copy, because the site may replace its binary.
+cp "$release" downgraded
+restart_server "$work/downgraded"
+if [[ $("$release" --version) == *0.1.0* ]]; then
+  # That version would take release 1 as its first, and delete what that lacks.
+  coracle=$release eventually 180 status_says "takes no release until you upgrade it again"
+else
+  eventually 180 "$release" status
+fi
 await_site 'three Rye'
 
 build four '${TOWN}'
