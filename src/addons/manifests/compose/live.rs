@@ -5,7 +5,7 @@ use crate::objects::{ObjectError, Objects};
 use coracle_client::{Client, ListParams};
 use coracle_compose::existing::{fit, holds_data};
 use coracle_object::json_fields::{Fields, present, text};
-use coracle_records::compose::{POD_OPTIONS, PodOptions};
+use coracle_records::compose::{POD_OPTIONS, PodOptions, UP_OPTIONS};
 use coracle_records::compose_state::{ProjectRecord, RECORD};
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -30,6 +30,7 @@ pub async fn fit_to_cluster(
         if let Some(live) = &live {
             let unchanged = fit(object, live)
                 .map_err(|foreign| ObjectError::refused(&id, &foreign.to_string()))?;
+            check_no_flags(&id, live)?;
             warnings.extend(unchanged.map(|unchanged| unchanged.to_string()));
         }
         if id.kind == "Namespace" && !live.as_ref().is_some_and(has_recorded_node) {
@@ -46,6 +47,18 @@ pub async fn fit_to_cluster(
         }
     }
     Ok(warnings)
+}
+
+/// Without the flags that `compose up` remembers, the services would look for their data in another place.
+fn check_no_flags(id: &ObjectId, live: &Value) -> Result<(), ObjectError> {
+    let Some(flags) = live.field(["metadata", "annotations", UP_OPTIONS]).as_str() else {
+        return Ok(());
+    };
+    let why = format!(
+        "`coracle compose up` has started the project with {flags}; put these options into `x-coracle`, then run `kubectl annotate namespace {} {UP_OPTIONS}-`",
+        id.name
+    );
+    Err(ObjectError::refused(id, &why))
 }
 
 fn has_recorded_node(namespace: &Value) -> bool {
