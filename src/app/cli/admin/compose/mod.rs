@@ -16,6 +16,7 @@ mod logs;
 mod options;
 mod plan;
 mod ports;
+mod prefetch;
 mod ps;
 mod pull;
 mod up;

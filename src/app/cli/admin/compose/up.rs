@@ -7,6 +7,7 @@ use super::deployed::{is_selected, name_of};
 use super::logs::{LogsArgs, PrefixArgs};
 use super::options::TranslateArgs;
 use super::plan::Plan;
+use super::prefetch::prefetch;
 use super::wait::{self, Goal};
 use super::{lifecycle, ports, pull};
 use crate::admin::up::stop_signals::StopSignals;
@@ -227,6 +228,7 @@ impl Up<'_> {
     async fn apply(&self) -> Result<(), anyhow::Error> {
         let Up { plan, changes, .. } = self;
         let deployed = &plan.deployed;
+        prefetch(&deployed.session, &changes.wanted, self.live).await?;
         plan.convert_claim(&self.args.copy_image).await?;
         plan.create_claim().await?;
         let pulled = self.pull().await?;
