@@ -153,9 +153,11 @@ fn load(args: &UpArgs, context: &Context) -> Result<(Project, Vec<String>), anyh
     }
     if let Some(policy) = &args.pull {
         for name in &selected {
-            project
-                .model
-                .set(["services", name, "pull_policy"], policy.as_str());
+            // An imported image has no registry, and `always` then takes the latest import.
+            let own = project.model.field_mut(["services", name, "pull_policy"]);
+            if *own != "never" || policy != "always" {
+                *own = policy.as_str().into();
+            }
         }
     }
     Ok((project, selected))
@@ -190,9 +192,10 @@ impl Up<'_> {
 
     fn pulls(&self, workload: &Workload) -> bool {
         let model = &self.plan.project.model;
-        workload
-            .services()
-            .any(|service| model.field(["services", service, "pull_policy"]) == "always")
+        self.args.pull.as_deref() == Some("always")
+            || workload
+                .services()
+                .any(|service| model.field(["services", service, "pull_policy"]) == "always")
     }
 
     fn print_changes(&self) {
