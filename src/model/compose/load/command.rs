@@ -12,20 +12,18 @@ pub fn expand(node: &mut Node, scope: &Scope) -> Result<(), Error> {
     let mut words = Vec::new();
     let mut rest = text.trim_ascii_start();
     while !rest.is_empty() {
-        if rest.starts_with('#') {
-            rest = rest.trim_start_matches(|c| c != '\n');
-        } else if let Some(operator) = operator(rest) {
+        if let Some(operator) = operator(rest) {
             let line = node.location.line;
             let message = format!(
                 "as in Docker, the command of line {line} ends before `{operator}`; run it with `sh -c` to use a shell"
             );
             scope.context.warn(&node.location, message)?;
             break;
-        } else {
-            let word = node.sibling(Data::Text(take_word(&mut rest)?));
-            scope.context.charge(word.bytes())?;
-            words.push(word);
         }
+
+        let word = node.sibling(Data::Text(take_word(&mut rest)?));
+        scope.context.charge(word.bytes())?;
+        words.push(word);
         rest = rest.trim_ascii_start();
     }
     node.data = Data::List(words);

@@ -50,6 +50,9 @@ fn convert(node: &Node, schema: Type) -> Result<Value, Error> {
         (Type::Any, Data::Time(time)) => format!("{time}Z").into(),
         (Type::Text, _) => node.expect_text()?.into(),
         (Type::FileMode, Data::Integer(mode @ 0..)) => format!("0{mode:o}").into(),
+        (Type::Integer | Type::Unsigned | Type::Bytes, Data::Float(value)) => {
+            parse(&value.to_string(), schema)?
+        }
         _ => parse(&node.scalar()?, schema)?,
     })
 }

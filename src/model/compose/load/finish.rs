@@ -22,6 +22,25 @@ pub fn pull_policy(value: &mut Value) -> Result<(), Error> {
     Ok(())
 }
 
+pub fn container_name(value: &mut Value) -> Result<(), Error> {
+    let name = value.as_str().unwrap_or_default();
+    if name
+        .trim_start_matches(|c: char| !c.is_ascii_alphanumeric())
+        .len()
+        < 2
+    {
+        return Err(Error::invalid(name, "a name of at least two characters"));
+    }
+    Ok(())
+}
+
+pub fn not_negative(size: &mut Value) -> Result<(), Error> {
+    if size.as_str().is_some_and(|size| size.starts_with('-')) {
+        return Err(Error::new("must not be negative"));
+    }
+    Ok(())
+}
+
 pub fn address(value: &mut Value) -> Result<(), Error> {
     let text = value.as_str().unwrap_or_default();
     let address = text.parse::<std::net::IpAddr>();

@@ -80,10 +80,6 @@ pub fn by_path(item: &Node) -> String {
     item.get("path").map(by_value).unwrap_or_default()
 }
 
-pub fn by_subnet(item: &Node) -> String {
-    item.get("subnet").map(by_value).unwrap_or_default()
-}
-
 /// A config without a target is mounted in the root directory.
 pub fn by_target(item: &Node) -> String {
     let default = || format!("/{}", item.text_of("source").unwrap_or_default());

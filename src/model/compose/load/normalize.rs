@@ -30,7 +30,7 @@ pub fn add_defaults(model: &mut Value, project: &str, context: &Context) -> Resu
                 format!("{project}_{key}")
             };
             context.charge(name.len())?;
-            resource.or_insert("name", name);
+            default_text(resource, "name", &name);
             if section == "networks" {
                 resource.or_insert("ipam", json!({}));
             }
@@ -39,14 +39,24 @@ pub fn add_defaults(model: &mut Value, project: &str, context: &Context) -> Resu
     Ok(())
 }
 
+/// A value that a file sets to the empty string gets no default, and is left out.
+fn default_text(parent: &mut Value, key: &str, default: &str) {
+    if parent.or_insert(key, default) == "" {
+        parent.remove(key);
+    }
+}
+
 fn add_service_defaults(service: &mut Value) {
     if !service.has("network_mode") && !service.has("provider") {
         service.or_insert("networks", json!({"default": null}));
     }
+    if service.text("network_mode").is_empty() {
+        service.remove("network_mode");
+    }
     if let Some(build) = service.get_mut("build")
         && !build.has("dockerfile_inline")
     {
-        build.or_insert("dockerfile", "Dockerfile");
+        default_text(build, "dockerfile", "Dockerfile");
     }
     if let Some(scale) = service.get("scale").cloned()
         && let Some(deploy) = service.get_mut("deploy")

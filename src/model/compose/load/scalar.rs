@@ -11,6 +11,7 @@ pub fn resolve(text: &str) -> Data {
         "true" | "True" | "TRUE" => Data::Bool(true),
         "false" | "False" | "FALSE" => Data::Bool(false),
         "-0" => Data::Float(-0.0),
+        _ if text.starts_with("._") => text.into(),
         _ if text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c)) => {
             let resolved = time(text).or_else(|| number(&text.replace('_', "")));
             resolved.unwrap_or_else(|| text.into())

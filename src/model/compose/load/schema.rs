@@ -22,8 +22,10 @@ pub const PROJECT: Type = Struct(&[
 ]);
 
 pub const SERVICE: Type = Struct(&[
-    ("image container_name hostname domainname restart", Text),
-    ("user working_dir network_mode mac_address platform", Text),
+    ("image hostname domainname restart", Text),
+    ("container_name", Then(finish::container_name, &Text)),
+    ("user working_dir mac_address platform", Text),
+    ("network_mode", Kept(&Text)),
     ("cgroup_parent cpuset ipc isolation runtime uts", Text),
     ("stop_signal userns_mode pull_refresh_after", Text),
     ("pid", Nullable(&Text)),
@@ -136,7 +138,13 @@ const MOUNT: Type = Struct(&[
         "volume",
         Struct(&[("labels", PAIRS), ("nocopy", Bool), ("subpath", Text)]),
     ),
-    ("tmpfs", Struct(&[("size", Bytes), ("mode", Unsigned)])),
+    (
+        "tmpfs",
+        Struct(&[
+            ("size", Then(finish::not_negative, &Bytes)),
+            ("mode", Short(short::unquoted, &Unsigned)),
+        ]),
+    ),
     ("image", Struct(&[("subpath", Text)])),
 ]);
 const BIND: Type = Struct(&[
@@ -186,10 +194,8 @@ const BUILD: Type = Struct(&[
         "additional_contexts",
         Short(short::pairs, &Map(&BUILD_CONTEXT)),
     ),
-    (
-        "dockerfile dockerfile_inline isolation network target",
-        Text,
-    ),
+    ("dockerfile", Kept(&Text)),
+    ("dockerfile_inline isolation network target", Text),
     ("provenance sbom", Scalar),
     ("no_cache privileged pull", Bool),
     ("cache_from cache_to entitlements platforms", List(&Text)),
@@ -300,7 +306,8 @@ const MODEL: Type = Struct(&[
 const MODEL_USE: Type = Nullable(&Struct(&[("endpoint_var model_var", Text)]));
 
 const NETWORK: Type = Struct(&[
-    ("name driver", Text),
+    ("name", Kept(&Text)),
+    ("driver", Text),
     ("driver_opts", OPTIONS),
     ("ipam", IPAM),
     ("external internal attachable", Bool),
@@ -309,7 +316,7 @@ const NETWORK: Type = Struct(&[
 ]);
 const IPAM: Type = Struct(&[
     ("driver", Text),
-    ("config", Set(merge::by_subnet, &POOL)),
+    ("config", Replaced(&List(&POOL))),
     ("options", OPTIONS),
 ]);
 const POOL: Type = Struct(&[
@@ -318,20 +325,23 @@ const POOL: Type = Struct(&[
 ]);
 
 const VOLUME: Type = Struct(&[
-    ("name driver", Text),
+    ("name", Kept(&Text)),
+    ("driver", Text),
     ("driver_opts", OPTIONS),
     ("external", Bool),
     ("labels", PAIRS),
 ]);
 const SECRET: Type = Struct(&[
-    ("name environment driver template_driver", Text),
+    ("name", Kept(&Text)),
+    ("environment driver template_driver", Text),
     ("file", PATH),
     ("driver_opts", OPTIONS),
     ("external", Bool),
     ("labels", PAIRS),
 ]);
 const CONFIG: Type = Struct(&[
-    ("name content environment template_driver", Text),
+    ("name", Kept(&Text)),
+    ("content environment template_driver", Text),
     ("file", PATH),
     ("external", Bool),
     ("labels", PAIRS),

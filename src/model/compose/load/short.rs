@@ -70,6 +70,14 @@ pub fn list(node: &mut Node, _: &Scope) -> Result<(), Error> {
     Ok(())
 }
 
+/// Text would leave open whether a mode is octal.
+pub fn unquoted(node: &mut Node, _: &Scope) -> Result<(), Error> {
+    match node.data {
+        Data::Text(_) => Err(node.wrong_type("an unquoted number such as 01777")),
+        _ => Ok(()),
+    }
+}
+
 pub fn empty_if_null(node: &mut Node, _: &Scope) -> Result<(), Error> {
     if node.is_null() {
         node.data = "".into();

@@ -4,28 +4,68 @@ use super::context::{Context, check_depth};
 use super::node::{Data, Node, Tag};
 use super::scalar;
 use crate::{Error, Location};
-use serde_saphyr::granit_parser::{self, Event, Parser, ScalarStyle, StrInput};
+use serde_saphyr::granit_parser::{
+    self, ErrorKind, Event, Parser, ScalarStyle, ScanError, StrInput,
+};
 use std::collections::BTreeMap;
 use std::path::Path;
 
 const MERGE_KEY: &str = "<<";
+/// Each repair parses the file again.
+const REPAIRS_MAX: usize = 32;
 
 /// Returns the documents that are not empty. Each is a mapping.
 pub fn read(path: &Path, context: &Context) -> Result<Vec<Node>, Error> {
-    let text = context.read(path)?;
-    let options = granit_parser::options! {
-        emit_comments: false,
-        block_scalar_eof_without_line_feed: true,
-    };
-    let mut reader = Reader {
-        parser: Parser::new_from_str_with_options(&text, options),
-        context,
-        anchors: BTreeMap::new(),
-        location: context.first_line(path),
-    };
-    reader
-        .documents()
-        .map_err(|error| error.at(&reader.location))
+    let mut text = context.read(path)?;
+    let mut repairs = 0;
+    loop {
+        let options = granit_parser::options! {
+            emit_comments: false,
+            block_scalar_eof_without_line_feed: true,
+        };
+        let mut reader = Reader {
+            parser: Parser::new_from_str_with_options(&text, options),
+            context,
+            anchors: BTreeMap::new(),
+            location: context.first_line(path),
+            syntax_error: None,
+        };
+        let result = reader
+            .documents()
+            .map_err(|error| error.at(&reader.location));
+
+        match reader.syntax_error.and_then(|error| repair(&text, &error)) {
+            Some(repaired) if repairs < REPAIRS_MAX => text = repaired,
+            _ => return result.map_err(|error| hint_at_spaces(error, &text)),
+        }
+        context.charge(text.len())?;
+        repairs += 1;
+    }
+}
+
+/// Text from a web page often has spaces that YAML does not take for spaces.
+fn hint_at_spaces(mut error: Error, text: &str) -> Error {
+    if let Some(index) = text.lines().position(|line| line.contains('\u{a0}')) {
+        error.message = format!(
+            "{} (line {} has a non-breaking space)",
+            error.message,
+            index + 1
+        );
+    }
+    error
+}
+
+/// Rewrites two spellings that YAML 1.2 forbids and Compose accepts: `"text"#comment` and `[wget, -O, -]`.
+fn repair(text: &str, error: &ScanError) -> Option<String> {
+    let (offset, _) = text.char_indices().nth(error.marker().index())?;
+    let (before, after) = text.split_at(offset);
+    match error.kind() {
+        ErrorKind::CommentNotSeparated => Some(format!("{before} #{}", after.strip_prefix('#')?)),
+        ErrorKind::PlainScalarStartsWithDashFlowIndicator => {
+            Some(format!("{before}'-'{}", after.strip_prefix('-')?))
+        }
+        _ => None,
+    }
 }
 
 struct Reader<'a> {
@@ -34,6 +74,7 @@ struct Reader<'a> {
     anchors: BTreeMap<usize, Node>,
     /// Of the last event.
     location: Location,
+    syntax_error: Option<ScanError>,
 }
 
 impl<'a> Reader<'a> {
@@ -62,6 +103,7 @@ impl<'a> Reader<'a> {
                 Some(Ok(_)) => {}
                 Some(Err(error)) => {
                     self.location.line = error.marker().line();
+                    let error = self.syntax_error.insert(error);
                     return Err(Error::new(format!("invalid YAML: {}", error.info())));
                 }
             }
@@ -84,7 +126,7 @@ impl<'a> Reader<'a> {
         let mut node = Node::new(Data::Null, self.location.clone());
         let tag = event.tag().map(|tag| tag.original());
         node.data = match (&event, tag.as_deref()) {
-            (Event::Scalar(text, ScalarStyle::Plain, ..), None | Some("!override"))
+            (Event::Scalar(text, ScalarStyle::Plain, ..), None)
             | (Event::Scalar(text, ..), Some("!!int" | "!!float" | "!!bool" | "!!null")) => {
                 scalar::resolve(text)
             }
