@@ -28,6 +28,8 @@ mod scalar;
 mod schema;
 mod select;
 mod short;
+#[cfg(test)]
+mod tests;
 mod types;
 mod yaml;
 
