@@ -5,6 +5,7 @@ mod bodies;
 mod cel;
 mod channel;
 mod column_path;
+mod compose;
 mod credentials;
 mod cri_log_line;
 mod custom_objects;
@@ -56,6 +57,7 @@ pub const TARGETS: &[(&str, Prepare)] = &[
     ("cel", || Box::new(cel::run)),
     ("channel", || Box::new(channel::run)),
     ("column_path", || Box::new(column_path::run)),
+    ("compose", || Box::new(compose::run)),
     ("credentials", || Box::new(credentials::run)),
     ("cri_log_line", || Box::new(cri_log_line::run)),
     ("definition", || Box::new(definition::run)),
