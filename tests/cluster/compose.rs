@@ -110,10 +110,13 @@ fn a_project_fails_over_unless_it_has_data_on_the_host() {
         .must();
     let shop = Project::new(server, SHOP);
     let album = Project::new(server, &ALBUM.replace("PHOTOS", photos));
-    let started = album.compose("up -d").must();
-    let said = started.stdout + &started.stderr;
-    assert!(said.contains(photos), "{said}");
-    shop.compose("up -d").must();
+    let on_board = format!(
+        "--data-dir {} up -d --wait-timeout 60",
+        first.data_dir().display()
+    );
+    let pinned = format!("pinned to node {} by {photos}", first.name);
+    album.compose(&on_board).must_say(&pinned);
+    shop.compose("up -d --wait-timeout 60").must();
     server.kubectl(&["uncordon", &second.name]).must();
     let await_client = |text| wait_for_output(|| shop.compose("logs client"), &[text]);
     await_client("db migrate client with the old image");
