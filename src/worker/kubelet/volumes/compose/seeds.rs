@@ -39,7 +39,7 @@ pub struct Source {
 enum Content {
     Directory,
     Sha256(String),
-    /// A link or a special file.
+    /// A link, a special file, or a path whose parent is no directory.
     Other,
 }
 
@@ -255,7 +255,10 @@ impl Source {
 }
 
 fn content(claim: &Claim, path: &Path) -> Result<Option<Content>, Error> {
-    let path = claim.locate(path)?;
+    let path = match claim.locate(path) {
+        Err(Error::NotADirectory(_)) => return Ok(Some(Content::Other)),
+        located => located?,
+    };
     Ok(match metadata(&path)? {
         None => None,
         Some(found) if found.is_dir() => Some(Content::Directory),
