@@ -3,7 +3,7 @@
 //! The claim records the version of each source that it has got. That tells a changed source from a file that a container
 //! has changed. All files are compared before any is written.
 
-use super::claim::{Claim, Permissions};
+use super::claim::{Claim, Permissions, is_empty};
 use super::{Error, SeedSource, metadata};
 use crate::volumes::{atomic_writer, disk, if_found};
 use crate::walk::walk;
@@ -143,6 +143,12 @@ fn plan<'a>(
         let copied = copied.map(|copied| &copied.content);
         let writes_content = match content(claim, path)? {
             None => true,
+            // The bind was mounted before the user created its file.
+            Some(Content::Directory)
+                if source.bytes.is_some() && is_empty(&claim.locate(path)?)? =>
+            {
+                true
+            }
             Some(current) if current == version.content || copied == Some(&version.content) => {
                 false
             }
@@ -181,7 +187,14 @@ fn apply(
     user: Owner,
 ) -> Result<(), Error> {
     let target = claim.create_parents(change.path)?;
-    let existing = metadata(&target)?;
+    let mut existing = metadata(&target)?;
+    if existing
+        .take_if(|found| change.writes_content && found.is_dir())
+        .is_some()
+    {
+        fs::remove_dir(&target).map_err(disk("replace", &target))?;
+    }
+
     let permissions = merge_permissions(
         change.source.permissions,
         copied.map(|copied| copied.permissions),

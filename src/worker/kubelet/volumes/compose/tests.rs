@@ -184,6 +184,20 @@ fn a_conflict_copies_nothing_until_both_sides_agree() {
 }
 
 #[test]
+fn a_file_replaces_only_an_empty_directory() {
+    let root = directory(&[("project/full/data", "")]);
+    fs::create_dir(root.path().join("project/empty")).unwrap();
+
+    seed(&root, &[("empty", "1")]).unwrap();
+
+    assert_eq!(read(&root, "project/empty"), "1");
+    assert!(matches!(
+        seed(&root, &[("full", "1")]),
+        Err(Error::Conflict(_))
+    ));
+}
+
+#[test]
 fn any_version_can_follow_an_interrupted_seed() {
     for next in ["1", "2", "3"] {
         let root = directory(&[]);
