@@ -76,6 +76,15 @@ impl Network {
 fn networks(group: &Group) -> Vec<Network> {
     let mode = group.owner.get("network_mode");
     match mode.text() {
+        // An unset variable in `network_mode` leaves the model without either key.
+        "" if !group.owner.get("networks").is_set() => {
+            let default = mode.definition("networks", "default");
+            if default.is_set() {
+                vec![Network::defined_by(&default)]
+            } else {
+                vec![Network::named(&format!("{}_default", mode.project().name))]
+            }
+        }
         "" => {
             let entries = group.owner.get("networks").children();
             entries

@@ -122,6 +122,7 @@ fn only_published_ports_are_public() {
         ("networks: [n]\nnetworks: {n: {internal: true}}", "/policy/egress", json!([{"to": [peer]}])),
         ("networks: [n]\nnetworks: {n: {external: true}}",
             "/policy/ingress/0/from/0/namespaceSelector/matchExpressions/0/key", json!(PROJECT)),
+        ("network_mode: ''", "/policy/policyTypes", json!(["Ingress"])),
         ("network_mode: none", "/policy/policyTypes", json!(["Ingress", "Egress"])),
         ("network_mode: none", "/policy/ingress", json!(null)),
         ("network_mode: none", "/policy/egress", json!(null)),
