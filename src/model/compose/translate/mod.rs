@@ -97,6 +97,7 @@ pub fn translate(
     let groups = groups::of(&services);
     let mounts = mounts::of(&services, &options);
     mounts::warn_of_separated_binds(&mounts);
+    mounts::warn_of_unused_paths(&root.get(options::EXTENSION), &mounts);
     let ports = ports::of(&groups);
 
     let pinned_by = mounts

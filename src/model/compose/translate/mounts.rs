@@ -471,6 +471,20 @@ pub fn warn_of_separated_binds(mounts: &[Mount]) {
     }
 }
 
+/// A mistyped path in `x-coracle` would leave the data in the wrong place.
+pub fn warn_of_unused_paths(extension: &Setting, mounts: &[Mount]) {
+    for entry in ["claim_paths", "host_paths"]
+        .iter()
+        .flat_map(|key| extension.get(key).children())
+    {
+        let listed = clean(&entry.project().directory.join(entry.text()));
+        let mut binds = mounts.iter().filter_map(Mount::bind_path);
+        if !binds.any(|bind| bind.starts_with(&listed) || listed.starts_with(bind)) {
+            entry.warn(format!("no active service mounts {}", entry.text()));
+        }
+    }
+}
+
 fn is_portable(path: &Path) -> bool {
     PORTABLE_PATHS
         .split(' ')

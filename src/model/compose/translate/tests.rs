@@ -345,6 +345,7 @@ fn differences_are_warned_of() {
         ("sysctls: [net.ipv4.ip_forward=1]", "--allowed-unsafe-sysctls net.ipv4.ip_forward"),
         ("build: .", "nothing is built"),
         ("\n  b: {build: ., pull_policy: never}", "existing image app-b"),
+        ("\nx-coracle: {host_paths: [./mdia]}", "no active service mounts ./mdia"),
         ("pids_limit: 5", "has no effect"),
     ] {
         let warnings = attempt(text).expect(text).warnings;
