@@ -159,6 +159,18 @@ pub fn explain_start(facts: &PodFacts, part: &Container, message: &str, cause: C
                 part.name
             )));
     }
+    if has(&["is it plugged in?"]) {
+        return cause
+            .because("one of its devices is missing on its node")
+            .mend("plug the device in, or correct its path")
+            .command(inspect);
+    }
+    if has(&["failed to set rlimit"]) {
+        return cause
+            .because("its node does not allow one of its `ulimits`")
+            .mend("lower the limit: `nofile` cannot exceed the sysctl fs.nr_open, and a node without CAP_SYS_RESOURCE cannot raise a hard limit")
+            .command(inspect);
+    }
     if has(&["no such file", "not found", "enoent"]) {
         return cause
             .because("its command or working directory is not in the image")
