@@ -54,7 +54,8 @@ fn options_apply_and_outlive_the_node_process_and_a_reboot() {
     node.coracle(&["image", "import", archive.to_str().unwrap()])
         .must();
     let zero = directory.path().join("zero");
-    mknod(&zero, SFlag::S_IFCHR, Mode::S_IROTH, makedev(1, 5)).unwrap();
+    mknod(&zero, SFlag::S_IFCHR, Mode::S_IRUSR, makedev(1, 5)).unwrap();
+    std::os::unix::fs::chown(&zero, Some(1000), None).unwrap();
 
     let options = json!({
         "restart": "no", "user": "sailor:crew", "groups": ["root", "77"],
