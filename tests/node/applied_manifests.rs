@@ -2,7 +2,10 @@
 
 use crate::common::{TestNode, eventually};
 
-tests![a_folder_becomes_objects_and_what_vanishes_is_removed];
+tests![
+    a_folder_becomes_objects_and_what_vanishes_is_removed,
+    a_compose_project_spares_foreign_namespaces_and_its_own_claim
+];
 
 const APPLIED: &str = "{.status.conditions[0].status} {.status.conditions[0].reason}";
 const KINDS: &str = "apiVersion: apiextensions.k8s.io/v1
@@ -100,5 +103,55 @@ fn a_folder_becomes_objects_and_what_vanishes_is_removed() {
     std::fs::create_dir(&folder).expect("a directory");
     assert!(is_gone(&node, "namespace/shop") && is_gone(&node, "manifest/z.yaml"));
     assert!(!node.log().contains("panicked"), "{}", node.log());
+    node.reset().must();
+}
+
+fn a_compose_project_spares_foreign_namespaces_and_its_own_claim() {
+    let mut node = TestNode::prepare();
+    let folder = node.data_dir().with_file_name("applied");
+    node.options
+        .push(format!("--apply-dir={}", folder.display()));
+    node.up();
+    node.kubectl(&["create", "namespace", "taken"]).must();
+
+    let project = folder.join("taken");
+    std::fs::create_dir_all(&project).expect("a directory");
+    let write = |head: &str| {
+        let content = format!("{head}\nservices: {{web: {{image: coracle.local/hello}}}}");
+        std::fs::write(project.join("compose.yaml"), content).expect("a file");
+    };
+    let deployments = |namespace: &str| {
+        node.kubectl(&["-n", namespace, "get", "deployments", "-o", "name"])
+            .must()
+            .stdout
+    };
+
+    write("");
+    node.wait_for("", "manifest/taken", APPLIED, "False Failed");
+    assert_eq!(deployments("taken"), "");
+
+    write("name: shop");
+    node.wait_for("shop", "deployment/web", "{.status.readyReplicas}", "1");
+    write("name: shop\nx-coracle: {replicated: 64Mi}");
+    node.wait_for(
+        "",
+        "manifest/taken",
+        "{.status.conditions[*].reason}",
+        "Applied Warned",
+    );
+    node.kubectl(&["get", "manifests"])
+        .must_say("coracle volume replicate");
+
+    coracle_host::remove_dir_all(&project).expect("the project");
+    assert!(eventually(|| !node.kubectl(&["get", "manifest/taken"]).ok));
+    assert_eq!(deployments("shop"), "");
+    assert_eq!(
+        node.value(
+            "shop",
+            "pvc/data",
+            "{.status.phase}{.metadata.deletionTimestamp}"
+        ),
+        "Bound"
+    );
     node.reset().must();
 }
