@@ -1,6 +1,6 @@
 //! `coracle compose import`: copies local data into the project's claim, through a Job with the built-in image.
 
-use super::context::{Context, is_enabled};
+use super::context::{Context, is_enabled, names_in};
 use super::deployed::{Deployed, label, name_of};
 use super::options::{Remembered, TranslateArgs};
 use super::plan::Plan;
@@ -49,7 +49,10 @@ pub struct ImportArgs {
 }
 
 pub async fn run(args: &ImportArgs, context: &Context) -> Outcome {
-    let plan = Plan::for_project(context, context.load(&[])?, &[], &args.translate).await?;
+    // Any service may pin the project, and so decide on which node the data must be.
+    let project = context.load(&[])?;
+    let services = names_in(&project, "services");
+    let plan = Plan::for_project(context, project, &services, &args.translate).await?;
     let path = claim_path(&plan, args)?;
     ensure_stopped(&plan.deployed).await?;
     let tree = Tree::scan(&args.source)?;
