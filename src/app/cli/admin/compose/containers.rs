@@ -6,7 +6,7 @@ use anyhow::Context;
 use coracle_client::status_texts::PULL_ADVANCES;
 use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object::time::unix_seconds;
-use coracle_records::compose::{HealthCheckTiming, POD_OPTIONS, PodOptions, SERVICE};
+use coracle_records::compose::{HealthCheckTiming, POD_OPTIONS, PodOptions, Restart, SERVICE};
 use coracle_records::compose_state::Wait;
 use serde_json::Value;
 
@@ -37,12 +37,7 @@ impl Workload {
                 && !matches!(text(pod, "/status/phase"), "Failed" | "Succeeded")
         };
         let mut pods: Vec<Value> = pods.iter().filter(is_own).cloned().collect();
-        pods.sort_by_key(|pod| {
-            (
-                is_terminating(pod),
-                unix_seconds(text(pod, "/metadata/creationTimestamp")),
-            )
-        });
+        pods.sort_by_key(|pod| unix_seconds(text(pod, "/metadata/creationTimestamp")));
 
         let mut workload = Workload {
             deployment,
@@ -82,7 +77,7 @@ impl Workload {
                     state: if is_stopped {
                         State::Stopped
                     } else {
-                        State::of(pod, &status)
+                        State::of(pod, &status, options.restart)
                     },
                     status,
                     image_health_check: options.image_health_check.clone().unwrap_or_default(),
@@ -174,15 +169,19 @@ pub enum State {
 }
 
 impl State {
-    fn of(pod: &Value, status: &Value) -> State {
+    fn of(pod: &Value, status: &Value, restart: Restart) -> State {
+        let exit = integer(status, "/state/terminated/exitCode");
         let last_exit = integer(status, "/lastState/terminated/exitCode");
         match text(status, "/state/waiting/reason") {
             _ if is_terminating(pod) => State::Stopping,
             _ if !list(pod, "/spec/schedulingGates").is_empty() => State::Waiting,
             _ if present(status, "/state/running") => State::Running,
-            _ if present(status, "/state/terminated") => {
-                State::Exited(integer(status, "/state/terminated/exitCode"))
+            _ if text(status, "/state/terminated/reason") == "StartError" => State::Blocked,
+            // With the other policies, a container that will run again is reported as waiting.
+            _ if present(status, "/state/terminated") && restart == Restart::Always => {
+                State::Restarting(exit)
             }
+            _ if present(status, "/state/terminated") => State::Exited(exit),
             "" | "ContainerCreating" | "PodInitializing" => State::Starting,
             "CrashLoopBackOff" if text(status, "/lastState/terminated/reason") != "StartError" => {
                 State::Restarting(last_exit)

@@ -27,6 +27,11 @@ pub struct ServiceArgs {
 pub async fn stop(args: &ServiceArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
     let workloads = select_to_stop(&deployed, &args.services).await?;
+    ensure!(
+        deployed.namespace.is_some(),
+        "there is no project {}: see `coracle compose ls`",
+        deployed.name
+    );
     scale_down(&deployed, &workloads).await?;
     Ok(ExitCode::SUCCESS)
 }
