@@ -6,9 +6,10 @@ use super::containers::{Container, Role, all_containers};
 use super::pod_facts::PodFacts;
 use super::{compose, config, deletion, images, pod_failure, readiness, scheduling, storage};
 use coracle_client::status_texts::PULL_ADVANCES;
-use coracle_object::json_fields::{boolean, list, present, text};
+use coracle_object::json_fields::{Fields, boolean, list, present, text};
 use coracle_object_status::assess;
 use coracle_object_status::compose::{has_ended, is_completed};
+use coracle_records::compose::PROJECT;
 use serde_json::Value;
 
 /// The causes, the most immediate first; empty if nothing is wrong.
@@ -87,7 +88,11 @@ pub fn notes(facts: &PodFacts) -> Vec<String> {
     {
         notes.push("with hostNetwork, it resolves the names of Services only if its dnsPolicy is ClusterFirstWithHostNet".to_owned());
     }
-    if let Some(owner) = list(&facts.pod, "/metadata/ownerReferences")
+    if let Some(project) = facts.pod.field(["metadata", "labels", PROJECT]).as_str() {
+        notes.push(format!(
+            "this pod belongs to Compose project {project}: make lasting changes in its file"
+        ));
+    } else if let Some(owner) = list(&facts.pod, "/metadata/ownerReferences")
         .iter()
         .find(|owner| boolean(owner, "/controller"))
     {
