@@ -94,7 +94,7 @@ fn names(args: &ConfigArgs, project: &Project) -> Option<Vec<String>> {
 }
 
 fn objects(args: &ConfigArgs, project: &Project) -> Result<String, anyhow::Error> {
-    let flags = Remembered::default().with(&args.translate, &project.directory);
+    let flags = Remembered::default().with(&args.translate, project);
     let translation = translate(project, &flags.options(&args.translate), &Disk)?;
     warn(&translation.warnings);
 

@@ -106,7 +106,7 @@ pub async fn run(args: &ImportArgs, context: &Context) -> Outcome {
 
 fn claim_path(plan: &Plan, args: &ImportArgs) -> Result<String, anyhow::Error> {
     let target = args.target.as_str();
-    let flags = Remembered::read(&plan.deployed)?.with(&args.translate, &plan.project.directory);
+    let flags = Remembered::read(&plan.deployed)?.with(&args.translate, &plan.project);
     let storage = storage(&plan.project, &flags.options(&args.translate))?;
     if target.starts_with(['.', '/']) {
         let source = clean(&plan.project.directory.join(target));

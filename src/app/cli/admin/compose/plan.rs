@@ -43,7 +43,7 @@ impl Plan {
     ) -> Result<Plan, anyhow::Error> {
         let deployed = Deployed::find(&context.client, &project.name).await?;
         deployed.ensure_changeable().await?;
-        let flags = Remembered::read(&deployed)?.with(args, &project.directory);
+        let flags = Remembered::read(&deployed)?.with(args, &project);
         let data_node = local_data_node(&deployed).await?;
 
         let known = deployed.pinned_node()?.or(data_node.clone());
@@ -92,6 +92,13 @@ impl Plan {
                 !nodes.is_empty(),
                 "the cluster has no node {wanted}: choose another with --node"
             );
+            if let Some(path) = &self.translation.pinned_by
+                && let Some(old) = self.deployed.pinned_node()?.filter(|old| old != wanted)
+            {
+                eprintln!(
+                    "Warning: {path} and other host paths are not copied from node {old} to {wanted}."
+                );
+            }
             if let Some(node) = data_node.filter(|_| self.conversion.is_none()) {
                 ensure!(
                     node == *wanted,
@@ -200,6 +207,7 @@ impl Plan {
             (None, class) => println!("The data is in claim {name} of the class {class}."),
         }
 
+        self.flags.print();
         match (&self.translation.node, &self.translation.pinned_by) {
             (Some(node), Some(path)) => {
                 println!("The project is pinned to node {node} by {path}, and does not fail over.");
