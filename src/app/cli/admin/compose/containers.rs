@@ -4,6 +4,7 @@ use super::deployed::{annotation, label, name_of};
 use crate::admin::volume::job::is_terminating;
 use anyhow::Context;
 use coracle_client::status_texts::PULL_ADVANCES;
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object::time::unix_seconds;
 use coracle_records::compose::{HealthCheckTiming, POD_OPTIONS, PodOptions, Restart, SERVICE};
@@ -162,6 +163,8 @@ pub enum State {
     /// Its image, its settings or its program keep it from starting.
     Blocked,
     Running,
+    /// It was running when its node last reported.
+    Unknown,
     Restarting(i64),
     Exited(i64),
     Stopping,
@@ -172,9 +175,13 @@ impl State {
     fn of(pod: &Value, status: &Value, restart: Restart) -> State {
         let exit = integer(status, "/state/terminated/exitCode");
         let last_exit = integer(status, "/lastState/terminated/exitCode");
+        // For a lost node, the leader changes only the condition Ready.
+        let is_lost = has_condition(pod, "ContainersReady") && !has_condition(pod, "Ready");
+
         match text(status, "/state/waiting/reason") {
             _ if is_terminating(pod) => State::Stopping,
             _ if !list(pod, "/spec/schedulingGates").is_empty() => State::Waiting,
+            _ if present(status, "/state/running") && is_lost => State::Unknown,
             _ if present(status, "/state/running") => State::Running,
             _ if text(status, "/state/terminated/reason") == "StartError" => State::Blocked,
             // With the other policies, a container that will run again is reported as waiting.
@@ -303,6 +310,7 @@ impl Container {
             (State::Running, Some(Health::Unhealthy)) => "Up (unhealthy)".to_owned(),
             (State::Restarting(code), _) => format!("Restarting ({code})"),
             (State::Exited(code), _) => format!("Exited ({code})"),
+            (State::Unknown, _) => "Unknown (its node is not ready)".to_owned(),
             (State::Stopping, _) => "Stopping".to_owned(),
             (State::Stopped, _) => "Stopped".to_owned(),
         }

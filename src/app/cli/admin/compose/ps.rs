@@ -22,7 +22,7 @@ pub struct PsArgs {
     #[arg(short, long)]
     all: bool,
     /// Only containers in this state.
-    #[arg(long, value_parser = ["created", "running", "restarting", "removing", "exited"])]
+    #[arg(long, value_parser = ["created", "running", "restarting", "removing", "exited", "unknown"])]
     status: Vec<String>,
     /// Print only the names of the pods.
     #[arg(short, long, group = "output")]
@@ -124,6 +124,7 @@ impl<'a> Row<'a> {
             State::Restarting(code) => ("restarting", Some(code)),
             State::Stopping => ("removing", Some(0)),
             State::Exited(code) => ("exited", Some(code)),
+            State::Unknown => ("unknown", None),
             State::Stopped => ("exited", None),
         };
 

@@ -250,6 +250,7 @@ fn container_failure(container: &Container, wanted: Condition, now: i64) -> Opti
 
     match container.state {
         _ if meets(container, wanted) => None,
+        State::Unknown => fail("is on a node that is not ready", SCHEDULING_GRACE),
         State::Blocked => fail("cannot start", SHORT_GRACE),
         State::Starting if is_unschedulable => fail("fits on no node", SCHEDULING_GRACE),
         State::Starting if assess("Pod", &container.pod, now).has_failed() => {
