@@ -14,7 +14,7 @@ use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_manifests::manifest::RELEASE;
 use coracle_manifests::objects::ORIGIN;
 use coracle_object::json_fields::{Fields, text};
-use coracle_records::compose::PROJECT;
+use coracle_records::compose::{CLAIM, PROJECT};
 use coracle_records::compose_state::{ProjectRecord, RECORD};
 use http::Method;
 use serde_json::{Value, json};
@@ -187,7 +187,8 @@ impl Deployed {
         let name = &self.name;
         ensure!(
             self.owns(namespace),
-            "namespace {} does not belong to project {name}: choose another name with -p",
+            "namespace {0} does not belong to project {name}: choose another name with -p, or, if it has the project's data, \
+             run `coracle -n {0} label namespace/{0} pvc/{CLAIM} {PROJECT}={name}`",
             name_of(namespace)
         );
         ensure!(

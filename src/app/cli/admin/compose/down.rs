@@ -5,7 +5,7 @@ use super::context::{Context, is_declared, is_enabled};
 use super::deployed::{Deployed, name_of};
 use super::lifecycle;
 
-use crate::admin::volume::job::{CLAIM, POD, POLL, is_terminating};
+use crate::admin::volume::job::{CLAIM, POD, POLL, VOLUME, is_terminating};
 use crate::admin::why::collections;
 use anyhow::{Context as _, bail, ensure};
 use coracle_diagnosis::gather::fetch;
@@ -15,6 +15,7 @@ use coracle_kubectl::discovery::Discovery;
 use coracle_object::json_fields::{list, text};
 use coracle_records::compose;
 use http::Method;
+use serde_json::json;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -72,6 +73,7 @@ pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
     if args.volumes {
         if has_claim {
             delete_claim(&deployed).await?;
+            print_kept_volumes(&deployed).await?;
         }
         delete_namespace(&deployed).await?;
     } else if has_claim && args.services.is_empty() {
@@ -134,6 +136,23 @@ async fn delete_claim(deployed: &Deployed) -> Result<(), anyhow::Error> {
     Ok(())
 }
 
+/// `up --replicated` and `volume restore --replace` keep the claim's earlier volumes.
+async fn print_kept_volumes(deployed: &Deployed) -> Result<(), anyhow::Error> {
+    for volume in deployed.objects().list(VOLUME, "").await? {
+        if text(&volume, "/spec/claimRef/namespace") == deployed.session.namespace
+            && text(&volume, "/spec/claimRef/name") == compose::CLAIM
+            && text(&volume, "/spec/persistentVolumeReclaimPolicy") == "Retain"
+        {
+            let removal = json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}});
+            println!(
+                "A retained volume still has data of the project. To delete it: coracle patch pv {} -p '{removal}'",
+                name_of(&volume)
+            );
+        }
+    }
+    Ok(())
+}
+
 async fn delete_namespace(deployed: &Deployed) -> Result<(), anyhow::Error> {
     let name = &deployed.session.namespace;
     if let Some(node) = deployed.pinned_node()? {
@@ -143,7 +162,9 @@ async fn delete_namespace(deployed: &Deployed) -> Result<(), anyhow::Error> {
         return Ok(());
     }
     if let Some(object) = foreign_object(deployed).await? {
-        println!("Namespace {name} stays, because {object} is not part of the project.");
+        println!(
+            "Namespace {name} stays, because {object} is not part of the project. `coracle delete namespace {name}` deletes all that is left."
+        );
         return Ok(());
     }
 
