@@ -163,7 +163,8 @@ async fn delete_namespace(deployed: &Deployed) -> Result<(), anyhow::Error> {
     }
     if let Some(object) = foreign_object(deployed).await? {
         println!(
-            "Namespace {name} stays, because {object} is not part of the project. `coracle delete namespace {name}` deletes all that is left."
+            "Namespace {name} stays, because {object} is not part of the project. \
+             `coracle delete namespace {name}` deletes all that is left."
         );
         return Ok(());
     }

@@ -44,7 +44,8 @@ pub struct ExecArgs {
 pub async fn run(args: &ExecArgs, context: &Context) -> Outcome {
     ensure!(
         args.user.is_none(),
-        "--user is not supported, because Kubernetes runs commands as the container's user: if that is root, run `su USER -s /bin/sh -c COMMAND`"
+        "--user is not supported, because Kubernetes runs commands as the container's user: \
+         if that is root, run `su USER -s /bin/sh -c COMMAND`"
     );
     let (service, words) = args.words.split_first().context("name a service")?;
 
