@@ -139,7 +139,8 @@ replicate() {
   eventually 180 has_two_copies
   # The claim stays replicated without the flag.
   up
-  has_two_copies
+  "$coracle" volume ls
+  has_two_copies > /dev/null
   end_stage replication
 }
 
@@ -169,18 +170,23 @@ back_up_and_restore() {
   end_stage restore
 }
 
-# The backup's files stand for the volumes of a Docker installation.
+# Follows docs/applications/compose.md. The backup's files stand for the volumes of a Docker installation.
 delete_and_import() {
   local files=$work/files/data
   restic --quiet --no-cache --repo "$work/stick/home/data" --password-file "$work/password" restore latest --tag consistent --target "$work/files"
   # The last mark is newer than the backup.
   unset 'marks[-1]'
   compose down --volumes
-  kubectl wait --for=delete namespace/home --timeout 120s
+  [ -z "$(kubectl --namespace home get pvc --output name)" ] || fail "down --volumes has left the claim"
+  # It still has the schedule and the password of the backups.
+  kubectl delete namespace home --timeout 120s
 
+  mv "$files/project/mosquitto/data" "$work/home/mosquitto"
+  echo 'x-coracle: {claim_paths: [./mosquitto/data]}' >> "$work/home/compose.yaml"
+  compose up --dry-run
   for volume in db-data node-red-data; do compose import "$files/volumes/$volume" "$volume"; done
-  compose import "$files/project/mosquitto/data" ./mosquitto/data
-  compose import "$(dirname "$(find "$files/anonymous" -name mosquitto.log)")" mosquitto:/mosquitto/log
+  compose import ./mosquitto/data ./mosquitto/data
+  compose import "$files/anonymous/mosquitto/mosquitto-log" mosquitto:/mosquitto/log
   up
   end_stage import
 }
