@@ -376,3 +376,29 @@ async fn an_imported_image_is_for_everyone() {
     let pulled = second.pull(&name()).await.unwrap();
     assert_eq!(pulled.id, imported[0].id);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_without_a_registry_takes_only_an_import_and_prefers_its_own() {
+    let registry = FakeRegistry::start(&oci(), Authentication::Open).await;
+    let cluster = Arc::new(Cluster::default());
+    let first = cluster.add(Some(&registry));
+    first.pull(&name()).await.unwrap();
+    drop(registry);
+
+    let second = cluster.add(None);
+    let update = async || {
+        second
+            .images
+            .pull_update(&name(), &Keyring::default(), &|_| {})
+            .await
+    };
+    let error = update().await.unwrap_err();
+    assert!(error.to_string().contains("cannot check"), "{error}");
+
+    let layer = Layer::new().file("x", b"1").tar();
+    let archive = Oci::default()
+        .image(Some(&name()), arch(), Form::Gzip, &[layer])
+        .tar();
+    let imported = tokio::task::block_in_place(|| second.import(&archive)).unwrap();
+    assert_eq!(update().await.unwrap().id, imported[0].id);
+}

@@ -43,6 +43,8 @@ pub enum ImageError {
     /// `error` is that of the registry.
     #[error("{error}; {why}")]
     NotInCluster { error: Box<ImageError>, why: String },
+    #[error("cannot check for a newer image: {why}; try again when the registry answers")]
+    NotUpdated { why: String },
     #[error(
         "no node gives {what} any more, and this one cannot get it from the registry; the next pull tries again"
     )]

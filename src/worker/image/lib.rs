@@ -265,10 +265,9 @@ impl Images {
             .pull_with(reference, keyring, PullOptions::for_pod(), progress)
             .await?;
         match pulled.origin.without_registry {
-            Some(without) if !self.is_imported(&pulled.image) => Err(ImageError::Unreachable {
-                registry: Reference::parse(reference)?.registry().to_owned(),
-                why: without.why,
-            }),
+            Some(without) if !self.is_imported(&pulled.image) => {
+                Err(ImageError::NotUpdated { why: without.why })
+            }
             _ => Ok(pulled.image),
         }
     }
