@@ -53,7 +53,7 @@ join_node 2 agent --profile pi-4
 kubectl cordon node1 > /dev/null
 round 1
 
-mount -t tracefs none /sys/kernel/tracing
+mountpoint -q /sys/kernel/tracing || mount -t tracefs none /sys/kernel/tracing
 trace=$(mktemp -d /sys/kernel/tracing/instances/coracle.XXXX)
 trap 'code=$?; rmdir "$trace"; (exit "$code") && finish || finish' EXIT
 device() { awk -F : '{print $1 * 1048576 + $2}' "/sys/block/${cards[$1]}/dev"; }
