@@ -66,6 +66,12 @@ fn only_down_with_volumes_deletes_data() {
     assert_eq!(by_name("ps -q app").must().stdout, pod);
     wait_for_output(|| by_name("exec app cat /state/runs"), &["run\nrun\n"]);
 
+    for (flag, warns) in [("--claim-path", false), ("--host-path", true)] {
+        let line = format!("up --dry-run {flag} {}/bind", directory.path().display());
+        let stderr = by_file(&line).must().stderr;
+        assert_eq!(stderr.contains("no files of"), warns, "{stderr}");
+    }
+
     by_name("down -v app").must_fail_with("share one claim");
     by_name("down").must_say("The data stays");
     assert_eq!(by_name("ps -a --services").must().stdout, "");

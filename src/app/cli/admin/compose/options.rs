@@ -149,6 +149,19 @@ impl Remembered {
         self.paths.extend(previous);
     }
 
+    /// The paths that `old` did not have in the same list.
+    pub fn added_since(&self, old: &Remembered) -> Vec<String> {
+        let lists = |of: &Remembered| {
+            [
+                [of.paths.claim.as_slice(), &of.in_file.claim].concat(),
+                [of.paths.host.as_slice(), &of.in_file.host].concat(),
+            ]
+        };
+        std::iter::zip(lists(self), lists(old))
+            .flat_map(|(new, old)| new.into_iter().filter(move |path| !old.contains(path)))
+            .collect()
+    }
+
     pub fn print(&self) {
         for (flag, paths) in [
             ("--claim-path", &self.paths.claim),

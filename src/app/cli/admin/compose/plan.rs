@@ -150,6 +150,24 @@ impl Plan {
         Ok(changed)
     }
 
+    /// Services may start without their data in a new project, and wherever a bind has got another place.
+    pub fn warn_of_uncopied_data(&self) -> Result<(), anyhow::Error> {
+        if self.deployed.namespace.is_none() {
+            eprintln!(
+                "Project {} is new, and its claim is empty. `coracle compose import` copies data from Docker.",
+                self.project.name
+            );
+            return Ok(());
+        }
+
+        for path in self.flags.added_since(&Remembered::read(&self.deployed)?) {
+            eprintln!(
+                "Warning: no files of {path} are copied between the board and the claim; see `coracle compose import --help`."
+            );
+        }
+        Ok(())
+    }
+
     /// Does the [`Plan::conversion`], with a Job of this image.
     pub async fn convert_claim(&self, image: &str) -> Result<(), anyhow::Error> {
         let Some(size) = &self.conversion else {

@@ -108,17 +108,12 @@ pub async fn run(args: &UpArgs, context: &Context) -> Outcome {
         live: &live,
         updated,
     };
+    plan.warn_of_uncopied_data()?;
     if args.dry_run {
         up.print_changes();
         return Ok(ExitCode::SUCCESS);
     }
 
-    if plan.deployed.namespace.is_none() && !names_in(&plan.project, "volumes").is_empty() {
-        eprintln!(
-            "Project {} is new, and so are its volumes. `coracle compose import` copies data from Docker.",
-            plan.project.name
-        );
-    }
     let began = clock::now();
     Box::pin(up.apply()).await?;
     if args.detach || args.wait {
