@@ -4,12 +4,14 @@ use super::Sync;
 use crate::compose;
 use crate::manifest::{self, Manifest, ObjectId};
 use crate::objects::ObjectError;
+use coracle_compose::existing::project_of;
 use serde_json::Value;
 use std::path::Path;
 
 /// Deleting an object of these kinds may delete data.
-const DATA_KINDS: [&str; 4] = [
+const DATA_KINDS: [&str; 5] = [
     "CustomResourceDefinition",
+    "HelmChart",
     "Namespace",
     "PersistentVolume",
     "PersistentVolumeClaim",
@@ -35,11 +37,12 @@ impl Admitted {
 
     /// The objects to remove, of those that the entry had `before`.
     pub fn outdated(&self, before: &[ObjectId]) -> Vec<ObjectId> {
-        // A new Compose file hides the manifests beside it, which nobody has deleted.
+        // A new Compose file hides the manifests beside it, which nobody has deleted. They may have had its
+        // namespace and claim, so any new object of a project counts.
         let has_new_project = self
             .accepted
             .iter()
-            .any(|object| compose::is_namespace(object) && !before.contains(&ObjectId::of(object)));
+            .any(|object| project_of(object).is_some() && !before.contains(&ObjectId::of(object)));
         let stays = |id: &ObjectId| {
             self.ids.iter().any(|new| new.is_same(id))
                 || has_new_project && DATA_KINDS.contains(&id.kind.as_str())
@@ -128,6 +131,21 @@ mod tests {
         admitted
             .accepted
             .push(json!({"kind": "Namespace", "metadata": {"labels": {PROJECT: "shop"}}}));
+        assert_eq!(admitted.outdated(&before), before[..1]);
+    }
+
+    #[test]
+    fn a_project_that_takes_over_a_namespace_deletes_no_claim_or_chart() {
+        let object = |kind| json!({"kind": kind, "metadata": {"labels": {PROJECT: "shop"}}});
+        let before = ["Pod", "Namespace", "PersistentVolumeClaim", "HelmChart"]
+            .map(|kind| ObjectId::of(&object(kind)));
+        let accepted = vec![object("Namespace"), object("NetworkPolicy")];
+        let admitted = Admitted {
+            ids: accepted.iter().map(ObjectId::of).collect(),
+            accepted,
+            ..Admitted::default()
+        };
+
         assert_eq!(admitted.outdated(&before), before[..1]);
     }
 }
