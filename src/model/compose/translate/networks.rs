@@ -103,6 +103,11 @@ fn networks(group: &Group) -> Vec<Network> {
     }
 }
 
+/// Whether the group has a network that is not internal. Docker publishes ports only through such a one.
+pub fn has_gateway(group: &Group) -> bool {
+    networks(group).iter().any(|network| !network.is_internal)
+}
+
 pub fn labels(group: &Group) -> Vec<String> {
     networks(group)
         .into_iter()
@@ -199,7 +204,7 @@ fn policy(group: &Group, ports: &[Port]) -> Value {
     let mut spec =
         json!({"podSelector": {"matchLabels": group.selector()}, "policyTypes": ["Ingress"]});
 
-    if networks.iter().all(|network| network.is_internal) {
+    if !has_gateway(group) {
         add(spec.field_mut("policyTypes"), json!("Egress"));
         if !peers.is_empty() {
             spec.set("egress", json!([{"to": peers}]));

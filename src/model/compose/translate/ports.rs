@@ -2,7 +2,7 @@
 
 use super::groups::Group;
 use super::setting::Setting;
-use super::{Context, add};
+use super::{Context, add, networks};
 use coracle_object::json_fields::FieldsMut;
 use serde_json::{Value, json};
 use std::net::{IpAddr, Ipv4Addr};
@@ -53,6 +53,13 @@ pub fn of(groups: &[Group]) -> Vec<Vec<Port>> {
                 list.warn("has no effect with this `network_mode`, as under Docker");
                 continue;
             }
+            if list.is_set() && !networks::has_gateway(group) {
+                list.warn(
+                    "has no effect if all the service's networks are internal, as under Docker",
+                );
+                continue;
+            }
+
             let entries = list.children();
             if taken.len() + entries.len() > PORTS_MAX {
                 list.refuse(format!(

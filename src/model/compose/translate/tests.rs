@@ -122,6 +122,8 @@ fn only_published_ports_are_public() {
         ("networks: [n]\nnetworks: {n: {internal: true}}", "/policy/egress", json!([{"to": [peer]}])),
         ("networks: [n]\nnetworks: {n: {external: true}}",
             "/policy/ingress/0/from/0/namespaceSelector/matchExpressions/0/key", json!(PROJECT)),
+        ("ports: ['81:80'], networks: [n]\nnetworks: {n: {internal: true}}", "/balancer", json!(null)),
+        ("ports: ['81:80'], networks: [n, default]\nnetworks: {n: {internal: true}}", "/balancer/ports/0/port", json!(81)),
         ("network_mode: ''", "/policy/policyTypes", json!(["Ingress"])),
         ("network_mode: none", "/policy/policyTypes", json!(["Ingress", "Egress"])),
         ("network_mode: none", "/policy/ingress", json!(null)),
