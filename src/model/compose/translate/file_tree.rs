@@ -85,12 +85,7 @@ impl FileTree {
             }
         }
 
-        context
-            .file_bytes
-            .update(|total| total + SECRET_BYTES_MAX - bytes_left);
-        if context.file_bytes.get() > PROJECT_BYTES_MAX {
-            return Err(TreeError::ProjectTooLarge);
-        }
+        charge(context, SECRET_BYTES_MAX - bytes_left)?;
         Ok(Some(tree))
     }
 
@@ -119,4 +114,13 @@ impl FileTree {
                 .collect(),
         )
     }
+}
+
+/// Counts the bytes of one mount against the project's limit.
+pub fn charge(context: &Context, bytes: u64) -> Result<(), TreeError> {
+    context.file_bytes.update(|total| total + bytes);
+    if context.file_bytes.get() > PROJECT_BYTES_MAX {
+        return Err(TreeError::ProjectTooLarge);
+    }
+    Ok(())
 }

@@ -387,3 +387,18 @@ fn the_manual_has_the_table_of_keys() {
         "docs/reference/compose.md needs this table:\n{table}"
     );
 }
+
+#[test]
+fn each_mount_of_inline_content_counts_against_the_limit() {
+    let mounts: Vec<_> = (0..130)
+        .map(|number| format!("{{source: c, target: /{number}}}"))
+        .collect();
+    let content = "a".repeat(64 << 10);
+    let text = format!(
+        "configs: [{}]\nconfigs: {{c: {{content: {content}}}}}",
+        mounts.join(", ")
+    );
+
+    let refusals = attempt(&text).map(drop).unwrap_err().to_string();
+    assert!(refusals.contains("8 MiB"), "{refusals}");
+}

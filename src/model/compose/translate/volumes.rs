@@ -1,7 +1,7 @@
 //! Turns a mount into a pod's volumes, with the Secrets and seeds that carry its files.
 
 use super::container::Container;
-use super::file_tree::{Entry, FileTree};
+use super::file_tree::{Entry, FileTree, charge};
 use super::mounts::{Mount, Source, StorageSource, relative_to};
 use super::pod::Pod;
 use super::setting::Setting;
@@ -247,6 +247,11 @@ fn read_content(context: &Context, entry: &Setting, definition: &Setting) -> Opt
             return None;
         }
     };
+    if let Err(error) = charge(context, content.len() as u64) {
+        entry.refuse(format!("{error}; put the content into a volume"));
+        return None;
+    }
+
     let metadata = Metadata {
         kind: FileKind::File,
         size: content.len() as u64,
