@@ -146,6 +146,8 @@ fn data_has_a_fixed_place() {
         ("volumes: [/var/db]", "/mount/subPath", json!("anonymous/web/var-db")),
         ("volumes: ['./new:/d']", "/mount/subPath", json!("project/new")),
         ("volumes: ['./new:/d']", "/options/filledFromImage", json!(null)),
+        ("volumes: ['./site:/d:ro']\n  b: {image: x, volumes: ['./site:/d']}\nx-coracle: {without: [b]}",
+            "/mount/subPath", json!("project/site")),
         ("volumes: ['../new:/d']", "/mount/subPath", json!("parent-1/new")),
         ("volumes: ['/DATA/a:/d']\nx-coracle: {claim_paths: [/DATA]}", "/mount/subPath", json!("host/DATA/a")),
         ("volumes: ['./big:/d']\nx-coracle: {claim_paths: [big]}", "/options/seeds", json!(null)),

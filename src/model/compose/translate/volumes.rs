@@ -195,7 +195,7 @@ fn read_bind(context: &Context, mount: &Mount, path: &Path) -> Option<FileTree> 
     None
 }
 
-/// Whether any service, even of an inactive profile, can write at, above or below the path.
+/// Whether any service, even one that is inactive or left out, can write at, above or below the path.
 fn may_change(context: &Context, path: &Path) -> bool {
     let overlaps = |other: &Path| other.starts_with(path) || path.starts_with(other);
     let active = context.mounts.iter().filter(|mount| match mount.source {
@@ -203,10 +203,11 @@ fn may_change(context: &Context, path: &Path) -> bool {
         Source::Claim { .. } => true,
         _ => false,
     });
-    let inactive = context
-        .project
-        .disabled_services
-        .values()
+    let services = context.project.model.field("services");
+    let left_out = context.options.without.iter();
+    let inactive = left_out
+        .filter_map(|name| services.get(name))
+        .chain(context.project.disabled_services.values())
         .filter_map(|service| service.field("volumes").as_array())
         .flatten()
         .filter(|volume| volume.field("type") == "bind" && volume.field("read_only") != true)
