@@ -75,6 +75,10 @@ pub enum Error {
         .0.join(", ")
     )]
     Conflict(Vec<String>),
+    #[error(
+        "the files to copy have more than 16 MiB; copy them once with `coracle compose import`"
+    )]
+    SeedsTooLarge,
     #[error("{0} in the project's claim already has data; --replace moves it aside")]
     HasData(PathBuf),
     #[error("{0} changed during the import; stop the programs that write to it")]

@@ -22,6 +22,10 @@ const PROJECT_DIRECTORY: &str = "project";
 const RECORDS: &str = "seeds.json";
 /// Enough for 30,000 files.
 const RECORDS_BYTES_MAX: u64 = 8 << 20;
+/// Twice the limit of a project's files. Seeds can repeat a volume, and no pod's memory limit covers this process.
+const SOURCES_BYTES_MAX: usize = 16 << 20;
+/// The memory of a source without its path and content.
+const SOURCE_BYTES: usize = 256;
 /// The message must keep room for its advice.
 const CONFLICTS_SHOWN: usize = 10;
 
@@ -62,11 +66,11 @@ struct Change<'a> {
     writes_content: bool,
 }
 
-/// The sources are Secrets, so they fit into memory.
 pub fn read(seeds: &[SeedSource]) -> Result<Sources, Error> {
     let mut sources = Sources::new();
+    let mut total_bytes = 0;
     for SeedSource { seed, volume } in seeds {
-        let mut add = |path: &Path, mode: u32, bytes| {
+        let mut add = |path: &Path, mode: u32, bytes: Option<Vec<u8>>| {
             let owner = path
                 .ancestors()
                 .find_map(|above| seed.owners.get(above.to_str()?));
@@ -75,12 +79,19 @@ pub fn read(seeds: &[SeedSource]) -> Result<Sources, Error> {
                 owner,
                 mode: mode & 0o7777,
             };
-            let path = Path::new(&seed.directory).join(path).components().collect();
+            let path: PathBuf = Path::new(&seed.directory).join(path).components().collect();
+
+            total_bytes +=
+                SOURCE_BYTES + path.as_os_str().len() + bytes.as_ref().map_or(0, Vec::len);
+            if total_bytes > SOURCES_BYTES_MAX {
+                return Err(Error::SeedsTooLarge);
+            }
             sources.insert(path, Source { bytes, permissions });
+            Ok(())
         };
 
         for (path, mode) in &seed.directories {
-            add(Path::new(path), *mode, None);
+            add(Path::new(path), *mode, None)?;
         }
         let Some(volume) = volume else { continue };
         let files = volume.join(atomic_writer::DATA);
@@ -92,7 +103,7 @@ pub fn read(seeds: &[SeedSource]) -> Result<Sources, Error> {
                     path.strip_prefix(&files).unwrap_or(&path),
                     found.mode(),
                     Some(bytes),
-                );
+                )?;
             }
         }
     }

@@ -307,3 +307,19 @@ fn an_import_never_destroys_data() {
     assert_eq!(read(&root, VOLUME), "new");
     assert_eq!(read(&root, "replaced/1/a"), "old");
 }
+
+#[test]
+fn seeds_that_repeat_a_volume_are_limited() {
+    let volume = directory(&[("..data/file", &"a".repeat(1 << 20))]);
+    let source = |number: u8| SeedSource {
+        seed: Seed {
+            directory: number.to_string(),
+            ..Seed::default()
+        },
+        volume: Some(volume.path().to_owned()),
+    };
+    let sources: Vec<_> = (0..17).map(source).collect();
+
+    assert_eq!(seeds::read(&sources[..8]).unwrap().len(), 8);
+    assert!(matches!(seeds::read(&sources), Err(Error::SeedsTooLarge)));
+}
