@@ -213,7 +213,9 @@ fn apply(
         user,
     );
     if !change.writes_content {
-        if existing.is_some_and(|found| !found.is_symlink()) {
+        // A container may have replaced a directory by a program, which must not get its set-ID bits.
+        let is_directory = change.source.bytes.is_none();
+        if existing.is_some_and(|found| !found.is_symlink() && found.is_dir() == is_directory) {
             permissions.apply(&target)?;
         }
         return Ok(());

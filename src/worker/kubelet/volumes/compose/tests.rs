@@ -323,3 +323,27 @@ fn seeds_that_repeat_a_volume_are_limited() {
     assert_eq!(seeds::read(&sources[..8]).unwrap().len(), 8);
     assert!(matches!(seeds::read(&sources), Err(Error::SeedsTooLarge)));
 }
+
+#[test]
+fn a_file_does_not_get_the_mode_of_the_directory_that_it_replaced() {
+    let root = directory(&[]);
+    seed(&root, &[]).unwrap();
+    fs::remove_dir(root.path().join("project")).unwrap();
+    write(&root, "project", "container");
+    let before = stat(&root, "project").unwrap().mode();
+
+    let permissions = Permissions {
+        owner: user(),
+        mode: 0o2775,
+    };
+    let sources = Sources::from([(
+        "project".into(),
+        Source {
+            bytes: None,
+            permissions,
+        },
+    )]);
+    seeds::copy(&Claim::lock(root.path()).unwrap(), &sources, user()).unwrap();
+
+    assert_eq!(stat(&root, "project").unwrap().mode(), before);
+}
