@@ -2,7 +2,7 @@
 //! process then stays responsive, and can end.
 
 use super::Ownership;
-use super::compose::{self, ClaimMount, Request, import};
+use super::compose::{self, ClaimMount, Request, down, import};
 use super::nfs::program as nfs;
 use coracle_host::back_off;
 use coracle_runtime::subpath;
@@ -72,6 +72,9 @@ pub fn main(arguments: &[String]) -> ExitCode {
             .map(drop)
             .map_err(|error| error.to_string()),
         [PREPARE_CLAIM] => answer_claim_request().map_err(|error| error.to_string()),
+        [down::DELETE_VOLUMES, root] => down::delete_volumes(Path::new(root))
+            .map(|remainder| print!("{}", serde_json::json!(remainder)))
+            .map_err(|error| error.to_string()),
         [import::WAIT, root] => import::wait(Path::new(root)).map_err(|error| error.to_string()),
         [import::RECEIVE, root, path, replaces] => {
             let input = io::stdin().lock();

@@ -16,7 +16,7 @@ use std::os::unix::fs::{MetadataExt, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
 /// The directory of our own files.
-const STATE: &str = ".coracle";
+pub const STATE: &str = ".coracle";
 const STAGING: &str = ".coracle/staging";
 const PENDING: &str = ".coracle/pending";
 /// In both: the new file or directory.
@@ -116,7 +116,7 @@ impl Claim {
         self.discard_staged()
     }
 
-    fn discard_staged(&self) -> Result<(), Error> {
+    pub fn discard_staged(&self) -> Result<(), Error> {
         let staging = self.locate(Path::new(STAGING))?;
         if metadata(&staging)?.is_some() {
             coracle_host::remove_dir_all(&staging).map_err(disk("remove", &staging))?;

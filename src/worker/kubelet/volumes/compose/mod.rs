@@ -1,10 +1,11 @@
 //! Puts files into the claim of a Compose project: an image's, those of the project's directory, and imported ones.
 //!
-//! It runs in `coracle volume-helper`, because the claim's device may wait for the node process. Invariants: nothing that a
-//! container has written is overwritten or deleted, and the next process finishes or discards an interrupted change.
+//! It runs in `coracle volume-helper`, because the claim's device may wait for the node process. Invariants: only [`down`]
+//! deletes what a container has written, nothing overwrites it, and the next process finishes or discards an interrupted change.
 
 pub mod archive;
 mod claim;
+pub mod down;
 mod image_files;
 pub mod import;
 mod jail;

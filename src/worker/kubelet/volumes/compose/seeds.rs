@@ -54,7 +54,7 @@ struct Version {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Records {
+pub struct Records {
     copied: BTreeMap<PathBuf, Version>,
     /// After a power cut, each of these may or may not have arrived.
     copying: BTreeMap<PathBuf, Version>,
@@ -169,10 +169,7 @@ fn plan<'a>(
                 true
             }
             Some(_) => {
-                conflicts.push(match path.strip_prefix(PROJECT_DIRECTORY) {
-                    Ok(relative) => format!("./{}", relative.display()),
-                    Err(_) => path.display().to_string(),
-                });
+                conflicts.push(display(path));
                 continue;
             }
         };
@@ -189,6 +186,14 @@ fn plan<'a>(
     }
     conflicts.truncate(CONFLICTS_SHOWN);
     Err(Error::Conflict(conflicts))
+}
+
+/// A path of the claim, for messages.
+pub fn display(path: &Path) -> String {
+    match path.strip_prefix(PROJECT_DIRECTORY) {
+        Ok(relative) => format!("./{}", relative.display()),
+        Err(_) => path.display().to_string(),
+    }
 }
 
 fn apply(
@@ -306,7 +311,7 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 impl Records {
-    fn load(claim: &Claim) -> Result<Records, Error> {
+    pub fn load(claim: &Claim) -> Result<Records, Error> {
         let path = claim.locate(&Claim::state_file(RECORDS))?;
         let parse = |file: File| -> io::Result<Records> {
             Ok(serde_json::from_reader(BufReader::new(
@@ -315,6 +320,13 @@ impl Records {
         };
         let records = if_found(open(&path).and_then(parse)).map_err(disk("read", &path))?;
         Ok(records.unwrap_or_default())
+    }
+
+    pub fn is_unchanged_copy(&self, claim: &Claim, path: &Path) -> Result<bool, Error> {
+        let Some(copied) = self.copied.get(path) else {
+            return Ok(false);
+        };
+        Ok(content(claim, path)?.as_ref() == Some(&copied.content))
     }
 
     /// Finds the files that an interrupted copy has replaced. Its other steps can be repeated.
