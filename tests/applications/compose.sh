@@ -176,8 +176,8 @@ delete_and_import() {
   restic --quiet --no-cache --repo "$work/stick/home/data" --password-file "$work/password" restore latest --tag consistent --target "$work/files"
   # The last mark is newer than the backup.
   unset 'marks[-1]'
-  compose down --volumes
-  [ -z "$(kubectl --namespace home get pvc --output name)" ] || fail "down --volumes has left the claim"
+  compose down --volumes --binds
+  [ -z "$(kubectl --namespace home get pvc --output name)" ] || fail "down --binds has left the claim"
   # It still has the schedule and the password of the backups.
   kubectl delete namespace home --timeout 120s
 

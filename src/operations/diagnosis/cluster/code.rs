@@ -81,7 +81,7 @@ coracle_node_health::codes! {
     ClusterFull,
     /// A Compose project has data, but no services.
     /// - Severity: watch
-    /// - Fix: Start it again under its name, or delete the data with `coracle compose -p NAME down -v`.
+    /// - Fix: Start it again under its name, or delete the data with `coracle compose -p NAME down -v --binds`.
     /// - Section: Volumes
     ComposeClaimAbandoned,
     /// A Compose project uses a path or device of a node that cannot run it now, so it does not fail over.

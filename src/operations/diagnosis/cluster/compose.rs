@@ -67,7 +67,7 @@ impl Projects {
         .mend("to use it again, start the project under this name")
         .command(format!("coracle compose -p {project} up -d"))
         .mend("or delete the data for good")
-        .command(format!("coracle compose -p {project} down -v"));
+        .command(format!("coracle compose -p {project} down -v --binds"));
         let object = name_of("PersistentVolumeClaim", claim);
         Some(Problem::new(
             Code::ComposeClaimAbandoned,

@@ -1,17 +1,18 @@
-//! `coracle compose down`: removes services, and with `--volumes` the project's data.
+//! `coracle compose down`: removes services, and with `--volumes` the project's volumes.
 
 use super::containers::Workload;
 use super::context::{Context, is_declared, is_enabled};
 use super::deployed::{Deployed, name_of};
-use super::lifecycle;
-
+use super::{import, lifecycle};
 use crate::admin::volume::job::{CLAIM, POD, POLL, VOLUME, is_terminating};
+use crate::admin::volume::search::ReadyNodes;
 use crate::admin::why::collections;
 use anyhow::{Context as _, bail, ensure};
 use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::items;
 use coracle_kubectl::discovery::Discovery;
+use coracle_kubelet::compose_claim::down::{DELETE_VOLUMES, Remainder};
 use coracle_object::json_fields::{list, text};
 use coracle_records::compose;
 use http::Method;
@@ -20,15 +21,19 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const DELETION_TIMEOUT: Duration = Duration::from_mins(1);
+const DELETE_ALL: &str = "`down -v --binds` deletes the claim with all its data";
 
 #[derive(Debug, clap::Args)]
 pub struct DownArgs {
     /// Default: all services.
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
-    /// Delete the project's claim: all its volumes, and the binds that live in it.
+    /// Delete the volumes, with and without a name. The claim goes too, unless its binds have data.
     #[arg(short, long)]
     volumes: bool,
+    /// With --volumes, delete the whole claim, so also the data of binds such as `./data`.
+    #[arg(long, requires = "volumes")]
+    binds: bool,
     /// Also remove services that are no longer in the file.
     #[arg(long, conflicts_with = "services")]
     remove_orphans: bool,
@@ -63,14 +68,39 @@ pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
         ensure_no_other_user(&deployed).await?;
     }
 
+    let claim = deployed.objects().find(CLAIM, compose::CLAIM).await?;
+    let claim = claim.filter(|claim| deployed.owns(claim));
+    let has_claim = claim.is_some();
+    let to_search = claim.filter(|claim| {
+        args.volumes
+            && !args.binds
+            && !is_terminating(claim)
+            && !text(claim, "/spec/volumeName").is_empty()
+    });
+    if let Some(claim) = &to_search {
+        ensure!(
+            !ReadyNodes::of(deployed.objects(), claim)
+                .await?
+                .is_data_away,
+            "no node with the project's data is ready, so nothing was deleted: see `coracle status`; {DELETE_ALL}"
+        );
+    }
+
     lifecycle::remove(&deployed, &removed).await?;
     if deployed.workloads().await?.is_empty() {
         deployed.prune(|_, _| true).await?;
     }
 
-    let claim = deployed.objects().find(CLAIM, compose::CLAIM).await?;
-    let has_claim = claim.is_some_and(|claim| deployed.owns(&claim));
-    if args.volumes {
+    if to_search.is_some()
+        && let Some(file) = delete_volumes(&deployed).await?
+    {
+        println!(
+            "Deleted the volumes. The data of binds, such as {file:?}, stays in claim {}/{} for the next `up`; {DELETE_ALL}.",
+            deployed.session.namespace,
+            compose::CLAIM
+        );
+        print_kept_volumes(&deployed).await?;
+    } else if args.volumes {
         if has_claim {
             delete_claim(&deployed).await?;
             print_kept_volumes(&deployed).await?;
@@ -78,7 +108,7 @@ pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
         delete_namespace(&deployed).await?;
     } else if has_claim && args.services.is_empty() {
         println!(
-            "The data stays in claim {}/{}; `down -v` deletes it.",
+            "The data stays in claim {}/{}; `down -v` deletes the volumes, and {DELETE_ALL}.",
             deployed.session.namespace,
             compose::CLAIM
         );
@@ -118,6 +148,14 @@ async fn ensure_no_other_user(deployed: &Deployed) -> Result<(), anyhow::Error> 
         );
     }
     Ok(())
+}
+
+async fn delete_volumes(deployed: &Deployed) -> Result<Remainder, anyhow::Error> {
+    let step = [DELETE_VOLUMES, import::MOUNT_PATH];
+    let answer = import::run_step(deployed, None, &step, None).await;
+    answer
+        .and_then(|answer| Ok(serde_json::from_str(&answer)?))
+        .with_context(|| format!("cannot delete only the volumes ({DELETE_ALL})"))
 }
 
 async fn delete_claim(deployed: &Deployed) -> Result<(), anyhow::Error> {

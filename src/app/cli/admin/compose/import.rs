@@ -30,9 +30,11 @@ use tokio_util::io::SyncIoBridge;
 /// Of the Job, its label and its container.
 const NAME: &str = "compose-import";
 const PROGRAM: &str = "/coracle";
-const MOUNT_PATH: &str = "/data";
+pub const MOUNT_PATH: &str = "/data";
 /// Enough to create and format a replicated volume on SD cards.
 const START_TIMEOUT_SECONDS: u64 = 300;
+/// For a step without a tree, whose volume exists.
+const MOUNT_TIMEOUT_SECONDS: u64 = 60;
 const PIPE_BYTES: usize = 128 * 1024;
 
 #[derive(Debug, clap::Args)]
@@ -58,14 +60,12 @@ pub async fn run(args: &ImportArgs, context: &Context) -> Outcome {
     let tree = Tree::scan(&args.source)?;
 
     plan.create_claim().await?;
-    let objects = plan.deployed.objects();
     // Until `up` has converted a local claim, its volume decides the node.
     let node = plan
         .translation
         .node
         .as_deref()
         .filter(|_| plan.conversion.is_none());
-    let job = objects.create(JOB, &job(node)).await?;
     println!(
         "Copying {} in {} files to {path}.",
         HumanBytes(tree.bytes),
@@ -73,22 +73,8 @@ pub async fn run(args: &ImportArgs, context: &Context) -> Outcome {
     );
 
     let replaces = args.replace.to_string();
-    let command = [PROGRAM, HELPER_VERB, RECEIVE, MOUNT_PATH, &path, &replaces].map(str::to_owned);
-    let sent = tokio::select! {
-        sent = send(&plan.deployed.session, name_of(&job), &command, tree.clone()) => sent,
-        _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted")),
-    };
-    let removed = match &sent {
-        Ok(_) => objects.delete(JOB, name_of(&job)).await,
-        Err(_) => objects.discard(JOB, name_of(&job)).await,
-    };
-    if let Err(error) = removed {
-        eprintln!(
-            "Warning: job {} was not removed, and will end by itself: {error}",
-            name_of(&job)
-        );
-    }
-
+    let step = [RECEIVE, MOUNT_PATH, &path, &replaces];
+    let sent = run_step(&plan.deployed, node, &step, Some(tree.clone())).await;
     let kept = sent.context("the import failed")?;
     if tree.skipped > 0 {
         eprintln!(
@@ -102,6 +88,37 @@ pub async fn run(args: &ImportArgs, context: &Context) -> Outcome {
     println!("Imported. `coracle compose up -d` starts the project.");
     plan.print_storage().await?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs a step of the volume helper in a Job, and returns its output. A Job that has lost its client starts no step.
+pub async fn run_step(
+    deployed: &Deployed,
+    node: Option<&str>,
+    step: &[&str],
+    tree: Option<Tree>,
+) -> Result<String, anyhow::Error> {
+    let words = [PROGRAM, HELPER_VERB]
+        .into_iter()
+        .chain(step.iter().copied());
+    let command: Vec<String> = words.map(str::to_owned).collect();
+    let objects = deployed.objects();
+    let job = objects.create(JOB, &job(node)).await?;
+
+    let sent = tokio::select! {
+        sent = send(&deployed.session, name_of(&job), &command, tree) => sent,
+        _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted")),
+    };
+    let removed = match &sent {
+        Ok(_) => objects.delete(JOB, name_of(&job)).await,
+        Err(_) => objects.discard(JOB, name_of(&job)).await,
+    };
+    if let Err(error) = removed {
+        eprintln!(
+            "Warning: job {} was not removed, and will end by itself: {error}",
+            name_of(&job)
+        );
+    }
+    sent
 }
 
 fn claim_path(plan: &Plan, args: &ImportArgs) -> Result<String, anyhow::Error> {
@@ -235,17 +252,24 @@ async fn send(
     session: &Session,
     job: &str,
     command: &[String],
-    tree: Tree,
+    tree: Option<Tree>,
 ) -> Result<String, anyhow::Error> {
-    let pod = Target::find(session, &format!("job/{job}"), START_TIMEOUT_SECONDS).await?;
+    let seconds = if tree.is_some() {
+        START_TIMEOUT_SECONDS
+    } else {
+        MOUNT_TIMEOUT_SECONDS
+    };
+    let pod = Target::find(session, &format!("job/{job}"), seconds).await?;
     let query = query(command, NAME, true, false);
     let socket = open(&session.client, &pod.path("exec"), &query, V5).await?;
 
     let style = ProgressStyle::with_template("{wide_bar} {bytes} of {total_bytes}")?;
-    let bar = ProgressBar::new(tree.bytes).with_style(style);
+    let bar = tree.as_ref().map_or_else(ProgressBar::hidden, |tree| {
+        ProgressBar::new(tree.bytes).with_style(style)
+    });
     let (mut reading, writing) = tokio::io::duplex(PIPE_BYTES);
     let writing = BufWriter::with_capacity(PIPE_BYTES, bar.wrap_write(SyncIoBridge::new(writing)));
-    let packing = tokio::task::spawn_blocking(move || tree.pack(writing));
+    let packing = tokio::task::spawn_blocking(move || tree.map(|tree| tree.pack(writing)));
 
     let mut output = Vec::new();
     let mut errors = Vec::new();
@@ -253,7 +277,7 @@ async fn send(
     let copying = copy_streams(socket, Some(&mut reading), false, &mut output, &mut errors);
     let ended = tokio::select! {
         biased;
-        Ok(Err(error)) = packing => Err(error.into()),
+        Ok(Some(Err(error))) = packing => Err(error.into()),
         ended = copying => ended,
     };
     bar.finish_and_clear();

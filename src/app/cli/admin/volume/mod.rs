@@ -9,7 +9,7 @@ pub(super) mod replace;
 mod rest_server;
 mod restore;
 mod schedule;
-mod search;
+pub(super) mod search;
 
 use anyhow::Context;
 use clap::Subcommand;
