@@ -37,6 +37,9 @@ pub struct DownArgs {
     /// Also remove services that are no longer in the file.
     #[arg(long, conflicts_with = "services")]
     remove_orphans: bool,
+    /// Kill the containers after this time, at least 1, instead of their `stop_grace_period`.
+    #[arg(short, long, value_name = "SECONDS")]
+    timeout: Option<u32>,
 }
 
 pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
@@ -86,7 +89,7 @@ pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
         );
     }
 
-    lifecycle::remove(&deployed, &removed).await?;
+    lifecycle::remove(&deployed, &removed, args.timeout).await?;
     if deployed.workloads().await?.is_empty() {
         deployed.prune(|_, _| true).await?;
     }

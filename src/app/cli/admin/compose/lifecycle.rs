@@ -24,15 +24,24 @@ pub struct ServiceArgs {
     services: Vec<String>,
 }
 
-pub async fn stop(args: &ServiceArgs, context: &Context) -> Outcome {
+#[derive(Debug, clap::Args)]
+pub struct StopArgs {
+    #[command(flatten)]
+    pub selection: ServiceArgs,
+    /// Kill the containers after this time, at least 1, instead of their `stop_grace_period`.
+    #[arg(short, long, value_name = "SECONDS")]
+    timeout: Option<u32>,
+}
+
+pub async fn stop(args: &StopArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
-    let workloads = select_to_stop(&deployed, &args.services).await?;
+    let workloads = select_to_stop(&deployed, &args.selection.services).await?;
     ensure!(
         deployed.namespace.is_some(),
         "there is no project {}: see `coracle compose ls`",
         deployed.name
     );
-    scale_down(&deployed, &workloads).await?;
+    scale_down(&deployed, &workloads, args.timeout).await?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -109,10 +118,22 @@ async fn scale(
 pub async fn scale_down<'a>(
     deployed: &Deployed,
     workloads: impl IntoIterator<Item = &'a Workload>,
+    grace_seconds: Option<u32>,
 ) -> Result<(), anyhow::Error> {
     for wave in dependants_first(workloads) {
-        for workload in wave.iter().filter(|workload| workload.replicas() > 0) {
-            scale(deployed, workload, 0).await?;
+        for workload in &wave {
+            // Their successors keep the scheduling gate until these have ended.
+            if let Some(seconds) = grace_seconds {
+                for pod in &workload.pods {
+                    deployed
+                        .objects()
+                        .discard_pod(name_of(pod), seconds)
+                        .await?;
+                }
+            }
+            if workload.replicas() > 0 {
+                scale(deployed, workload, 0).await?;
+            }
         }
         let names: Vec<&str> = wave.into_iter().map(Workload::name).collect();
         wait::until(deployed, &names, Goal::Stopped).await?;
@@ -121,8 +142,12 @@ pub async fn scale_down<'a>(
 }
 
 /// Stops workloads and deletes their objects.
-pub async fn remove(deployed: &Deployed, workloads: &[&Workload]) -> Result<(), anyhow::Error> {
-    scale_down(deployed, workloads.iter().copied()).await?;
+pub async fn remove(
+    deployed: &Deployed,
+    workloads: &[&Workload],
+    grace_seconds: Option<u32>,
+) -> Result<(), anyhow::Error> {
+    scale_down(deployed, workloads.iter().copied(), grace_seconds).await?;
 
     // The Deployments go last, so that a repeated command finds what an interrupted one has left.
     deployed

@@ -55,11 +55,11 @@ enum ComposeVerb {
     #[command(visible_alias = "list")]
     Ls,
     /// Stop services. Their containers and logs are removed.
-    Stop(lifecycle::ServiceArgs),
+    Stop(lifecycle::StopArgs),
     /// Start stopped services.
     Start(lifecycle::ServiceArgs),
     /// Stop services and start them again. Only `up` applies changes of the file.
-    Restart(lifecycle::ServiceArgs),
+    Restart(lifecycle::StopArgs),
     #[command(external_subcommand)]
     Other(Vec<String>),
 }
@@ -99,7 +99,7 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
         ComposeVerb::Start(args) => lifecycle::start(&args, context).await,
         ComposeVerb::Restart(args) => {
             lifecycle::stop(&args, context).await?;
-            lifecycle::start(&args, context).await
+            lifecycle::start(&args.selection, context).await
         }
         ComposeVerb::Other(words) => {
             let verb = words.first().map_or("", String::as_str);

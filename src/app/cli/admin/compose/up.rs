@@ -233,7 +233,7 @@ impl Up<'_> {
 
         // Removals come first, because they free ports and names.
         let removed = self.removed();
-        lifecycle::remove(deployed, &removed).await?;
+        lifecycle::remove(deployed, &removed, None).await?;
         let others = self
             .live
             .iter()
@@ -344,7 +344,7 @@ impl Up<'_> {
 
         let workloads = plan.deployed.select(&services).await?;
         tokio::select! {
-            result = lifecycle::scale_down(&plan.deployed, &workloads) => result?,
+            result = lifecycle::scale_down(&plan.deployed, &workloads, None) => result?,
             () = signals.wait() => eprintln!("Some services may still run: `coracle compose stop` stops them."),
         }
         Ok(ExitCode::from(INTERRUPTED))

@@ -140,6 +140,15 @@ impl Objects<'_> {
         if_present(deleted.await).map(drop)
     }
 
+    /// Deletes a pod with this grace period instead of its own, without waiting.
+    pub async fn discard_pod(self, name: &str, seconds: u32) -> Result<(), ClientError> {
+        // With 0, the pod would vanish while its containers still run.
+        let options = json!({"gracePeriodSeconds": seconds.max(1)});
+        let path = self.path(POD, Some(name));
+        let deleted = self.send(Method::DELETE, &path, ("application/json", &options));
+        if_present(deleted.await).map(drop)
+    }
+
     /// Waits for a Job with one pod, and returns what its last container has printed.
     pub async fn finish(self, job: &Value) -> Result<String, anyhow::Error> {
         let (name, namespace) = (text(job, "/metadata/name"), &self.0.namespace);
