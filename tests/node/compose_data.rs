@@ -11,6 +11,7 @@ use std::path::Path;
 tests![
     a_claim_gets_the_files_of_image_and_project,
     an_import_keeps_owners_and_overwrites_nothing,
+    down_with_volumes_keeps_the_data_of_binds,
 ];
 
 const SPACE: &str = "compose-data";
@@ -104,6 +105,50 @@ fn a_claim_gets_the_files_of_image_and_project() {
 
 fn compose(node: &TestNode, file: &Path, arguments: &[&str]) -> CommandResult {
     node.coracle(&[&["compose", "-f", &file.to_string_lossy()], arguments].concat())
+}
+
+fn down_with_volumes_keeps_the_data_of_binds() {
+    let node = shared();
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let file = directory.path().join("compose.yaml");
+    // It ignores SIGTERM, so only `-t` stops it in time.
+    let service = json!({
+        "image": busybox::IMAGE,
+        "command": ["sh", "-c", "trap '' TERM; sleep 3600"],
+        "stop_grace_period": "1h",
+        "volumes": ["db:/db", "/unnamed", "./data:/data"],
+    });
+    let project =
+        json!({"name": "compose-down", "services": {"app": service}, "volumes": {"db": {}}});
+    fs::write(&file, project.to_string()).expect("Compose file");
+    fs::create_dir(directory.path().join("data")).expect("directory");
+    fs::write(directory.path().join("data/seed"), "1\n").expect("file");
+
+    let by_name = |line: &str| {
+        let words = ["compose", "-p", "compose-down"]
+            .into_iter()
+            .chain(line.split(' '));
+        node.coracle(&words.collect::<Vec<_>>())
+    };
+    let up_and_run = |script| {
+        compose(&node, &file, &["up", "-d"]).must();
+        compose(&node, &file, &["exec", "app", "sh", "-ec", script])
+            .must()
+            .stdout
+    };
+
+    up_and_run("touch /db/a /unnamed/a; mkdir /data/empty");
+    by_name("down -v -t 0").must_say("Deleted claim");
+
+    up_and_run("touch /db/a /unnamed/a; echo 2 >/data/seed");
+    by_name("stop -t 1").must();
+    by_name("down").must();
+    by_name("down -v").must_say("./data/seed");
+
+    let script = "ls /db; ls /unnamed; cat /data/seed; echo 1 >/data/seed; touch /data/new";
+    assert_eq!(up_and_run(script), "2\n");
+    by_name("down -v -t 1").must_say("./data/new");
+    by_name("down -v --binds").must_say("Deleted claim");
 }
 
 fn an_import_keeps_owners_and_overwrites_nothing() {
