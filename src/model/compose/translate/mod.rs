@@ -95,6 +95,7 @@ pub fn translate(
     }
 
     let groups = groups::of(&services);
+    networks::refuse_ambiguous_names(&groups);
     let mounts = mounts::of(&services, &options);
     mounts::warn_of_separated_binds(&mounts);
     mounts::warn_of_unused_paths(&root.get(options::EXTENSION), &mounts);

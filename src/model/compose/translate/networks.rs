@@ -10,7 +10,7 @@ use coracle_object::names::{check_label, check_subdomain};
 use coracle_records::annotations::ingress;
 use coracle_records::compose::{ALIASES, PROJECT, PodOptions};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 /// The DNS server's limit for one Service.
@@ -142,50 +142,124 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
     }
 }
 
-fn aliases(context: &Context, group: &Group) -> Vec<String> {
-    let mut aliases = BTreeSet::new();
-    let mut insert = |origin: &Setting, name: &str| {
-        let name = name.trim_end_matches('.').to_lowercase();
-        if !name
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
-        {
-            origin.warn(format!("{name:?} is no DNS name, and does not resolve"));
-        } else if context
-            .groups
-            .iter()
-            .any(|other| other.name == name && other.name != group.name)
-        {
-            origin.warn(format!("{name} resolves only to the service of that name"));
-        } else if !name.is_empty() && name != group.name {
-            aliases.insert(name);
-        }
+/// Those for whom Docker resolves a name.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    /// The members of the network with this label.
+    Network(String),
+    /// The service that has the link.
+    Client(String),
+}
+
+struct Name<'a> {
+    text: String,
+    origin: Setting<'a>,
+    scopes: Vec<Scope>,
+}
+
+/// All names that lead to `group`.
+fn names<'a>(group: &Group<'a>, groups: &[Group<'a>]) -> Vec<Name<'a>> {
+    let mut names = Vec::new();
+    let mut insert = |origin: &Setting<'a>, text: &str, scopes: &[Scope]| {
+        names.push(Name {
+            text: text.trim_end_matches('.').to_lowercase(),
+            origin: origin.clone(),
+            scopes: scopes.to_vec(),
+        });
     };
 
     for service in &group.services {
-        insert(service, service.key());
+        // With a `network_mode`, Docker resolves only links to the service.
+        let mut scopes = Vec::new();
+        if !service.get("network_mode").is_set() {
+            scopes.extend(labels(group).into_iter().map(Scope::Network));
+        }
+
+        insert(service, service.key(), &scopes);
         let container_name = service.get("container_name");
         if !container_name.is_set() {
-            insert(
-                service,
-                &format!("{}-{}-1", context.project.name, service.key()),
-            );
+            let name = format!("{}-{}-1", service.project().name, service.key());
+            insert(service, &name, &scopes);
         }
-        let networks = service.get("networks").children();
-        let listed = networks
-            .iter()
-            .flat_map(|network| network.get("aliases").children());
-        for name in listed.chain([container_name, service.get("hostname")]) {
-            insert(&name, name.text());
+        for name in [container_name, service.get("hostname")] {
+            insert(&name, name.text(), &scopes);
+        }
+        for entry in service.get("networks").children() {
+            let network = Network::defined_by(&entry.definition("networks", entry.key()));
+            let scopes = [Scope::Network(network.label)];
+            for alias in entry.get("aliases").children() {
+                insert(&alias, alias.text(), &scopes);
+            }
         }
     }
 
-    let all_services = context.groups.iter().flat_map(|other| &other.services);
-    for link in all_services.flat_map(|service| service.get("links").children()) {
-        if let Some((target, alias)) = link.text().split_once(':')
-            && group.has(target)
+    for client in groups.iter().flat_map(|other| &other.services) {
+        for link in client.get("links").children() {
+            let (target, alias) = link
+                .text()
+                .split_once(':')
+                .unwrap_or((link.text(), link.text()));
+            if group.has(target) {
+                insert(&link, alias, &[Scope::Client(client.key().to_owned())]);
+            }
+        }
+    }
+
+    names.retain(|name| !name.text.is_empty());
+    names
+}
+
+/// The cluster's DNS gives the whole project one answer, which must be Docker's answer in each [`Scope`].
+pub fn refuse_ambiguous_names(groups: &[Group]) {
+    let mut uses_by_name: BTreeMap<String, Vec<(&str, Name)>> = BTreeMap::new();
+    for group in groups {
+        for name in names(group, groups) {
+            let uses = uses_by_name.entry(name.text.clone()).or_default();
+            uses.push((group.owner.key(), name));
+        }
+    }
+
+    let listed = |services: &BTreeSet<&str>| Vec::from_iter(services.clone()).join(" and ");
+    for (text, uses) in &uses_by_name {
+        // A Service's own name wins over aliases.
+        let here: BTreeSet<&str> = match groups.iter().find(|group| group.name == *text) {
+            Some(group) => [group.owner.key()].into(),
+            None => uses.iter().map(|(service, _)| *service).collect(),
+        };
+        let mut docker: BTreeMap<&Scope, BTreeSet<&str>> = BTreeMap::new();
+        for (service, name) in uses {
+            for scope in &name.scopes {
+                docker.entry(scope).or_default().insert(service);
+            }
+        }
+
+        for (service, name) in uses
+            .iter()
+            .filter(|(service, _)| object_name(service) != *text)
         {
-            insert(&link, alias);
+            let mut answers = name.scopes.iter().filter_map(|scope| docker.get(scope));
+            if let Some(answer) = answers.find(|answer| **answer != here) {
+                name.origin.refuse(format!(
+                    "{text} would lead to {} in the whole project, but under Docker to {}; \
+                     give {service} a name that no other service has, and use that in its clients",
+                    listed(&here),
+                    listed(answer)
+                ));
+            }
+        }
+    }
+}
+
+fn aliases(context: &Context, group: &Group) -> Vec<String> {
+    let mut aliases = BTreeSet::new();
+    for Name { text, origin, .. } in names(group, context.groups) {
+        if !text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        {
+            origin.warn(format!("{text:?} is no DNS name, and does not resolve"));
+        } else if !context.groups.iter().any(|other| other.name == text) {
+            aliases.insert(text);
         }
     }
 

@@ -404,3 +404,24 @@ fn each_mount_of_inline_content_counts_against_the_limit() {
     let refusals = attempt(&text).map(drop).unwrap_err().to_string();
     assert!(refusals.contains("8 MiB"), "{refusals}");
 }
+
+#[test]
+#[rustfmt::skip]
+fn a_name_must_lead_to_the_same_services_as_under_docker() {
+    let aliased = |network| format!(
+        "networks: {{n1: {{aliases: [db]}}}}\n  b: {{image: x, networks: {{{network}: {{aliases: [DB]}}}}}}\nnetworks: {{n1: {{}}, n2: {{}}}}"
+    );
+    let linked = |link| format!("links: ['a:db']\n  a: {{image: x}}\n  b: {{image: x}}\n  c: {{image: x, links: ['{link}']}}");
+    for text in [aliased("n1"), linked("a:db")] {
+        attempt(&text).expect(&text);
+    }
+
+    for (text, expected) in [
+        (aliased("n2"), "compose.yaml:2: services.web.networks.n1.aliases.0: db would lead to b and web in"),
+        (linked("b:db"), "compose.yaml:2: services.web.links.0: db would lead to a and b in"),
+        (linked("a:b"), "compose.yaml:5: services.c.links.0: b would lead to b in"),
+    ] {
+        let refusals = attempt(&text).unwrap_err().to_string();
+        assert!(refusals.contains(expected), "{refusals}");
+    }
+}
