@@ -35,6 +35,11 @@ impl Project {
         self.source.locate(path, Error::new(message))
     }
 
+    /// Whether a file has this key of the model, which also has implied ones.
+    pub(crate) fn is_written(&self, path: &[&str]) -> bool {
+        self.source.find(path).is_some()
+    }
+
     /// Whether the source of the bind at `target` was written as a relative path.
     pub fn is_relative_bind(&self, service: &str, target: &str) -> bool {
         let mounts = self.source.find(&["services", service, "volumes"]);

@@ -194,7 +194,9 @@ pub fn check(setting: &Setting, scope: &str) {
             Some((Refused, _, advice)) if child.is_set() => {
                 child.refuse(format!("is not supported; {advice}"));
             }
-            Some((Warned, _, advice)) if child.is_set() || child.is_false() => {
+            Some((Warned, _, advice))
+                if child.is_written() && (child.is_set() || child.is_false()) =>
+            {
                 child.warn(format!("has no effect; {advice}"));
             }
             Some((Done, ..)) if !scope.is_empty() => {

@@ -110,6 +110,11 @@ impl<'a> Setting<'a> {
         }
     }
 
+    pub fn is_written(&self) -> bool {
+        let path: Vec<&str> = self.path.iter().map(String::as_str).collect();
+        self.project().is_written(&path)
+    }
+
     pub fn is_false(&self) -> bool {
         self.value.as_bool() == Some(false)
     }

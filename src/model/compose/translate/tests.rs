@@ -425,3 +425,19 @@ fn a_name_must_lead_to_the_same_services_as_under_docker() {
         assert!(refusals.contains(expected), "{refusals}");
     }
 }
+
+#[test]
+fn only_written_keys_get_a_warning() {
+    for (keys, count) in [
+        ("links: [b]", 0),
+        ("network_mode: 'service:b'", 0),
+        (
+            "depends_on: {b: {condition: service_started, restart: true}}",
+            1,
+        ),
+        ("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1}}]", 1),
+    ] {
+        let translation = attempt(&format!("{keys}\n  b: {{image: x}}")).unwrap();
+        assert_eq!(translation.warnings.len(), count, "{keys}");
+    }
+}
