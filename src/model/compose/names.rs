@@ -58,6 +58,11 @@ pub fn anonymous_directory(service: &str) -> String {
     format!("anonymous/{}", object_name(service))
 }
 
+/// Whether a path in the claim belongs to a bind.
+pub fn is_bind_path(claim_path: &str) -> bool {
+    !matches!(claim_path.split('/').next(), Some("volumes" | "anonymous"))
+}
+
 fn below(directory: &str, path: &str) -> String {
     let parts = path.split('/');
     let parts = parts.filter(|part| !matches!(*part, "" | "." | ".."));

@@ -13,6 +13,7 @@ mod import;
 mod lifecycle;
 mod list;
 mod logs;
+mod moved_mounts;
 mod options;
 mod plan;
 mod ports;

@@ -2,14 +2,14 @@
 
 use super::changes::{Changes, is_deployment};
 use super::containers::{Container, Workload, dependants_first};
-use super::context::{Context, names_in};
+use super::context::{Context, names_in, warn};
 use super::deployed::{is_selected, name_of};
 use super::logs::{LogsArgs, PrefixArgs};
 use super::options::TranslateArgs;
 use super::plan::Plan;
 use super::prefetch::prefetch;
 use super::wait::{self, Goal};
-use super::{lifecycle, ports, pull};
+use super::{lifecycle, moved_mounts, ports, pull};
 use crate::admin::up::stop_signals::StopSignals;
 use crate::admin::volume::job::IMAGE;
 use anyhow::{Context as _, ensure};
@@ -109,6 +109,7 @@ pub async fn run(args: &UpArgs, context: &Context) -> Outcome {
         updated,
     };
     plan.warn_of_uncopied_data()?;
+    warn(&moved_mounts::warnings(&live, &up.changes.wanted));
     if args.dry_run {
         up.print_changes();
         return Ok(ExitCode::SUCCESS);
