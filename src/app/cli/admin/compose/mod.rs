@@ -20,6 +20,7 @@ mod ports;
 mod prefetch;
 mod ps;
 mod pull;
+mod refused_flags;
 mod up;
 mod wait;
 
@@ -115,9 +116,7 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
 /// What to do instead of another verb of `docker compose`.
 fn alternative(verb: &str) -> &'static str {
     match verb {
-        "build" | "commit" | "publish" | "push" | "watch" => {
-            "build images with Docker, then push them to a registry or use `coracle image import`"
-        }
+        "build" | "commit" | "publish" | "push" | "watch" => refused_flags::BUILD,
         "pull" => "`coracle compose up -d --pull always` updates the images",
         "run" => {
             "use `coracle compose exec`, or give the command a service with a profile and run `coracle compose up SERVICE`"

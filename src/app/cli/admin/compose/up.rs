@@ -8,6 +8,7 @@ use super::logs::{LogsArgs, PrefixArgs};
 use super::options::TranslateArgs;
 use super::plan::Plan;
 use super::prefetch::prefetch;
+use super::refused_flags::RefusedFlags;
 use super::wait::{self, Goal};
 use super::{lifecycle, moved_mounts, ports, pull};
 use crate::admin::up::stop_signals::StopSignals;
@@ -69,8 +70,11 @@ pub struct UpArgs {
     timestamps: bool,
     #[command(flatten)]
     prefix: PrefixArgs,
-    #[arg(long, hide = true)]
-    build: bool,
+    /// Always holds, because nothing is built.
+    #[arg(long = "no-build", hide = true)]
+    _no_build: bool,
+    #[command(flatten)]
+    _refused: RefusedFlags,
 }
 
 fn parse_scale(text: &str) -> Result<(String, u16), &'static str> {
@@ -80,11 +84,6 @@ fn parse_scale(text: &str) -> Result<(String, u16), &'static str> {
 }
 
 pub async fn run(args: &UpArgs, context: &Context) -> Outcome {
-    ensure!(
-        !args.build,
-        "--build is not supported: {}",
-        super::alternative("build")
-    );
     let (project, selected) = load(args, context)?;
     let plan = Plan::for_project(context, project, &selected, &args.translate).await?;
     let live = plan.deployed.workloads().await?;
