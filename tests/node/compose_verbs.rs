@@ -51,7 +51,7 @@ fn only_down_with_volumes_deletes_data() {
         directory.path().display()
     ))
     .must_say("claim compose-verbs/data");
-    by_name("exec -w /bind app mkdir kept").must();
+    by_name("exec -w /bind app touch kept").must();
     by_name("exec -e COLOR=red app env").must_say("COLOR=red");
     assert_eq!(by_name("exec -T app sh -c nosuchprogram").code, Some(127));
     wait_for_output(|| by_name("logs -n 1 setup"), &["setup-1  | prepared"]);
@@ -77,6 +77,10 @@ fn only_down_with_volumes_deletes_data() {
     assert_eq!(by_name("ps -a --services").must().stdout, "");
     by_file("up -d").must();
     assert_eq!(runs(), 3);
+
+    by_name("down -v").must();
+    by_file("up -d").must();
+    assert_eq!(runs(), 1);
     by_name("exec app ls /bind").must_say("kept");
 
     let secret = |verb: &[&str]| {
@@ -84,11 +88,8 @@ fn only_down_with_volumes_deletes_data() {
             .must()
     };
     secret(&["create", "secret", "generic"]);
-    by_name("down -v").must_say("secrets/mine");
+    by_name("down -v --binds").must_say("secrets/mine");
     secret(&["delete", "secret"]);
-    by_file("up -d").must();
-    assert_eq!(runs(), 1);
-
     by_name("down -v").must();
     assert!(!is_listed());
 }
