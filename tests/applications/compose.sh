@@ -68,7 +68,8 @@ check_marks() {
   eventually 180 node_red flows
   eventually 60 publish -t ping -n
   for store in postgres mosquitto node_red log; do
-    found=$("marks_of_$store" | grep -o 'mark-[a-z]*' | sort -u) || true
+    # After a power cut, a log may have zeros where its unsynced lines were.
+    found=$("marks_of_$store" | grep --text -o 'mark-[a-z]*' | sort -u) || true
     [ "$found" = "$(printf '%s\n' "${marks[@]}" | sort)" ] || fail "$store has [${found//$'\n'/ }] instead of [${marks[*]}]"
   done
 }
