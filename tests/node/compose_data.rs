@@ -12,6 +12,7 @@ tests![
     a_claim_gets_the_files_of_image_and_project,
     an_import_keeps_owners_and_overwrites_nothing,
     down_with_volumes_keeps_the_data_of_binds,
+    up_stops_if_it_cannot_see_where_the_data_is,
 ];
 
 const SPACE: &str = "compose-data";
@@ -186,4 +187,39 @@ fn an_import_keeps_owners_and_overwrites_nothing() {
         "999:70 700\n999:70 777\n999 2097152\n",
     );
     compose(&node, &file, &["down"]).must();
+}
+
+fn up_stops_if_it_cannot_see_where_the_data_is() {
+    let node = shared();
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let file = directory.path().join("compose.yaml");
+    let service = json!({"image": busybox::IMAGE, "command": "true", "volumes": ["/data"]});
+    let project = json!({"name": "compose-blind", "services": {"app": service}});
+    fs::write(&file, project.to_string()).expect("Compose file");
+    compose(&node, &file, &["up", "-d"]).must();
+
+    // This user may do all that `up` needs, except to read volumes.
+    let kubeconfig = directory.path().join("kubeconfig");
+    fs::copy(node.kubeconfig(), &kubeconfig).expect("kubeconfig");
+    let as_user = format!("--kubeconfig={}", kubeconfig.display());
+    let kubectl = |line: &str| node.kubectl(&line.split(' ').collect::<Vec<_>>()).must();
+    kubectl("-n compose-blind create serviceaccount user");
+    kubectl(
+        "create clusterrole compose-blind --verb=* --resource=ns,nodes,pvc,deploy,pods,svc,secrets,netpol",
+    );
+    kubectl(
+        "create clusterrolebinding compose-blind --clusterrole=compose-blind --serviceaccount=compose-blind:user",
+    );
+    let token = kubectl("-n compose-blind create token user").stdout;
+    kubectl(&format!(
+        "{as_user} config set-credentials user --token={}",
+        token.trim()
+    ));
+    kubectl(&format!(
+        "{as_user} config set-context --current --user=user"
+    ));
+
+    compose(&node, &file, &["up", "--dry-run", &as_user])
+        .must_fail_with("cannot find the node with the project's data");
+    compose(&node, &file, &["down", "-v"]).must();
 }

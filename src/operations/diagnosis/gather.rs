@@ -146,7 +146,7 @@ pub async fn replicated_volume(
 }
 
 /// Nodes that can reach a claim's volume; empty if any node can or if it is unknown.
-pub async fn volume_nodes(client: &Client, claim: &Value) -> Vec<String> {
+pub(crate) async fn volume_nodes(client: &Client, claim: &Value) -> Vec<String> {
     let name = text(claim, "/spec/volumeName");
     if name.is_empty() {
         return Vec::new();

@@ -3,11 +3,12 @@
 use super::containers::{Container, Workload};
 use super::context::is_declared;
 use crate::admin::volume::job::{
-    DEPLOYMENT, Kind, Objects, POD, POLL, SECRET, if_present, is_terminating,
+    self, DEPLOYMENT, Kind, Objects, POD, POLL, SECRET, VOLUME, if_present, is_terminating,
 };
 use anyhow::{Context, bail, ensure};
 use coracle_client::{ClientError, PatchType, object_path};
 use coracle_compose::{Project, names};
+use coracle_controllers::backups::nodes_with_data;
 use coracle_controllers::replacement::STOPPED_FOR;
 use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::connect::{ClientArgs, Session};
@@ -229,6 +230,19 @@ impl Deployed {
         }
         Ok(())
     }
+}
+
+/// The nodes with the data of the project's claim.
+pub async fn claim_nodes(objects: Objects<'_>) -> Result<Vec<String>, anyhow::Error> {
+    let claim = objects.find(job::CLAIM, CLAIM).await?.unwrap_or_default();
+    let name = text(&claim, "/spec/volumeName");
+    if name.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let volume = objects.get(VOLUME, name).await;
+    let volume = volume.context("cannot find the node with the project's data")?;
+    Ok(nodes_with_data(&serde_json::from_value(volume)?).unwrap_or_default())
 }
 
 /// A command that names no services means all.

@@ -1,7 +1,7 @@
 //! The objects of a project, fitted to the cluster and checked by it before anything changes.
 
 use super::context::{Context, names_in, warn};
-use super::deployed::{Deployed, label, name_of};
+use super::deployed::{Deployed, claim_nodes, label, name_of};
 use super::options::{Remembered, TranslateArgs};
 use crate::admin::image;
 use crate::admin::volume::job::CLAIM;
@@ -10,7 +10,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use coracle_compose::existing::{Unchanged, fit, holds_data};
 use coracle_compose::translate::{Refusals, TranslateOptions, Translation, translate};
 use coracle_compose::{Disk, Project};
-use coracle_diagnosis::gather::{fetch, volume_nodes};
+use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::connect::items;
 use coracle_manifests::manifest::ObjectId;
 use coracle_manifests::objects::Objects;
@@ -289,7 +289,7 @@ async fn local_data_node(deployed: &Deployed) -> Result<Option<String>, anyhow::
     Ok(
         match deployed.objects().find(CLAIM, compose::CLAIM).await? {
             Some(claim) if text(&claim, "/spec/storageClassName") == LOCAL_PATH_CLASS => {
-                volume_nodes(&deployed.session.client, &claim).await.pop()
+                claim_nodes(deployed.objects()).await?.pop()
             }
             _ => None,
         },

@@ -1,16 +1,16 @@
 //! `up --pull always`: pulls on the project's node, and records the images for the project's next pods.
 
+use super::deployed::claim_nodes;
 use crate::admin::image;
-use crate::admin::volume::job::{CLAIM, Objects, POD, VOLUME, is_terminating};
+use crate::admin::volume::job::{Objects, POD, is_terminating};
 use anyhow::{Context, ensure};
 use coracle_client::{PatchType, object_path};
-use coracle_controllers::backups::nodes_with_data;
 use coracle_diagnosis::gather::fetch;
 use coracle_image::{Image, Reference};
 use coracle_kubectl::connect::Session;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
-use coracle_records::compose::{self, RUNS_COMPOSE, SERVICE};
+use coracle_records::compose::{RUNS_COMPOSE, SERVICE};
 use coracle_records::compose_state::{PinnedImage, ProjectRecord, RECORD, can_move};
 use http::Method;
 use serde_json::Value;
@@ -137,20 +137,6 @@ async fn project_node(
         .or(ready.first().copied())
         .map(str::to_owned)
         .context("no node that runs Compose projects is ready: see `coracle status`")
-}
-
-async fn claim_nodes(objects: Objects<'_>) -> Result<Vec<String>, anyhow::Error> {
-    let claim = objects
-        .find(CLAIM, compose::CLAIM)
-        .await?
-        .unwrap_or_default();
-    let name = text(&claim, "/spec/volumeName");
-    if name.is_empty() {
-        return Ok(Vec::new());
-    }
-
-    let volume = serde_json::from_value(objects.get(VOLUME, name).await?)?;
-    Ok(nodes_with_data(&volume).unwrap_or_default())
 }
 
 async fn record(session: &Session, entries: &[PinnedImage]) -> Result<(), anyhow::Error> {
