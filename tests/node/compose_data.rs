@@ -123,7 +123,8 @@ fn down_with_volumes_keeps_the_data_of_binds() {
         json!({"name": "compose-down", "services": {"app": service}, "volumes": {"db": {}}});
     fs::write(&file, project.to_string()).expect("Compose file");
     fs::create_dir(directory.path().join("data")).expect("directory");
-    fs::write(directory.path().join("data/seed"), "1\n").expect("file");
+    let seed = directory.path().join("data/seed");
+    fs::write(&seed, "1\n").expect("file");
 
     let by_name = |line: &str| {
         let words = ["compose", "-p", "compose-down"]
@@ -139,7 +140,12 @@ fn down_with_volumes_keeps_the_data_of_binds() {
     };
 
     up_and_run("touch /db/a /unnamed/a; mkdir /data/empty");
-    by_name("down -v -t 0").must_say("Deleted claim");
+    // An unchanged copy goes only if its source is at hand.
+    by_name("down -v -t 0").must_say("./data/seed");
+    fs::remove_file(&seed).expect("file");
+    compose(&node, &file, &["down", "-v"]).must_say("./data/seed");
+    fs::write(&seed, "1\n").expect("file");
+    compose(&node, &file, &["down", "-v"]).must_say("Deleted claim");
 
     up_and_run("touch /db/a /unnamed/a; echo 2 >/data/seed");
     by_name("stop -t 1").must();

@@ -48,6 +48,16 @@ pub fn project_path(relative: &str) -> String {
     }
 }
 
+/// The inverse of [`project_path`] for a file, with `./` or `../` at its start.
+pub fn relative_source(claim_path: &str) -> Option<String> {
+    let (directory, path) = claim_path.split_once('/')?;
+    if directory == PROJECT_DIRECTORY {
+        return Some(format!("./{path}"));
+    }
+    let levels: u8 = directory.strip_prefix("parent-")?.parse().ok()?;
+    Some("../".repeat(levels.into()) + path)
+}
+
 /// For a normalised absolute path that `claim_paths` moves into the claim.
 pub fn host_path(absolute: &str) -> String {
     below("host", absolute)
@@ -77,4 +87,21 @@ fn hash(content: &[u8], digits: usize) -> String {
     let mut hexadecimal = format!("{:x}", Sha256::digest(content));
     hexadecimal.truncate(digits);
     hexadecimal
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_relative_bind_leads_back_to_its_source() {
+        for source in ["./a", "./project/a", "../a", "../../media/a"] {
+            assert_eq!(
+                relative_source(&project_path(source)).as_deref(),
+                Some(source)
+            );
+        }
+        assert_eq!(relative_source(&host_path("/project/a")), None);
+        assert_eq!(relative_source("replaced/1/a"), None);
+    }
 }

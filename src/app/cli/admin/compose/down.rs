@@ -8,6 +8,8 @@ use crate::admin::volume::job::{CLAIM, POD, POLL, VOLUME, is_terminating};
 use crate::admin::volume::search::ReadyNodes;
 use crate::admin::why::collections;
 use anyhow::{Context as _, bail, ensure};
+use coracle_compose::files::clean;
+use coracle_compose::names::relative_source;
 use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::items;
@@ -153,12 +155,26 @@ async fn ensure_no_other_user(deployed: &Deployed) -> Result<(), anyhow::Error> 
     Ok(())
 }
 
-async fn delete_volumes(deployed: &Deployed) -> Result<Remainder, anyhow::Error> {
+/// Returns a file that may exist only in the claim.
+async fn delete_volumes(deployed: &Deployed) -> Result<Option<String>, anyhow::Error> {
     let step = [DELETE_VOLUMES, import::MOUNT_PATH];
     let answer = import::run_step(deployed, None, &step, None).await;
-    answer
-        .and_then(|answer| Ok(serde_json::from_str(&answer)?))
-        .with_context(|| format!("cannot delete only the volumes ({DELETE_ALL})"))
+    let remainder = answer
+        .and_then(|answer| Ok(serde_json::from_str::<Remainder>(&answer)?))
+        .with_context(|| format!("cannot delete only the volumes ({DELETE_ALL})"))?;
+
+    let path = match remainder {
+        Remainder::Data(path) => Some(path),
+        Remainder::Copies(paths) => paths.into_iter().find(|path| !has_source(deployed, path)),
+    };
+    Ok(path.map(|path| relative_source(&path).unwrap_or(path)))
+}
+
+fn has_source(deployed: &Deployed, claim_path: &str) -> bool {
+    match (&deployed.file, relative_source(claim_path)) {
+        (Some(project), Some(source)) => clean(&project.directory.join(source)).is_file(),
+        _ => false,
+    }
 }
 
 async fn delete_claim(deployed: &Deployed) -> Result<(), anyhow::Error> {

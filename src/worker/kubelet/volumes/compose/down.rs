@@ -4,16 +4,24 @@ use super::claim::{Claim, STATE};
 use super::{Error, seeds};
 use crate::volumes::{disk, if_found};
 use crate::walk::walk;
+use serde::{Deserialize, Serialize};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The helper's step; after it comes the claim's directory. It prints a [`Remainder`] as JSON.
 pub const DELETE_VOLUMES: &str = "delete-volumes";
 /// The claim's directories for volumes with and without a name.
 const VOLUMES: [&str; 2] = ["volumes", "anonymous"];
 
-/// The path of a file that exists only in the claim. `None`: deleting the claim loses nothing.
-pub type Remainder = Option<String>;
+/// What the claim has besides its volumes, as paths in the claim.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Remainder {
+    /// One of the files that services or imports have written.
+    Data(String),
+    /// Only these unchanged copies from the project's directory.
+    Copies(Vec<String>),
+}
 
 pub(crate) fn delete_volumes(root: &Path) -> Result<Remainder, Error> {
     let claim = Claim::lock(root)?;
@@ -28,20 +36,27 @@ pub(crate) fn delete_volumes(root: &Path) -> Result<Remainder, Error> {
     claim.sync()?;
     claim.discard_staged()?;
 
-    Ok(find_data(&claim, root)?.map(|path| seeds::display(&path)))
+    remainder(&claim, root)
 }
 
-fn find_data(claim: &Claim, root: &Path) -> Result<Option<PathBuf>, Error> {
+fn remainder(claim: &Claim, root: &Path) -> Result<Remainder, Error> {
     let records = seeds::Records::load(claim)?;
     let state = root.join(STATE);
+    let mut copies = Vec::new();
     for entry in walk(root, |entry| entry.path() != state) {
         let entry = entry.map_err(disk("read", root))?;
         let full = entry.path();
         let path = full.strip_prefix(root).unwrap_or(&full);
         let kind = entry.file_type().map_err(disk("read", &full))?;
-        if !kind.is_dir() && !records.is_unchanged_copy(claim, path)? {
-            return Ok(Some(path.to_owned()));
+        if kind.is_dir() {
+            continue;
         }
+
+        let name = path.display().to_string();
+        if !records.is_unchanged_copy(claim, path)? {
+            return Ok(Remainder::Data(name));
+        }
+        copies.push(name);
     }
-    Ok(None)
+    Ok(Remainder::Copies(copies))
 }

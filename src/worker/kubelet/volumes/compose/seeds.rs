@@ -189,7 +189,7 @@ fn plan<'a>(
 }
 
 /// A path of the claim, for messages.
-pub fn display(path: &Path) -> String {
+fn display(path: &Path) -> String {
     match path.strip_prefix(PROJECT_DIRECTORY) {
         Ok(relative) => format!("./{}", relative.display()),
         Err(_) => path.display().to_string(),
