@@ -35,19 +35,24 @@ impl Admitted {
         }
     }
 
-    /// The objects to remove, of those that the entry had `before`.
-    pub fn outdated(&self, before: &[ObjectId]) -> Vec<ObjectId> {
+    /// The objects to remove, of those that the entry had `before`. Warns of data that stays instead.
+    pub fn outdated(&mut self, before: &[ObjectId]) -> Vec<ObjectId> {
         // A new Compose file hides the manifests beside it, which nobody has deleted. They may have had its
         // namespace and claim, so any new object of a project counts.
         let has_new_project = self
             .accepted
             .iter()
             .any(|object| project_of(object).is_some() && !before.contains(&ObjectId::of(object)));
-        let stays = |id: &ObjectId| {
-            self.ids.iter().any(|new| new.is_same(id))
-                || has_new_project && DATA_KINDS.contains(&id.kind.as_str())
-        };
-        before.iter().filter(|id| !stays(id)).cloned().collect()
+        let (kept, outdated): (Vec<_>, Vec<_>) = before
+            .iter()
+            .filter(|id| !self.ids.iter().any(|new| new.is_same(id)))
+            .cloned()
+            .partition(|id| has_new_project && DATA_KINDS.contains(&id.kind.as_str()));
+
+        self.warnings.extend(kept.iter().map(|id| {
+            format!("{id} has left the entry, but stays because it may have data; delete it if it is not needed")
+        }));
+        outdated
     }
 }
 
@@ -132,6 +137,8 @@ mod tests {
             .accepted
             .push(json!({"kind": "Namespace", "metadata": {"labels": {PROJECT: "shop"}}}));
         assert_eq!(admitted.outdated(&before), before[..1]);
+        assert_eq!(admitted.warnings.len(), 1);
+        assert!(admitted.warnings[0].starts_with("PersistentVolumeClaim "));
     }
 
     #[test]
@@ -140,7 +147,7 @@ mod tests {
         let before = ["Pod", "Namespace", "PersistentVolumeClaim", "HelmChart"]
             .map(|kind| ObjectId::of(&object(kind)));
         let accepted = vec![object("Namespace"), object("NetworkPolicy")];
-        let admitted = Admitted {
+        let mut admitted = Admitted {
             ids: accepted.iter().map(ObjectId::of).collect(),
             accepted,
             ..Admitted::default()
