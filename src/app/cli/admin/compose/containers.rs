@@ -3,6 +3,7 @@
 use super::deployed::{annotation, label, name_of};
 use crate::admin::volume::job::is_terminating;
 use anyhow::Context;
+use coracle_client::object_path;
 use coracle_client::status_texts::PULL_ADVANCES;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
@@ -244,6 +245,18 @@ impl Container {
     /// Such as `web-1`.
     pub fn title(&self) -> String {
         format!("{}-{}", self.service, self.index)
+    }
+
+    pub fn pod_path(&self, subresource: &str) -> String {
+        let namespace = text(&self.pod, "/metadata/namespace");
+        object_path(
+            "",
+            "v1",
+            "pods",
+            Some(namespace),
+            Some(name_of(&self.pod)),
+            Some(subresource),
+        )
     }
 
     pub fn is_ready(&self) -> bool {

@@ -2,10 +2,8 @@
 
 use super::containers::State;
 use super::context::Context;
-use super::deployed::name_of;
 use anyhow::{Context as _, ensure};
 use clap::ArgAction;
-use coracle_client::object_path;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::remote::{SessionResult, attach_stdio, exit, open};
 use coracle_kubectl::verbs::exec::query;
@@ -64,14 +62,7 @@ pub async fn run(args: &ExecArgs, context: &Context) -> Outcome {
     };
 
     let session = &deployed.session;
-    let path = object_path(
-        "",
-        "v1",
-        "pods",
-        Some(&session.namespace),
-        Some(name_of(&container.pod)),
-        Some("exec"),
-    );
+    let path = container.pod_path("exec");
     let wants_tty = args.tty || (!args.no_tty && std::io::stdout().is_terminal());
     let tty = wants_tty && args.interactive && std::io::stdin().is_terminal();
     ensure!(

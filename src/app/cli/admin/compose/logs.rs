@@ -3,7 +3,7 @@
 use super::containers::{Container, State, Workload};
 use super::context::Context;
 use super::deployed::{Deployed, is_selected, name_of};
-use coracle_client::{ClientError, Lines, object_path};
+use coracle_client::{ClientError, Lines};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::get;
 use coracle_kubectl::error::exit_code;
@@ -279,14 +279,7 @@ impl Reader {
 
     async fn copy(&mut self, deployed: &Deployed, args: &LogsArgs) -> Result<(), ClientError> {
         let session = &deployed.session;
-        let path = object_path(
-            "",
-            "v1",
-            "pods",
-            Some(&session.namespace),
-            Some(name_of(&self.container.pod)),
-            Some("log"),
-        );
+        let path = self.container.pod_path("log");
         let mut query = vec![
             ("container", self.container.name.clone()),
             ("follow", args.follow.to_string()),
