@@ -21,6 +21,7 @@ mod cli_objects;
 mod cli_verbs;
 mod compose_data;
 mod compose_options;
+mod compose_selection;
 mod compose_verbs;
 mod crashes;
 mod cron_jobs;
@@ -189,6 +190,7 @@ fn main() -> ExitCode {
         pod_certificates,
         pod_fields,
         compose_options,
+        compose_selection,
         compose_verbs,
         sign_in,
         expectations,

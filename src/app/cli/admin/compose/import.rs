@@ -197,7 +197,7 @@ async fn ensure_stopped(deployed: &Deployed) -> Result<(), anyhow::Error> {
         deployments
             .iter()
             .all(|deployment| integer(deployment, "/spec/replicas") == 0),
-        "project {} is running: run `coracle compose stop` first",
+        "project {0} is running: run `coracle compose -p {0} stop` first",
         deployed.name
     );
 

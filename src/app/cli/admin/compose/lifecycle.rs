@@ -1,7 +1,7 @@
 //! `coracle compose stop` and `start`, and the steps that `up` and `down` share with them.
 
 use super::containers::{State, Workload, dependants_first};
-use super::context::Context;
+use super::context::{Context, is_enabled};
 use super::deployed::{Deployed, annotation, is_selected, label, name_of};
 use super::wait::{self, Goal};
 use crate::admin::volume::job::{DEPLOYMENT, POD};
@@ -19,9 +19,21 @@ const STOPPED_REPLICAS: &str = "coracle.dev/compose-replicas";
 
 #[derive(Debug, clap::Args)]
 pub struct ServiceArgs {
-    /// Default: all services.
+    /// Default: all services of the enabled profiles.
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
+}
+
+impl ServiceArgs {
+    /// Without names, only the file's enabled services count: another profile may have one that restores a backup.
+    fn covers(&self, deployed: &Deployed, workload: &Workload) -> bool {
+        match &deployed.file {
+            Some(file) if self.services.is_empty() => {
+                workload.services().any(|service| is_enabled(file, service))
+            }
+            _ => true,
+        }
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -35,7 +47,8 @@ pub struct StopArgs {
 
 pub async fn stop(args: &StopArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
-    let workloads = select_to_stop(&deployed, &args.selection.services).await?;
+    let mut workloads = select_to_stop(&deployed, &args.selection.services).await?;
+    workloads.retain(|workload| args.selection.covers(&deployed, workload));
     ensure!(
         deployed.namespace.is_some(),
         "there is no project {}: see `coracle compose ls`",
@@ -48,7 +61,8 @@ pub async fn stop(args: &StopArgs, context: &Context) -> Outcome {
 pub async fn start(args: &ServiceArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
     deployed.ensure_changeable().await?;
-    let workloads = deployed.select(&args.services).await?;
+    let mut workloads = deployed.select(&args.services).await?;
+    workloads.retain(|workload| args.covers(&deployed, workload));
     ensure!(
         !workloads.is_empty(),
         "there is nothing to start: run `coracle compose up`"

@@ -119,7 +119,8 @@ fn alternative(verb: &str) -> &'static str {
         "build" | "commit" | "publish" | "push" | "watch" => refused_flags::BUILD,
         "pull" => "`coracle compose up -d --pull always` updates the images",
         "run" => {
-            "use `coracle compose exec`, or give the command a service with a profile and run `coracle compose up SERVICE`"
+            "use `coracle compose exec`, or give the command a service with a profile, and run `coracle compose up SERVICE` and \
+             then `down SERVICE`, or a failover repeats it"
         }
         "create" => "use `coracle compose up -d`",
         "scale" => "use `coracle compose up -d --scale SERVICE=COUNT`",

@@ -1,0 +1,71 @@
+//! Which services and volumes a verb of `coracle compose` changes.
+
+use crate::busybox::IMAGE;
+use crate::common::CommandResult;
+use crate::shared;
+use std::fs;
+use tempfile::TempDir;
+
+tests![a_restart_repeats_no_service_of_another_profile,];
+
+struct Project {
+    name: &'static str,
+    directory: TempDir,
+}
+
+impl Project {
+    fn new(name: &'static str, services: &[(&str, &str)]) -> Project {
+        let directory = tempfile::tempdir().expect("temporary directory");
+        let project = Project { name, directory };
+        project.write(services);
+        project
+    }
+
+    /// Each service has a name, and keys in YAML's flow style that override those of a sleeping container.
+    fn write(&self, services: &[(&str, &str)]) {
+        let mut lines = vec![
+            format!("name: {}", self.name),
+            format!(
+                "x-base: &base {{image: '{IMAGE}', command: sleep 3600, stop_grace_period: 1s}}"
+            ),
+            "volumes: {old: {}, new: {}}\nservices:".to_owned(),
+        ];
+        for (name, keys) in services {
+            lines.push(format!("  {name}: {{<<: *base, {keys}}}"));
+        }
+        fs::write(self.directory.path().join("compose.yaml"), lines.join("\n"))
+            .expect("Compose file");
+    }
+
+    fn run(&self, line: &str) -> CommandResult {
+        let file = format!("--file={}/compose.yaml", self.directory.path().display());
+        let words = ["compose", &file].into_iter().chain(line.split(' '));
+        shared().coracle(&words.collect::<Vec<_>>())
+    }
+
+    fn pod_of(&self, service: &str) -> String {
+        self.run(&format!("ps -aq {service}")).must().stdout
+    }
+
+    fn remove(self) {
+        self.run("--profile * down -v --binds").must();
+    }
+}
+
+fn a_restart_repeats_no_service_of_another_profile() {
+    let services = [
+        ("app", ""),
+        ("restore", "profiles: [tools], command: 'true'"),
+    ];
+    let project = Project::new("compose-profiles", &services);
+    project.run("up -d app restore").must();
+    let (app, restore) = (project.pod_of("app"), project.pod_of("restore"));
+
+    project.run("restart").must();
+    assert_ne!(project.pod_of("app"), app);
+    assert_eq!(project.pod_of("restore"), restore);
+
+    project.run("--profile tools restart").must();
+    assert_ne!(project.pod_of("restore"), restore);
+    project.remove();
+}
