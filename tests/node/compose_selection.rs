@@ -6,7 +6,10 @@ use crate::shared;
 use std::fs;
 use tempfile::TempDir;
 
-tests![a_restart_repeats_no_service_of_another_profile,];
+tests![
+    a_restart_repeats_no_service_of_another_profile,
+    a_volume_that_has_left_the_file_is_not_deleted,
+];
 
 struct Project {
     name: &'static str,
@@ -67,5 +70,25 @@ fn a_restart_repeats_no_service_of_another_profile() {
 
     project.run("--profile tools restart").must();
     assert_ne!(project.pod_of("restore"), restore);
+    project.remove();
+}
+
+fn a_volume_that_has_left_the_file_is_not_deleted() {
+    let project = Project::new(
+        "compose-renamed",
+        &[("app", "volumes: [old:/old, new:/new]")],
+    );
+    project.run("up -d").must();
+    project.run("exec app touch /old/a /new/b").must();
+
+    project.write(&[("app", "volumes: [new:/new]")]);
+    project.run("down -v").must_say("volumes/old/a");
+
+    project.write(&[("app", "volumes: [old:/old, new:/new]")]);
+    project.run("up -d").must();
+    assert_eq!(
+        project.run("exec app find /old /new -type f").must().stdout,
+        "/old/a\n"
+    );
     project.remove();
 }

@@ -34,7 +34,15 @@ pub fn object_name(service: &str) -> String {
     format!("{name}-{}", hash(service.as_bytes(), HASH_DIGITS))
 }
 
-/// `volume` is a key of the top-level `volumes`, or its `name` if the file sets one.
+/// A key of the top-level `volumes`, or its `name` if the file sets one. `None`: that is no name of a directory.
+pub fn volume_name<'a>(project: &str, docker_name: &'a str) -> Option<&'a str> {
+    let name = docker_name
+        .strip_prefix(&format!("{project}_"))
+        .unwrap_or(docker_name);
+    (!matches!(name, "" | "." | "..") && !name.contains('/')).then_some(name)
+}
+
+/// For a [`volume_name`].
 pub fn volume_path(volume: &str) -> String {
     format!("volumes/{volume}")
 }

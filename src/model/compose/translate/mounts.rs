@@ -279,14 +279,14 @@ fn named_volume<'a>(volume: &Setting<'a>, options: &TranslateOptions) -> Source<
 
     // As under Docker, the data follows the name when the key changes.
     let docker_name = volume.get("name").text();
-    let prefix = format!("{}_", volume.project().name);
-    let name = docker_name.strip_prefix(&prefix).unwrap_or(docker_name);
-    if matches!(name, "" | "." | "..") || name.contains('/') {
+    let project = &volume.project().name;
+    let name = names::volume_name(project, docker_name).unwrap_or_default();
+    if name.is_empty() {
         volume.refuse(format!(
             "{docker_name:?} is not the name of a volume; use a bind for a path"
         ));
     } else if volume.definition("volumes", docker_name).get("name").text()
-        == format!("{prefix}{docker_name}")
+        == format!("{project}_{docker_name}")
     {
         volume
             .get("name")

@@ -72,7 +72,7 @@ pub fn main(arguments: &[String]) -> ExitCode {
             .map(drop)
             .map_err(|error| error.to_string()),
         [PREPARE_CLAIM] => answer_claim_request().map_err(|error| error.to_string()),
-        [down::DELETE_VOLUMES, root] => down::delete_volumes(Path::new(root))
+        [down::DELETE_VOLUMES, root, paths @ ..] => down::delete_volumes(Path::new(root), paths)
             .map(|remainder| print!("{}", serde_json::json!(remainder)))
             .map_err(|error| error.to_string()),
         [import::WAIT, root] => import::wait(Path::new(root)).map_err(|error| error.to_string()),

@@ -1,21 +1,22 @@
 //! `coracle compose down`: removes services, and with `--volumes` the project's volumes.
 
 use super::containers::Workload;
-use super::context::{Context, is_declared, is_enabled};
+use super::context::{Context, is_declared, is_enabled, names_in};
 use super::deployed::{Deployed, name_of};
 use super::{import, lifecycle};
 use crate::admin::volume::job::{CLAIM, POD, POLL, VOLUME, is_terminating};
 use crate::admin::volume::search::ReadyNodes;
 use crate::admin::why::collections;
 use anyhow::{Context as _, bail, ensure};
+use coracle_compose::Project;
 use coracle_compose::files::clean;
-use coracle_compose::names::relative_source;
+use coracle_compose::names::{anonymous_directory, relative_source, volume_name, volume_path};
 use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::items;
 use coracle_kubectl::discovery::Discovery;
-use coracle_kubelet::compose_claim::down::{DELETE_VOLUMES, Remainder};
-use coracle_object::json_fields::{list, text};
+use coracle_kubelet::compose_claim::down::{ALL_VOLUMES, DELETE_VOLUMES, Remainder};
+use coracle_object::json_fields::{Fields, list, text};
 use coracle_records::compose;
 use http::Method;
 use serde_json::json;
@@ -30,7 +31,7 @@ pub struct DownArgs {
     /// Default: all services.
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
-    /// Delete the volumes, with and without a name. The claim goes too, unless its binds have data.
+    /// Delete the file's volumes, with and without a name. The claim goes too, unless it has other data.
     #[arg(short, long)]
     volumes: bool,
     /// With --volumes, delete the whole claim, so also the data of binds such as `./data`.
@@ -97,10 +98,10 @@ pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
     }
 
     if to_search.is_some()
-        && let Some(file) = delete_volumes(&deployed).await?
+        && let Some(file) = delete_volumes(&deployed, &removed).await?
     {
         println!(
-            "Deleted the volumes. The data of binds, such as {file:?}, stays in claim {}/{} for the next `up`; {DELETE_ALL}.",
+            "Deleted the volumes. Other data, such as {file:?}, stays in claim {}/{} for the next `up`; {DELETE_ALL}.",
             deployed.session.namespace,
             compose::CLAIM
         );
@@ -156,8 +157,16 @@ async fn ensure_no_other_user(deployed: &Deployed) -> Result<(), anyhow::Error> 
 }
 
 /// Returns a file that may exist only in the claim.
-async fn delete_volumes(deployed: &Deployed) -> Result<Option<String>, anyhow::Error> {
-    let step = [DELETE_VOLUMES, import::MOUNT_PATH];
+async fn delete_volumes(
+    deployed: &Deployed,
+    removed: &[&Workload],
+) -> Result<Option<String>, anyhow::Error> {
+    let paths = match &deployed.file {
+        Some(project) => volume_paths(project, removed),
+        None => ALL_VOLUMES.map(str::to_owned).into(),
+    };
+    let mut step = vec![DELETE_VOLUMES, import::MOUNT_PATH];
+    step.extend(paths.iter().map(String::as_str));
     let answer = import::run_step(deployed, None, &step, None).await;
     let remainder = answer
         .and_then(|answer| Ok(serde_json::from_str::<Remainder>(&answer)?))
@@ -168,6 +177,30 @@ async fn delete_volumes(deployed: &Deployed) -> Result<Option<String>, anyhow::E
         Remainder::Copies(paths) => paths.into_iter().find(|path| !has_source(deployed, path)),
     };
     Ok(path.map(|path| relative_source(&path).unwrap_or(path)))
+}
+
+/// As under Docker, a volume stays if it is external, has left the file, or belongs to another profile.
+fn volume_paths(project: &Project, removed: &[&Workload]) -> Vec<String> {
+    let mut services = names_in(project, "services");
+    services.extend(
+        removed
+            .iter()
+            .copied()
+            .flat_map(Workload::services)
+            .cloned(),
+    );
+    let mut paths: Vec<String> = services
+        .iter()
+        .map(|service| anonymous_directory(service))
+        .collect();
+
+    for key in names_in(project, "volumes") {
+        let volume = project.model.field(["volumes", &key]);
+        if volume.field("external") != true {
+            paths.extend(volume_name(&project.name, text(volume, "/name")).map(volume_path));
+        }
+    }
+    paths
 }
 
 fn has_source(deployed: &Deployed, claim_path: &str) -> bool {

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::Path;
 
-/// The helper's step; after it comes the claim's directory. It prints a [`Remainder`] as JSON.
+/// The helper's step; after it come the claim's directory and the volumes' paths in it. It prints a [`Remainder`] as JSON.
 pub const DELETE_VOLUMES: &str = "delete-volumes";
 /// The claim's directories for volumes with and without a name.
-const VOLUMES: [&str; 2] = ["volumes", "anonymous"];
+pub const ALL_VOLUMES: [&str; 2] = ["volumes", "anonymous"];
 
-/// What the claim has besides its volumes, as paths in the claim.
+/// What the claim has besides those volumes, as paths in the claim.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Remainder {
@@ -23,15 +23,18 @@ pub enum Remainder {
     Copies(Vec<String>),
 }
 
-pub(crate) fn delete_volumes(root: &Path) -> Result<Remainder, Error> {
+pub(crate) fn delete_volumes(root: &Path, paths: &[&str]) -> Result<Remainder, Error> {
     let claim = Claim::lock(root)?;
 
     // A removal has many steps, and no service may find a part of a volume.
     let staged = claim.stage()?;
-    for name in VOLUMES {
-        let volumes = root.join(name);
-        if_found(fs::rename(&volumes, staged.with_file_name(name)))
-            .map_err(disk("remove", &volumes))?;
+    for (index, path) in paths.iter().enumerate() {
+        let volumes = claim.locate(Path::new(path))?;
+        if_found(fs::rename(
+            &volumes,
+            staged.with_file_name(index.to_string()),
+        ))
+        .map_err(disk("remove", &volumes))?;
     }
     claim.sync()?;
     claim.discard_staged()?;
