@@ -9,6 +9,7 @@ use tempfile::TempDir;
 tests![
     a_restart_repeats_no_service_of_another_profile,
     a_volume_that_has_left_the_file_is_not_deleted,
+    up_removes_only_services_that_are_left_out,
 ];
 
 struct Project {
@@ -90,5 +91,18 @@ fn a_volume_that_has_left_the_file_is_not_deleted() {
         project.run("exec app find /old /new -type f").must().stdout,
         "/old/a\n"
     );
+    project.remove();
+}
+
+fn up_removes_only_services_that_are_left_out() {
+    let guest = ("guest", "profiles: [more], network_mode: service:app");
+    let project = Project::new("compose-without", &[("app", ""), ("admin", ""), guest]);
+    project.run("--profile more up -d").must();
+
+    project.run("up -d").must_fail_with("guest shares its pod");
+    project
+        .run("--profile more up -d --without admin --without guest")
+        .must();
+    assert_eq!(project.run("ps -a --services").must().stdout, "app\n");
     project.remove();
 }

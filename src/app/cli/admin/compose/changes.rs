@@ -3,6 +3,7 @@
 use super::containers::Workload;
 use super::context::is_declared;
 use super::deployed::{label, name_of};
+use anyhow::ensure;
 use coracle_compose::Project;
 use coracle_compose::translate::Translation;
 use coracle_object::json_fields::{FieldsMut, text};
@@ -16,7 +17,7 @@ pub struct Changes<'a> {
     pub objects: Vec<Value>,
     /// The Deployments among them.
     pub wanted: Vec<Workload>,
-    /// Their services have moved into the pod of another.
+    /// Their services are left out, or have moved into the pod of another.
     pub replaced: Vec<&'a Workload>,
     /// Their services are no longer in the file.
     pub orphans: Vec<&'a Workload>,
@@ -38,7 +39,16 @@ impl<'a> Changes<'a> {
                 .services()
                 .any(|service| selected.contains(service))
         }) {
-            names.extend(workload.services().filter_map(deployment_of));
+            for service in workload.services() {
+                ensure!(
+                    deployment_of(service).is_some()
+                        || selected.contains(service)
+                        || !is_declared(project, service),
+                    "service {service} shares its pod and would be removed: name it or its profile too, \
+                     and add `--without {service}` if it should go"
+                );
+                names.extend(deployment_of(service));
+            }
         }
         names.sort_unstable();
         names.dedup();
@@ -77,8 +87,10 @@ impl<'a> Changes<'a> {
         let replaced = others().filter(|workload| {
             workload
                 .services()
-                .filter_map(deployment_of)
-                .any(|name| names.contains(&name))
+                .any(|service| match deployment_of(service) {
+                    Some(name) => names.contains(&name),
+                    None => selected.contains(service),
+                })
         });
         let orphans = others().filter(|workload| {
             !workload
