@@ -125,6 +125,9 @@ fn a_project_fails_over_unless_it_has_data_on_the_host() {
         volumes.matches(" 2/2 ").count() == 2
     }));
 
+    let only_db = format!("up --dry-run --node {} db", second.name);
+    shop.compose(&only_db).must_fail_with("without service");
+
     // The tag moves, and the board dies.
     import(server, second, "the new image");
     lab.plug(1, false);

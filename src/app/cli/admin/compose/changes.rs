@@ -106,6 +106,26 @@ impl<'a> Changes<'a> {
         })
     }
 
+    /// All pods of a project need the same node, so those that stay would keep the changed ones from starting.
+    pub fn check_move(&self, live: &[Workload], node: &str) -> Result<(), anyhow::Error> {
+        let removed = self.replaced.iter().chain(&self.orphans);
+        let mut changed: Vec<&str> = removed.map(|workload| workload.name()).collect();
+        changed.extend(&self.names);
+
+        let is_here = |pod: &Value| ["", node].contains(&text(pod, "/spec/nodeName"));
+        for workload in live
+            .iter()
+            .filter(|workload| !changed.contains(&workload.name()))
+        {
+            ensure!(
+                workload.pods.iter().all(is_here),
+                "the project would move to node {node} without service {}: name that too, stop it, or use --node",
+                workload.title()
+            );
+        }
+        Ok(())
+    }
+
     /// Whether a live object is left over. `is_whole`: no other services are deployed, which may need shared objects.
     pub fn is_unused(&self, kind: &str, live: &Value, is_whole: bool) -> bool {
         let is_in_scope = is_whole || self.names.contains(&label(live, SERVICE));

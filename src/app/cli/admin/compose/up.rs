@@ -98,6 +98,9 @@ pub async fn run(args: &UpArgs, context: &Context) -> Outcome {
             );
         }
     }
+    if let Some(node) = &plan.translation.node {
+        changes.check_move(&live, node)?;
+    }
 
     let updated = plan.dry_run(&changes.objects).await?;
     let up = Up {
