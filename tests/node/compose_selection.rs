@@ -10,6 +10,7 @@ tests![
     a_restart_repeats_no_service_of_another_profile,
     a_volume_that_has_left_the_file_is_not_deleted,
     up_removes_only_services_that_are_left_out,
+    an_import_needs_a_service_that_mounts_it,
 ];
 
 struct Project {
@@ -104,5 +105,19 @@ fn up_removes_only_services_that_are_left_out() {
         .run("--profile more up -d --without admin --without guest")
         .must();
     assert_eq!(project.run("ps -a --services").must().stdout, "app\n");
+    project.remove();
+}
+
+fn an_import_needs_a_service_that_mounts_it() {
+    let project = Project::new(
+        "compose-unmounted",
+        &[("app", "volumes: [./page:/page:ro]")],
+    );
+    let page = project.directory.path().join("page");
+    fs::write(&page, "text").expect("file");
+
+    let import = format!("import {} ./page", page.display());
+    project.run(&import).must_fail_with("no service mounts");
+    project.run(&format!("{import} --claim-path ./page")).must();
     project.remove();
 }

@@ -139,7 +139,7 @@ pub fn is_deployment(object: &Value) -> bool {
     text(object, "/kind") == "Deployment"
 }
 
-fn workloads(objects: &[Value]) -> Result<Vec<Workload>, anyhow::Error> {
+pub fn workloads(objects: &[Value]) -> Result<Vec<Workload>, anyhow::Error> {
     let deployments = objects.iter().filter(|object| is_deployment(object));
     deployments
         .map(|deployment| Workload::new(deployment.clone(), &[]))

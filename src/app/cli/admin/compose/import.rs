@@ -1,5 +1,6 @@
 //! `coracle compose import`: copies local data into the project's claim, through a Job with the built-in image.
 
+use super::changes::workloads;
 use super::context::{Context, is_enabled, names_in};
 use super::deployed::{Deployed, label, name_of};
 use super::options::{Remembered, TranslateArgs};
@@ -56,6 +57,11 @@ pub async fn run(args: &ImportArgs, context: &Context) -> Outcome {
     let services = names_in(&project, "services");
     let plan = Plan::for_project(context, project, &services, &args.translate).await?;
     let path = claim_path(&plan, args)?;
+    ensure!(
+        !names::is_bind_path(&path) || is_mounted(&plan, Path::new(&path))?,
+        "no service mounts {0} from the project's claim: add `--claim-path {0}`",
+        args.target
+    );
     ensure_stopped(&plan.deployed).await?;
     let tree = Tree::scan(&args.source)?;
 
@@ -174,6 +180,17 @@ fn claim_path(plan: &Plan, args: &ImportArgs) -> Result<String, anyhow::Error> {
         &names::anonymous_directory(service),
         &path,
     ))
+}
+
+/// A small bind that no service can write to is mounted from a Secret.
+fn is_mounted(plan: &Plan, path: &Path) -> Result<bool, anyhow::Error> {
+    Ok(workloads(&plan.translation.objects)?
+        .iter()
+        .flat_map(|workload| &workload.containers)
+        .flat_map(|container| list(&container.spec, "/volumeMounts"))
+        .filter(|mount| text(mount, "/name") == CLAIM)
+        .map(|mount| Path::new(text(mount, "/subPath")))
+        .any(|mounted| mounted.starts_with(path) || path.starts_with(mounted)))
 }
 
 /// The place in the claim of `wanted`, if that is the bind's source, or lies below or above it.
