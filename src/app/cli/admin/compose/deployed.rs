@@ -14,7 +14,7 @@ use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_manifests::manifest::RELEASE;
 use coracle_manifests::objects::ORIGIN;
-use coracle_object::json_fields::{Fields, text};
+use coracle_object::json_fields::{Fields, list, text};
 use coracle_records::compose::{CLAIM, PROJECT};
 use coracle_records::compose_state::{ProjectRecord, RECORD};
 use http::Method;
@@ -178,6 +178,17 @@ impl Deployed {
         Ok(all
             .filter(|container| is_selected(services, &container.service))
             .collect())
+    }
+
+    /// The pods that have the claim and have not ended, also foreign ones.
+    pub async fn claim_users(&self) -> Result<Vec<Value>, ClientError> {
+        let is_claim = |volume: &Value| text(volume, "/persistentVolumeClaim/claimName") == CLAIM;
+        let mut pods = self.objects().list(POD, "").await?;
+        pods.retain(|pod| {
+            list(pod, "/spec/volumes").iter().any(is_claim)
+                && !matches!(text(pod, "/status/phase"), "Succeeded" | "Failed")
+        });
+        Ok(pods)
     }
 
     /// Refuses a foreign namespace, and a project that something else manages.

@@ -4,7 +4,7 @@ use super::containers::Workload;
 use super::context::{Context, is_declared, is_enabled, names_in};
 use super::deployed::{Deployed, name_of};
 use super::{import, lifecycle};
-use crate::admin::volume::job::{CLAIM, POD, POLL, VOLUME, is_terminating};
+use crate::admin::volume::job::{CLAIM, POLL, VOLUME, is_terminating};
 use crate::admin::volume::search::ReadyNodes;
 use crate::admin::why::collections;
 use anyhow::{Context as _, bail, ensure};
@@ -142,13 +142,9 @@ fn reason_to_keep(
 
 /// The claim would be deleted at some later time, when that pod ends.
 async fn ensure_no_other_user(deployed: &Deployed) -> Result<(), anyhow::Error> {
-    for pod in deployed.objects().list(POD, "").await? {
-        let has_ended = matches!(text(&pod, "/status/phase"), "Succeeded" | "Failed");
-        let uses_claim = list(&pod, "/spec/volumes")
-            .iter()
-            .any(|volume| text(volume, "/persistentVolumeClaim/claimName") == compose::CLAIM);
+    for pod in deployed.claim_users().await? {
         ensure!(
-            !uses_claim || has_ended || deployed.owns(&pod),
+            deployed.owns(&pod),
             "pod {} uses the project's data: wait for it or delete it",
             name_of(&pod)
         );

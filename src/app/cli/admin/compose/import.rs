@@ -5,7 +5,7 @@ use super::context::{Context, is_enabled, names_in};
 use super::deployed::{Deployed, label, name_of};
 use super::options::{Remembered, TranslateArgs};
 use super::plan::Plan;
-use crate::admin::volume::job::{DEPLOYMENT, JOB, POD};
+use crate::admin::volume::job::{DEPLOYMENT, JOB};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use coracle_compose::files::clean;
 use coracle_compose::names;
@@ -218,13 +218,9 @@ async fn ensure_stopped(deployed: &Deployed) -> Result<(), anyhow::Error> {
         deployed.name
     );
 
-    for pod in deployed.objects().list(POD, "").await? {
-        let mut volumes = list(&pod, "/spec/volumes").iter();
-        let has_claim =
-            volumes.any(|volume| text(volume, "/persistentVolumeClaim/claimName") == CLAIM);
-        let has_ended = matches!(text(&pod, "/status/phase"), "Succeeded" | "Failed");
+    for pod in deployed.claim_users().await? {
         ensure!(
-            !has_claim || has_ended || label(&pod, "app") == NAME,
+            label(&pod, "app") == NAME,
             "pod {} still uses the project's claim: try again when it has ended",
             name_of(&pod)
         );
