@@ -31,7 +31,7 @@ pub trait Files {
     /// Reads a regular file. Fails with `FileTooLarge` if it has more than `limit` bytes.
     fn read(&self, path: &Path, limit: u64) -> io::Result<Vec<u8>>;
 
-    /// Returns `None` if the path does not exist.
+    /// Returns `None` if the path does not exist. A broken link is an error.
     fn metadata(&self, path: &Path) -> io::Result<Option<Metadata>>;
 
     /// Returns the full paths of a directory's entries, sorted.
@@ -53,7 +53,19 @@ impl Files for Disk {
 
     fn metadata(&self, path: &Path) -> io::Result<Option<Metadata>> {
         let metadata = match fs::metadata(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // The link may lead to a disk that is not mounted.
+                return match path
+                    .ancestors()
+                    .find(|path| path.is_symlink() && !path.exists())
+                {
+                    Some(link) => Err(io::Error::other(format!(
+                        "{} is a broken link",
+                        link.display()
+                    ))),
+                    None => Ok(None),
+                };
+            }
             other => other?,
         };
         let kind = if metadata.is_file() {

@@ -1,7 +1,7 @@
 //! Which files, name and services make up a project.
 
 use super::*;
-use crate::{Disk, ErrorKind};
+use crate::{Disk, ErrorKind, Files};
 
 #[test]
 fn files_are_found_above_by_variable_or_on_standard_input() {
@@ -134,4 +134,18 @@ fn a_file_saved_by_powershell_loads_from_the_disk() {
         ..options()
     };
     assert_eq!(web(&load(&options, &Disk).unwrap())["user"], "Zoë");
+}
+
+#[test]
+fn a_broken_link_is_not_a_missing_path() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    std::os::unix::fs::symlink("disk", path("data")).unwrap();
+
+    for name in ["data", "data/db"] {
+        let error = Disk.metadata(&path(name)).unwrap_err();
+        assert!(error.to_string().ends_with("data is a broken link"));
+    }
+    std::fs::create_dir(path("disk")).unwrap();
+    assert_eq!(Disk.metadata(&path("data/db")).unwrap(), None);
 }
