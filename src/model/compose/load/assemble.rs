@@ -12,6 +12,7 @@ use crate::Error;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::rc::Rc;
 
 /// Merges documents in order. `including` has the files whose `include` led here. Returns `None` without documents.
 pub fn assemble(
@@ -141,11 +142,15 @@ fn keep_secret_variables(project: &Node, scope: &Scope) {
     }
 }
 
+/// The files that `extends` has read, by their paths. Many services often extend the same one.
+type Bases = BTreeMap<String, Rc<Node>>;
+
 fn apply_extends(document: &mut Node, scope: &Scope) -> Result<(), Error> {
     let mut extended = BTreeMap::new();
+    let mut bases = Bases::new();
     for (name, service) in document.get("services").into_iter().flat_map(Node::entries) {
         if service.get("extends").is_some() {
-            let result = extend(document, name, scope, &mut Vec::new());
+            let result = extend(document, name, scope, &mut Vec::new(), &mut bases);
             extended.insert(
                 name.clone(),
                 result.map_err(|error| error.at(&service.location))?,
@@ -165,6 +170,7 @@ fn extend(
     name: &str,
     scope: &Scope,
     chain: &mut Vec<String>,
+    bases: &mut Bases,
 ) -> Result<Node, Error> {
     let file = document.location.file.display();
     let link = format!("{name} in {file}");
@@ -187,9 +193,9 @@ fn extend(
     let key = format!("services.{name}.extends");
     let target = decode(&reference, EXTENDS).map_err(|error| error.below(&key))?;
     let base = match target.text("file") {
-        "" => extend(document, target.text("service"), scope, chain),
-        file => read_base(Path::new(file), scope)
-            .and_then(|other| extend(&other, target.text("service"), scope, chain)),
+        "" => extend(document, target.text("service"), scope, chain, bases),
+        file => read_base(file, scope, bases)
+            .and_then(|other| extend(&other, target.text("service"), scope, chain, bases)),
     };
     let mut base = base.map_err(|error| blame(error, &reference, &key))?;
 
@@ -201,7 +207,12 @@ fn extend(
 }
 
 /// Reads the file of an `extends`. Its paths are relative to itself.
-fn read_base(path: &Path, scope: &Scope) -> Result<Node, Error> {
+fn read_base(file: &str, scope: &Scope, bases: &mut Bases) -> Result<Rc<Node>, Error> {
+    if let Some(known) = bases.get(file) {
+        return Ok(known.clone());
+    }
+
+    let path = Path::new(file);
     let scope = Scope {
         directory: path.parent().unwrap_or(path),
         ..*scope
@@ -212,5 +223,7 @@ fn read_base(path: &Path, scope: &Scope) -> Result<Node, Error> {
         apply_tags(&mut merged);
         merge(&mut merged, document, PROJECT);
     }
+    let merged = Rc::new(merged);
+    bases.insert(file.to_owned(), merged.clone());
     Ok(merged)
 }

@@ -149,3 +149,16 @@ fn a_broken_link_is_not_a_missing_path() {
     std::fs::create_dir(path("disk")).unwrap();
     assert_eq!(Disk.metadata(&path("data/db")).unwrap(), None);
 }
+
+#[test]
+fn many_services_can_extend_one_file() {
+    let file = |keys: &str| {
+        let services = (0..200).map(|number| format!("s{number}: {{{keys}}}"));
+        format!("services: {{{}}}", services.collect::<Vec<_>>().join(", "))
+    };
+    let base = file("image: a, volumes: [./a:/a, ./b:/b]");
+    let main = file("extends: {file: base.yaml, service: s0}");
+
+    let project = load_with(&options(), &[("compose.yaml", &main), ("base.yaml", &base)]).unwrap();
+    assert_eq!(project.model["services"]["s199"]["image"], "a");
+}
