@@ -22,11 +22,9 @@ pub struct Location {
 pub enum ErrorKind {
     /// No file was named, and none has a default name.
     NoComposeFile,
-    /// A file could not be read.
-    Unreadable,
     /// The project exceeds a limit.
     TooLarge,
-    /// The files or options are wrong.
+    /// The files or options are wrong or unreadable.
     Invalid,
 }
 

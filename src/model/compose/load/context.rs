@@ -1,13 +1,13 @@
-//! The state of one load: the files read, the warnings, and the use of each limit.
+//! The state of one load: the warnings and the use of each limit.
 
 use super::LoadOptions;
 use super::node::Node;
 use crate::{Error, ErrorKind, FileKind, Files, Location};
 use coracle_object::text;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Largest Compose or environment file.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -25,7 +25,6 @@ pub type Variables = BTreeMap<String, String>;
 pub struct Context<'a> {
     pub options: &'a LoadOptions,
     files: &'a dyn Files,
-    pub paths_read: RefCell<BTreeSet<PathBuf>>,
     /// By their messages, so that each is given once.
     pub warnings: RefCell<BTreeMap<String, Location>>,
     /// The variables that included projects give to their secrets and configs.
@@ -47,7 +46,6 @@ impl<'a> Context<'a> {
         Context {
             options,
             files,
-            paths_read: RefCell::default(),
             warnings: RefCell::default(),
             included_variables: RefCell::default(),
             bytes: Cell::new(0),
@@ -113,7 +111,6 @@ impl<'a> Context<'a> {
         let content = if path == Path::new(STANDARD_INPUT) {
             crate::files::read_limited(self.options.standard_input.as_slice(), FILE_BYTES_MAX)
         } else {
-            self.paths_read.borrow_mut().insert(path.to_owned());
             self.files.read(path, FILE_BYTES_MAX)
         };
         let content = content.map_err(|error| unreadable(path, &error))?;
@@ -142,7 +139,7 @@ pub fn too_large(message: String) -> Error {
 fn unreadable(path: &Path, error: &io::Error) -> Error {
     let kind = match error.kind() {
         io::ErrorKind::FileTooLarge => ErrorKind::TooLarge,
-        _ => ErrorKind::Unreadable,
+        _ => ErrorKind::Invalid,
     };
     Error::new(format!("cannot read {}: {error}", path.display())).of_kind(kind)
 }

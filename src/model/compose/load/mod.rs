@@ -107,7 +107,6 @@ fn load_project(context: &Context) -> Result<Project, Error> {
         model,
         disabled_services,
         environment,
-        files: context.paths_read.take().into_iter().collect(),
         warnings: warnings
             .map(|(message, location)| Error::new(message).at(&location))
             .collect(),

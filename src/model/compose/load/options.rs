@@ -28,8 +28,6 @@ pub struct LoadOptions {
     pub profiles: Vec<String>,
     /// Selects these services and their dependencies, whatever their profiles. Without any, all enabled services.
     pub services: Vec<String>,
-    /// `--no-deps`: leaves out the dependencies of `services`.
-    pub no_dependencies: bool,
     /// The process's environment. `HOME` is also the value of `~`.
     pub environment: BTreeMap<String, String>,
     /// Variables whose values are known only later, each with the text that stands for it until then. They override

@@ -21,8 +21,6 @@ pub struct Project {
     pub disabled_services: BTreeMap<String, Value>,
     /// The variables of the process and the `.env` files.
     pub environment: BTreeMap<String, String>,
-    /// Every file that was read.
-    pub files: Vec<PathBuf>,
     pub warnings: Vec<Error>,
     /// The merged files, which know where each value was written.
     pub(super) source: Node,

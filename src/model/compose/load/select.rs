@@ -45,7 +45,6 @@ pub fn apply_names(model: &mut Value, options: &LoadOptions) -> Services {
     while let Some(name) = pending.pop() {
         if let Some(service) = model.field("services").get(name)
             && selected.insert(name.to_owned())
-            && !options.no_dependencies
         {
             pending.extend(references(service, "depends_on"));
         }

@@ -147,14 +147,6 @@ pub fn translate(
     })
 }
 
-/// Only the project's Namespace and claim.
-pub fn foundation(project: &Project, options: &TranslateOptions) -> Result<Vec<Value>, Refusals> {
-    let report = Report::new(project);
-    let root = report.root();
-    let objects = namespace_and_claim(&root, &read_options(&root, options));
-    report.finish().map(|_| objects)
-}
-
 /// The mounts that have a place in the claim. Reads no files.
 pub fn storage(project: &Project, options: &TranslateOptions) -> Result<Vec<Storage>, Refusals> {
     let report = Report::new(project);

@@ -97,18 +97,16 @@ fn profiles_and_names_select_services_and_their_volumes() {
     let words =
         |text: &str| -> Vec<String> { text.split_whitespace().map(str::to_owned).collect() };
 
-    for (profiles, services, no_dependencies, expected) in [
-        ("", "", false, "db web"),
-        ("debug", "", false, "db tool web"),
-        ("*", "", false, "db tool web"),
-        ("", "tool", false, "tool"),
-        ("debug", "web", false, "db web"),
-        ("", "web", true, "web"),
+    for (profiles, services, expected) in [
+        ("", "", "db web"),
+        ("debug", "", "db tool web"),
+        ("*", "", "db tool web"),
+        ("", "tool", "tool"),
+        ("debug", "web", "db web"),
     ] {
         let options = LoadOptions {
             profiles: words(profiles),
             services: words(services),
-            no_dependencies,
             ..options()
         };
         let project = load_with(&options, &[("compose.yaml", file)]).unwrap();
