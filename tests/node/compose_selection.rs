@@ -11,6 +11,7 @@ tests![
     a_volume_that_has_left_the_file_is_not_deleted,
     up_removes_only_services_that_are_left_out,
     an_import_needs_a_service_that_mounts_it,
+    the_flag_pull_replaces_no_container,
 ];
 
 struct Project {
@@ -119,5 +120,19 @@ fn an_import_needs_a_service_that_mounts_it() {
     let import = format!("import {} ./page", page.display());
     project.run(&import).must_fail_with("no service mounts");
     project.run(&format!("{import} --claim-path ./page")).must();
+    project.remove();
+}
+
+fn the_flag_pull_replaces_no_container() {
+    let absent = ("absent", "image: test.local/absent");
+    let project = Project::new("compose-pull", &[("app", ""), absent]);
+    project.run("up -d app").must();
+    let pod = project.pod_of("app");
+
+    project.run("up -d --pull never app").must();
+    assert_eq!(project.pod_of("app"), pod);
+    project
+        .run("up -d --pull never")
+        .must_fail_with("has no image test.local/absent");
     project.remove();
 }

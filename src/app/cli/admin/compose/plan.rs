@@ -27,7 +27,7 @@ pub struct Plan {
     pub project: Project,
     pub deployed: Deployed,
     pub translation: Translation,
-    pub default_node: Option<String>,
+    default_node: Option<String>,
     /// The size of the replicated volume that the local claim must get first.
     pub conversion: Option<String>,
     flags: Remembered,
@@ -82,6 +82,14 @@ impl Plan {
         }
         plan.check_node(data_node).await?;
         Ok(plan)
+    }
+
+    /// The node that the project must run on, or else the default one.
+    pub fn node(&self) -> Option<&str> {
+        self.translation
+            .node
+            .as_deref()
+            .or(self.default_node.as_deref())
     }
 
     async fn check_node(&self, data_node: Option<String>) -> Result<(), anyhow::Error> {

@@ -29,26 +29,42 @@ pub async fn prefetch(
         }
 
         let node = text(&old.pod, "/spec/nodeName");
-        let path = image::path(node);
-        let key = Reference::parse(reference)?.store_key();
-        let is_named = |image: &Image| {
-            image.id == reference || image.tags.contains(&key) || image.digests.contains(&key)
-        };
-        if image::fetch_all(session, &path).await?.iter().any(is_named) {
-            continue;
+        if text(&new.spec, "/imagePullPolicy") == "Never" {
+            ensure_image(session, node, reference).await?;
+        } else if !has_image(session, node, reference).await? {
+            let path = image::path(node);
+            let pulled =
+                image::pull_one(session, &path, reference, image::Purpose::Fetch, None).await;
+            pulled.with_context(|| {
+                format!(
+                    "nothing was changed, because the new image of {} cannot be pulled",
+                    new.service
+                )
+            })?;
         }
-
-        ensure!(
-            text(&new.spec, "/imagePullPolicy") != "Never",
-            "node {node} has no image {reference}: run `coracle image import --node {node} ARCHIVE`"
-        );
-        let pulled = image::pull_one(session, &path, reference, image::Purpose::Fetch, None).await;
-        pulled.with_context(|| {
-            format!(
-                "nothing was changed, because the new image of {} cannot be pulled",
-                new.service
-            )
-        })?;
     }
     Ok(())
+}
+
+pub async fn ensure_image(
+    session: &Session,
+    node: &str,
+    reference: &str,
+) -> Result<(), anyhow::Error> {
+    ensure!(
+        has_image(session, node, reference).await?,
+        "node {node} has no image {reference}: run `coracle image import --node {node} ARCHIVE`"
+    );
+    Ok(())
+}
+
+async fn has_image(session: &Session, node: &str, reference: &str) -> Result<bool, anyhow::Error> {
+    let key = Reference::parse(reference)?.store_key();
+    let is_named = |image: &Image| {
+        image.id == reference || image.tags.contains(&key) || image.digests.contains(&key)
+    };
+    Ok(image::fetch_all(session, &image::path(node))
+        .await?
+        .iter()
+        .any(is_named))
 }

@@ -110,7 +110,7 @@ fn has_other_image(pod: &Value, container: &str, image: &Image) -> bool {
 }
 
 /// The ready node on which the project will most probably run. Another one could fetch the images by their digests.
-async fn project_node(
+pub async fn project_node(
     session: &Session,
     deployments: &[Value],
     default_node: Option<&str>,

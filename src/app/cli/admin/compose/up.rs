@@ -7,7 +7,7 @@ use super::deployed::{is_selected, name_of};
 use super::logs::{LogsArgs, PrefixArgs};
 use super::options::TranslateArgs;
 use super::plan::Plan;
-use super::prefetch::prefetch;
+use super::prefetch::{ensure_image, prefetch};
 use super::refused_flags::RefusedFlags;
 use super::wait::{self, Goal};
 use super::{lifecycle, moved_mounts, ports, pull};
@@ -18,7 +18,7 @@ use coracle_compose::Project;
 use coracle_compose::existing::holds_data;
 use coracle_kubectl::Outcome;
 use coracle_object::clock;
-use coracle_object::json_fields::{Fields, FieldsMut};
+use coracle_object::json_fields::{Fields, FieldsMut, text};
 use jiff::Timestamp;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -110,6 +110,9 @@ pub async fn run(args: &UpArgs, context: &Context) -> Outcome {
         live: &live,
         updated,
     };
+    if args.pull.as_deref() == Some("never") {
+        up.check_images().await?;
+    }
     plan.warn_of_uncopied_data()?;
     warn(&moved_mounts::warnings(&live, &up.changes.wanted));
     if args.dry_run {
@@ -149,15 +152,6 @@ fn load(args: &UpArgs, context: &Context) -> Result<(Project, Vec<String>), anyh
             service.set(["deploy", "replicas"], *count);
         }
     }
-    if let Some(policy) = &args.pull {
-        for name in &selected {
-            // An imported image has no registry, and `always` then takes the latest import.
-            let own = project.model.field_mut(["services", name, "pull_policy"]);
-            if *own != "never" || policy != "always" {
-                *own = policy.as_str().into();
-            }
-        }
-    }
     Ok((project, selected))
 }
 
@@ -190,10 +184,12 @@ impl Up<'_> {
 
     fn pulls(&self, workload: &Workload) -> bool {
         let model = &self.plan.project.model;
-        self.args.pull.as_deref() == Some("always")
-            || workload
+        match &self.args.pull {
+            Some(policy) => policy == "always",
+            None => workload
                 .services()
-                .any(|service| model.field(["services", service, "pull_policy"]) == "always")
+                .any(|service| model.field(["services", service, "pull_policy"]) == "always"),
+        }
     }
 
     fn print_changes(&self) {
@@ -282,13 +278,17 @@ impl Up<'_> {
             return Ok(BTreeSet::new());
         }
 
-        let node = self
-            .plan
-            .translation
-            .node
-            .as_deref()
-            .or(self.plan.default_node.as_deref());
-        pull::pull(&self.plan.deployed.session, &deployments, node).await
+        pull::pull(&self.plan.deployed.session, &deployments, self.plan.node()).await
+    }
+
+    /// For `--pull never`. It stays out of the objects, where it would replace all pods and hold in a failover too.
+    async fn check_images(&self) -> Result<(), anyhow::Error> {
+        let session = &self.plan.deployed.session;
+        let node = pull::project_node(session, &self.changes.objects, self.plan.node()).await?;
+        for container in self.selected().flat_map(|workload| &workload.containers) {
+            ensure_image(session, &node, text(&container.spec, "/image")).await?;
+        }
+        Ok(())
     }
 
     async fn await_start(&self) -> Result<(), anyhow::Error> {
