@@ -12,6 +12,7 @@ tests![
     up_removes_only_services_that_are_left_out,
     an_import_needs_a_service_that_mounts_it,
     the_flag_pull_replaces_no_container,
+    up_fails_if_a_dependency_of_a_dependency_has_failed,
 ];
 
 struct Project {
@@ -134,5 +135,21 @@ fn the_flag_pull_replaces_no_container() {
     project
         .run("up -d --pull never")
         .must_fail_with("has no image test.local/absent");
+    project.remove();
+}
+
+fn up_fails_if_a_dependency_of_a_dependency_has_failed() {
+    let services = [
+        ("setup", "command: 'false'"),
+        (
+            "api",
+            "depends_on: {setup: {condition: service_completed_successfully}}",
+        ),
+        ("web", "depends_on: [api]"),
+    ];
+    let project = Project::new("compose-chain", &services);
+    for line in ["up -d", "up -d --no-deps --wait-timeout 60 web"] {
+        project.run(line).must_fail_with("setup exited with code 1");
+    }
     project.remove();
 }

@@ -1,6 +1,6 @@
 //! Shows the progress of services until they reach a goal, or fails with the reason why they will not.
 
-use super::containers::{Container, Health, State, Workload};
+use super::containers::{Container, Health, State, Workload, dependants_first};
 use super::deployed::{Deployed, name_of};
 use crate::admin::volume::job::POLL;
 use anyhow::anyhow;
@@ -122,9 +122,7 @@ pub async fn until(deployed: &Deployed, names: &[&str], goal: Goal) -> Result<()
             return Ok(());
         }
 
-        let failures: Vec<Failure> = watched()
-            .filter_map(|workload| failure(workload, &all, goal, now))
-            .collect();
+        let failures = failures(&all, names, goal, now);
         failing_since
             .retain(|message, _| failures.iter().any(|failure| failure.message == *message));
         for failure in failures {
@@ -147,6 +145,27 @@ fn has_reached(workload: &Workload, goal: Goal) -> bool {
         Goal::Stopped => false,
     };
     workload.is_rolled_out() && workload.containers.iter().all(is_done)
+}
+
+/// Also those of dependencies that wait themselves, which `--no-deps` leaves out of `names`.
+fn failures(all: &[Workload], names: &[&str], goal: Goal, now: i64) -> Vec<Failure> {
+    let mut awaited = Vec::new();
+    let mut failures = Vec::new();
+    for workload in dependants_first(all).into_iter().flatten() {
+        let waits = workload
+            .containers
+            .iter()
+            .any(|container| container.state == State::Waiting);
+        if names.contains(&workload.name()) || waits && awaited.contains(&workload.name()) {
+            failures.extend(failure(workload, all, goal, now));
+            if waits && goal != Goal::Stopped {
+                awaited.extend(workload.dependencies());
+            }
+        }
+    }
+    // The nearest cause comes first.
+    failures.reverse();
+    failures
 }
 
 fn failure(workload: &Workload, all: &[Workload], goal: Goal, now: i64) -> Option<Failure> {
