@@ -15,6 +15,8 @@ use serde_json::Value;
 /// Docker's defaults stand in for the `HEALTHCHECK` of an image, which only the node knows.
 const HEALTH_INTERVAL_SECONDS: i32 = 30;
 const HEALTH_RETRIES: i32 = 3;
+/// Docker's default is 0, but images of slow programs set minutes.
+const IMAGE_START_PERIOD_SECONDS: i64 = 600;
 
 /// A Deployment. It has several services if they share a network namespace.
 pub struct Workload {
@@ -293,8 +295,11 @@ impl Container {
             "failureThreshold",
             timing.failure_threshold.unwrap_or(HEALTH_RETRIES),
         );
-        let is_overdue =
-            self.running_seconds(now) > self.start_period_seconds + interval * (retries + 1);
+        let start_period = match self.start_period_seconds {
+            0 if probe.is_null() => IMAGE_START_PERIOD_SECONDS,
+            seconds => seconds,
+        };
+        let is_overdue = self.running_seconds(now) > start_period + interval * (retries + 1);
         Some(if is_overdue {
             Health::Unhealthy
         } else {
@@ -327,5 +332,31 @@ impl Container {
             (State::Stopping, _) => "Stopping".to_owned(),
             (State::Stopped, _) => "Stopped".to_owned(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_check_of_an_image_gets_time_for_a_slow_start() {
+        let mut container = Container {
+            service: "app".into(),
+            index: 1,
+            name: "app".into(),
+            pod: Value::Null,
+            spec: Value::Null,
+            status: json!({"state": {"running": {"startedAt": "1970-01-01T00:00:01Z"}}}),
+            state: State::Running,
+            image_health_check: HealthCheckTiming::default(),
+            start_period_seconds: 0,
+        };
+        assert_eq!(container.health(300), Some(Health::Starting));
+        assert_eq!(container.health(800), Some(Health::Unhealthy));
+
+        container.spec = json!({"readinessProbe": {}});
+        assert_eq!(container.health(300), Some(Health::Unhealthy));
     }
 }
