@@ -5,6 +5,7 @@ use super::context::{Context, is_enabled, names_in};
 use super::deployed::{Deployed, label, name_of};
 use super::options::{Remembered, TranslateArgs};
 use super::plan::Plan;
+use super::up::INTERRUPTED;
 use crate::admin::volume::job::{DEPLOYMENT, JOB};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use coracle_compose::files::clean;
@@ -114,6 +115,13 @@ pub async fn run_step(
         sent = send(&deployed.session, name_of(&job), &command, tree) => sent,
         _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted")),
     };
+    // Tokio keeps its handler, so Ctrl-C would no longer end the command.
+    tokio::spawn(async {
+        if tokio::signal::ctrl_c().await.is_ok() {
+            std::process::exit(INTERRUPTED.into());
+        }
+    });
+
     let removed = match &sent {
         Ok(_) => objects.delete(JOB, name_of(&job)).await,
         Err(_) => objects.discard(JOB, name_of(&job)).await,
