@@ -174,7 +174,7 @@ enum Verb {
     Audit(audit::AuditArgs),
     /// Show or rotate the keys that encrypt Secrets on a server's disk.
     Encryption(encryption::EncryptionArgs),
-    /// Replace the binary of the node on this host, or of all nodes in turns; containers keep running.
+    /// Replace the binary of the node on this host, or of all nodes one by one; containers keep running.
     Upgrade(upgrade::UpgradeVerbArgs),
     /// Remove everything Coracle put on this host.
     Reset(reset::ResetArgs),

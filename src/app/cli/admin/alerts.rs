@@ -31,7 +31,7 @@ enum AlertsVerb {
     Test,
     /// Remove the webhook and the heartbeat.
     Off,
-    /// Keep a known problem from calling for a time. `coracle status` still shows it.
+    /// Keep a known problem from sending alerts for a time. `coracle status` still shows it.
     Silence(SilenceArgs),
     /// List the silences.
     Silences(TableArgs),

@@ -18,7 +18,7 @@ use std::time::Duration;
     after_help = "Exit code: 0 if nobody has to act, 1 if somebody has to or the cluster cannot be reached."
 )]
 pub struct StatusArgs {
-    /// Show it anew every five seconds, until the command is interrupted.
+    /// Show it again every five seconds, until the command is interrupted.
     #[arg(short, long)]
     watch: bool,
     #[command(flatten)]

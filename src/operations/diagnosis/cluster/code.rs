@@ -326,7 +326,7 @@ coracle_node_health::codes! {
     ObjectContested,
     /// Somebody has deleted objects of a manifests folder or a release.
     /// - Severity: act
-    /// - Fix: Create them again with `coracle delete manifest NAME`, which applies the file anew, or with
+    /// - Fix: Create them again with `coracle delete manifest NAME`, which reapplies the file, or with
     ///   `coracle release repair`. If they should stay deleted, remove them from the files.
     /// - Section: Workloads
     ObjectMissing,
@@ -454,7 +454,7 @@ coracle_node_health::codes! {
     SiteClockSkew,
     /// More than one cluster connects with a site's key.
     /// - Severity: act
-    /// - Fix: Switch the copy off, or run `coracle site revoke NAME --reenrol` and approve each anew.
+    /// - Fix: Switch the copy off, or run `coracle site revoke NAME --reenrol` and approve each again.
     /// - Section: The link between site and hub
     SiteCloned,
     /// A site waits for approval.

@@ -94,7 +94,7 @@ pub struct NodeFlags {
     /// repeated [default: /etc/coracle/manifests, and `manifests` beside the file of --config].
     #[arg(long, value_name = "DIR")]
     pub apply_dir: Vec<PathBuf>,
-    /// Directory of newer coracle binaries, one for each architecture, to which a server upgrades all nodes in turns. May
+    /// Directory of newer coracle binaries, one for each architecture, to which a server upgrades all nodes one by one. May
     /// be repeated [default: /etc/coracle/upgrades, and `upgrades` beside the file of --config].
     #[arg(long, value_name = "DIR")]
     pub upgrade_dir: Vec<PathBuf>,
