@@ -142,6 +142,11 @@ fn down_with_volumes_keeps_the_data_of_binds() {
     up_and_run("touch /db/a /unnamed/a; mkdir /data/empty");
     // An unchanged copy goes only if its source is at hand.
     by_name("down -v -t 0").must_say("./data/seed");
+    let events = node
+        .kubectl(&["get", "events", "-n", "compose-down"])
+        .must()
+        .stdout;
+    assert_eq!(events.matches("Created pod: app-").count(), 1, "{events}");
     fs::remove_file(&seed).expect("file");
     compose(&node, &file, &["down", "-v"]).must_say("./data/seed");
     fs::write(&seed, "1\n").expect("file");

@@ -4,9 +4,10 @@ use super::containers::{State, Workload, dependants_first};
 use super::context::{Context, is_enabled};
 use super::deployed::{Deployed, annotation, is_selected, label, name_of};
 use super::wait::{self, Goal};
-use crate::admin::volume::job::{DEPLOYMENT, POD};
+use crate::admin::volume::job::{DEPLOYMENT, POD, POLL};
 use anyhow::ensure;
 use coracle_kubectl::Outcome;
+use coracle_object::json_fields::integer;
 use coracle_records::compose::SERVICE;
 use serde_json::json;
 use std::process::ExitCode;
@@ -136,9 +137,10 @@ pub async fn scale_down<'a>(
 ) -> Result<(), anyhow::Error> {
     for wave in dependants_first(workloads) {
         for workload in &wave {
-            // Their successors keep the scheduling gate until these have ended.
-            if let Some(seconds) = grace_seconds {
-                for pod in &workload.pods {
+            // Only the first deletion can lengthen the grace period. A successor keeps its scheduling gate meanwhile.
+            for pod in &workload.pods {
+                let own = integer(pod, "/spec/terminationGracePeriodSeconds");
+                if let Some(seconds) = grace_seconds.filter(|seconds| i64::from(*seconds) > own) {
                     deployed
                         .objects()
                         .discard_pod(name_of(pod), seconds)
@@ -150,9 +152,35 @@ pub async fn scale_down<'a>(
             }
         }
         let names: Vec<&str> = wave.into_iter().map(Workload::name).collect();
-        wait::until(deployed, &names, Goal::Stopped).await?;
+        tokio::select! {
+        result = wait::until(deployed, &names, Goal::Stopped) => result?,
+        Err(error) = shorten_grace(deployed, &names, grace_seconds) => return Err(error),
+        }
     }
     Ok(())
+}
+
+/// Keeps limiting the grace period of pods that are terminating. A pod that is deleted earlier would get a successor.
+async fn shorten_grace(
+    deployed: &Deployed,
+    names: &[&str],
+    seconds: Option<u32>,
+) -> Result<(), anyhow::Error> {
+    let Some(seconds) = seconds else {
+        return Ok(());
+    };
+    loop {
+        for pod in deployed.list(POD).await? {
+            let grace = integer(&pod, "/metadata/deletionGracePeriodSeconds");
+            if names.contains(&label(&pod, SERVICE)) && grace > i64::from(seconds.max(1)) {
+                deployed
+                    .objects()
+                    .discard_pod(name_of(&pod), seconds)
+                    .await?;
+            }
+        }
+        tokio::time::sleep(POLL).await;
+    }
 }
 
 /// Stops workloads and deletes their objects.
