@@ -1,6 +1,7 @@
 //! Reads the facts about a pod from the API. Only the pod must be readable; other objects may be unknown.
 
 use super::cluster::workload_of;
+use super::compose::project_of;
 use super::pod_facts::{Lookup, PodFacts, Reference, ReferenceKind};
 use super::storage;
 use coracle_client::{Client, ClientError, object_path};
@@ -164,7 +165,21 @@ async fn lookup(client: &Client, path: &str) -> Lookup {
     }
 }
 
-/// Every object that the pod refers to, without duplicates.
+/// The kubelet skips other volumes, but the scheduler still needs their claims.
+fn is_used(pod: &Value, volume: &str) -> bool {
+    let mut mounts = [
+        "/spec/initContainers",
+        "/spec/containers",
+        "/spec/ephemeralContainers",
+    ]
+    .into_iter()
+    .flat_map(|group| list(pod, group))
+    .flat_map(|container| list(container, "/volumeMounts"));
+    // The node copies a Compose service's files from volumes without a mount.
+    mounts.any(|mount| text(mount, "/name") == volume) || project_of(pod).is_some()
+}
+
+/// Every object that the pod needs or can use, without duplicates.
 pub fn references(pod: &Value) -> Vec<Reference> {
     let mut found: Vec<Reference> = Vec::new();
     let mut add = |kind: ReferenceKind, name: &str, optional: bool, keys: Vec<String>| {
@@ -215,6 +230,9 @@ pub fn references(pod: &Value) -> Vec<Reference> {
         if present(volume, "/ephemeral") {
             let name = format!("{}-{}", text(pod, "/metadata/name"), text(volume, "/name"));
             add(ReferenceKind::Claim, &name, false, Vec::new());
+        }
+        if !is_used(pod, text(volume, "/name")) {
+            continue;
         }
         for source in std::iter::once(volume).chain(list(volume, "/projected/sources")) {
             let (map, secret) = (&source["configMap"], &source["secret"]);

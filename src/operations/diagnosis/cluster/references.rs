@@ -209,11 +209,13 @@ mod tests {
             "serviceAccountName": "web",
             "imagePullSecrets": [{"name": "registry"}],
             "containers": [{"env": [{"valueFrom": {"secretKeyRef": {"name": "db", "key": "password"}}}]}],
+            "initContainers": [{"volumeMounts": [{"name": "a"}]}],
             "volumes": [
                 {"name": "a", "configMap": {"name": "extra", "optional": true}},
                 {"name": "b", "ephemeral": {}},
                 {"name": "c", "persistentVolumeClaim": {"claimName": "replaced"}},
                 {"name": "d", "persistentVolumeClaim": {"claimName": "data"}},
+                {"name": "e", "configMap": {"name": "not-mounted"}},
             ],
         });
         let claims = json!([{"metadata": {"name": "c"}}]);

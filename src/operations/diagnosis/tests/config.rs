@@ -18,6 +18,7 @@ pub fn situations() -> Vec<Situation> {
     };
     let volume = |volume: Value| {
         let mut pod = waiting("ContainerCreating", "");
+        pod["spec"]["containers"][0]["volumeMounts"] = json!([{"name": volume["name"]}]);
         pod["spec"]["volumes"] = json!([volume]);
         pod
     };

@@ -214,7 +214,8 @@ fn a_pod_refers_to_each_object_once() {
         "imagePullSecrets": [{"name": "s"}],
         "volumes": [{"name": "a", "configMap": {"name": "m", "optional": true, "items": [{"key": "x"}]}},
                     {"name": "b", "ephemeral": {}}, {"name": "c", "secret": {"secretName": "s"}}],
-        "containers": [{"env": [{"valueFrom": {"configMapKeyRef": {"name": "m", "key": "k"}}}]}],
+        "containers": [{"env": [{"valueFrom": {"configMapKeyRef": {"name": "m", "key": "k"}}}],
+                        "volumeMounts": [{"name": "a"}, {"name": "c"}]}],
     }});
     let found: Vec<(ReferenceKind, String, bool, Vec<String>)> = references(&pod)
         .into_iter()
