@@ -118,6 +118,30 @@ gone() { [ ! -d "${container%/*}" ]; }
 until_true 60 gone || failed "the pod's cgroup is still there"
 passed "the pod and its cgroup are gone"
 
+step "a Compose project"
+mkdir -p /root/shop/settings
+echo kept > /root/shop/settings/file
+cat > /root/shop/compose.yaml <<'PROJECT'
+services:
+  web:
+    image: coracle.local/hello
+    volumes: [./settings:/settings]
+    devices: [/dev/kmsg:/dev/log-device]
+    mem_limit: 48m
+    ulimits: {memlock: -1}
+    healthcheck: {test: [CMD, /coracle, hello, --say, well]}
+PROJECT
+compose() { coracle compose -f /root/shop/compose.yaml "$@" || failed "compose $1 ended with $?"; }
+compose up --wait --wait-timeout 180
+limit=$(find /sys/fs/cgroup -path '*/pod*/*/memory.max' -exec grep -lx 50331648 {} + | grep '/pod[^/]*-[^/]*/[^/]*/memory.max$') ||
+  failed "no container has memory.max 48 Mi"
+service=/proc/$(sort -n "${limit%/*}/cgroup.procs" | head -n 1)
+grep -q 'locked memory  *unlimited' "$service/limits" || failed "the limits are: $(cat "$service/limits")"
+grep -qx kept "$service/root/settings/file" || failed "the bind's file was not copied"
+sh -c "echo \$\$ > ${limit%/*}/cgroup.procs; : < $service/root/dev/log-device" || failed "the service may not open its device"
+compose down --volumes
+passed "a service gets its limits, its files and its device"
+
 nfs_volumes() {
 step "an NFS volume, from the kernel's own server"
 share=/tmp/share expiry=2147483647

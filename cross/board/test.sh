@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the aarch64 binary on an emulated board with pure cgroup v2: doctor, demo, a pod with limits, reset.
+# Tests the aarch64 binary on an emulated board with pure cgroup v2: doctor, demo, a pod with limits, a Compose project, reset.
 #
 #   cross/board/test.sh [BINARY]     default: dist/coracle-aarch64, built by cross/build.sh aarch64
 #
