@@ -69,10 +69,22 @@ const LINES: &[&str] = &[
     "run p --image=x --expose",
 ];
 
+/// kubectl prints `creationTimestamp: null` only before 1.34.
+fn without_null_times(value: Value) -> Value {
+    let Value::Object(fields) = value else {
+        return value;
+    };
+    fields
+        .into_iter()
+        .filter(|(name, value)| name != "creationTimestamp" || !value.is_null())
+        .map(|(name, value)| (name, without_null_times(value)))
+        .collect()
+}
+
 fn documents(text: &str) -> Vec<Value> {
     serde_json::Deserializer::from_str(text)
         .into_iter::<Value>()
-        .map(|document| document.expect("JSON"))
+        .map(|document| without_null_times(document.expect("JSON")))
         .collect()
 }
 
