@@ -153,8 +153,8 @@ pub async fn scale_down<'a>(
         }
         let names: Vec<&str> = wave.into_iter().map(Workload::name).collect();
         tokio::select! {
-        result = wait::until(deployed, &names, Goal::Stopped) => result?,
-        Err(error) = shorten_grace(deployed, &names, grace_seconds) => return Err(error),
+            result = wait::until(deployed, &names, Goal::Stopped) => result?,
+            Err(error) = shorten_grace(deployed, &names, grace_seconds) => return Err(error),
         }
     }
     Ok(())
