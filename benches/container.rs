@@ -3,6 +3,9 @@
 
 mod gauge;
 
+#[path = "../tests/common/programs.rs"]
+mod programs;
+
 use coracle_image::RootFs;
 use coracle_runtime::{
     ContainerSpec, Resources, RunId, Runtime, RuntimeConfig, RuntimeEvent, SandboxSpec, Security,
@@ -40,7 +43,7 @@ fn main() {
 async fn measure(directory: &Path, config: RuntimeConfig) {
     let lower = directory.join("lower");
     fs::create_dir_all(lower.join("bin")).unwrap();
-    fs::copy("/bin/busybox", lower.join("bin/busybox")).unwrap();
+    fs::copy(programs::busybox_program(), lower.join("bin/busybox")).unwrap();
     let bundle = bundle(directory, &lower);
     let (runtime, mut events) = Runtime::open(config).await.unwrap();
     let sandbox = SandboxSpec {

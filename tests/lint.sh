@@ -6,7 +6,7 @@
 # `./dev lint` installs the linters first.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-python=target/tools/linters/bin/python
+python=${CORACLE_TOOLS:-target/tools}/linters/bin/python
 
 # Tests that use libraries which only their own environment has. All other Python has its types checked.
 UNTYPED='^tests/(api/python/|applications/rows\.py$)'

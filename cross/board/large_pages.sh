@@ -18,6 +18,8 @@ has_two_copies() { "$coracle" volume ls | grep " $1  *2/2 "; }
 
 # mount_on NODE
 mount_on() {
+  local busybox=/bin/busybox
+  [ "$1" = board ] || busybox=$(command -v busybox)
   kubectl delete pod writer --ignore-not-found --timeout ${WAIT_SECONDS}s
   kubectl apply -f - << END
 apiVersion: v1
@@ -37,7 +39,7 @@ spec:
     volumeMounts: [{name: data, mountPath: /data}, {name: busybox, mountPath: /busybox}]
   volumes:
   - {name: data, persistentVolumeClaim: {claimName: data}}
-  - {name: busybox, hostPath: {path: /bin/busybox}}
+  - {name: busybox, hostPath: {path: '$busybox'}}
 END
   await kubectl wait --for=condition=Ready pod/writer
   await has_two_copies "$1"

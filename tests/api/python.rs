@@ -1,5 +1,5 @@
 //! Runs the scripts of `python/` with the official Python client (`kubernetes` on PyPI) against the shared node, one
-//! test for each. The client is installed once, into `target/python`.
+//! test for each. The client is installed once, among the tools.
 
 use crate::common::network::on_host;
 use crate::common::run;
@@ -46,9 +46,9 @@ fn python() -> Result<&'static Path, &'static str> {
     python.as_deref().map_err(String::as_str)
 }
 
-/// Creates a virtual environment below `target`. A marker file shows that it is complete.
+/// Creates a virtual environment. A marker file shows that it is complete.
 fn install() -> Result<PathBuf, String> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/python");
+    let directory = crate::common::host::tools_directory().join("python");
     let python = directory.join("bin/python");
     let mark = directory.join("has");
     if std::fs::read_to_string(&mark).is_ok_and(|has| has == CLIENT) {

@@ -46,7 +46,7 @@ fn nodes_are_upgraded_in_turns_and_a_bad_binary_stops_at_the_first() {
         std::fs::write(file(name), content).unwrap();
     };
     copy(&small_program(directory.path()), "new", STAMP);
-    copy(Path::new("/bin/busybox"), "bad", STAMP);
+    copy(&crate::common::host::busybox_program(), "bad", STAMP);
     let names = ["server", "agent"];
     let mut lab = Lab::new();
     for (number, role) in names.into_iter().enumerate() {

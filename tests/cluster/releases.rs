@@ -298,7 +298,7 @@ fn a_bad_image_or_binary_is_reported_with_its_cause() {
     site.coracle(&["status"]).must_fail_with("ReleaseUndone");
     fs::remove_file(path("manifests/pods.yaml")).unwrap();
 
-    shell("cat /bin/busybox stamp > other");
+    shell(r#"cat "$(command -v busybox)" stamp > other"#);
     build("--binary other");
     await_status(
         site,

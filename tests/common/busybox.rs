@@ -152,8 +152,7 @@ fn layer(
     links: &[(&str, &str)],
     program: Option<&Path>,
 ) -> Vec<u8> {
-    let busybox =
-        std::fs::read("/bin/busybox").expect("Debian's package busybox-static is installed");
+    let busybox = std::fs::read(super::host::busybox_program()).unwrap();
     let mut layer = tar::Builder::new(Vec::new());
     for directory in ["bin/", "tmp/", "etc/", "root/"] {
         let mut header = tar::Header::new_gnu();

@@ -1,5 +1,6 @@
 //! Finds out whether this host has what a test needs. It tries each operation, because root in a container lacks most.
 
+pub use super::programs::{busybox_program, find_program};
 use super::suite::cannot_run;
 use anyhow::{Context, Result, ensure};
 use coracle_runtime::cgroups;
@@ -8,7 +9,6 @@ use nix::mount::{MsFlags, mount, umount};
 use nix::sched::{CloneFlags, unshare};
 use std::fs::{self, File};
 use std::io::Read;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -73,19 +73,20 @@ fn check(need: Need) -> Result<(), String> {
         Need::ReplicatedVolumes => [Need::Fuse, Need::LoopDevices, Need::Program("mke2fs")]
             .into_iter()
             .try_for_each(check),
-        Need::StaticBusybox => report("busybox-static", &check_static(Path::new("/bin/busybox"))),
+        Need::StaticBusybox => {
+            check(Need::Program("busybox"))?;
+            report("busybox-static", &check_static(&busybox_program()))
+        }
         Need::Program(name) => find_program(name)
             .map(drop)
             .ok_or_else(|| format!("needs {name}")),
     }
 }
 
-pub fn find_program(name: &str) -> Option<PathBuf> {
-    let is_executable =
-        |file: fs::Metadata| file.is_file() && file.permissions().mode() & 0o111 != 0;
-    std::env::split_paths(&std::env::var_os("PATH")?)
-        .map(|directory| directory.join(name))
-        .find(|path| path.metadata().is_ok_and(is_executable))
+/// Where the tests install what they download.
+pub fn tools_directory() -> PathBuf {
+    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("target/tools");
+    std::env::var_os("CORACLE_TOOLS").map_or_else(default, PathBuf::from)
 }
 
 /// Checks that a program runs without the host's libraries. A dynamic one names its loader in its first page.

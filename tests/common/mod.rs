@@ -17,6 +17,7 @@ pub mod network;
 pub mod object_reader;
 mod ports;
 pub mod power;
+mod programs;
 mod ran;
 pub mod shared;
 pub mod times;

@@ -311,7 +311,7 @@ pub fn one_layer(name: &str, layer: Layer) -> Vec<u8> {
 
 /// Busybox in two layers. The upper one deletes files of the lower one.
 pub fn busybox_layers() -> Vec<Vec<u8>> {
-    let busybox = std::fs::read("/bin/busybox").expect("busybox-static");
+    let busybox = std::fs::read(crate::programs::busybox_program()).unwrap();
     let lower = Layer::new()
         .dir("./", 0o711)
         .dir("bin/", 0o755)

@@ -13,6 +13,8 @@ mod mirrors;
 mod neighbours;
 #[path = "../common/ports.rs"]
 mod ports;
+#[path = "../common/programs.rs"]
+mod programs;
 mod pulls;
 mod registry;
 mod stacking;

@@ -13,6 +13,7 @@ make_host() {
   mount -t tmpfs run /run
   mkdir -p $LAB/{bin,dist} /run/systemd/system
   cp -r cross tests/install/coracle $LAB
+  cp "$(command -v busybox)" $LAB/bin
   cd $LAB || exit
   for directory in etc usr; do
     mkdir -p overlay/$directory/{upper,work}

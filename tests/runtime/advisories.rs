@@ -144,7 +144,7 @@ async fn mount_points_are_created_inside_the_root() {
 async fn no_path_leads_through_a_descriptor_of_the_host() {
     let node = Node::new().await;
     let outside = node.scratch("outside");
-    fs::copy("/bin/busybox", outside.join("true")).unwrap();
+    fs::copy(crate::programs::busybox_program(), outside.join("true")).unwrap();
 
     for descriptor in 3..32 {
         let path = format!(

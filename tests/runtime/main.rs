@@ -4,5 +4,7 @@
 mod advisories;
 mod deaths;
 mod node;
+#[path = "../common/programs.rs"]
+mod programs;
 mod root_files;
 mod runs;

@@ -35,7 +35,11 @@ impl Node {
         let directory = tempfile::tempdir_in(disk).unwrap();
         let lower = directory.path().join("lower");
         fs::create_dir_all(lower.join("bin")).unwrap();
-        fs::copy("/bin/busybox", lower.join("bin/busybox")).unwrap();
+        fs::copy(
+            crate::programs::busybox_program(),
+            lower.join("bin/busybox"),
+        )
+        .unwrap();
         for name in [
             "sh", "sleep", "echo", "cat", "stty", "tail", "id", "hostname", "dd", "seq",
         ] {
