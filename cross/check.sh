@@ -32,6 +32,7 @@ esac
 
 sysroot=$tools/sysroot-$(rustc --version | cut -d ' ' -f 2)
 if [ ! -d "$sysroot" ]; then
+  echo "adding the target $TARGET to your Rust toolchain, unless it has it" >&2
   if rustup target add $TARGET 2> /dev/null; then sysroot=$(rustc --print sysroot); else make_sysroot; fi
 fi
 libcontainer=$(cross/patch-libcontainer.sh "$tools")

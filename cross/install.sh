@@ -184,7 +184,7 @@ install_nftables() {
   if has apt-get; then
     [ ! -e $UNFINISHED ] || dpkg --configure --pending || true
     apt_get update || true
-    apt_get install nftables
+    apt_get install --no-remove --no-install-recommends nftables
   else
     has apk && apk add nftables
   fi || fail "cannot install the package nftables, which a node needs"

@@ -14,8 +14,19 @@ CARGO_DENY=0.19.0
 PYTHON_LINTERS=(ruff==0.17.8 mypy==2.5.0)
 KUBECTL_MINOR=32
 
-for directory in cargo-deny kubectl restic/unpacked/usr pebble/unpacked/usr bind; do
-  PATH=$PWD/target/tools/$directory/bin:$PATH
+# The programs for which we need a package. A host that has them from elsewhere, such as Docker's runc, keeps its own.
+declare -A PROGRAMS_OF=(
+  [bind9-dnsutils]='dig nsupdate' [dnsmasq-base]=dnsmasq [e2fsprogs]='mke2fs e2fsck resize2fs debugfs' [fdisk]=sfdisk
+  [iproute2]='ip ss tc' [iputils-ping]=ping [nftables]=nft [openssh-client]='ssh ssh-keygen' [procps]='ps pgrep'
+  [prometheus]='prometheus promtool' [qemu-system-x86]=qemu-system-x86_64 [tinyproxy-bin]=tinyproxy [xz-utils]=xz
+  [qemu-user-static]='qemu-aarch64-static qemu-arm-static qemu-riscv64-static'
+)
+# These are only unpacked. Installed, they would replace the host's busybox, or add a user and a service.
+UNPACKED_PACKAGES=(busybox-static docker-registry prometheus)
+
+TOOLS=${CORACLE_TOOLS:-$PWD/target/tools}
+for directory in cargo-deny kubectl restic/unpacked/usr pebble/unpacked/usr bind packages; do
+  PATH=$TOOLS/$directory/bin:$PATH
 done
 # Debian keeps nft and mkfs out of a user's path.
 PATH=$PATH:/usr/sbin:/sbin
@@ -23,43 +34,90 @@ PATH=$PATH:/usr/sbin:/sbin
 say() { echo "dev: $*" >&2; }
 fail() { say "$@"; exit 1; }
 
-install_packages() {
-  if ! has dpkg-query; then
-    say "this is not Debian or Ubuntu; you need the equivalents of: $*"
+has_package() {
+  local program
+  [[ $(dpkg-query -W -f '${Status}' "$1" 2> /dev/null) != *'ok installed'* ]] || return 0
+  if [ "$1" = busybox-static ]; then
+    has busybox && ! ldd "$(command -v busybox)" > /dev/null 2>&1
     return
   fi
-  local package missing=() available=()
-  for package in "$@"; do
-    [[ $(dpkg-query -W -f '${Status}' "$package" 2> /dev/null) = *'ok installed'* ]] || missing+=("$package")
-  done
-  [ ${#missing[@]} -gt 0 ] || return 0
-  has_root || { say "without root, apt cannot install: ${missing[*]}"; return; }
-  say "installing with apt: ${missing[*]}"
-  as_root apt-get update -qq || say "apt could not update all of its lists"
-  for package in "${missing[@]}"; do
-    if [[ $(LC_ALL=C apt-cache policy "$package") =~ Candidate:\ [0-9] ]]; then
-      available+=("$package")
-    else
-      say "apt has no $package; install it another way, or what needs it cannot run"
-    fi
-  done
-  [ ${#available[@]} -gt 0 ] || return 0
-  # The tests start their own servers, so the packages must not start theirs.
-  local policy=/usr/sbin/policy-rc.d
-  # shellcheck disable=SC2016 # The inner shell expands them.
-  as_root env DEBIAN_FRONTEND=noninteractive sh -ec '
-    if [ ! -e "$0" ]; then
-      trap "rm -f $0" EXIT
-      trap exit INT TERM HUP
-      printf "#!/bin/sh\nexit 101\n" > "$0" && chmod +x "$0"
-    fi
-    apt-get install -y -qq --no-install-recommends "$@" > /dev/null' "$policy" "${available[@]}" ||
+  for program in ${PROGRAMS_OF[$1]:-$1}; do has "$program" || return; done
+}
+
+unpack_package() {
+  local directory=$TOOLS/packages/$1
+  say "unpacking $1 in $TOOLS"
+  rm -rf --one-file-system "$directory"
+  mkdir -p "$directory" "$TOOLS/packages/bin"
+
+  # Debian 13 has promtool in a package of its own.
+  local packages=("$1")
+  [ "$1" != prometheus ] || ! is_available promtool || packages+=(promtool)
+  (cd "$directory" && apt-get -qq -o APT::Sandbox::User= download "${packages[@]}") &&
+    printf '%s\0' "$directory"/*.deb | xargs -0 -I DEB dpkg -x DEB "$directory" &&
+    (cd "$directory" && find . -regex '\./\(usr/\)?bin/[^/]*' -type f -exec mv -t ../bin {} +) &&
+    hash -r
+}
+
+is_available() { [[ $(LC_ALL=C apt-cache policy "$1") =~ Candidate:\ [0-9] ]]; }
+
+APT_INSTALL=(apt-get install -y -qq --no-install-recommends --no-remove -o APT::Get::AutomaticRemove=false)
+
+# Prints all that apt would install or upgrade for these packages. Fails if it would have to remove one.
+plan_installation() {
+  local plan
+  plan=$(LC_ALL=C "${APT_INSTALL[@]}" --simulate "$@" 2> /dev/null) && awk '$1 == "Inst" { print $2 }' <<< "$plan"
+}
+
+install_with_apt() {
+  local package accepted=("$@") planned settings
+  if ! plan_installation "$@" > /dev/null; then
+    accepted=()
+    for package; do
+      if plan_installation "${accepted[@]}" "$package" > /dev/null; then
+        accepted+=("$package")
+      else
+        say "$package conflicts with this host's packages, which stay; what needs it cannot run"
+      fi
+    done
+  fi
+  [ ${#accepted[@]} -gt 0 ] || return 0
+
+  mapfile -t planned < <(plan_installation "${accepted[@]}")
+  say "installing or upgrading with apt: ${planned[*]}"
+  # needrestart would restart the host's services.
+  as_root env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 "${APT_INSTALL[@]}" "${accepted[@]}" > /dev/null ||
     { say "apt has failed; what needs these packages cannot run"; return; }
-  for package in "${available[@]}"; do
-    case $package in docker-registry | prometheus)
-      ! has systemctl || as_root systemctl disable --quiet "$package" ;;
-    esac
+
+  settings=$(dpkg-query --listfiles "${planned[@]}" 2> /dev/null |
+    grep -E '/(systemd/system|init\.d|cron\.[a-z]+|sysctl\.d|binfmt\.d|udev/rules\.d|apparmor\.d)/[^/]+$') || return 0
+  say "these packages have brought services or settings: ${settings//$'\n'/ }"
+}
+
+# Provides the packages whose programs the host lacks, and never removes one.
+install_packages() {
+  local package missing=() wanted=()
+  for package; do has_package "$package" || missing+=("$package"); done
+  [ ${#missing[@]} -gt 0 ] || return 0
+  has dpkg-query || { say "this is not Debian or Ubuntu; you need the equivalents of: ${missing[*]}"; return; }
+
+  if has_root; then
+    say "updating apt's lists, to get: ${missing[*]}"
+    as_root apt-get update -qq || say "apt could not update all of its lists"
+  fi
+  for package in "${missing[@]}"; do
+    if ! is_available "$package"; then
+      say "apt has no $package; install it another way, or what needs it cannot run"
+    elif [[ " ${UNPACKED_PACKAGES[*]} " = *" $package "* ]]; then
+      unpack_package "$package" || say "cannot unpack $package; what needs it cannot run"
+    else
+      wanted+=("$package")
+    fi
   done
+
+  [ ${#wanted[@]} -gt 0 ] || return 0
+  has_root || { say "without root, apt cannot install: ${wanted[*]}"; return; }
+  install_with_apt "${wanted[@]}"
 }
 
 install_rust() {
@@ -74,10 +132,10 @@ install_rust() {
   ! has_version || return 0
   if ! has rustup; then
     say "installing rustup in ${CARGO_HOME:-$HOME/.cargo}; your shell's settings stay as they are"
-    mkdir -p target/tools
-    curl -sSf -o target/tools/rustup-init "https://static.rust-lang.org/rustup/dist/$(uname -m)-unknown-linux-gnu/rustup-init"
-    chmod +x target/tools/rustup-init
-    target/tools/rustup-init -y --quiet --no-modify-path --default-toolchain none > /dev/null
+    mkdir -p "$TOOLS"
+    curl -sSf -o "$TOOLS/rustup-init" "https://static.rust-lang.org/rustup/dist/$(uname -m)-unknown-linux-gnu/rustup-init"
+    chmod +x "$TOOLS/rustup-init"
+    "$TOOLS/rustup-init" -y --quiet --no-modify-path --default-toolchain none > /dev/null
   fi
   say "installing Rust $version"
   rustup toolchain install "$version" --profile minimal --component clippy,rustfmt --no-self-update
@@ -90,9 +148,9 @@ install_compilers() {
 }
 
 install_cargo_deny() {
-  local tools=$PWD/target/tools/cargo-deny
+  local tools=$TOOLS/cargo-deny
   [ "$(cargo-deny --version 2> /dev/null)" != "cargo-deny $CARGO_DENY" ] || return 0
-  say "installing cargo-deny $CARGO_DENY in target/tools"
+  say "installing cargo-deny $CARGO_DENY in $TOOLS"
   if has micromamba && micromamba create --quiet --yes --prefix "$tools" --channel conda-forge "cargo-deny=$CARGO_DENY"; then
     return
   fi
@@ -108,9 +166,9 @@ has_kubectl() {
 
 # Debian 12 has 1.20, which is too old for the tests. That of Debian 13 exists for every architecture.
 install_kubectl() {
-  local tools=$PWD/target/tools/kubectl
+  local tools=$TOOLS/kubectl
   ! has_kubectl || return 0
-  say "installing kubectl 1.$KUBECTL_MINOR in target/tools"
+  say "installing kubectl 1.$KUBECTL_MINOR in $TOOLS"
   if has micromamba && micromamba create --quiet --yes --prefix "$tools" --channel conda-forge "kubernetes-client=1.$KUBECTL_MINOR"; then
     return
   fi
@@ -124,22 +182,23 @@ install_kubectl() {
 
 # Debian 12 has 0.14, which is too old.
 install_restic() {
-  local tools=$PWD/target/tools/restic
-  [ ! -x "$tools/unpacked/usr/bin/restic" ] || return 0
-  say "installing restic of Debian 13 in target/tools"
+  local tools=$TOOLS/restic
+  [[ ! $(restic version 2> /dev/null) =~ ^restic\ (0\.(1[7-9]|[2-9][0-9])|[1-9]) ]] || return 0
+  say "installing restic of Debian 13 in $TOOLS"
   cross/unpack-debian.sh trixie restic 0.18 "$tools" || say "install restic 0.17 or later another way, or the test of backups cannot run"
+  hash -r
 }
 
 # Both are only unpacked, so that the machine gets no DNS service. bind9-dnsutils brings BIND's other libraries.
 install_pebble_and_bind() {
-  local pebble=$PWD/target/tools/pebble bind=$PWD/target/tools/bind
+  local pebble=$TOOLS/pebble bind=$TOOLS/bind
   if [ ! -x "$pebble/unpacked/usr/bin/pebble" ]; then
-    say "installing pebble of Debian 13 in target/tools"
+    say "installing pebble of Debian 13 in $TOOLS"
     cross/unpack-debian.sh trixie pebble 2.6 "$pebble" || say "install pebble 2.6 another way, or the tests of ACME cannot run"
   fi
 
   ! "$bind/bin/named" -v > /dev/null 2>&1 || return 0
-  say "installing BIND in target/tools"
+  say "installing BIND in $TOOLS"
   rm -rf --one-file-system "$bind"
   mkdir -p "$bind/bin"
   download_bind() { (cd "$bind" && apt-get -qq -o APT::Sandbox::User= download bind9 bind9-libs); }
@@ -154,9 +213,9 @@ install_pebble_and_bind() {
 }
 
 install_python_linters() {
-  local tools=target/tools/linters
+  local tools=$TOOLS/linters
   [ "$(cat "$tools/versions" 2> /dev/null)" != "${PYTHON_LINTERS[*]}" ] || return 0
-  say "installing ${PYTHON_LINTERS[*]} in target/tools"
+  say "installing ${PYTHON_LINTERS[*]} in $TOOLS"
   python3 -m venv "$tools"
   "$tools/bin/python" -m pip install --quiet --no-input --disable-pip-version-check "${PYTHON_LINTERS[@]}"
   echo "${PYTHON_LINTERS[*]}" > "$tools/versions"
