@@ -15,7 +15,6 @@ use k8s_openapi::Resource;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -63,7 +62,7 @@ fn hash_data(template: &PodTemplateSpec) -> Value {
 /// The pod template stored in the revision.
 pub fn template(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let data = &revision.data.0;
-    PodTemplateSpec::deserialize(data.pointer("/spec/template")?).ok()
+    coracle_client::codecs::from_value(data.pointer("/spec/template")?).ok()
 }
 
 pub fn name(revision: &ControllerRevision) -> &str {

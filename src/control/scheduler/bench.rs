@@ -29,7 +29,7 @@ impl Bench {
     /// Adds or replaces an object, as a watch event does. Ignores kinds that the scheduler does not watch.
     pub fn apply(&mut self, object: &Value) -> serde_json::Result<()> {
         fn applied<K: DeserializeOwned>(object: &Value) -> serde_json::Result<Event<K>> {
-            K::deserialize(object).map(Event::Applied)
+            coracle_client::codecs::from_value(object).map(Event::Applied)
         }
         let cache = &mut self.cache;
         match object["kind"].as_str().unwrap_or_default() {

@@ -196,7 +196,7 @@ async fn create_event(
     time_ns: u64,
 ) {
     let event = event(pod, kind, reason, message, time_ns);
-    let posted = match serde_json::from_value::<Event>(event) {
+    let posted = match coracle_client::codecs::from_value::<Event>(&event) {
         Ok(event) => client.create(Some(&pod.namespace), &event).await.map(drop),
         Err(error) => {
             tracing::debug!(%error, "Cannot build the event");

@@ -5,6 +5,7 @@
 
 pub mod cache;
 mod cached_reads;
+pub mod codecs;
 pub mod https;
 pub mod informer;
 pub mod kubeconfig;

@@ -5,6 +5,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::json_text;
+use futures::future::BoxFuture;
 use http::{Method, Request, header};
 use k8s_openapi::Resource;
 use serde::de::DeserializeOwned;
@@ -83,38 +84,56 @@ struct Page<K> {
     items: Option<Vec<K>>,
 }
 
-type ReadPage<'a, K> = &'a (dyn Fn(&[u8]) -> Result<Page<K>, ClientError> + Sync);
+/// Receives the pages of a list. It is a trait object, so that paging is compiled once and not for each kind.
+pub(super) trait PageSink: Send {
+    fn add_page(&mut self, json: &[u8]) -> Result<PageMetadata, ClientError>;
+    /// Drops all pages, because the list starts again.
+    fn reset(&mut self);
+}
+
+impl<K: DeserializeOwned + Send> PageSink for Vec<K> {
+    fn add_page(&mut self, json: &[u8]) -> Result<PageMetadata, ClientError> {
+        let page: Page<K> = body::decode(json)?;
+        self.append(&mut page.items.unwrap_or_default());
+        Ok(page.metadata)
+    }
+
+    fn reset(&mut self) {
+        self.clear();
+    }
+}
 
 /// Passes the text of each item to `read`, so that one that cannot be decoded does not hide the others.
-fn read_items<K>(bytes: &[u8], read: &dyn Fn(&[u8]) -> K) -> Result<Page<K>, ClientError> {
+pub(super) fn read_items(
+    bytes: &[u8],
+    read: &mut dyn FnMut(&[u8]),
+) -> Result<PageMetadata, ClientError> {
     let page: Page<IgnoredAny> = body::decode(bytes)?;
     let count = page.items.map_or(0, |items| items.len());
-    let mut items = Vec::with_capacity(count);
+    let mut found = 0;
     let mut rest = json_text::field(bytes, "items").unwrap_or_default();
     // Each item follows a bracket or a comma.
     while let Some((_, next)) = rest.trim_ascii_start().split_first()
         && let Some(item) = json_text::at(next, "")
     {
-        items.push(read(item));
+        read(item);
+        found += 1;
         rest = next
             .trim_ascii_start()
             .get(item.len()..)
             .unwrap_or_default();
     }
-    if items.len() != count {
+    if found != count {
         return Err(ClientError::Decode(
             "cannot find all items of the list".to_owned(),
         ));
     }
-    Ok(Page {
-        metadata: page.metadata,
-        items: Some(items),
-    })
+    Ok(page.metadata)
 }
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", default)]
-struct PageMetadata {
+pub(super) struct PageMetadata {
     resource_version: String,
     #[serde(rename = "continue")]
     continue_token: Option<String>,
@@ -175,7 +194,7 @@ impl Client {
     }
 
     /// Returns the items and the list's resourceVersion. Starts again once if a continue token expires.
-    pub async fn list<K: Resource + DeserializeOwned>(
+    pub async fn list<K: Resource + DeserializeOwned + Send>(
         &self,
         namespace: Option<&str>,
         params: &ListParams,
@@ -185,47 +204,40 @@ impl Client {
     }
 
     /// The same for a collection path. `K` may have only some of the objects' fields.
-    pub async fn list_at<K: DeserializeOwned>(
+    pub async fn list_at<K: DeserializeOwned + Send>(
         &self,
         collection: &str,
         params: &ListParams,
-    ) -> Result<(Vec<K>, String), ClientError> {
-        self.list_with_retry(collection, params, &body::decode)
-            .await
-    }
-
-    /// The same, with `read` for the text of each object.
-    pub(super) async fn list_each_at<K>(
-        &self,
-        collection: &str,
-        params: &ListParams,
-        read: impl Fn(&[u8]) -> K + Sync,
-    ) -> Result<(Vec<K>, String), ClientError> {
-        self.list_with_retry(collection, params, &|page| read_items(page, &read))
-            .await
-    }
-
-    async fn list_with_retry<K>(
-        &self,
-        collection: &str,
-        params: &ListParams,
-        read: ReadPage<'_, K>,
-    ) -> Result<(Vec<K>, String), ClientError> {
-        match self.list_pages(collection, params, read).await {
-            Err(error) if error.code() == Some(410) => {
-                self.list_pages(collection, params, read).await
-            }
-            result => result,
-        }
-    }
-
-    async fn list_pages<K>(
-        &self,
-        collection: &str,
-        params: &ListParams,
-        read: ReadPage<'_, K>,
     ) -> Result<(Vec<K>, String), ClientError> {
         let mut items = Vec::new();
+        let version = self.list_into(collection, params, &mut items).await?;
+        Ok((items, version))
+    }
+
+    /// Returns the list's resourceVersion.
+    pub(super) fn list_into<'a>(
+        &'a self,
+        collection: &'a str,
+        params: &'a ListParams,
+        sink: &'a mut dyn PageSink,
+    ) -> BoxFuture<'a, Result<String, ClientError>> {
+        Box::pin(async move {
+            match self.list_pages(collection, params, sink).await {
+                Err(error) if error.code() == Some(410) => {
+                    sink.reset();
+                    self.list_pages(collection, params, sink).await
+                }
+                result => result,
+            }
+        })
+    }
+
+    async fn list_pages(
+        &self,
+        collection: &str,
+        params: &ListParams,
+        sink: &mut dyn PageSink,
+    ) -> Result<String, ClientError> {
         let mut token: Option<String> = None;
         loop {
             let mut pairs = vec![("limit", params.limit.unwrap_or(PAGE_ITEMS).to_string())];
@@ -242,11 +254,10 @@ impl Client {
             }
             let uri = path::with_query(collection.to_owned(), &pairs);
             let response = self.request(build(Method::GET, &uri, None)?).await?;
-            let page = read(&body::read(response).await?)?;
-            items.extend(page.items.unwrap_or_default());
-            match page.metadata.continue_token {
+            let page = sink.add_page(&body::read(response).await?)?;
+            match page.continue_token {
                 Some(next) if !next.is_empty() => token = Some(next),
-                _ => return Ok((items, page.metadata.resource_version)),
+                _ => return Ok(page.resource_version),
             }
         }
     }
@@ -347,8 +358,12 @@ impl Client {
         uri: &str,
         content: Option<(&str, Bytes)>,
     ) -> Result<T, ClientError> {
-        let response = self.request(build(method, uri, content)?).await?;
-        body::decode(&body::read(response).await?)
+        body::decode(&self.read_answer(build(method, uri, content)?).await?)
+    }
+
+    /// Boxed, so that the callers' crates do not compile it again.
+    fn read_answer(&self, request: Request<Body>) -> BoxFuture<'_, Result<Bytes, ClientError>> {
+        Box::pin(async move { body::read(self.request(request).await?).await })
     }
 
     /// Sends and receives any JSON, for callers that learn the kinds at run time.

@@ -10,7 +10,6 @@ use coracle_object::selector::written;
 use futures::StreamExt;
 use http::Method;
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -100,7 +99,8 @@ pub async fn fetch(client: &Client, autoscalers: &Value) -> CustomMetrics {
     for autoscaler in list(autoscalers, "/items") {
         let namespace = text(autoscaler, "/metadata/namespace");
         let specs = list(autoscaler, "/spec/metrics").iter();
-        let specs = specs.filter_map(|spec| MetricSpec::deserialize(spec).ok());
+        let specs =
+            specs.filter_map(|spec| coracle_client::codecs::from_value::<MetricSpec>(spec).ok());
         metrics.extend(specs.filter_map(|spec| CustomMetric::of(namespace, &spec)));
     }
     futures::stream::iter(metrics)
@@ -208,6 +208,7 @@ fn read_values(answer: &Value) -> Result<Values, String> {
 mod tests {
     use super::*;
     use crate::fake_transport;
+    use serde::Deserialize;
 
     #[tokio::test]
     async fn each_source_has_its_path() {

@@ -260,7 +260,7 @@ fn is<T: Resource>(version: &str, kind: &str) -> bool {
 
 /// Objects that cannot be decoded are ignored. The watch will report the error.
 fn decode<T: DeserializeOwned>(object: &Value) -> Option<T> {
-    T::deserialize(object).ok()
+    coracle_client::codecs::from_value(object).ok()
 }
 
 impl ClusterState {

@@ -54,13 +54,13 @@ impl From<Deployment> for PackedDeployment {
 impl PackedDeployment {
     /// The complete object.
     pub fn unpack(&self) -> serde_json::Result<Deployment> {
-        let mut deployment: Deployment = serde_json::from_str(&self.rest)?;
+        let mut deployment: Deployment = serde_json::from_slice(self.rest.as_bytes())?;
         deployment.spec.template.spec = unpack(self.pods.as_deref())?;
         Ok(deployment)
     }
 
     pub fn selector(&self) -> serde_json::Result<LabelSelector> {
-        serde_json::from_str(&self.selector)
+        serde_json::from_slice(self.selector.as_bytes())
     }
 }
 

@@ -26,7 +26,8 @@ pub fn pack(pods: &PodSpec) -> Box<str> {
 
 /// The `PodSpec` of a text from [`pack`].
 pub fn unpack(text: Option<&str>) -> serde_json::Result<Option<PodSpec>> {
-    text.map(serde_json::from_str).transpose()
+    text.map(|text| serde_json::from_slice(text.as_bytes()))
+        .transpose()
 }
 
 impl From<ReplicaSet> for PackedReplicaSet {

@@ -6,7 +6,6 @@ use k8s_openapi::Resource;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetSpec, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::ReplicationController;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use serde::Deserialize;
 use std::borrow::Cow;
 
 /// The controllers for the two kinds.
@@ -88,7 +87,7 @@ impl ReplicaKind for ReplicationController {
         Ok(ReplicaSet {
             metadata: self.metadata.clone(),
             spec,
-            status: Option::<ReplicaSetStatus>::deserialize(&status)?,
+            status: coracle_client::codecs::from_value::<Option<ReplicaSetStatus>>(&status)?,
         })
     }
 }

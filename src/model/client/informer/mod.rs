@@ -2,15 +2,19 @@
 //! this.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>
 
+mod sink;
+
 use super::back_off::BackOff;
 use super::read_object::Reading;
 pub use super::read_object::Unreadable;
 use super::{Client, ClientError, Lines, ListParams, path, typed};
 use coracle_object::json_text;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use http::Method;
 use k8s_openapi::Resource;
 use serde::de::DeserializeOwned;
+use sink::{ObjectSink, Pages};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -144,11 +148,19 @@ struct Watch {
     has_received: bool,
 }
 
+/// An [`Event`] whose objects are in an [`ObjectSink`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum EventType {
+    Restarted,
+    Applied,
+    Deleted,
+}
+
 /// A decoded line of a watch.
 #[derive(Debug)]
-enum WatchLine<K> {
+enum WatchLine {
     Event {
-        event: Event<Result<K, Unreadable>>,
+        event: EventType,
         version: Option<String>,
     },
     Bookmark {
@@ -175,15 +187,30 @@ impl Informer {
         }
     }
 
-    async fn next<K: DeserializeOwned>(&mut self) -> Event<Result<K, Unreadable>> {
+    async fn next<K: DeserializeOwned + Send>(&mut self) -> Event<Result<K, Unreadable>> {
+        let mut objects = Vec::new();
+        match self.next_boxed(&mut objects).await {
+            EventType::Restarted => Event::Restarted(objects),
+            EventType::Applied => Event::Applied(objects.swap_remove(0)),
+            EventType::Deleted => Event::Deleted(objects.swap_remove(0)),
+        }
+    }
+
+    /// The callers' crates would compile a plain future again.
+    fn next_boxed<'a>(&'a mut self, sink: &'a mut dyn ObjectSink) -> BoxFuture<'a, EventType> {
+        Box::pin(self.next_into(sink))
+    }
+
+    /// Leaves the whole list in the sink, or the one object that has changed.
+    async fn next_into(&mut self, sink: &mut dyn ObjectSink) -> EventType {
         loop {
             if self.watch.is_none() {
                 self.pause_after_short_watch().await;
             }
 
             let failure = if self.version.is_none() {
-                match self.list().await {
-                    Ok(items) => return Event::Restarted(items),
+                match self.list(sink).await {
+                    Ok(()) => return EventType::Restarted,
                     Err(error) => error.to_string(),
                 }
             } else if self.watch.is_none() {
@@ -197,7 +224,7 @@ impl Informer {
                     Err(error) => error.to_string(),
                 }
             } else {
-                match self.read_line().await {
+                match self.read_line(sink).await {
                     Ok(Some(event)) => return event,
                     Ok(None) => continue,
                     Err(failure) => failure,
@@ -226,24 +253,22 @@ impl Informer {
         }
     }
 
-    async fn list<K: DeserializeOwned>(
-        &mut self,
-    ) -> Result<Vec<Result<K, Unreadable>>, ClientError> {
+    async fn list(&mut self, sink: &mut dyn ObjectSink) -> Result<(), ClientError> {
         let params = ListParams {
             label_selector: self.scope.label_selector.clone(),
             field_selector: self.scope.field_selector.clone(),
             limit: None,
             resource_version: (!self.listed).then(|| "0".to_owned()),
         };
-        let read = |json: &[u8]| Reading::of(&self.collection, json).decode(json);
-        let (items, version) = self
-            .client
-            .list_each_at(&self.collection, &params, read)
-            .await?;
+        let collection = &self.collection;
+        let mut pages = Pages { collection, sink };
+        let listed = self.client.list_into(collection, &params, &mut pages).await;
+        let version = listed.inspect_err(|_| sink.reset())?;
+
         self.watch = None;
         self.listed = true;
         self.version = Some(version);
-        Ok(items)
+        Ok(())
     }
 
     async fn open_watch(&mut self) -> Result<(), ClientError> {
@@ -271,9 +296,7 @@ impl Informer {
     }
 
     /// Reads a line of the watch: returns an event, `None`, or an error after which to pause.
-    async fn read_line<K: DeserializeOwned>(
-        &mut self,
-    ) -> Result<Option<Event<Result<K, Unreadable>>>, String> {
+    async fn read_line(&mut self, sink: &mut dyn ObjectSink) -> Result<Option<EventType>, String> {
         let Some(watch) = &mut self.watch else {
             return Ok(None);
         };
@@ -294,7 +317,7 @@ impl Informer {
             }
             Some(Ok(line)) => {
                 watch.has_received = true;
-                match read::<K>(&self.collection, &line) {
+                match read(&self.collection, &line, sink) {
                     WatchLine::Event { event, version } => {
                         self.advance(version);
                         Ok(Some(event))
@@ -327,12 +350,12 @@ impl Informer {
     }
 }
 
-fn read<K: DeserializeOwned>(collection: &str, line: &[u8]) -> WatchLine<K> {
+fn read(collection: &str, line: &[u8], sink: &mut dyn ObjectSink) -> WatchLine {
     let version = json_text::at(line, "/object/metadata/resourceVersion");
     let version = version.and_then(json_text::string).map(Cow::into_owned);
     let event = match &*json_text::text(line, "/type") {
-        "ADDED" | "MODIFIED" => Event::Applied,
-        "DELETED" => Event::Deleted,
+        "ADDED" | "MODIFIED" => EventType::Applied,
+        "DELETED" => EventType::Deleted,
         "BOOKMARK" => return WatchLine::Bookmark { version },
         "ERROR" if json_text::at(line, "/object/code") == Some(b"410") => {
             return WatchLine::Expired;
@@ -349,8 +372,8 @@ fn read<K: DeserializeOwned>(collection: &str, line: &[u8]) -> WatchLine<K> {
         return WatchLine::Failed("cannot decode a watch event: it has no object".to_owned());
     };
     let reading = Reading::of(collection, json);
-    let event = event(reading.decode(json));
-    if matches!(event, Event::Deleted(Err(_))) {
+    let is_readable = sink.add(&reading, json);
+    if event == EventType::Deleted && !is_readable {
         reading.work.forget();
     }
     reading.work.blame_what_follows();

@@ -72,7 +72,8 @@ pub fn parse(
         .and_then(Value::as_object_mut)
         .ok_or("spec: Required value")?;
     spec.insert("nodeName".to_string(), node.into());
-    let mut pod: Pod = serde_json::from_value(complete(value)?).map_err(|e| e.to_string())?;
+    let mut pod: Pod =
+        coracle_client::codecs::from_value(&complete(value)?).map_err(|e| e.to_string())?;
     pod.status = None;
     pod.metadata.uid = Some(uid.clone());
     let annotations = pod.metadata.annotations.get_or_insert_default();

@@ -199,7 +199,8 @@ async fn create(ctx: &Context, root: &Path, claim: &PersistentVolumeClaim) -> Re
     }
 
     let volume = volume(claim, &class, &directory, &ctx.node_name);
-    let volume: PersistentVolume = serde_json::from_value(volume).map_err(|e| e.to_string())?;
+    let volume: PersistentVolume =
+        coracle_client::codecs::from_value(&volume).map_err(|e| e.to_string())?;
     match ctx.client.create(None, &volume).await {
         Ok(_) => Ok(()),
         // Created earlier by this node; the claim is being bound to it.
