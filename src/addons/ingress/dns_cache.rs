@@ -49,7 +49,7 @@ impl DnsCache {
         }
 
         // In a task, the look-up ends and returns its permit even if every client has left.
-        let task = tokio::spawn(resolve(name.to_owned()));
+        let task = coracle_containment::spawn(resolve(name.to_owned()));
         let answer = async {
             timeout(LOOKUP_TIMEOUT, task)
                 .await

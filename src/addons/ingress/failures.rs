@@ -352,7 +352,7 @@ impl Check for Failures {
 
     fn observe(&self) -> BoxFuture<'_, Vec<Observation>> {
         Box::pin(async {
-            let start = |target| tokio::spawn(self.clone().try_route(target));
+            let start = |target| coracle_containment::spawn(self.clone().try_route(target));
             let trials = join_all(self.take_due().into_iter().map(start));
             drop(timeout(REPORT_WAIT, trials).await);
 

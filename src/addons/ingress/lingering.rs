@@ -73,6 +73,6 @@ impl Drop for Lingering {
                 connection.record_request();
             }
         };
-        tokio::spawn(async { tokio::time::timeout(LINGER_TIMEOUT, discard).await });
+        coracle_containment::spawn(async { tokio::time::timeout(LINGER_TIMEOUT, discard).await });
     }
 }

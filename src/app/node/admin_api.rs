@@ -118,7 +118,8 @@ impl AdminApi for ServerAdminApi {
                         return busy().into_response();
                     };
                     // A separate task, so that a disconnected client does not leave it half done.
-                    let rotating = tokio::spawn(async move { at_rest.rotate().await });
+                    let rotating =
+                        coracle_containment::spawn(async move { at_rest.rotate().await });
                     let ended = |e: tokio::task::JoinError| EngineError(e.to_string());
                     answer(rotating.await.map_err(ended).and_then(|done| done))
                 }

@@ -149,9 +149,10 @@ impl Handler for ServerHandler {
 
     fn stream(&self, _: Peer, duplex: Duplex) -> BoxFuture<'_, ()> {
         let answering = servers::answer(&self.hub, &self.agent, Box::new(duplex));
-        Box::pin(coracle_containment::task(
-            "hub stream of a server",
-            self.stop.run_until_cancelled(answering),
-        ))
+        Box::pin(async move {
+            let answering = std::pin::pin!(self.stop.run_until_cancelled(answering));
+            let work = coracle_containment::Work::task("hub stream of a server");
+            let _ = work.contain(answering).await;
+        })
     }
 }

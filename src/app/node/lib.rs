@@ -35,7 +35,7 @@ use coracle_object::address_pool::AddressPool;
 use coracle_profile::Profile;
 use coracle_raft::Raft;
 use data_dir::host_record::HostRecord;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use generation::transition;
 use membership::{ClusterMembership, MembershipConfig};
 use network::addresses::Addresses;
@@ -245,7 +245,12 @@ impl Node {
     /// Says which part could not start and why: a port in use, a data directory used by another node, a missing `nft`,
     /// an invalid token. Parts that were already started are stopped. Without `nft`, nothing is created.
     /// After [`generation::GenerationChanged`], start a new process.
-    pub async fn start(mut config: NodeConfig) -> Result<Node, anyhow::Error> {
+    pub fn start(config: NodeConfig) -> LocalBoxFuture<'static, Result<Node, anyhow::Error>> {
+        // Without the box, the caller's crate would compile the futures of all parts again.
+        Box::pin(Node::open(config))
+    }
+
+    async fn open(mut config: NodeConfig) -> Result<Node, anyhow::Error> {
         // Otherwise a node that cannot run pods would create a cluster, or join one.
         Network::check_host().await?;
         if config
@@ -404,7 +409,11 @@ impl Node {
     }
 
     fn run(&mut self, name: &'static str, part: impl Future<Output = ()> + Send + 'static) {
-        let (stop, part) = (self.stop.clone(), Box::pin(part) as BoxFuture<'static, ()>);
+        self.run_boxed(name, Box::pin(part));
+    }
+
+    fn run_boxed(&mut self, name: &'static str, part: BoxFuture<'static, ()>) {
+        let stop = self.stop.clone();
         self.run_unpaused(name, async move { Work::part(name, &stop, part).await });
     }
 
@@ -426,7 +435,7 @@ impl Node {
         name: &'static str,
         part: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.tasks.push((name, tokio::spawn(part)));
+        self.tasks.push((name, coracle_containment::spawn(part)));
     }
 
     /// Before the host shuts down: hands leadership over, then stops all pods within `grace`.

@@ -222,7 +222,7 @@ impl Witness {
     }
 
     fn run(&mut self, name: &'static str, part: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.push((name, tokio::spawn(part)));
+        self.tasks.push((name, coracle_containment::spawn(part)));
     }
 
     /// Returns the reason when the witness cannot continue. Nothing else would report an idle witness.

@@ -15,6 +15,7 @@ pub mod planted;
 mod record_file;
 mod runaway;
 mod signals;
+mod tasks;
 mod work;
 
 #[cfg(test)]
@@ -25,4 +26,5 @@ pub use history::{open, report};
 pub use panics::{MarkOnPanic, Panicked, install_panic_hook};
 pub use record_file::remove;
 pub use runaway::count_allocation;
-pub use work::{Kind, Work, current_part, inherit, object_version, spawn_blocking, task};
+pub use tasks::{inherit, spawn, spawn_blocking, task};
+pub use work::{Kind, Work, current_part, object_version};

@@ -247,26 +247,6 @@ impl Work {
     }
 }
 
-/// Wraps a task that the current work spawns: it has that work's name, and its panic becomes the error of its join handle.
-pub fn inherit<F: Future>(future: F) -> impl Future<Output = F::Output> {
-    let (work, future) = (Work::current(), Box::pin(future));
-    async move { work.contain(future).await.unwrap_or_else(Panicked::resume) }
-}
-
-/// tokio's `spawn_blocking`, in the manner of [`inherit`].
-pub fn spawn_blocking<T: Send + 'static>(
-    code: impl FnOnce() -> T + Send + 'static,
-) -> tokio::task::JoinHandle<T> {
-    let work = Work::current();
-    tokio::task::spawn_blocking(move || work.run(code).unwrap_or_else(Panicked::resume))
-}
-
-/// Wraps a task that may end alone with a panic, such as a connection.
-pub fn task<F: Future>(name: &str, future: F) -> impl Future<Output = ()> + use<F> {
-    let (work, future) = (Work::task(name), Box::pin(future));
-    async move { drop(work.contain(future).await) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -141,6 +141,7 @@ impl Mesh {
 
     /// Runs `work` until the mesh stops.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let work: futures::future::BoxFuture<'static, ()> = Box::pin(work);
         self.shared
             .tasks
             .spawn(self.shared.stop.clone().run_until_cancelled_owned(work));

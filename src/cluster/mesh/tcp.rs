@@ -68,7 +68,7 @@ pub async fn fall_back(
                     .await =>
             {
                 let (moving, socket) = (socket.tunnel(address, stream), socket.clone());
-                tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+                coracle_containment::spawn(stop.clone().run_until_cancelled_owned(async move {
                     tokio::select! {
                         () = moving => on_break(),
                         () = await_udp(&socket, address) => tracing::info!(%address, "mesh: UDP works again"),

@@ -203,7 +203,7 @@ impl Health {
             newest.began = Some(Instant::now());
             let health = self.clone();
             let check = Box::pin(async move { drop(health.status(PROBING).await) });
-            tokio::spawn(async move {
+            coracle_containment::spawn(async move {
                 Work::part("status for metrics", &CancellationToken::new(), check).await;
             });
         }

@@ -32,7 +32,7 @@ impl Netlink {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(NetworkError::Socket)?;
         Ok(Netlink {
             handle,
-            connection: tokio::spawn(connection),
+            connection: coracle_containment::spawn(connection),
         })
     }
 

@@ -17,13 +17,22 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// cancelled.
 pub async fn while_leading<Part, Run>(
     name: &'static str,
-    mut leads: watch::Receiver<bool>,
+    leads: watch::Receiver<bool>,
     stop: CancellationToken,
     part: Part,
 ) where
-    Part: Fn(CancellationToken) -> Run,
+    Part: Fn(CancellationToken) -> Run + Send,
     Run: Future<Output = ()> + Send + 'static,
 {
+    run_each_term(name, leads, stop, &mut move |term| Box::pin(part(term))).await;
+}
+
+async fn run_each_term(
+    name: &'static str,
+    mut leads: watch::Receiver<bool>,
+    stop: CancellationToken,
+    part: &mut (dyn FnMut(CancellationToken) -> BoxFuture<'static, ()> + Send),
+) {
     loop {
         let led = tokio::select! {
             led = leads.wait_for(|leads| *leads) => led.is_ok(),
@@ -33,12 +42,11 @@ pub async fn while_leading<Part, Run>(
             return;
         }
         let term = stop.child_token();
-        let (run, ends) = (
-            Box::pin(part(term.clone())) as BoxFuture<'static, ()>,
-            term.clone(),
-        );
+        let (run, ends) = (part(term.clone()), term.clone());
         let mut running =
-            tokio::spawn(async move { Work::restartable_part(name, &ends, run).await });
+            coracle_containment::spawn(
+                async move { Work::restartable_part(name, &ends, run).await },
+            );
         let ended = tokio::select! {
             _ = leads.wait_for(|leads| !*leads) => None,
             () = stop.cancelled() => None,

@@ -133,7 +133,7 @@ impl Members {
     async fn remove(&self, key: PeerId) -> Response<Body> {
         let removal = self.removal.clone();
         // A separate task, so that a disconnected client does not leave it half done.
-        let removing = tokio::spawn(async move { removal.remove(key).await });
+        let removing = coracle_containment::spawn(async move { removal.remove(key).await });
         match removing.await {
             Ok(Ok(removed)) => {
                 let body = serde_json::json!({

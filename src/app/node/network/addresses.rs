@@ -33,7 +33,7 @@ impl Addresses {
         };
         first.update(subscription.current());
         let (sender, receiver) = watch::channel(first);
-        tokio::spawn(async move {
+        coracle_containment::spawn(async move {
             loop {
                 tokio::select! {
                     host = subscription.changed() => sender.send_modify(|addresses| addresses.update(host)),

@@ -39,7 +39,7 @@ pub fn accept(router: Router, mesh: Mesh) -> Router {
 fn lower(mesh: Mesh, unix_seconds: u64) {
     tracing::warn!("an operator has lowered the time floor to at most {unix_seconds}");
     mesh.time().lower(unix_seconds);
-    tokio::spawn(async move {
+    coracle_containment::spawn(async move {
         // Until all have lowered theirs, two servers could raise this one again.
         tokio::time::sleep(DEADLINE).await;
         mesh.time()

@@ -149,7 +149,7 @@ pub async fn run_with_watchdogs<T>(
     let Some(shortest) = waits.into_iter().flatten().min() else {
         return work.await;
     };
-    let feeding = tokio::spawn(send_keepalives(
+    let feeding = coracle_containment::spawn(send_keepalives(
         board,
         manager.is_some(),
         shortest / KEEPALIVES_PER_TIMEOUT,

@@ -129,7 +129,7 @@ impl Api {
             return unavailable.boxed().shared();
         }
         let (this, api) = (self.clone(), api.clone());
-        let asking = tokio::spawn(async move {
+        let asking = coracle_containment::spawn(async move {
             let answer = timeout(TIMEOUT, this.resources_of(&api)).await;
             let answer = answer.unwrap_or_else(|_| Err("timed out".to_owned()));
             if let Err(why) = &answer {

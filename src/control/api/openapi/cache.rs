@@ -22,7 +22,7 @@ impl Cache {
             *current = Arc::downgrade(&parts);
 
             let kept = parts.clone();
-            tokio::spawn(async move {
+            coracle_containment::spawn(async move {
                 tokio::time::sleep(LIFETIME).await;
                 drop(kept);
             });

@@ -319,7 +319,7 @@ impl Inner {
             .await
             .map_err(|cause| self.connection_error(&cause))?;
         // The task ends with the connection; callers see its errors in their requests and bodies.
-        tokio::spawn(connection.with_upgrades());
+        coracle_containment::spawn(connection.with_upgrades());
         Ok(sender)
     }
 

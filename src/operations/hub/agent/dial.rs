@@ -283,7 +283,9 @@ impl<'a> Dialler<'a> {
     async fn in_tunnel(&self, stream: TcpStream) -> Result<Link, DialError> {
         self.attempt.charge(Cost::Tunnel);
         let alias = tunnel_alias(rand::random());
-        let mut tunnel = AbortOnDropHandle::new(tokio::spawn(self.socket.tunnel(alias, stream)));
+        let mut tunnel = AbortOnDropHandle::new(coracle_containment::spawn(
+            self.socket.tunnel(alias, stream),
+        ));
         let link = tokio::select! {
             link = self.handshake(alias) => link?,
             _ = &mut tunnel => return Err(DialError::Handshake("the TCP connection was closed".to_owned())),

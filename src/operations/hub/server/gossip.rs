@@ -30,7 +30,7 @@ impl Hub {
                         "links of a hub server",
                         self.clone().follow_links(server),
                     );
-                    AbortOnDropHandle::new(tokio::spawn(task))
+                    AbortOnDropHandle::new(coracle_containment::spawn(task))
                 });
             }
 

@@ -120,7 +120,7 @@ impl Images {
         let (resolved, offer) = oneshot::channel::<ImageOffer>();
         let images = Arc::clone(self);
         // The pull continues after the answer.
-        let pull = tokio::spawn(async move {
+        let pull = coracle_containment::spawn(async move {
             let options = PullOptions::for_node(resolved);
             let pulled = images.pull_with(&name, &keyring, options, &|_| {}).await;
             pulled.map(drop)

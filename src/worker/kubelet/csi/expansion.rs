@@ -57,7 +57,10 @@ impl Csi {
         expansions.retain(|_, task| !task.is_finished());
         if is_pending(&claim) {
             let expanding = self.clone().expand_in_background(Box::new(claim), recorder);
-            expansions.insert(uid, AbortOnDropHandle::new(tokio::spawn(expanding)));
+            expansions.insert(
+                uid,
+                AbortOnDropHandle::new(coracle_containment::spawn(expanding)),
+            );
         }
     }
 

@@ -168,7 +168,7 @@ impl DevicePlugins {
         let watching = self
             .clone()
             .watch(name.clone(), resource.registration, socket);
-        resource.watch = Some(AbortOnDropHandle::new(tokio::spawn(watching)));
+        resource.watch = Some(AbortOnDropHandle::new(coracle_containment::spawn(watching)));
         Ok(())
     }
 

@@ -29,7 +29,7 @@ pub async fn run(data_dir: &Path) {
         return drop(TRYING.lock().await);
     };
     let (path, (sender, first)) = (data_dir.join(FILE), oneshot::channel::<()>());
-    tokio::spawn(async move {
+    coracle_containment::spawn(async move {
         let mut sender = Some(sender);
         while let Err(error) = attempt(path.clone()).await {
             report(&error.to_string());

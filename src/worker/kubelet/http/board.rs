@@ -33,7 +33,7 @@ pub async fn report(State(server): State<Server>, request: Request<Body>) -> Res
             gateways.take(GATEWAYS_MAX).collect(),
             server.ctx.network.clone(),
         );
-        let probing = tokio::spawn(async move { network.probe(&gateways).await });
+        let probing = coracle_containment::spawn(async move { network.probe(&gateways).await });
         Some(match timeout(TRIAL_TIMEOUT, probing).await {
             Ok(Ok(Ok(unreachable))) => Ok(unreachable),
             Ok(Ok(Err(error))) => Err(error.to_string()),

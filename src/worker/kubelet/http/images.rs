@@ -67,7 +67,7 @@ pub async fn pull(
     let images = server.ctx.puller.images().clone();
     let changed = server.ctx.node_changed.clone();
     // The pull continues if the client disconnects, like a pull for a pod.
-    tokio::spawn(async move {
+    coracle_containment::spawn(async move {
         let progress_lines = lines.clone();
         let progress = move |progress: Progress| send_progress(&progress_lines, &progress);
         let result = if is_update {
@@ -100,7 +100,7 @@ pub async fn import(State(server): State<Server>, request: Request<Body>) -> Res
         });
         (result, reader.into_inner())
     });
-    tokio::spawn(async move {
+    coracle_containment::spawn(async move {
         let (result, rest) = match task.await {
             Ok((result, rest)) => (result.map_err(|e| e.to_string()), Some(rest)),
             Err(error) => (

@@ -127,7 +127,7 @@ impl Probes {
                     },
                     health: receiver,
                     pod_terminating: pod_ends,
-                    _task: AbortOnDropHandle::new(tokio::spawn(task.run())),
+                    _task: AbortOnDropHandle::new(coracle_containment::spawn(task.run())),
                 };
                 self.watched.insert(container.name.clone(), watched);
             }

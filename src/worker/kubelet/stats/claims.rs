@@ -61,7 +61,7 @@ impl ClaimStats {
         let claims: Vec<Claim> = volumes.keys().cloned().collect();
         if let Ok(turn) = self.turn.clone().try_lock_owned() {
             let (csi, newest) = (csi.clone(), self.newest.clone());
-            let measuring = tokio::spawn(async move {
+            let measuring = coracle_containment::spawn(async move {
                 measure(&csi, &newest, volumes).await;
                 drop(turn);
             });

@@ -70,7 +70,8 @@ impl ObjectVersionWatcher {
 
     pub fn subscribe(&self, key: &Key) -> Arc<Subscription> {
         self.follow_task.get_or_init(|| {
-            tokio::spawn(follow(self.client.clone(), self.objects.clone())).abort_handle()
+            coracle_containment::spawn(follow(self.client.clone(), self.objects.clone()))
+                .abort_handle()
         });
         let mut objects = lock(&self.objects);
         if let Some(found) = objects.subscriptions.get(key).and_then(Weak::upgrade) {

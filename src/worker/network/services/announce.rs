@@ -71,7 +71,7 @@ pub async fn sync_addresses(
         tracing::info!(%address, "announcing load balancer address");
         if let IpAddr::V4(own) = address {
             for station in interfaces(&netlink, &all, link, *address).await? {
-                tokio::spawn(announce(station, *own));
+                coracle_containment::spawn(announce(station, *own));
             }
         }
     }

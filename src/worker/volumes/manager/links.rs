@@ -50,7 +50,7 @@ impl Volumes {
                 let keeping = self.clone().keep_link(copy.name.clone(), link.0.clone());
                 tasks
                     .entry(link)
-                    .or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(keeping)));
+                    .or_insert_with(|| AbortOnDropHandle::new(coracle_containment::spawn(keeping)));
             }
             let _ = statuses.changed().await;
         }

@@ -153,7 +153,7 @@ impl Volumes {
                 self.clone(),
                 copy.clone(),
             );
-            let task = tokio::spawn(async move {
+            let task = coracle_containment::spawn(async move {
                 let result = operation(&volumes, &copy).await;
                 drop(guard);
                 copy.operation_ended.notify_one();

@@ -116,7 +116,7 @@ pub async fn run_step(
         _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted")),
     };
     // Tokio keeps its handler, so Ctrl-C would no longer end the command.
-    tokio::spawn(async {
+    coracle_containment::spawn(async {
         if tokio::signal::ctrl_c().await.is_ok() {
             std::process::exit(INTERRUPTED.into());
         }

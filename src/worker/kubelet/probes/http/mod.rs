@@ -168,7 +168,7 @@ async fn get(url: &Url, headers: &HeaderMap) -> Result<(Response<Incoming>, Conn
             .handshake(TokioIo::new(stream))
             .await
             .map_err(|e| root_cause(&e))?;
-        let connection = AbortOnDropHandle::new(tokio::spawn(async move {
+        let connection = AbortOnDropHandle::new(coracle_containment::spawn(async move {
             let _ = connection.await;
         }));
         let answer = sender.send_request(request(url, headers, true)?).await;
@@ -187,7 +187,7 @@ async fn http1(
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|e| root_cause(&e))?;
-    let connection = AbortOnDropHandle::new(tokio::spawn(async move {
+    let connection = AbortOnDropHandle::new(coracle_containment::spawn(async move {
         let _ = connection.await;
     }));
     let answer = sender.send_request(request(url, headers, false)?).await;
