@@ -12,7 +12,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 build=release
-[ "${1:-}" != --quick ] || { build=board-quick; shift; }
+[ "${1:-}" != --quick ] || { build=quick; shift; }
 
 # A firmware profile has its board's target.
 profile=firmware-profiles/${1:-}.toml
@@ -40,10 +40,10 @@ export PATH="$tools/bin:$PATH"
 # The standard library is built too: optimised for size, and with unwind tables only for functions that can unwind. build-std is unstable.
 # Without link-self-contained=no the linker needs a crt1.o that only rustup's library has. Flags are passed with --config, because $RUSTFLAGS
 # would replace those in .cargo/config.toml.
-rustup component add rust-src 2>/dev/null || cross/rust-src.sh "$tools/rust-src"
+cross/rust-src.sh "$tools/rust-src"
 export RUSTC_BOOTSTRAP=1
-# Symbols are stripped at the end, because cross/sizes.sh and profilers read them. (A profile's `strip` is ignored for packages with settings of
-# their own.) LLVM's analysis of globals is disabled: it is updated for each inlined function, which takes long. On riscv64, link-time
+# Symbols are stripped at the end, because cross/sizes.sh and profilers read them.
+# LLVM's analysis of globals is disabled: it is updated for each inlined function, which takes long. On riscv64, link-time
 # optimisation without it gave exactly the same binary.
 flags="'-Cforce-unwind-tables=no', '-Clink-self-contained=no', '-Cstrip=none', '-Cllvm-args=-enable-global-analyses=false'"
 # A panic unwinds, so that it ends only one request or worker. One in a destructor aborts, which spares every drop a cleanup path.
@@ -68,9 +68,7 @@ fi
 overrides=()
 case $arch in armv*) overrides=(--config "$(cross/patch-libcontainer.sh "$tools")") ;; esac
 
-# Tells builds of one version apart: the time of the newest commit. Upgrades from a folder compare it.
-CORACLE_BUILD=${CORACLE_BUILD:-$(TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd 2>/dev/null || true)}
-export CORACLE_BUILD
+export CORACLE_STAMP_LATER=1
 
 # One compiler takes up to 2.5 GiB, so a laptop may have more cores than its memory can serve.
 jobs=$(awk -v cores="$(nproc)" '$1 == "MemAvailable:" { fit = int($2 / 2^20 / 2.5); print fit < 1 ? 1 : fit < cores ? fit : cores }' /proc/meminfo)
@@ -84,5 +82,6 @@ objcopy=("$sysroot"/lib/rustlib/*/bin/rust-objcopy)
 mkdir -p dist
 for program in "${programs[@]}"; do
   LD_LIBRARY_PATH=$sysroot/lib "${objcopy[0]}" --strip-all "target/$target/$build/$program" "dist/$program-$arch"
+  cross/stamp.py "dist/$program-$arch"
   ls -l "dist/$program-$arch"
 done

@@ -6,7 +6,10 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-tests![a_good_binary_is_taken_and_a_bad_one_is_not];
+tests![
+    a_stamped_binary_names_its_build,
+    a_good_binary_is_taken_and_a_bad_one_is_not
+];
 
 /// Values that change if the container restarts.
 fn identity(node: &TestNode) -> String {
@@ -131,4 +134,29 @@ fn a_good_binary_is_taken_and_a_bad_one_is_not() {
     assert_eq!(node.pid(), process);
     node.coracle(&["version"]).must_say("Server Version: v");
     node.reset().must();
+}
+
+fn a_stamped_binary_names_its_build() {
+    crate::common::host::require_programs(&["git", "python3"]);
+    let directory = tempfile::tempdir().unwrap();
+    let binary = directory.path().join("coracle");
+    std::fs::copy(crate::common::program(), &binary).unwrap();
+    let stamp = |build: &str| {
+        run(Command::new("cross/stamp.py")
+            .arg(&binary)
+            .env("CORACLE_BUILD", build))
+    };
+    stamp("a-long-name-of-an-earlier-build").must();
+    stamp("20270102030405").must();
+    stamp(&"1".repeat(100)).must_fail_with("too long");
+
+    let version = format!("v{}+20270102030405\n", env!("CARGO_PKG_VERSION"));
+    run(Command::new(&binary).args(["version", "--client"])).must_say(&version);
+
+    let mut node = TestNode::prepare();
+    node.binary = Some(binary);
+    node.up();
+    let commit = run(Command::new("git").args(["--git-dir=.git", "rev-parse", "HEAD"])).stdout;
+    node.kubectl(&["get", "--raw", "/version"])
+        .must_say(&format!(r#""gitCommit":"{}""#, commit.trim()));
 }

@@ -35,6 +35,7 @@ use coracle_kubectl::verbs::{
 };
 use coracle_kubectl::{Outcome, connect, error, terminal};
 use coracle_upgrade::cluster::STEP_VERB;
+use coracle_upgrade::stamp::Stamp;
 use std::error::Error;
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -211,7 +212,12 @@ struct DoctorArgs {
 
 /// Parses the command line, runs the verb and prints its error.
 pub fn main(source: Source) -> ExitCode {
-    coracle_api::SOURCE.get_or_init(|| source);
+    coracle_api::SOURCE.get_or_init(|| match Stamp::own() {
+        Stamp { commit: "", .. } => source,
+        Stamp {
+            commit, tree_state, ..
+        } => Source { commit, tree_state },
+    });
     coracle_containment::install_panic_hook();
     let mut arguments = std::env::args_os();
     let verb = arguments.nth(1);
@@ -397,6 +403,10 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
 
 /// Runs a verb on a single-threaded runtime.
 fn client_verb(verb: impl Future<Output = Outcome>) -> Outcome {
+    block_on(Box::pin(verb))
+}
+
+fn block_on(verb: futures::future::LocalBoxFuture<'_, Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -11,6 +11,7 @@ mod binary;
 pub mod cluster;
 mod lease_lock;
 pub mod node;
+pub mod stamp;
 mod version;
 
 pub use binary::{Binary, BinaryError};

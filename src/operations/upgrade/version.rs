@@ -1,44 +1,10 @@
 //! The version in a Coracle binary. It can be read from the file, also if that is built for another processor.
 
+use super::stamp::{PREFIX, Stamp};
 use std::cmp::Ordering;
 use std::fmt;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek};
-
-/// The time of the build's newest commit, set by `cross/build.sh`: tells builds of one version apart.
-const BUILD: &str = match option_env!("CORACLE_BUILD") {
-    Some(build) => build,
-    None => "",
-};
-const PREFIX: &str = "coracle binary v";
-/// A line of its own in the binary.
-const STAMP_PARTS: [&str; 6] = ["\n", PREFIX, env!("CARGO_PKG_VERSION"), "+", BUILD, "\n"];
-#[expect(clippy::indexing_slicing, reason = "evaluated by the compiler")]
-const STAMP_BYTES: usize = {
-    let (mut bytes, mut part) = (0, 0);
-    while part < STAMP_PARTS.len() {
-        bytes += STAMP_PARTS[part].len();
-        part += 1;
-    }
-    bytes
-};
-#[expect(clippy::indexing_slicing, reason = "evaluated by the compiler")]
-#[used]
-static STAMP: [u8; STAMP_BYTES] = {
-    let mut stamp = [0; STAMP_BYTES];
-    let (mut end, mut part) = (0, 0);
-    while part < STAMP_PARTS.len() {
-        let bytes = STAMP_PARTS[part].as_bytes();
-        let mut index = 0;
-        while index < bytes.len() {
-            stamp[end] = bytes[index];
-            end += 1;
-            index += 1;
-        }
-        part += 1;
-    }
-    stamp
-};
 
 /// Binaries from before the stamp only have the text that `coracle version` prints.
 const PRINTED: &[u8] = b"Client Version: v";
@@ -58,9 +24,7 @@ pub struct Version {
 impl Version {
     /// The version of this program.
     pub fn own() -> Version {
-        let stamp = String::from_utf8_lossy(&STAMP);
-        let text = stamp.trim().strip_prefix(PREFIX).unwrap_or_default();
-        Version::parse(text).unwrap_or(Version {
+        Version::parse(Stamp::own().version).unwrap_or(Version {
             numbers: Vec::new(),
             prerelease: String::new(),
             build: Some(String::new()),
@@ -212,7 +176,7 @@ mod tests {
 
     #[test]
     fn the_version_is_found_in_a_binary() {
-        let own = [&[0xff; 3000][..], &STAMP, &[0; 1000]].concat();
+        let own = std::fs::read("/proc/self/exe").unwrap();
         assert_eq!(Version::find(&own[..]).unwrap(), Some(Version::own()));
         assert!(Version::own().has_step());
         // The text alone, as this program has it to search for.
