@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Builds the fuzz targets and runs them: fuzz/run.sh [--quick] [--jobs N] [SECONDS, default 10] [TARGET…]
+# Builds the fuzz targets and runs them: fuzz/run.sh [--quick] [--no-run] [--jobs N] [SECONDS, default 10] [TARGET…]
 # docs/develop/testing.md describes it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-quick='' jobs=$(nproc)
+quick='' no_run='' jobs=$(nproc)
 while [[ ${1:-} = --* ]]; do
   case $1 in
     --quick) quick=1 ;;
+    --no-run) no_run=1 ;;
     --jobs) jobs=$2; shift ;;
     *) echo "unknown option $1" >&2; exit 2 ;;
   esac
@@ -30,6 +31,7 @@ flags=(-Clink-arg="$libfuzzer" '-Clink-arg=-Wl,-Bstatic,--start-group,-lstdc++,-
 # With --quick all crates come from the build of the tests, without counters.
 [ -n "$quick" ] || export RUSTC_WORKSPACE_WRAPPER=$PWD/fuzz/instrument.sh
 cargo rustc --locked -p coracle-fuzz --example fuzz --features libfuzzer -- "${flags[@]}"
+[ -z "$no_run" ] || exit 0
 
 build=${CARGO_TARGET_DIR:-target}
 out=$build/fuzz

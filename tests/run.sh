@@ -102,12 +102,9 @@ install_extended() {
 check_dependencies() { install_cargo_deny && cargo-deny --locked check licenses bans sources; }
 lint_scripts() { install_python_linters && tests/lint.sh; }
 
-labs() {
-  local reason
-  reason=${lack[containers]:-${lack[fuse]:-$(lacks_for loop busybox ip mke2fs openssl python3 runc xz)}}
-  step_unless "$reason" spoil lab endurance spoil --cases 6
-  step_unless "$reason" earlier-releases lab compatibility check
-  step_unless "${reason:-$(lacks_for root restic)}" census lab endurance census --form short
+earlier_releases() {
+  step_unless "${lack[containers]:-${lack[fuse]:-$(lacks_for loop busybox ip mke2fs openssl python3 runc xz)}}" \
+    earlier-releases lab compatibility check
 }
 
 quick_checks() {
@@ -116,50 +113,43 @@ quick_checks() {
   step scripts-and-links lint_scripts
   step reference python3 -B tests/reference check "$BINARY"
   step test-runner tests/runner/test.sh
+  step ci-cache tests/runner/test_cache.sh
+  step_unless "$(has apt-get || echo needs apt)" package-installation tests/runner/test_tools.sh
   step release-driver tests/release/test.sh
-  step_unless "$(lacks_for overlayfs busybox curl dpkg)" install-script as_root tests/install/test.sh
+  step_unless "$(lacks_for overlayfs busybox curl dpkg)" install-script as_root env "PATH=$PATH" tests/install/test.sh
 }
 
-first_builds() {
-  build_suites cluster
-  step clippy cargo test --locked --no-run --lib --tests --benches
-}
-
-# Rustdoc uses what the check of types has compiled.
-cross_checks() {
-  unset RUSTC_WORKSPACE_WRAPPER
-  step armv7-types cross/check.sh types
-  step rustdoc cross/check.sh doc
-}
-
-fuzzing() {
+# Clippy is the compiler, so this lints the programs that no step runs.
+lint_other_programs() {
   local reason=''
+  step clippy cargo test --locked --no-run --lib --tests --benches
   [ -n "${LIBFUZZER:-$(compgen -G '/usr/lib/llvm-*/lib/clang/*/lib/linux/libclang_rt.fuzzer_no_main-*')}" ] || reason='needs libFuzzer'
-  step_unless "$reason" fuzz fuzz/run.sh --quick --jobs 1 2
+  step_unless "$reason" clippy-fuzz fuzz/run.sh --quick --no-run
 }
 
 # One after the other, because cargo locks its directory.
 later_builds() {
-  fuzzing
   quick_checks
-  at_low_priority cross_checks
+  at_low_priority lint_other_programs
+  step armv7-types env -u RUSTC_WORKSPACE_WRAPPER cross/check.sh types
 }
 
 extended() {
-  lane first_builds
+  note "left out: fuzz, census, spoil and rustdoc, which are steps of ./dev release-check"
+  lane build_suites cluster
   install_extended
   join_lanes
   passed build-suites || return 0
 
   CLUSTER_TESTS=extended lane suite cluster
-  lane labs
+  lane earlier_releases
   lane later_builds
 }
 
 clean_up() {
   stop_steps
   # The tests have created these as root.
-  [[ $EUID = 0 || -n ${lack[root]} ]] || sudo -n chown -R "$UID" target/helm target/python "$logs" 2> /dev/null || true
+  [[ $EUID = 0 || -n ${lack[root]} ]] || sudo -n chown -R "$UID" "$TOOLS" "$logs" 2> /dev/null || true
 }
 
 trap clean_up EXIT

@@ -136,7 +136,7 @@ usage() {
 }
 
 release_check() {
-  local name sources table=() failures=0
+  local name sources table=() left_out=() failures=0
   shopt -s inherit_errexit
   trap 'exit 130' INT
   [ $# -gt 0 ] || set -- "${steps[@]}"
@@ -154,5 +154,7 @@ release_check() {
 
   row step result time 'SHA-256 of the binary' log
   printf '%s\n' "${table[@]}"
+  for name in "${steps[@]}"; do [[ " $* " = *" $name "* ]] || left_out+=("$name"); done
+  [ ${#left_out[@]} = 0 ] || echo "A release also needs: ${left_out[*]}"
   [ "$failures" = 0 ]
 }

@@ -27,7 +27,9 @@ checksum_without() {
 # last_product_commit OPTION…: `git log` for the newest commit that changed the binary's sources.
 last_product_commit() { git log -1 "$@" -- . "${NOT_BUILT[@]/#/:!}"; }
 
-# The binary names its commit, so committing a change to its sources also builds it again.
+product_build() { TZ=UTC last_product_commit --date=format-local:%Y%m%d%H%M%S --format=%cd; }
+
+# The binary names its commit, so committing a change to its sources stamps it again.
 product_checksum() {
   last_product_commit --format=%H
   checksum_without "${NOT_BUILT[@]}"

@@ -33,7 +33,7 @@ build() {
 # All architectures get the same version, even if the manual or a test changes between their builds.
 build_product() {
   local committed
-  committed=$(TZ=UTC last_product_commit --date=format-local:%Y%m%d%H%M%S --format=%cd)
+  committed=$(product_build)
   CORACLE_BUILD=$committed cross/build.sh "$1"
 }
 
@@ -68,14 +68,14 @@ privileged_with_rust() {
 }
 
 install_helm() {
-  local helm=$PWD/target/tools/helm
+  local helm=$TOOLS/helm
   [ -x "$helm/bin/helm" ] || micromamba create --quiet --yes --prefix "$helm" --channel conda-forge kubernetes-helm
   PATH=$helm/bin:$PATH
 }
 
 # Debian's is too old to run a node.
 install_valgrind() {
-  local valgrind=$PWD/target/tools/valgrind
+  local valgrind=$TOOLS/valgrind
   [ -x "$valgrind/bin/valgrind" ] || micromamba create --quiet --yes --prefix "$valgrind" --channel conda-forge 'valgrind>=3.27'
   PATH=$valgrind/bin:$PATH
 }
@@ -101,6 +101,20 @@ check_advisories() {
   install_rust
   install_cargo_deny
   cargo-deny --locked check advisories
+}
+
+step rustdoc '' "the crates' documentation" src
+check_rustdoc() {
+  install_packages "${BUILD_PACKAGES[@]}" "${CROSS_PACKAGES[@]}"
+  install_rust
+  cross/check.sh doc
+}
+
+step fuzz '' 'each fuzz target for ten seconds, guided by coverage' fuzz
+check_fuzz() {
+  install_packages "${BUILD_PACKAGES[@]}" g++ libclang-rt-19-dev
+  install_rust
+  fuzz/run.sh
 }
 
 step board aarch64 'an emulated aarch64 board with pure cgroup v2, and power cuts'
@@ -171,7 +185,7 @@ check_backups() {
 step compose "$HOST" 'a Compose project keeps its data through an update, a reboot, a dead board and a restore'
 check_compose() {
   install_packages "${NODE_PACKAGES[@]}" curl debian-archive-keyring e2fsprogs iproute2 mmdebstrap python3-venv
-  has npm || install_packages npm
+  install_packages npm
   install_kubectl
   install_restic
   privileged tests/applications/compose.sh "$SHIPPED"
@@ -265,10 +279,11 @@ check_debian_kernel() {
   install_kubectl
   for suite in runtime node; do
     program=$(compile_suite "$suite")
-    # The demo's test needs a compiler, which the guest lacks. The other skipped tests need a debug build's crash points.
+    # The guest lacks a compiler and git, which two tests need. The other skipped tests need a debug build's crash points.
     privileged "CORACLE_DEBIAN_ROOTS=${CORACLE_DEBIAN_ROOTS:-}" CORACLE_BIN=dist/coracle-x86_64 CORACLE_TESTS_STRICT=1 \
       tests/release/debian/kernel.sh --clock guest --limit 12h "$program" --include-ignored --test-threads 2 \
-      --color never --skip demo_runs_with_each_installed_program --skip crashes::at_every_step --skip nothing_stays_mounted
+      --color never --skip demo_runs_with_each_installed_program --skip a_stamped_binary \
+      --skip crashes::at_every_step --skip nothing_stays_mounted
   done
 }
 

@@ -49,6 +49,7 @@ expect 'an unknown step starts nothing' 2 '' one absent
 ONE=false expect 'a failed command ends its step, and only that' 1 'build-arm one build-x86 two outside whole'
 shows '^one +FAILED'
 ONE=no-such-program expect 'a step that cannot run fails' 1 one one
+shows '^A release also needs: two outside whole$'
 ONE='kill -9 $$' expect 'the driver is killed' 137 one one
 expect 'a killed step is repeated, and a passed one skipped' 0 'one outside'
 shows "^two +passed before +[0-9]+ s +$(sha256sum target/x86 | cut -c 1-12) +target/"
