@@ -16,15 +16,31 @@ jobs:
     strategy:
       matrix:
         arch: [aarch64, armv7, armv6, riscv64, x86_64]
+        include:
+          - {arch: aarch64, steps: packages}
+          - {arch: armv7, steps: board-volumes}
+          - {arch: x86_64, steps: advisories rustdoc fuzz packages compatibility census spoil}
     runs-on: ${{ matrix.arch == 'aarch64' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
-    timeout-minutes: 180
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # A binary's version has the time of the last commit to its sources.
+          fetch-depth: 0
       - name: Check that the tag is the version in Cargo.toml
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: ./dev package ${{ matrix.arch }}
+      - name: Give all architectures the same version
+        run: |
+          . tests/release/sources.sh
+          echo "CORACLE_BUILD=$(product_build)" >> "$GITHUB_ENV"
+      - name: Build and test the binaries
+        if: matrix.steps
+        run: ./dev release-check ${{ matrix.steps }}
+      - name: Package the same binaries, and check the packages
+        run: |
+          ./dev package ${{ matrix.steps && '--no-build' || '' }} ${{ matrix.arch }}
+          tests/release/packages.sh dist/coracle-${{ matrix.arch }} target/unpacked dist/*.tar.gz dist/*.deb
         env:
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}
           DEBEMAIL: ${{ vars.DEBEMAIL }}
