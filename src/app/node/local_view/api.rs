@@ -14,7 +14,6 @@ use coracle_store::Key;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Request, Response, Uri, header};
 use k8s_openapi::api::core::v1::PodStatus;
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 
@@ -153,7 +152,7 @@ impl ReplicaView {
         {
             let reported = object
                 .get("status")
-                .and_then(|status| PodStatus::deserialize(status).ok());
+                .and_then(|status| coracle_client::codecs::from_value::<PodStatus>(status).ok());
             if unreported::is_newer(&stored, reported.as_ref()) {
                 object.set("status", serde_json::to_value(stored).ok()?);
             }

@@ -253,7 +253,7 @@ pub async fn claim_nodes(objects: Objects<'_>) -> Result<Vec<String>, anyhow::Er
 
     let volume = objects.get(VOLUME, name).await;
     let volume = volume.context("cannot find the node with the project's data")?;
-    Ok(nodes_with_data(&serde_json::from_value(volume)?).unwrap_or_default())
+    Ok(nodes_with_data(&coracle_client::codecs::from_value(&volume)?).unwrap_or_default())
 }
 
 /// A command that names no services means all.

@@ -104,7 +104,7 @@ pub async fn echo(
     let response = get(&session.client, &path, &query, "application/json").await;
     let answer = response.with_context(|| format!("cannot send the request to node {node}"))?;
     let value = read_value(answer).await?;
-    serde_json::from_value(value).with_context(|| {
+    coracle_client::codecs::from_value(&value).with_context(|| {
         format!("node {node} runs an incompatible version of coracle: upgrade the older one")
     })
 }

@@ -340,8 +340,8 @@ async fn run_backup(
 
     let metadata = json!({"generateName": format!("{}-", schedule_name(name)), "ownerReferences": owned_by(&schedule)});
     let mut spec = current_job_spec(
-        &serde_json::from_value(schedule)?,
-        &serde_json::from_value(claim.clone())?,
+        &coracle_client::codecs::from_value(&schedule)?,
+        &coracle_client::codecs::from_value(claim)?,
     );
     spec.set("backoffLimit", 0);
     spec.set("activeDeadlineSeconds", Value::Null);

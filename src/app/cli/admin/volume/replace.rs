@@ -285,7 +285,9 @@ async fn job(
     if !name.is_empty()
         && let Some(volume) = objects.find(VOLUME, name).await?
     {
-        old_nodes.extend(nodes_with_data(&serde_json::from_value(volume)?).unwrap_or_default());
+        old_nodes.extend(
+            nodes_with_data(&coracle_client::codecs::from_value(&volume)?).unwrap_or_default(),
+        );
     }
 
     let mut spec = order.job.clone();

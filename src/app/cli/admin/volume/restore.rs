@@ -346,7 +346,7 @@ impl Scheduled {
         let Some(volume) = volume else {
             return Ok(Some("it has no volume"));
         };
-        let Some(holders) = nodes_with_data(&serde_json::from_value(volume)?) else {
+        let Some(holders) = nodes_with_data(&coracle_client::codecs::from_value(&volume)?) else {
             return Ok(None);
         };
 
@@ -364,8 +364,8 @@ impl Scheduled {
     /// Only a pod can tell whether a board with the old name has the old data.
     async fn inspect(&self, name: &str, claim: &Value) -> Result<Verdict, anyhow::Error> {
         let backup = current_job_spec(
-            &serde_json::from_value(self.cron_job.clone())?,
-            &serde_json::from_value(claim.clone())?,
+            &coracle_client::codecs::from_value(&self.cron_job)?,
+            &coracle_client::codecs::from_value(claim)?,
         );
         let mut spec = inspection_job(&backup);
         // In case this command is cut off.

@@ -297,7 +297,7 @@ impl ReadyNodes {
         let ready = nodes.into_iter().filter(is_ready);
         let mut others: Vec<String> = ready.filter_map(|node| node.metadata.name).collect();
         let holders = match volume {
-            Some(volume) => nodes_with_data(&serde_json::from_value(volume)?),
+            Some(volume) => nodes_with_data(&coracle_client::codecs::from_value(&volume)?),
             None => Some(Vec::new()),
         };
 
