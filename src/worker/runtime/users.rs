@@ -36,6 +36,7 @@ pub fn read_in_container(root: &Path, path: &str) -> String {
 /// Resolves a container's user. `passwd` and `group` are the files' contents.
 pub fn resolve(security: &Security, passwd: &str, group: &str) -> Result<User, String> {
     let (name, group_name) = match security.user.split_once(':') {
+        Some((name, "")) => (name, None),
         Some((name, group_name)) => (name, Some(group_name)),
         None => (security.user.as_str(), None),
     };
@@ -94,6 +95,10 @@ pub fn resolve(security: &Security, passwd: &str, group: &str) -> Result<User, S
     }
     additional_gids.sort_unstable();
     additional_gids.dedup();
+    for id in additional_gids.iter().chain([&uid]) {
+        check_id(*id)?;
+    }
+
     let home = entry
         .and_then(|row| row.get(5).map(|h| (*h).to_owned()))
         .filter(|home| !home.is_empty())
@@ -104,6 +109,17 @@ pub fn resolve(security: &Security, passwd: &str, group: &str) -> Result<User, S
         additional_gids,
         home,
     })
+}
+
+/// Checks a resolved user or group ID against upstream's range. The kernel would take 4294967295 as "stay root".
+fn check_id(id: u32) -> Result<(), String> {
+    match i32::try_from(id) {
+        Ok(_) => Ok(()),
+        Err(_) => Err(format!(
+            "{id} is not a valid user or group ID: use 0 to {}",
+            i32::MAX
+        )),
+    }
 }
 
 /// Resolves a group's name or number. `file` is the content of /etc/group.
@@ -157,6 +173,52 @@ mod tests {
                 .unwrap_err()
                 .contains("unable to find user")
         );
+    }
+
+    #[test]
+    fn an_empty_group_is_that_of_the_user() {
+        assert_eq!(resolved("web:", None, false), Ok((33, 34, vec![34, 50])));
+        assert_eq!(resolved("911:", None, true), Ok((911, 0, vec![0])));
+    }
+
+    #[test]
+    fn ids_are_checked_wherever_they_come_from() {
+        for (id, is_valid) in [(u32::MAX, false), (1 << 31, false), ((1 << 31) - 1, true)] {
+            let passwd = format!("uid:x:{id}:1::/:\ngid:x:2:{id}::/:\nmember:x:3:3::/:\n");
+            let group = format!("large:x:{id}:member\n");
+            let users = [
+                &id.to_string(),
+                &format!("1:{id}"),
+                "uid",
+                "gid",
+                "2",
+                "member",
+                "1:large",
+            ]
+            .map(|user| Security {
+                user: user.into(),
+                ..Security::default()
+            });
+            let fields = [
+                Security {
+                    uid: Some(id),
+                    ..Security::default()
+                },
+                Security {
+                    gid: Some(id),
+                    ..Security::default()
+                },
+                Security {
+                    additional_gids: vec![id],
+                    ..Security::default()
+                },
+            ];
+
+            for security in users.iter().chain(&fields) {
+                let user = resolve(security, &passwd, &group);
+                assert_eq!(user.is_ok(), is_valid, "{security:?}: {user:?}");
+            }
+        }
     }
 
     #[test]

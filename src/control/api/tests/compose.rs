@@ -104,6 +104,7 @@ async fn pod_security_checks_the_options() {
         ("restricted", limit("nofile", 65536), true),
         ("restricted", json!({"user": "toor"}), false),
         ("restricted", json!({"user": "00:staff"}), false),
+        ("restricted", json!({"user": "4294967295"}), false),
         ("restricted", json!({"user": "7:staff"}), true),
     ] {
         let labels = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": level}}});

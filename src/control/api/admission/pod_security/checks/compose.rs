@@ -59,7 +59,7 @@ pub fn user(pod: &CheckedPod<'_>) -> Option<Violation> {
                 .user
                 .as_deref()
                 .and_then(|user| user.split(':').next());
-            user.is_some_and(|user| !matches!(user.parse::<u32>(), Ok(1..)))
+            user.is_some_and(|user| !matches!(user.parse::<i32>(), Ok(1..)))
         },
     )
 }
