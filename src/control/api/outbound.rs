@@ -365,7 +365,6 @@ impl JsonClient {
             let trust = Trust::replacing(&endpoint.ca_bundle).map_err(OutboundError::Tls)?;
             let options = outside::Options {
                 https_only: true,
-                keeps_method: true,
                 ..outside::Options::new(trust, URL_CONNECT_TIMEOUT)
             };
             let client = options
@@ -480,8 +479,9 @@ impl JsonClient {
                 let (parts, body) = request.into_parts();
                 let request = client.post(format!("{}{query}", self.url));
                 // Not `outside::send`: one `Retry-After` would fail, or skip, the admission of all other objects.
-                let response = request.headers(parts.headers).body(body).send().await;
-                let response = response.map_err(|error| describe_failure(&error.into()))?;
+                let request = request.headers(parts.headers).body(body);
+                let response = outside::follow(request, outside::Redirects::AnyOrigin).await;
+                let response = response.map_err(|error| describe_failure(&error))?;
                 Ok(Response::from(response).map(Body::new))
             }
         }

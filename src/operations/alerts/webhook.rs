@@ -56,11 +56,10 @@ impl Webhook<'_> {
         format!("{} {error}", host_of(self.url))
     }
 
-    fn client(&self, keeps_method: bool) -> Result<Client, OutsideError> {
+    fn client(&self) -> Result<Client, OutsideError> {
         let trust = Trust::adding(self.settings.authority.as_deref()).map_err(OutsideError::Tls)?;
         let options = Options {
             https_only: self.url.starts_with("https:"),
-            keeps_method,
             ..Options::new(trust, CONNECT_TIMEOUT)
         };
         options.client()
@@ -69,7 +68,7 @@ impl Webhook<'_> {
     /// Returns the receiver's time, if it tells it.
     pub async fn post(&self, post: Post) -> Result<Option<Timestamp>, SendError> {
         let mut request = self
-            .client(true)?
+            .client()?
             .post(self.url)
             .timeout(TIMEOUT)
             .body(post.body);
@@ -104,7 +103,7 @@ impl Webhook<'_> {
 
     /// The release is in headers, because receivers may be strict about the method and the query.
     pub async fn heartbeat(&self, release: Option<&str>) -> Result<(), SendError> {
-        let mut request = self.client(false)?.get(self.url).timeout(TIMEOUT);
+        let mut request = self.client()?.get(self.url).timeout(TIMEOUT);
         if let Some(release) = release {
             let agent = format!("coracle/{} ({release})", env!("CARGO_PKG_VERSION"));
             request = request
@@ -117,18 +116,13 @@ impl Webhook<'_> {
     /// Whether a connection to the receiver's host can be made. The webhook's own path is not requested.
     pub async fn is_reachable(&self) -> bool {
         let (Ok(client), Ok(root)) = (
-            self.client(true),
+            self.client(),
             Url::parse(self.url).and_then(|url| url.join("/")),
         ) else {
             return false;
         };
-        match client.head(root.clone()).timeout(TIMEOUT).send().await {
-            Ok(_) => true,
-            // A failure behind a redirect shows that the host has answered.
-            Err(error) => {
-                !error.is_connect() || error.url().is_some_and(|url| url.origin() != root.origin())
-            }
-        }
+        let answer = client.head(root).timeout(TIMEOUT).send().await;
+        !answer.is_err_and(|error| error.is_connect())
     }
 
     /// Checks that a success comes from the receiver. `may_be_page`: it may be a user's script that answers in HTML.
@@ -161,12 +155,13 @@ impl Webhook<'_> {
 
     async fn knows_its_paths(&self) -> bool {
         let (Ok(client), Ok(absent)) = (
-            self.client(true),
+            self.client(),
             Url::parse(self.url).and_then(|url| url.join(ABSENT_PATH)),
         ) else {
             return false;
         };
-        let answer = outside::send(client.get(absent).timeout(TIMEOUT)).await;
+        // A portal would redirect this, so no redirect is followed.
+        let answer = client.get(absent).timeout(TIMEOUT).send().await;
         answer.is_ok_and(|answer| answer.status() == StatusCode::NOT_FOUND)
     }
 }

@@ -78,10 +78,7 @@ impl Transport {
             key: "acme",
         };
         let trust = Trust::adding(acme.ca_bundle.as_deref()).map_err(damaged)?;
-        let options = Options {
-            keeps_method: true,
-            ..Options::new(trust, CONNECT_TIMEOUT)
-        };
+        let options = Options::new(trust, CONNECT_TIMEOUT);
         Ok(Transport {
             http: options.client().map_err(unreachable)?,
             clock: clock.clone(),
@@ -130,10 +127,8 @@ impl Transport {
             .http
             .request(head.method, head.uri.to_string())
             .headers(head.headers);
-        let response = request
-            .body(body)
-            .timeout(REQUEST_TIMEOUT)
-            .send()
+        let request = request.body(body).timeout(REQUEST_TIMEOUT);
+        let response = outside::follow(request, outside::Redirects::AnyOrigin)
             .await
             .map_err(unreachable)?;
 

@@ -4,21 +4,20 @@
 //! obeys `Retry-After`. Errors never show a URL, which may hold a secret.
 
 mod proxies;
+mod redirects;
 mod retry_after;
 
 pub use crate::verified_tls::Trust;
+pub use redirects::{Redirects, follow};
 pub use reqwest::{Client, Response, Url};
 pub use retry_after::{requested_delay, retry_after};
 
-use http::StatusCode;
 use reqwest::{RequestBuilder, dns, redirect};
 use rustls::sign::CertifiedKey;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// As Go's client.
-const REDIRECTS_MAX: usize = 10;
 /// Idle connections are kept for an image's next layer, but not for the next pull.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -30,6 +29,8 @@ pub enum OutsideError {
     Deferred(Duration),
     #[error("{}", with_causes(.0))]
     Request(reqwest::Error),
+    #[error("too many redirects")]
+    TooManyRedirects,
     #[error("a response is larger than {0} bytes")]
     TooLarge(usize),
 }
@@ -52,8 +53,6 @@ pub struct Options {
     pub read_timeout: Option<Duration>,
     /// Refuses plain HTTP, also after a redirect.
     pub https_only: bool,
-    /// Follows only 307 and 308. Other redirects turn a POST into a GET, whose success would hide that the body was lost.
-    pub keeps_method: bool,
 }
 
 impl Options {
@@ -64,24 +63,14 @@ impl Options {
             connect_timeout,
             read_timeout: None,
             https_only: false,
-            keeps_method: false,
         }
     }
 
     /// The client uses HTTP/1.1 only: a small buffer for each connection, instead of HTTP/2's windows of megabytes.
+    /// Only [`send`] and [`follow`] follow redirects.
     pub fn client(self) -> Result<Client, OutsideError> {
         let tls =
             crate::verified_tls::config(self.trust, self.certificate).map_err(OutsideError::Tls)?;
-        let redirects = redirect::Policy::custom(move |attempt| {
-            let keeps_method = matches!(
-                attempt.status(),
-                StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT
-            );
-            if self.keeps_method && !keeps_method {
-                return attempt.stop();
-            }
-            redirect::Policy::limited(REDIRECTS_MAX).redirect(attempt)
-        });
 
         let mut builder = Client::builder()
             .http1_only()
@@ -91,8 +80,7 @@ impl Options {
             .user_agent(concat!("coracle/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(self.connect_timeout)
             .pool_idle_timeout(IDLE_TIMEOUT)
-            .redirect(redirects)
-            .referer(false)
+            .redirect(redirect::Policy::none())
             .no_proxy();
         if let Some(timeout) = self.read_timeout {
             builder = builder.read_timeout(timeout);
@@ -125,7 +113,11 @@ pub async fn send(request: RequestBuilder) -> Result<Response, OutsideError> {
         return Err(OutsideError::Deferred(left));
     }
 
-    let response = client.execute(request).await?;
+    let response = follow(
+        RequestBuilder::from_parts(client, request),
+        Redirects::AnyOrigin,
+    )
+    .await?;
     if let Some(delay) = requested_delay(response.status(), response.headers()) {
         retry_after::defer(url, delay);
     }

@@ -5,6 +5,7 @@ use super::retry;
 use super::session::{read_body, stall_message};
 use crate::ImageError;
 use crate::sources::{Credentials, Endpoint};
+use coracle_client::outside::{self, Redirects};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use reqwest::{Client, Url};
 use std::time::Duration;
@@ -81,7 +82,15 @@ pub async fn request_token(
             _ => client.get(url),
         }
     };
-    let response = match tokio::time::timeout(stall, coracle_client::outside::send(request)).await {
+    let sending = async {
+        match credentials {
+            Some(Credentials::Identity { .. }) => {
+                outside::follow(request, Redirects::SameOrigin).await
+            }
+            _ => outside::send(request).await,
+        }
+    };
+    let response = match tokio::time::timeout(stall, sending).await {
         Ok(Ok(response)) => response,
         Ok(Err(error)) => return Ok(Err(error.to_string())),
         Err(_) => return Ok(Err(stall_message(stall))),

@@ -271,9 +271,7 @@ impl Session {
         match tokio::time::timeout(self.stall, request).await {
             Ok(Ok(response)) => Ok(Ok(response)),
             // Connection refused or unknown host: a retry within seconds would not help.
-            Ok(Err(OutsideError::Request(error)))
-                if error.is_connect() || error.is_timeout() || error.is_redirect() =>
-            {
+            Ok(Err(OutsideError::Request(error))) if error.is_connect() || error.is_timeout() => {
                 let registry = self.endpoint.host.clone();
                 Err(match certificate_error(&error) {
                     Some(why) => ImageError::Certificate {
@@ -286,6 +284,10 @@ impl Session {
                     },
                 })
             }
+            Ok(Err(error @ OutsideError::TooManyRedirects)) => Err(ImageError::Unreachable {
+                registry: self.endpoint.host.clone(),
+                why: error.to_string(),
+            }),
             Ok(Err(error)) => Ok(Err(error.to_string())),
             Err(_) => Err(ImageError::Unreachable {
                 registry: self.endpoint.host.clone(),
