@@ -2,7 +2,7 @@
 //! between both sides, whatever the protocol is.
 
 use axum::body::Body;
-use http::{Request, Response, StatusCode};
+use http::{Request, Response, StatusCode, Version};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use std::io;
@@ -23,6 +23,9 @@ pub async fn forward(
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     // Ends with the body or the upgraded connection, which also report its errors to the caller.
     tokio::spawn(connection.with_upgrades());
+
+    // With any other version, hyper drops a body whose length is unknown.
+    *request.version_mut() = Version::HTTP_11;
     let client = hyper::upgrade::on(&mut request);
     let mut response = sender.send_request(request).await?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
