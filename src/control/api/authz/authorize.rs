@@ -93,7 +93,11 @@ fn opens_stream(attributes: &Attributes) -> bool {
         let Target::Resource(path) = Target::parse(&attributes.path) else {
             return false;
         };
-        let endpoint = path.rest.split('/').next().unwrap_or_default();
+        let endpoint = path
+            .rest
+            .split('/')
+            .find(|part| !part.is_empty())
+            .unwrap_or_default();
         return STREAMS
             .iter()
             .any(|stream| stream.eq_ignore_ascii_case(endpoint));
@@ -330,6 +334,7 @@ mod tests {
             ("/api/v1/nodes/n/proxy/exec/a/p/c?command=id", true),
             ("/api/v1/nodes/n:10250/proxy/portForward/a/p", true),
             ("/api/v1/nodes/n/proxy//%65xec/a/p/c", true),
+            ("/api/v1/nodes/n/proxy/%2Fexec%2Fa/p/c", true),
             ("/api/v1/nodes/n/proxy/pods", false),
             ("/api/v1/nodes/n/proxy", false),
             ("/version", false),

@@ -96,8 +96,7 @@ impl Api {
             // With the slash, the page's relative links work.
             return redirect(&format!("{prefix}/{query}"));
         }
-        let slash = if rest.is_empty() { "/" } else { "" };
-        let target = format!("{slash}{rest}{query}");
+        let target = format!("{}{query}", backend_path(rest));
         *request.uri_mut() = target
             .parse()
             .map_err(|_| ApiError::bad_request(format!("{target:?} cannot be forwarded")))?;
@@ -208,6 +207,12 @@ fn split_path(path: &str, count: usize) -> (&str, &str) {
     (path.strip_suffix(rest).unwrap_or(path), rest)
 }
 
+/// Upstream forwards the decoded path, and client libraries rely on that: they escape each slash in it, even a first one.
+fn backend_path(rest: &str) -> String {
+    let path = rest.replace("%2F", "/").replace("%2f", "/");
+    format!("/{}", path.trim_start_matches('/'))
+}
+
 /// The protocol that the client wants to upgrade to.
 pub(super) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let mut options = named_by_connection(headers);
@@ -225,7 +230,7 @@ fn named_by_connection(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 }
 
 /// The host name that the client used; HTTP/2 has it in the URI.
-fn host(headers: &HeaderMap, uri: &Uri) -> String {
+pub(crate) fn host(headers: &HeaderMap, uri: &Uri) -> String {
     let named = headers
         .get(header::HOST)
         .and_then(|value| value.to_str().ok());

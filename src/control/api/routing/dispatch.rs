@@ -242,11 +242,7 @@ impl Api {
             negotiate::form(accept, false),
             Ok(negotiate::Form::Discovery)
         );
-        let host = request
-            .headers()
-            .get(http::header::HOST)
-            .and_then(|value| value.to_str().ok())
-            .unwrap_or_default();
+        let host = crate::proxy::host(request.headers(), request.uri());
         let value: Value = match &target {
             Target::Health => {
                 let uri = request.uri().clone();
@@ -301,7 +297,7 @@ impl Api {
                     || list.into(),
                 ));
             }
-            Target::CoreVersions => discovery::core_versions(host),
+            Target::CoreVersions => discovery::core_versions(&host),
             Target::Groups => discovery::groups(kinds, apis),
             Target::Group(name) => {
                 discovery::group(kinds, apis, name).ok_or_else(ApiError::no_page)?
