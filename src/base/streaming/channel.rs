@@ -17,7 +17,7 @@ pub const V1_BASE64: &str = "base64.channel.k8s.io";
 
 /// Payload bytes per message. Kubernetes clients send and expect at most 32 KiB; half of that saves memory.
 pub const CHUNK_BYTES: usize = 16 * 1024;
-/// Largest message that is accepted.
+/// Largest message that is accepted from a server. Those of clients have no limit: see [`crate::websocket`].
 pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 const STDIN: u8 = 0;
@@ -113,15 +113,14 @@ pub fn write_input(input: &Input) -> Bytes {
     }
 }
 
-/// Parses `{"Width": …, "Height": …}`; `None` if either is zero.
+/// Parses `{"Width": …, "Height": …}`, in any case as Go does; `None` if either is zero.
 pub fn terminal_size(content: &[u8]) -> Option<(u16, u16)> {
     #[derive(serde::Deserialize)]
-    #[serde(rename_all = "PascalCase")]
     struct Size {
         width: u16,
         height: u16,
     }
-    let size: Size = serde_json::from_slice(content).ok()?;
+    let size: Size = serde_json::from_slice(&content.to_ascii_lowercase()).ok()?;
     (size.width > 0 && size.height > 0).then_some((size.width, size.height))
 }
 

@@ -14,3 +14,4 @@ pub mod session;
 pub mod spdy;
 pub mod stream;
 pub mod tunnel;
+pub mod websocket;

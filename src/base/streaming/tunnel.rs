@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use futures::{Sink, Stream};
 use std::io;
-use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_tungstenite::tungstenite::Message;
 
 /// WebSocket subprotocol for port-forward over SPDY.
 pub const PORT_FORWARD: &str = "SPDY/3.1+portforward.k8s.io";
@@ -14,53 +14,18 @@ pub const PORT_FORWARD: &str = "SPDY/3.1+portforward.k8s.io";
 /// Size of the messages that we send.
 const MESSAGE_BYTES: usize = 16 * 1024;
 
-/// A message type of a WebSocket library.
-pub trait Message {
-    fn binary(bytes: Bytes) -> Self;
-    /// `None` for control messages (ping, pong); `Some(None)` for the end.
-    fn payload(self) -> Option<Option<Bytes>>;
-}
-
-impl Message for axum::extract::ws::Message {
-    fn binary(bytes: Bytes) -> Self {
-        Self::Binary(bytes)
-    }
-    fn payload(self) -> Option<Option<Bytes>> {
-        match self {
-            Self::Binary(bytes) => Some(Some(bytes)),
-            Self::Close(_) => Some(None),
-            _ => None,
-        }
-    }
-}
-
-impl Message for tokio_tungstenite::tungstenite::Message {
-    fn binary(bytes: Bytes) -> Self {
-        Self::Binary(bytes)
-    }
-    fn payload(self) -> Option<Option<Bytes>> {
-        match self {
-            Self::Binary(bytes) => Some(Some(bytes)),
-            Self::Close(_) => Some(None),
-            _ => None,
-        }
-    }
-}
-
 /// Reads and writes the messages' content as one stream of bytes.
 #[derive(Debug)]
-pub struct Tunnel<S, M> {
+pub struct Tunnel<S> {
     socket: S,
-    message: PhantomData<fn() -> M>,
     /// Unread rest of the last message.
     left: Bytes,
 }
 
-impl<S, M> Tunnel<S, M> {
-    pub fn new(socket: S) -> Tunnel<S, M> {
+impl<S> Tunnel<S> {
+    pub fn new(socket: S) -> Tunnel<S> {
         Tunnel {
             socket,
-            message: PhantomData,
             left: Bytes::new(),
         }
     }
@@ -70,10 +35,9 @@ fn other<E: std::error::Error + Send + Sync + 'static>(error: E) -> io::Error {
     io::Error::other(error)
 }
 
-impl<S, M, E> AsyncRead for Tunnel<S, M>
+impl<S, E> AsyncRead for Tunnel<S>
 where
-    S: Stream<Item = Result<M, E>> + Unpin,
-    M: Message,
+    S: Stream<Item = Result<Message, E>> + Unpin,
     E: std::error::Error + Send + Sync + 'static,
 {
     fn poll_read(
@@ -83,13 +47,10 @@ where
     ) -> Poll<io::Result<()>> {
         while self.left.is_empty() {
             match ready!(Pin::new(&mut self.socket).poll_next(context)) {
-                None => return Poll::Ready(Ok(())),
+                None | Some(Ok(Message::Close(_))) => return Poll::Ready(Ok(())),
                 Some(Err(error)) => return Poll::Ready(Err(other(error))),
-                Some(Ok(message)) => match message.payload() {
-                    Some(Some(bytes)) => self.left = bytes,
-                    Some(None) => return Poll::Ready(Ok(())),
-                    None => {}
-                },
+                Some(Ok(Message::Binary(bytes))) => self.left = bytes,
+                Some(Ok(_)) => {}
             }
         }
         let count = self.left.len().min(buffer.remaining());
@@ -98,10 +59,9 @@ where
     }
 }
 
-impl<S, M> AsyncWrite for Tunnel<S, M>
+impl<S> AsyncWrite for Tunnel<S>
 where
-    S: Sink<M> + Unpin,
-    M: Message,
+    S: Sink<Message> + Unpin,
     S::Error: std::error::Error + Send + Sync + 'static,
 {
     fn poll_write(
@@ -111,7 +71,7 @@ where
     ) -> Poll<io::Result<usize>> {
         ready!(Pin::new(&mut self.socket).poll_ready(context)).map_err(other)?;
         let bytes = bytes.get(..MESSAGE_BYTES).unwrap_or(bytes);
-        let message = M::binary(Bytes::copy_from_slice(bytes));
+        let message = Message::Binary(Bytes::copy_from_slice(bytes));
         Pin::new(&mut self.socket)
             .start_send(message)
             .map_err(other)?;

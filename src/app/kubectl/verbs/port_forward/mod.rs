@@ -19,7 +19,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio_tungstenite::tungstenite::Message;
 
 #[derive(Debug, clap::Args)]
 pub struct PortForwardArgs {
@@ -60,7 +59,7 @@ pub async fn run(args: PortForwardArgs, client: ClientArgs) -> Outcome {
         .collect::<Result<Vec<PortPair>, _>>()?;
     let listeners = listen(&args.address, &pairs).await?;
     let socket = open(&api.client, &target.path("portforward"), &[], PORT_FORWARD).await?;
-    let (streams, opener, driving) = session(Tunnel::<_, Message>::new(socket), Role::Client);
+    let (streams, opener, driving) = session(Tunnel::new(socket), Role::Client);
     drop(streams);
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut accepting = JoinSet::new();

@@ -2,14 +2,13 @@
 //! Source: k8s.io/apimachinery `pkg/util/httpstream/wsstream/stream.go`.
 
 use crate::http::HttpError;
-use crate::http::remote::{normal_close, wait_for_close, websocket_upgrade};
+use crate::http::remote::{wait_for_close, websocket_upgrade};
 use ::http::{Request, Response};
 use axum::body::Body;
-use axum::extract::ws::{Message, WebSocket};
-use axum::response::IntoResponse;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use coracle_streaming::websocket::{Framing, Message, WebSocket, normal_close};
 use futures::{SinkExt, Stream, StreamExt};
 use std::io;
 
@@ -20,15 +19,13 @@ pub async fn serve(
     request: Request<Body>,
     log: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
 ) -> Result<Response<Body>, HttpError> {
-    let (upgrade, protocol) = websocket_upgrade(request, "the log", &[BINARY, BASE64, ""]).await?;
-    let frame = if protocol == BASE64 {
+    let upgrade = websocket_upgrade(request, "the log", &[BINARY, BASE64, ""]).await?;
+    let frame = if upgrade.protocol == BASE64 {
         |bytes: Bytes| Message::Text(BASE64_STANDARD.encode(bytes).into())
     } else {
         Message::Binary
     };
-    Ok(upgrade
-        .on_upgrade(move |socket| send_log(socket, log, frame))
-        .into_response())
+    Ok(upgrade.accept(Framing::Bytes, move |socket| send_log(socket, log, frame)))
 }
 
 /// Sends the log until it ends or the client disconnects.
@@ -44,7 +41,7 @@ async fn send_log(
         let mut log = std::pin::pin!(log);
         while let Some(bytes) = log.next().await {
             // On an error, close without a close frame, so that the log does not look complete.
-            sink.send(frame(bytes.map_err(axum::Error::new)?)).await?;
+            sink.send(frame(bytes?)).await?;
         }
         sink.send(normal_close()).await
     };

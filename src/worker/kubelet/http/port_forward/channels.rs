@@ -5,9 +5,9 @@
 use super::dial::Target;
 use crate::http::HttpError;
 use crate::http::remote::{DRAIN_TIMEOUT, Subprotocol};
-use axum::extract::ws::{Message, WebSocket};
 use bytes::{Bytes, BytesMut};
 use coracle_streaming::channel::{CHUNK_BYTES, message};
+use coracle_streaming::websocket::{Message, WebSocket};
 use futures::{SinkExt, StreamExt};
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

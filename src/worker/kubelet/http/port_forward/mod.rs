@@ -10,15 +10,14 @@ use super::{HttpError, Server, query};
 use crate::manager::PodView;
 use ::http::{Request, Response};
 use axum::body::Body;
-use axum::extract::ws::Message;
 use axum::extract::{Path, State};
-use axum::response::IntoResponse;
 use bytes::{Bytes, BytesMut};
 use coracle_streaming::channel::{CHUNK_BYTES, V4, V4_BASE64};
 use coracle_streaming::session::session;
 use coracle_streaming::spdy::Role;
 use coracle_streaming::stream::{Stream, Writer};
 use coracle_streaming::tunnel::{PORT_FORWARD, Tunnel};
+use coracle_streaming::websocket::Framing;
 use dial::Target;
 use hyper_util::rt::TokioIo;
 use std::collections::HashMap;
@@ -63,23 +62,21 @@ pub async fn port_forward(
     }
     let ports = channels::ports(&query(request.uri()))?;
     let protocols = [PORT_FORWARD, V4, V4_BASE64, ""];
-    let (upgrade, protocol) = websocket_upgrade(request, "port-forward", &protocols).await?;
-    if protocol != PORT_FORWARD {
+    let upgrade = websocket_upgrade(request, "port-forward", &protocols).await?;
+    if upgrade.protocol != PORT_FORWARD {
         if ports.is_empty() {
             return Err(HttpError::bad_request(format!(
                 "query parameter \"ports\" is required with {V4}"
             )));
         }
-        let dialect = Subprotocol::of(&protocol);
+        let dialect = Subprotocol::of(&upgrade.protocol);
         let serve =
             move |socket| until_pod_finished(view, channels::serve(socket, dialect, ports, target));
-        return Ok(upgrade.on_upgrade(serve).into_response());
+        return Ok(upgrade.accept(Framing::Channels, serve));
     }
-    Ok(upgrade
-        .on_upgrade(move |socket| {
-            until_pod_finished(view, serve(Tunnel::<_, Message>::new(socket), target))
-        })
-        .into_response())
+    Ok(upgrade.accept(Framing::Bytes, move |socket| {
+        until_pod_finished(view, serve(Tunnel::new(socket), target))
+    }))
 }
 
 async fn target(

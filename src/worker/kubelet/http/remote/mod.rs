@@ -13,7 +13,7 @@ mod websocket;
 
 pub use closing::{DRAIN_TIMEOUT, wait_for_close};
 pub use spdy::{is_spdy_upgrade as is_spdy, protocols as spdy_protocols, upgrade as spdy_upgrade};
-pub use websocket::{Subprotocol, normal_close, upgrade as websocket_upgrade};
+pub use websocket::{Subprotocol, upgrade as websocket_upgrade};
 
 use super::{HttpError, Server, flag, query};
 use ::http::{Request, Response};

@@ -3,15 +3,11 @@
 use super::closing::wait_for_close;
 use super::{ProcessFuture, ProtocolChannels, RequestedStreams, channels, run_session, status};
 use crate::http::HttpError;
-use ::http::{Request, Response, header};
+use ::http::{Request, Response};
 use axum::body::Body;
-use axum::extract::FromRequestParts;
-use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
-use axum::response::IntoResponse;
 use bytes::Bytes;
-use coracle_streaming::channel::{
-    self, MESSAGE_BYTES_MAX, Output, V1, V1_BASE64, V4, V4_BASE64, V5,
-};
+use coracle_streaming::channel::{self, Output, V1, V1_BASE64, V4, V4_BASE64, V5};
+use coracle_streaming::websocket::{Framing, Message, Upgrade, WebSocket, normal_close};
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
 use std::time::Duration;
@@ -20,22 +16,6 @@ use tokio::sync::mpsc;
 /// Ping interval for idle clients. It detects clients that vanished without closing, even while the process does not
 /// read its input and therefore nothing is read from the client.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
-/// Buffer sizes of a connection.
-const READ_BUFFER_BYTES: usize = 8 * 1024;
-const WRITE_BUFFER_BYTES_MAX: usize = 128 * 1024;
-
-/// Applies this server's limits to an upgrade.
-fn with_limits(upgrade: WebSocketUpgrade) -> WebSocketUpgrade {
-    // The channel's number comes before the data.
-    let bytes_max = 1 + MESSAGE_BYTES_MAX;
-    upgrade
-        .max_message_size(bytes_max)
-        .max_frame_size(bytes_max)
-        .read_buffer_size(READ_BUFFER_BYTES)
-        // Write immediately.
-        .write_buffer_size(0)
-        .max_write_buffer_size(WRITE_BUFFER_BYTES_MAX)
-}
 
 /// Upgrades to one of `protocols`, in order of preference; the error tells the client what is supported. Clients that
 /// name no subprotocol get the empty one, if it is listed.
@@ -43,28 +23,14 @@ pub async fn upgrade(
     request: Request<Body>,
     feature: &str,
     protocols: &[&'static str],
-) -> Result<(WebSocketUpgrade, String), HttpError> {
-    let (named, unnamed): (Vec<&str>, Vec<&str>) =
-        protocols.iter().partition(|offer| !offer.is_empty());
-    let refuse = || {
+) -> Result<Upgrade, HttpError> {
+    Upgrade::negotiate(request, protocols).await.ok_or_else(|| {
+        let named: Vec<&str> = protocols.iter().copied().filter(|name| !name.is_empty()).collect();
         HttpError::bad_request(format!(
             "{feature} needs an upgrade of the connection: a WebSocket with subprotocol {}, or SPDY/3.1",
             named.join(" or ")
         ))
-    };
-    let (mut parts, _) = request.into_parts();
-    let offers_none = !parts.headers.contains_key(header::SEC_WEBSOCKET_PROTOCOL);
-    let Ok(upgrade) = WebSocketUpgrade::from_request_parts(&mut parts, &()).await else {
-        return Err(refuse());
-    };
-    let upgrade = with_limits(upgrade).protocols(named.clone());
-    let selected = upgrade.selected_protocol();
-    let protocol = match selected.and_then(|protocol| protocol.to_str().ok()) {
-        Some(protocol) => protocol.to_owned(),
-        None if offers_none && !unnamed.is_empty() => String::new(),
-        None => return Err(refuse()),
-    };
-    Ok((upgrade, protocol))
+    })
 }
 
 /// The properties of the negotiated subprotocol.
@@ -98,10 +64,8 @@ impl Subprotocol {
 
     /// Decodes a frame into a channel message; `None` for control frames.
     pub fn message(self, frame: Message) -> Option<Bytes> {
-        let bytes = match frame {
-            Message::Binary(bytes) => bytes,
-            Message::Text(text) => Bytes::from(text),
-            Message::Ping(_) | Message::Pong(_) | Message::Close(_) => return None,
+        let Message::Binary(bytes) = frame else {
+            return None;
         };
         if self.base64 {
             channel::from_text(&bytes)
@@ -129,32 +93,22 @@ pub(super) async fn serve(
     starting: ProcessFuture,
 ) -> Result<Response<Body>, HttpError> {
     let protocols = [V5, V4, V4_BASE64, V1, V1_BASE64, ""];
-    let (upgrade, protocol) = upgrade(request, "this", &protocols).await?;
-    let dialect = Subprotocol::of(&protocol);
-    Ok(upgrade
-        .on_upgrade(move |socket| async move {
-            let (remote, carried) = channels();
-            // Clients take a first empty frame as the sign that the connection is open.
-            let first = if requested.stdout {
-                Output::Stdout
-            } else if requested.stderr {
-                Output::Stderr
-            } else {
-                Output::Error
-            };
-            tokio::join!(
-                run_session(remote, requested, starting),
-                forward(socket, carried, first, dialect)
-            );
-        })
-        .into_response())
-}
-
-/// A close frame with the code for a normal end, so that the client does not report a broken connection.
-pub fn normal_close() -> Message {
-    Message::Close(Some(CloseFrame {
-        code: close_code::NORMAL,
-        reason: "".into(),
+    let upgrade = upgrade(request, "this", &protocols).await?;
+    let dialect = Subprotocol::of(&upgrade.protocol);
+    Ok(upgrade.accept(Framing::Channels, move |socket| async move {
+        let (remote, carried) = channels();
+        // Clients take a first empty frame as the sign that the connection is open.
+        let first = if requested.stdout {
+            Output::Stdout
+        } else if requested.stderr {
+            Output::Stderr
+        } else {
+            Output::Error
+        };
+        tokio::join!(
+            run_session(remote, requested, starting),
+            forward(socket, carried, first, dialect)
+        );
     }))
 }
 
