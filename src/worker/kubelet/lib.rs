@@ -321,6 +321,7 @@ impl Kubelet {
                 seccomp_dir: config.seccomp_dir,
                 seccomp_default: config.seccomp_default && coracle_runtime::seccomp::is_supported(),
                 apparmor: admit::security::apparmor(&config.instance),
+                permissive_profile: admit::security::permissive_profile(&config.instance),
                 allowed_unsafe_sysctls: config.allowed_unsafe_sysctls,
             },
             services,

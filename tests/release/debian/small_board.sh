@@ -5,7 +5,7 @@
 # shellcheck disable=SC2016 # Perl and the containers' shells expand their own variables.
 set -euo pipefail
 [ "$0" = /srv/small_board.sh ] || { echo 'run this with kernel.sh' >&2; exit 2; }
-[ $# -gt 0 ] || set -- apparmor mapped_file sudden_shortage leak
+[ $# -gt 0 ] || set -- apparmor host_profiles mapped_file sudden_shortage leak
 cd /var/tmp
 
 # The hard threshold of the profile pi-zero-2-w.
@@ -121,6 +121,33 @@ check_apparmor() {
   coracle delete pod restricted
 }
 
+check_host_profiles() {
+  local name reads='mkdir -p /opt && cp /busybox /opt/cat && echo own > /settings && /opt/cat /settings'
+  echo 'profile of-the-host /opt/cat { /opt/cat rm, /dev/** rw, }' | apparmor_parser --replace --skip-cache
+  sleeping_pod privileged 'privileged: true'
+  sleeping_pod mapped 'allowPrivilegeEscalation: false' 'hostUsers: false'
+  sleeping_pod unconfined 'appArmorProfile: {type: Unconfined}'
+  for name in idle privileged mapped; do
+    await Running field "pod/$name" .status.phase
+    expect '^own$' inside "$name" "$reads"
+  done
+  await Running field pod/unconfined .status.phase
+  expect 'Permission denied' inside unconfined "$reads"
+
+  # The steps of a container engine in a pod.
+  expect '^nested$' inside privileged 'echo 1 > /proc/sys/net/ipv4/ip_forward && ip link add bridge0 type bridge &&
+    mkdir /new && mount -t tmpfs new /new && mount -o remount,nosuid /new && mkdir /new/old && cp /busybox /new &&
+    unshare -m /busybox sh -c "cd /new && pivot_root . old && /busybox umount -l /old" && unshare -Ur /busybox echo nested'
+  coracle delete pod privileged mapped unconfined
+
+  # Another program removes the profile.
+  printf coracle-no-host-profiles > "${PROFILES%/*}/.remove"
+  expect '^unconfined$' inside idle 'cat /proc/self/attr/current'
+  sleeping_pod later
+  await '^own$' inside later "$reads"
+  coracle delete pod later
+}
+
 check_mapped_file() {
   echo 3 > /proc/sys/vm/drop_caches
   # Maps and reads a file, MiB by MiB (mmap and madvise), until upstream's formula would find the node short of memory.
@@ -175,5 +202,5 @@ done
 kill "$node"
 wait "$node"
 coracle reset --yes
-expect '^0$' grep -c "$PROFILE" "$PROFILES"
+expect '^0$' grep -c ^coracle "$PROFILES"
 echo 'ok: reset'

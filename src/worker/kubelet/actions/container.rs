@@ -3,6 +3,7 @@
 use super::hooks::Stage;
 use super::{CONFIG_RETRY_MS, TOO_LARGE_RETRY_MS, sources};
 use crate::admit::pod_memory::{Allowance, Part};
+use crate::admit::security::load_profile;
 use crate::containers::runtime_class;
 use crate::events::Kind;
 use crate::logs::termination_message::remove_old_files;
@@ -13,7 +14,6 @@ use crate::pod::record::{Blocked, ImageState};
 use crate::pod::state::Sandbox;
 use crate::spec::build::{ContainerInputs, container_spec, draft};
 use crate::spec::compose;
-use crate::spec::security::AppArmor;
 use crate::spec::volumes::referenced_by_container;
 use crate::volumes::{self, VolumeError};
 use crate::worker::Worker;
@@ -268,12 +268,8 @@ impl Worker {
         if let coracle_runtime::Seccomp::Localhost(path) = &draft.security.seccomp {
             coracle_runtime::seccomp::check_profile(path).map_err(create)?;
         }
-        if let AppArmor::BuiltIn(profile) = &ctx.policy.apparmor
-            && draft.security.apparmor.as_deref() == Some(profile.name())
-        {
-            let loaded = Box::pin(profile.ensure_loaded()).await;
-            loaded.map_err(|e| create(e.to_string()))?;
-        }
+        let loading = Box::pin(load_profile(&ctx.policy, &mut draft.security.apparmor));
+        loading.await.map_err(|e| create(e.to_string()))?;
         let writable = ctx.dirs.writable(&self.uid, &container.name, attempt);
         let preparing = Box::pin(self.prepare_claim(&options, image, &writable, &mut draft));
         preparing.await.map_err(config)?;

@@ -6,7 +6,7 @@ use crate::pod::state::{PodFailure, containers};
 use crate::spec::hostname::host_network;
 use crate::spec::security::{AppArmor, SecurityPolicy};
 use coracle_records::sysctls::SAFE_SYSCTLS;
-use coracle_runtime::apparmor::{BuiltInProfile, is_enabled, is_loaded};
+use coracle_runtime::apparmor::{BuiltInProfile, LoadError, is_enabled, is_loaded};
 use k8s_openapi::api::core::v1::Pod;
 use std::path::Path;
 
@@ -27,6 +27,35 @@ pub fn apparmor(instance: &str) -> AppArmor {
         }
     }
     AppArmor::BuiltIn(BuiltInProfile::new(instance))
+}
+
+pub fn permissive_profile(instance: &str) -> Option<BuiltInProfile> {
+    is_enabled(Path::new("/")).then(|| BuiltInProfile::permissive(instance))
+}
+
+/// Loads the container's profile if it is a built-in one. A container can run without the permissive one.
+pub async fn load_profile(
+    policy: &SecurityPolicy,
+    name: &mut Option<String>,
+) -> Result<(), LoadError> {
+    let is_named = |profile: &BuiltInProfile| name.as_deref() == Some(profile.name());
+    if let AppArmor::BuiltIn(profile) = &policy.apparmor
+        && is_named(profile)
+    {
+        return profile.ensure_loaded().await;
+    }
+
+    if let Some(profile) = &policy.permissive_profile
+        && is_named(profile)
+        && let Err(error) = profile.ensure_loaded().await
+    {
+        // A host without the parser has no profiles either.
+        if !matches!(error, LoadError::NoParser) {
+            tracing::warn!(%error, "the host's AppArmor profiles may apply to programs of a container");
+        }
+        *name = None;
+    }
+    Ok(())
 }
 
 pub fn admit(pod: &Pod, policy: &SecurityPolicy) -> Result<(), PodFailure> {

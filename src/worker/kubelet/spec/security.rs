@@ -16,6 +16,8 @@ pub struct SecurityPolicy {
     /// Use `RuntimeDefault` for containers that set no profile.
     pub seccomp_default: bool,
     pub apparmor: AppArmor,
+    /// For containers that would have no profile. `None` without AppArmor.
+    pub permissive_profile: Option<BuiltInProfile>,
     /// Allowed sysctls in addition to the safe ones; a trailing `*` matches any suffix.
     pub allowed_unsafe_sysctls: Vec<String>,
 }
@@ -85,6 +87,20 @@ pub fn security(
     } else {
         None
     };
+    // The host's confined programs take signals only from unconfined ones.
+    let shares_processes = pod
+        .spec
+        .as_ref()
+        .is_some_and(|spec| spec.host_pid == Some(true));
+    let asks_for_none = profile
+        .or(of_pod.app_armor_profile.as_ref())
+        .is_some_and(|profile| profile.type_ == "Unconfined");
+    let permissive = policy
+        .permissive_profile
+        .as_ref()
+        .filter(|_| !shares_processes && !asks_for_none);
+    let apparmor = apparmor.or_else(|| permissive.map(|profile| profile.name().to_owned()));
+
     Ok(Security {
         uid,
         gid,
@@ -323,6 +339,33 @@ mod tests {
             }
         }
         assert!(merged(json!({"runAsUser": -1}), json!({}), "").is_err());
+    }
+
+    #[test]
+    fn the_permissive_profile_takes_the_place_of_none() {
+        let policy = SecurityPolicy {
+            apparmor: AppArmor::BuiltIn(BuiltInProfile::new("a")),
+            permissive_profile: Some(BuiltInProfile::permissive("a")),
+            ..SecurityPolicy::default()
+        };
+        let asks = |kind: &str| json!({"appArmorProfile": {"type": kind}});
+        for (context, host_pid, expected) in [
+            (json!({}), false, Some("a-no-host-profiles")),
+            (
+                json!({"privileged": true}),
+                false,
+                Some("a-no-host-profiles"),
+            ),
+            (asks("RuntimeDefault"), false, Some("a-runtime-default")),
+            (asks("Unconfined"), false, None),
+            (json!({}), true, None),
+        ] {
+            let spec = json!({"hostPID": host_pid, "containers": [{"name": "c", "securityContext": context}]});
+            let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
+            let container = &pod.spec.as_ref().unwrap().containers[0];
+            let security = security(&pod, container, &ImageConfig::default(), &policy).unwrap();
+            assert_eq!(security.apparmor.as_deref(), expected, "{spec}");
+        }
     }
 
     #[test]

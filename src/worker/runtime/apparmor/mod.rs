@@ -1,4 +1,4 @@
-//! The built-in AppArmor profile. The host's `apparmor_parser` compiles it when the first container needs it.
+//! The built-in AppArmor profiles. The host's `apparmor_parser` compiles each when the first container needs it.
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::sync::Mutex;
 
-const TEMPLATE: &str = include_str!("runtime_default.profile");
+const PERMISSIVE_SUFFIX: &str = "-no-host-profiles";
 const LOADED_PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
 const REMOVE_PROFILE: &str = "/sys/kernel/security/apparmor/.remove";
 const PARSER_DIRECTORIES: [&str; 4] = ["usr/sbin", "sbin", "usr/local/sbin", "usr/bin"];
@@ -21,9 +21,9 @@ pub enum LoadError {
         "the AppArmor profile RuntimeDefault needs apparmor_parser: install the package apparmor on the node"
     )]
     NoParser,
-    #[error("cannot load the AppArmor profile RuntimeDefault: {0}")]
+    #[error("cannot load the built-in AppArmor profile: {0}")]
     Io(#[from] io::Error),
-    #[error("apparmor_parser did not load the profile RuntimeDefault: {0}")]
+    #[error("apparmor_parser did not load the built-in profile: {0}")]
     Refused(String),
 }
 
@@ -47,6 +47,12 @@ pub fn is_loaded(name: &str) -> io::Result<bool> {
     }
 }
 
+/// Whether this is the permissive profile, and somebody has removed it. Its containers go on without it, and so must their
+/// probes.
+pub(crate) fn is_removed_permissive(name: &str) -> bool {
+    name.ends_with(PERMISSIVE_SUFFIX) && is_loaded(name).is_ok_and(|is_loaded| !is_loaded)
+}
+
 /// Each line is `name (mode)`.
 fn lists(profiles: &str, name: &str) -> bool {
     profiles
@@ -59,16 +65,35 @@ fn lists(profiles: &str, name: &str) -> bool {
 #[derive(Debug, Clone)]
 pub struct BuiltInProfile {
     name: String,
+    template: &'static str,
     /// Whether this process has loaded it. The kernel may still have the rules of another version.
     is_current: Arc<Mutex<bool>>,
 }
 
 impl BuiltInProfile {
-    /// `instance` is a name that no other node of this host has.
+    /// The profile for `RuntimeDefault`. `instance` is a name that no other node of this host has.
     pub fn new(instance: &str) -> BuiltInProfile {
+        BuiltInProfile::named(
+            instance,
+            "-runtime-default",
+            include_str!("runtime_default.profile"),
+        )
+    }
+
+    /// The profile that only keeps the host's profiles away.
+    pub fn permissive(instance: &str) -> BuiltInProfile {
+        BuiltInProfile::named(
+            instance,
+            PERMISSIVE_SUFFIX,
+            include_str!("permissive.profile"),
+        )
+    }
+
+    fn named(instance: &str, suffix: &str, template: &'static str) -> BuiltInProfile {
         let instance = instance.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_");
         BuiltInProfile {
-            name: format!("{instance}-runtime-default"),
+            name: format!("{instance}{suffix}"),
+            template,
             is_current: Arc::default(),
         }
     }
@@ -111,7 +136,7 @@ impl BuiltInProfile {
             .spawn()?;
 
         if let Some(mut input) = child.stdin.take() {
-            let text = TEMPLATE.replace("PROFILE_NAME", &self.name);
+            let text = self.template.replace("PROFILE_NAME", &self.name);
             // This fails only if the parser has ended, and its own message says more.
             let _ = input.write_all(text.as_bytes()).await;
         }

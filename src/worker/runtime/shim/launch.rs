@@ -152,6 +152,8 @@ pub fn start_container(
         host_runtime.is_some() || restrict_devices(context, cgroup, container, &devices);
     let names = capabilities(&container.security, last_capability(), devices_guarded)?;
     let mut container = container.clone();
+    super::ulimits::keep_within_host(&mut container.rlimits)
+        .map_err(|e| format!("reading the limits of the host: {e}"))?;
     if let Some(first) = context.first_user {
         let mut shifted = IdMappedMounts::new(context.pod_directory, first)?;
         shifted.map_layers(&mut container.root_fs)?;
@@ -310,6 +312,12 @@ pub fn start_exec(
         .map_err(|e| format!("reading the container's configuration: {e}"))?;
     let mut config: serde_json::Value = serde_json::from_str(&text).map_err(|e| e.to_string())?;
     let mut process = config.field_mut("process").take();
+    if crate::apparmor::is_removed_permissive(coracle_object::json_fields::text(
+        &process,
+        "/apparmorProfile",
+    )) {
+        process.set("apparmorProfile", serde_json::Value::Null);
+    }
     process.set("args", serde_json::json!(spec.args));
     process.set("terminal", program.is_some() && spec.tty);
     if spec.tty

@@ -28,6 +28,7 @@ mod program;
 mod root;
 mod server;
 mod sys;
+mod ulimits;
 mod user_namespace;
 mod volumes;
 

@@ -174,7 +174,7 @@ async fn clear(data_dir: &Path, record: &HostRecord, report: &mut Report) {
         Err(cause) => report.note(&format!("could not stop the pods cleanly: {cause:#}")),
     }
     match kill_remaining(record, report).await {
-        Ok(()) => unload_apparmor_profile(&record.cgroup_root, report),
+        Ok(()) => unload_apparmor_profiles(&record.cgroup_root, report),
         Err(cause) => report.failed("processes in cgroup", &record.cgroup_root, &cause),
     }
     mounts::remove_below(&data_dir.join("pods"), report);
@@ -228,12 +228,17 @@ async fn kill_remaining(record: &HostRecord, report: &mut Report) -> Result<(), 
 }
 
 /// A failure is only a note: a node in a container may not even list profiles, and the next boot removes it.
-fn unload_apparmor_profile(instance: &str, report: &mut Report) {
-    let profile = coracle_runtime::apparmor::BuiltInProfile::new(instance);
-    match profile.unload() {
-        Ok(true) => report.removed("AppArmor profile", profile.name()),
-        Ok(false) => {}
-        Err(cause) => report.note(&format!("AppArmor profile {}: {cause}", profile.name())),
+fn unload_apparmor_profiles(instance: &str, report: &mut Report) {
+    use coracle_runtime::apparmor::BuiltInProfile;
+    for profile in [
+        BuiltInProfile::new(instance),
+        BuiltInProfile::permissive(instance),
+    ] {
+        match profile.unload() {
+            Ok(true) => report.removed("AppArmor profile", profile.name()),
+            Ok(false) => {}
+            Err(cause) => report.note(&format!("AppArmor profile {}: {cause}", profile.name())),
+        }
     }
 }
 
