@@ -152,7 +152,7 @@ fn a_probe_that_hangs_leaves_nothing() {
         &node,
         "probe-hang",
         "Unhealthy",
-        "Readiness probe failed: command timed out: \"sh -c sleep 7777; true\" timed out after 2s",
+        "Readiness probe failed: command timed out after 2s",
     );
     let mut last = String::new();
     let gone = eventually(|| {

@@ -28,6 +28,7 @@ pub mod object_facts;
 mod pod;
 mod pod_facts;
 mod pod_failure;
+mod probe_details;
 mod readiness;
 pub mod replicated_volume;
 mod scheduling;

@@ -107,7 +107,11 @@ fn describe_probe(probe: &Value) -> String {
             .iter()
             .filter_map(Value::as_str)
             .collect();
-        format!("runs `{}` in the container", arguments.join(" "))
+        if arguments.is_empty() {
+            "runs a command in the container".to_owned()
+        } else {
+            format!("runs `{}` in the container", arguments.join(" "))
+        }
     } else if present(probe, "/httpGet") {
         let get = &probe["httpGet"];
         let scheme = text(get, "/scheme").to_lowercase();
@@ -146,6 +150,9 @@ fn equivalent_command(facts: &PodFacts, part: &Container, probe: &Value) -> Stri
             .filter_map(Value::as_str)
             .map(shell_word)
             .collect();
+        if arguments.is_empty() {
+            return facts.command(&format!("why pod/{}", facts.name()));
+        }
         return part.exec(facts, &arguments.join(" "));
     }
     let ports = ["/httpGet/port", "/tcpSocket/port", "/grpc/port"];

@@ -153,6 +153,24 @@ impl Runtime {
         fs::read_to_string(path).ok()?.trim().parse().ok()
     }
 
+    /// The OCI configurations of the pod's containers that have not been removed yet, as JSON.
+    pub fn configurations(&self, pod_uid: &str) -> io::Result<Vec<Vec<u8>>> {
+        let read = |bundle: io::Result<fs::DirEntry>| fs::read(bundle?.path().join("config.json"));
+        let is_absent = |error: &io::Error| {
+            matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+            )
+        };
+        match fs::read_dir(self.config.run_dir.join(pod_uid).join("bundles")) {
+            Err(error) if is_absent(&error) => Ok(Vec::new()),
+            bundles => bundles?
+                .map(read)
+                .filter(|file| !file.as_ref().is_err_and(is_absent))
+                .collect(),
+        }
+    }
+
     /// Starts the pod's shim with its namespaces and cgroup. The network namespace has no interfaces yet.
     pub async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<SandboxStatus, RuntimeError> {
         let uid = &spec.pod_uid;

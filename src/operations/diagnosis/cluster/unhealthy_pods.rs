@@ -190,7 +190,7 @@ impl PodSurvey {
             } else {
                 match gather(client, &pod.namespace, &pod.name).await {
                     Err(error) if error.is_not_found() => continue,
-                    facts => facts.ok(),
+                    facts => facts.ok().map(crate::probe_details::remove),
                 }
             };
             let mut problem = pods_problem(workload, pods, facts.as_ref());

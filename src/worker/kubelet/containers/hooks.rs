@@ -23,7 +23,7 @@ pub struct PodTarget {
     pub pod_ip: String,
 }
 
-/// Runs `handler`. The error is upstream's message.
+/// Runs `handler`. The error is upstream's message, without the command or path, which may have a password.
 pub async fn run(
     runtime: &Runtime,
     pod: &PodTarget,
@@ -36,18 +36,16 @@ pub async fn run(
     );
     if let Some(exec) = &handler.exec {
         let command = exec.command.clone().unwrap_or_default();
-        let command_line = command.join(" ");
         return run_exec(runtime, &pod.uid, &container.name, command)
             .await
             .map_err(|(error, output)| {
-                format!("Exec lifecycle hook ([{command_line}]) {of}: {error}, message: {output:?}")
+                format!("Exec lifecycle hook {of}: {error}, message: {output:?}")
             });
     }
     if let Some(get) = &handler.http_get {
-        let path = get.path.as_deref().unwrap_or_default();
         return run_http_get(pod, container, get)
             .await
-            .map_err(|error| format!("HTTP lifecycle hook ({path}) {of}: {error}"));
+            .map_err(|error| format!("HTTP lifecycle hook {of}: {error}"));
     }
     if let Some(sleep) = &handler.sleep {
         tokio::time::sleep(Duration::from_secs(sleep.seconds.max(0).unsigned_abs())).await;
@@ -63,7 +61,6 @@ pub async fn run_exec(
     container: &str,
     args: Vec<String>,
 ) -> Result<(), (String, String)> {
-    let command_line = args.join(" ");
     let spec = ExecSpec {
         args,
         tty: false,
@@ -76,10 +73,8 @@ pub async fn run_exec(
     if code == 0 {
         return Ok(());
     }
-    Err((
-        format!("command '{command_line}' exited with {code}: {output}"),
-        output,
-    ))
+    let output = super::redact::redact(runtime, uid, &spec.args, &output);
+    Err((format!("command exited with {code}: {output}"), output))
 }
 
 /// Any response is a success: upstream only requires that the connection works.

@@ -4,6 +4,7 @@ pub(crate) mod cgroups;
 pub(crate) mod exec_output;
 pub(crate) mod hooks;
 pub(crate) mod images;
+pub(crate) mod redact;
 pub(crate) mod runtime_class;
 pub(crate) mod services;
 pub(crate) mod user_ranges;

@@ -45,6 +45,8 @@ impl Worker {
             if message.is_empty() && from_log && ended.exit.code != 0 {
                 let log = self.ctx.dirs.log(&self.uid, &container.name, ended.attempt);
                 message = log_text(&tail(&log, LOG_BYTES_MAX).unwrap_or_default());
+                message =
+                    crate::containers::redact::redact(&self.ctx.runtime, &self.uid, &[], &message);
             }
             message.truncate(message.floor_char_boundary(share));
             message.shrink_to_fit();

@@ -2,6 +2,7 @@
 
 use super::outcome::{Outcome, go_seconds};
 use crate::containers::exec_output::wait_with_output;
+use crate::containers::redact::redact;
 use coracle_runtime::{ExecSession, ExecSpec, Runtime};
 use std::time::Duration;
 
@@ -24,24 +25,20 @@ pub async fn probe(
         // Tethered: if the timeout drops this session, a hanging process is killed with it.
         let session = runtime.exec_tethered(uid, container, &spec).await;
         match session {
-            Ok(session) => finish(session).await,
+            Ok(session) => finish(session, |output| redact(runtime, uid, command, output)).await,
             Err(error) => Outcome::unknown(error.to_string()),
         }
     };
     let limit = Duration::from_secs(timeout_s);
     tokio::time::timeout(limit, run).await.unwrap_or_else(|_| {
-        Outcome::Failure(format!(
-            "command timed out: {:?} timed out after {}",
-            command.join(" "),
-            go_seconds(timeout_s)
-        ))
+        Outcome::Failure(format!("command timed out after {}", go_seconds(timeout_s)))
     })
 }
 
-async fn finish(session: ExecSession) -> Outcome {
+async fn finish(session: ExecSession, redact: impl Fn(&str) -> String) -> Outcome {
     match wait_with_output(session, OUTPUT_BYTES_MAX).await {
         (Ok(0), _) => Outcome::Success,
-        (Ok(_), output) => Outcome::Failure(output),
+        (Ok(_), output) => Outcome::Failure(redact(&output)),
         (Err(error), _) => Outcome::unknown(error.to_string()),
     }
 }

@@ -14,10 +14,15 @@ pub struct Url {
     pub target: String,
 }
 
+/// `{:#}` leaves out the query, which may have a token.
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.is_https { "https" } else { "http" };
-        write!(f, "{scheme}://{}{}", self.authority(), self.target)
+        let target = match self.target.split_once('?') {
+            Some((path, _)) if f.alternate() => path,
+            _ => &self.target,
+        };
+        write!(f, "{scheme}://{}{target}", self.authority())
     }
 }
 

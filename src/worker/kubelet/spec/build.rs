@@ -157,7 +157,7 @@ fn draft_mount(
     };
     if sub_path.starts_with('/') || sub_path.split('/').any(|part| part == "..") {
         return Err(ConfigError(format!(
-            "subPath {sub_path:?} of volume mount {:?} must be relative and without '..'",
+            "the subPath of volume mount {:?} must be relative and without '..'",
             mount.name
         )));
     }

@@ -123,19 +123,26 @@ fn find_program(program: &str, path: &str) -> Result<PathBuf, String> {
     let executable = |file: &Path| {
         fs::metadata(file).is_ok_and(|d| d.is_file() && d.permissions().mode() & 0o111 != 0)
     };
+    // A whole command line in one string is a common mistake, and its arguments may be secret.
+    let shown =
+        match program.split_once(|character: char| character.is_whitespace() || character == '=') {
+            Some((first, _)) => format!("{first} …"),
+            None => program.to_owned(),
+        };
+
     if program.contains('/') {
         let file = Path::new(program);
         return match fs::metadata(file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(format!(
-                "exec: {program:?}: stat {program}: no such file or directory"
+                "exec: {shown:?}: stat {shown}: no such file or directory"
             )),
             _ if executable(file) => Ok(file.to_owned()),
-            Ok(data) if data.is_dir() => Err(format!("exec: {program:?}: is a directory")),
-            _ => Err(format!("exec: {program:?}: permission denied")),
+            Ok(data) if data.is_dir() => Err(format!("exec: {shown:?}: is a directory")),
+            _ => Err(format!("exec: {shown:?}: permission denied")),
         };
     }
     path.split(':')
         .map(|directory| Path::new(directory).join(program))
         .find(|file| !program.is_empty() && executable(file))
-        .ok_or_else(|| format!("exec: {program:?}: executable file not found in $PATH"))
+        .ok_or_else(|| format!("exec: {shown:?}: executable file not found in $PATH"))
 }

@@ -33,14 +33,14 @@ pub async fn probe(url: &Url, headers: &[(String, String)], timeout_s: u64) -> O
     let headers = request_headers(headers);
     let mut at = url.clone();
     let outcome = tokio::time::timeout(limit, get_following_redirects(&mut at, &headers)).await;
-    outcome.unwrap_or_else(|_| Outcome::Failure(format!("Get \"{at}\": {TIMED_OUT}")))
+    outcome.unwrap_or_else(|_| Outcome::Failure(format!("Get \"{at:#}\": {TIMED_OUT}")))
 }
 
 /// Sends one request and ignores the response's content, for lifecycle hooks.
 pub async fn send(url: &Url, headers: &[(String, String)]) -> Result<(), String> {
     let (response, connection) = get(url, &request_headers(headers))
         .await
-        .map_err(|text| format!("Get \"{url}\": {text}"))?;
+        .map_err(|text| format!("Get {}: {text}", url.authority()))?;
     // Read the body, so that the server is not interrupted while sending it.
     let _ = read(response.into_body()).await;
     drop(connection);
@@ -52,7 +52,7 @@ async fn get_following_redirects(at: &mut Url, headers: &HeaderMap) -> Outcome {
     for _ in 0..REQUESTS_MAX {
         let (response, connection) = match get(at, headers).await {
             Ok(answered) => answered,
-            Err(text) => return Outcome::Failure(format!("Get \"{at}\": {text}")),
+            Err(text) => return Outcome::Failure(format!("Get \"{at:#}\": {text}")),
         };
         let status = response.status().as_u16();
         match redirect(at, status, location(&response)) {
@@ -70,11 +70,11 @@ async fn get_following_redirects(at: &mut Url, headers: &HeaderMap) -> Outcome {
                 drop(connection);
                 return outcome_of(status, &body);
             }
-            Err(text) => return Outcome::Failure(format!("Get \"{at}\": {text}")),
+            Err(text) => return Outcome::Failure(format!("Get \"{at:#}\": {text}")),
         }
     }
     Outcome::Failure(format!(
-        "Get \"{at}\": stopped after {REQUESTS_MAX} redirects"
+        "Get \"{at:#}\": stopped after {REQUESTS_MAX} redirects"
     ))
 }
 
