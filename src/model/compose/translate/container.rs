@@ -156,8 +156,7 @@ impl Container {
             let key =
                 check_data_key(name).map_or_else(|_| names::short_hash(name), |()| name.to_owned());
             has_renamed_keys |= key != name;
-            let source = json!({"secretKeyRef": {"name": secret, "key": key}});
-            references.push(json!({"name": name, "valueFrom": source}));
+            references.push((name.to_owned(), key.clone()));
             data.insert(key, variable.text().as_bytes());
         }
         if data.is_empty() {
@@ -166,7 +165,11 @@ impl Container {
 
         pod.add_secret(environment, &secret, &data);
         if has_renamed_keys {
-            self.spec.set("env", references);
+            let reference = |(name, key)| json!({"name": name, "valueFrom": {"secretKeyRef": {"name": secret, "key": key}}});
+            self.spec.set(
+                "env",
+                references.into_iter().map(reference).collect::<Value>(),
+            );
         } else {
             add(
                 self.spec.field_mut("envFrom"),

@@ -244,3 +244,18 @@ fn add(list: &mut Value, item: Value) {
         _ => *list = Value::Array(vec![item]),
     }
 }
+
+/// The same as [`add`] for each item, in linear time. Without items, the field stays absent.
+fn add_all<const N: usize>(
+    object: &mut Value,
+    path: [&str; N],
+    items: impl IntoIterator<Item = Value>,
+) {
+    let old = object.field(path).as_array().cloned().unwrap_or_default();
+    let mut seen = std::collections::HashSet::new();
+    let all = old.into_iter().chain(items);
+    let distinct: Vec<Value> = all.filter(|item| seen.insert(item.to_string())).collect();
+    if !distinct.is_empty() {
+        object.set(path, distinct);
+    }
+}

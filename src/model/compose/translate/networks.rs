@@ -3,7 +3,7 @@
 use super::groups::Group;
 use super::ports::Port;
 use super::setting::Setting;
-use super::{Context, add, keys};
+use super::{Context, add, add_all, keys};
 use crate::names::object_name;
 use coracle_object::json_fields::FieldsMut;
 use coracle_object::names::{check_label, check_subdomain};
@@ -325,20 +325,29 @@ pub fn set_hosts(group: &Group, spec: &mut Value, options: &mut PodOptions) {
             _ if check_subdomain(&name).is_err() => {
                 entry.refuse("the name may have only letters, digits, `-` and `.`");
             }
-            Ok(address) => add(
-                names_by_address.field_mut(&address.to_string()),
-                name.into(),
-            ),
+            Ok(address) => match names_by_address.field_mut(&address.to_string()) {
+                Value::Array(names) => names.push(name.into()),
+                names => *names = json!([name]),
+            },
             Err(_) if address == "host-gateway" => options.node_aliases.push(name),
             Err(_) => entry.refuse("needs an IP address or host-gateway"),
         }
     }
-    for (address, names) in names_by_address.as_object().into_iter().flatten() {
-        add(
-            spec.field_mut("hostAliases"),
-            json!({"ip": address, "hostnames": names}),
-        );
-    }
+
+    let aliases = names_by_address
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(address, names)| {
+            let mut alias = json!({"ip": address});
+            add_all(
+                &mut alias,
+                ["hostnames"],
+                names.as_array().into_iter().flatten().cloned(),
+            );
+            alias
+        });
+    add_all(spec, ["hostAliases"], aliases);
 }
 
 fn set_hostname(group: &Group, spec: &mut Value) {
@@ -399,17 +408,11 @@ pub fn set_resolver(context: &Context, group: &Group, spec: &mut Value) {
         }
     }
 
-    for domain in entries("dns_search") {
-        add(
-            spec.field_mut(["dnsConfig", "searches"]),
-            domain.text().to_lowercase().into(),
-        );
-    }
-    for option in entries("dns_opt") {
-        let option = match option.text().split_once(':') {
-            Some((name, value)) => json!({"name": name, "value": value}),
-            None => json!({"name": option.text()}),
-        };
-        add(spec.field_mut(["dnsConfig", "options"]), option);
-    }
+    let domains = entries("dns_search").map(|domain| domain.text().to_lowercase().into());
+    add_all(spec, ["dnsConfig", "searches"], domains);
+    let options = entries("dns_opt").map(|option| match option.text().split_once(':') {
+        Some((name, value)) => json!({"name": name, "value": value}),
+        None => json!({"name": option.text()}),
+    });
+    add_all(spec, ["dnsConfig", "options"], options);
 }

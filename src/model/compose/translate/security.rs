@@ -1,6 +1,6 @@
 //! Users, privileges, kernel namespaces and sysctls.
 
-use super::add;
+use super::add_all;
 use super::container::Container;
 use super::groups::{Group, referenced};
 use super::setting::Setting;
@@ -43,13 +43,10 @@ pub fn set_context(service: &Setting, container: &mut Container) {
         }
     }
     for (key, field) in [("cap_add", "add"), ("cap_drop", "drop")] {
-        for name in service.get(key).texts() {
-            let name = name.to_uppercase();
-            add(
-                context.field_mut(["capabilities", field]),
-                name.trim_start_matches("CAP_").into(),
-            );
-        }
+        let setting = service.get(key);
+        let names = setting.texts().into_iter();
+        let names = names.map(|name| name.to_uppercase().trim_start_matches("CAP_").into());
+        add_all(&mut context, ["capabilities", field], names);
     }
     for option in service.get("security_opt").children() {
         set_option(service, &option, &mut context);
@@ -135,6 +132,7 @@ pub fn set_namespaces(group: &Group, spec: &mut Value) {
 }
 
 pub fn set_sysctls(group: &Group, spec: &mut Value) {
+    let mut entries = Vec::new();
     let mut values = BTreeMap::new();
     for sysctl in group
         .services
@@ -163,9 +161,7 @@ pub fn set_sysctls(group: &Group, spec: &mut Value) {
                 "the service starts only on a node with --allowed-unsafe-sysctls {name}"
             ));
         }
-        add(
-            spec.field_mut(["securityContext", "sysctls"]),
-            json!({"name": name, "value": value}),
-        );
+        entries.push(json!({"name": name, "value": value}));
     }
+    add_all(spec, ["securityContext", "sysctls"], entries);
 }
