@@ -118,7 +118,10 @@ fn options(text: &str, verb: &Command, line: &[OsString]) -> Result<Vec<String>,
         Ok(yaml) if yaml.value.is_object() => anyhow::anyhow!(
             "this is YAML, as k3s has it, and the file must be TOML: write `name = \"value\"`, with the names of `coracle up --help`"
         ),
-        _ => anyhow::Error::from(error),
+        _ => match lookalike(text, &error) {
+            Some(cause) => anyhow::Error::from(error).context(cause),
+            None => error.into(),
+        },
     })?;
     let mut arguments = Vec::new();
     for (name, value) in &table {
@@ -132,6 +135,29 @@ fn options(text: &str, verb: &Command, line: &[OsString]) -> Result<Vec<String>,
         }
     }
     Ok(arguments)
+}
+
+/// Names a character in the error's line that only looks like a space or a quote, as after pasting from a web page.
+fn lookalike(text: &str, error: &toml::de::Error) -> Option<String> {
+    let number = text.get(..error.span()?.start)?.matches('\n').count();
+    text.lines().nth(number)?.chars().find_map(|character| {
+        let (what, advice) = match character {
+            '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
+                ("an invisible character", "remove it")
+            }
+            '\u{2018}'..='\u{201f}' => ("a typographic quote", "type \" instead"),
+            _ if character.is_whitespace() && !character.is_ascii() => (
+                "a no-break space or another special one",
+                "type a plain space instead",
+            ),
+            _ => return None,
+        };
+        Some(format!(
+            "line {} has {what} (U+{:04X}); {advice}",
+            number + 1,
+            u32::from(character)
+        ))
+    })
 }
 
 fn is_on_command_line(line: &[OsString], name: &str) -> bool {
@@ -179,6 +205,20 @@ mod tests {
         Ok(arguments
             .map(|word| word.to_str().unwrap().to_owned())
             .collect())
+    }
+
+    #[test]
+    fn a_pasted_character_is_named() {
+        for (line, cause) in [
+            ("role =\u{a0}\"agent\"", "line 2 has a no-break space"),
+            ("role\u{a0}= \"agent\"", "(U+00A0)"),
+            ("role = \u{201c}agent\u{201d}", "a typographic quote"),
+            ("\u{200b}role = \"agent\"", "an invisible character"),
+        ] {
+            let error =
+                options(&format!("# ours\n{line}\n"), &Command::new("up"), &[]).unwrap_err();
+            assert!(error.to_string().contains(cause), "{error}");
+        }
     }
 
     #[test]
