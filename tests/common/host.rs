@@ -9,7 +9,7 @@ use nix::mount::{MsFlags, mount, umount};
 use nix::sched::{CloneFlags, unshare};
 use std::fs::{self, File};
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::OnceLock;
 
@@ -81,12 +81,6 @@ fn check(need: Need) -> Result<(), String> {
             .map(drop)
             .ok_or_else(|| format!("needs {name}")),
     }
-}
-
-/// Where the tests install what they download.
-pub fn tools_directory() -> PathBuf {
-    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("target/tools");
-    std::env::var_os("CORACLE_TOOLS").map_or_else(default, PathBuf::from)
 }
 
 /// Checks that a program runs without the host's libraries. A dynamic one names its loader in its first page.

@@ -8,6 +8,7 @@ pub mod suite;
 
 pub mod background;
 pub mod busybox;
+pub mod downloads;
 pub mod fleet;
 pub mod host;
 pub mod lab;

@@ -1,13 +1,16 @@
 //! The Job that runs Helm for a chart, and the objects that it needs.
 
 use crate::chart::{CONFIG_HASH, ConfigSpec, GROUP, HelmChart, LABEL, ValuesSecret};
-use coracle_object::json_fields::FieldsMut;
+use coracle_object::json_fields::{Fields, FieldsMut, integer};
 use data_encoding::HEXLOWER;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
-/// k3s's image. It has Helm for amd64, arm64 and arm.
-const IMAGE: &str = "rancher/klipper-helm:v0.9.4-build20250113";
+/// k3s's image. It has Helm 4.1 for amd64, arm64, ARMv7 and riscv64. `tests/api/helm.rs` names the same versions.
+pub const IMAGE: &str = "rancher/klipper-helm:v0.13.3-build20260727";
+/// The image up to Coracle 0.3.0, with Helm 3.16.
+pub const EARLIER_IMAGE: &str = "rancher/klipper-helm:v0.9.4-build20250113";
+const IMAGE_FIELD: &str = "/spec/template/spec/containers/0/image";
 const SCRIPT: &str = include_str!("release.sh");
 /// As in k3s: the registry of a board may be away for days.
 const ATTEMPTS: i32 = 1000;
@@ -22,6 +25,18 @@ pub struct Desired {
     /// Values, certificates, the chart's archive, and the rights of the Job.
     pub objects: Vec<Value>,
     pub job: Value,
+    /// The hash of the same Job with [`EARLIER_IMAGE`].
+    earlier_hash: String,
+}
+
+impl Desired {
+    /// Whether this Job has the chart's current inputs. An upgrade of Coracle repeats none that has succeeded, because that
+    /// would also upgrade a chart without a version.
+    pub fn is_met_by(&self, job: &Value) -> bool {
+        let field = ["metadata", "annotations", CONFIG_HASH];
+        job.field(field) == self.job.field(field)
+            || *job.field(field) == self.earlier_hash && integer(job, "/status/succeeded") > 0
+    }
 }
 
 /// The name of the Job that installs the chart.
@@ -51,13 +66,25 @@ pub fn desired(chart: &HelmChart, config: Option<&ConfigSpec>, secrets: &[String
     };
     let inputs = Inputs::new(&chart, config);
     let mut job = job(&chart, inputs.volumes);
-    let mut hash = Sha256::new();
-    for part in [&job, &json!(inputs.objects), &json!(secrets)] {
-        hash.update(part.to_string());
+    let hash = |job: &Value| {
+        let mut hash = Sha256::new();
+        for part in [job, &json!(inputs.objects), &json!(secrets)] {
+            hash.update(part.to_string());
+        }
+        let mut digits = HEXLOWER.encode(&hash.finalize());
+        digits.truncate(2 * HASH_BYTES);
+        digits
+    };
+
+    let mut earlier = job.clone();
+    if chart.spec.job_image.trim().is_empty()
+        && let Some(image) = earlier.pointer_mut(IMAGE_FIELD)
+    {
+        *image = EARLIER_IMAGE.into();
     }
-    let mut digits = HEXLOWER.encode(&hash.finalize());
-    digits.truncate(2 * HASH_BYTES);
-    job.set(["metadata", "annotations", CONFIG_HASH], digits);
+    let earlier_hash = hash(&earlier);
+    job.set(["metadata", "annotations", CONFIG_HASH], hash(&job));
+
     // After the hash: the next leader may have other settings, and need not install the chart again.
     if let Some(Value::Array(environment)) = job.pointer_mut("/spec/template/spec/containers/0/env")
     {
@@ -65,7 +92,11 @@ pub fn desired(chart: &HelmChart, config: Option<&ConfigSpec>, secrets: &[String
     }
     let mut objects = inputs.objects;
     objects.extend(rights(&chart));
-    Desired { objects, job }
+    Desired {
+        objects,
+        job,
+        earlier_hash,
+    }
 }
 
 /// This server's proxy settings as variables of the Job. Helm must reach the API and Services directly.
@@ -269,12 +300,11 @@ fn job(chart: &HelmChart, inputs: Vec<(&'static str, &'static str, Value)>) -> V
         ("DOCKER_CONFIG", "/registry"),
         ("HELM_REGISTRY_CONFIG", "/registry/config.json"),
     ];
-    let mut environment: Vec<Value> = environment
+    let environment: Vec<Value> = environment
         .iter()
         .filter(|(name, _)| spec.docker_registry_secret.is_some() || !name.contains("CONFIG"))
         .map(|(name, value)| json!({"name": name, "value": value}))
         .collect();
-    environment.extend(proxy_variables(|name| std::env::var(name).ok()));
     let mut pod = json!({ "restartPolicy": "OnFailure",
         "serviceAccountName": format!("helm-{}", chart.metadata.name),
         "nodeSelector": {"kubernetes.io/os": "linux"},
@@ -308,28 +338,6 @@ fn job(chart: &HelmChart, inputs: Vec<(&'static str, &'static str, Value)>) -> V
             "template": {"metadata": {"labels": {LABEL: chart.metadata.name}}, "spec": pod},
         },
     })
-}
-
-/// The server's proxy settings, with the cluster's own addresses exempt.
-fn proxy_variables(variable: impl Fn(&str) -> Option<String>) -> Vec<Value> {
-    let read = |name: &str| {
-        variable(name)
-            .or_else(|| variable(&name.to_lowercase()))
-            .filter(|value| !value.is_empty())
-    };
-    let set = |name: &str| Some(json!({"name": name, "value": read(name)?.replace('$', "$$")}));
-    let mut all: Vec<Value> = ["HTTP_PROXY", "HTTPS_PROXY"]
-        .into_iter()
-        .filter_map(set)
-        .collect();
-    if !all.is_empty() {
-        let exempt = format!(
-            "$(KUBERNETES_SERVICE_HOST),.svc,.cluster.local,{}",
-            read("NO_PROXY").unwrap_or_default()
-        );
-        all.push(json!({"name": "NO_PROXY", "value": exempt}));
-    }
-    all
 }
 
 fn or(given: &Value, default: Value) -> Value {
@@ -505,6 +513,19 @@ mod tests {
         assert_ne!(hash(&first, None, &["7".to_owned()]), before);
         let second = chart(json!({"chart": "a", "valuesContent": "a: 2"}));
         assert_ne!(hash(&second, None, &[]), before);
+    }
+
+    #[test]
+    fn an_earlier_job_is_repeated_only_if_it_has_not_succeeded() {
+        let earlier = chart(json!({"chart": "a", "jobImage": EARLIER_IMAGE}));
+        let mut job = desired(&earlier, None, &[]).job;
+        let is_met = |spec: Value, job: &Value| desired(&chart(spec), None, &[]).is_met_by(job);
+        assert!(!is_met(json!({"chart": "a"}), &job));
+
+        job["status"] = json!({"succeeded": 1});
+        assert!(is_met(json!({"chart": "a"}), &job));
+        assert!(!is_met(json!({"chart": "b"}), &job));
+        assert!(!is_met(json!({"chart": "a", "jobImage": IMAGE}), &job));
     }
 
     #[test]
