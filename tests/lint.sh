@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 python=${CORACLE_TOOLS:-target/tools}/linters/bin/python
 
 # Tests that use libraries which only their own environment has. All other Python has its types checked.
-UNTYPED='^tests/(api/python/|applications/rows\.py$)'
+UNTYPED='^tests/(api/python/|cluster/clients/|applications/rows\.py$)'
 SHELL_SHEBANG='^#!.*[/ ]((ba|da|a)?sh|openrc-run)( |$)'
 PYTHON_SHEBANG='^#!.*[/ ]python'
 

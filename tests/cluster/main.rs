@@ -9,6 +9,7 @@ mod common;
 mod access;
 mod agents;
 mod alerts;
+mod api_routes;
 mod backups;
 mod cards;
 mod certificates;
@@ -42,6 +43,7 @@ mod removal;
 mod replacing;
 mod replica;
 mod restores;
+mod secrets;
 mod services;
 mod stranger;
 mod thin_links;
@@ -65,6 +67,7 @@ fn main() -> std::process::ExitCode {
     let extended = groups![
         // The slowest come first, so that none of them runs alone at the end.
         health,
+        secrets,
         release_trials,
         releases,
         thin_links,
@@ -75,6 +78,7 @@ fn main() -> std::process::ExitCode {
         access,
         agents,
         alerts,
+        api_routes,
         cards,
         identities,
         hosts,

@@ -6,7 +6,7 @@ NODE_PACKAGES=(nftables)
 # For the tests that run on any host, for those with nodes, and for `./dev test-extended`.
 TEST_PACKAGES=(busybox-static docker-registry e2fsprogs iproute2 openssl procps skopeo util-linux zstd)
 NODE_TEST_PACKAGES=(bind9-dnsutils debian-archive-keyring file git iputils-ping mtools prometheus python3-venv runc xz-utils)
-EXTENDED_PACKAGES=(chromium g++ iptables libclang-rt-19-dev patch shellcheck tinyproxy-bin)
+EXTENDED_PACKAGES=(chromium g++ iptables libclang-rt-19-dev npm patch shellcheck tinyproxy-bin)
 ENDURANCE_PACKAGES=(busybox-static debian-archive-keyring e2fsprogs iproute2 openssl procps python3 runc util-linux)
 CROSS_PACKAGES=(debian-archive-keyring git patch python3-venv)
 BOARD_PACKAGES=(cpio e2fsprogs file procps qemu-user-static)
