@@ -38,6 +38,7 @@ class Board:
 
         self._unshare: subprocess.Popen[bytes] | None = None
         self._init_pid = 0
+        self.cpu_percent: int | None = None
         cleanup.callback(self.switch_off)
 
     @property
@@ -76,6 +77,18 @@ class Board:
         # The node may be between two starts.
         self.run(f"sh -c 'kill -{name} $(cat /run/node.pid)'", check=False)
 
+    def restart_node(self) -> None:
+        """Like `systemctl restart`, this skips the delay that follows a crash."""
+        (self.root / "run/planned-restart").touch()
+        self.signal_node("TERM")
+
+    def limit_cpu(self, percent: int) -> None:
+        """Gives the node process a share of one core; 0 means no limit. The first call must precede the boot."""
+        self.cpu_percent = percent
+        if self.is_on:
+            cgroups.limit_cpu(self.cgroup, self._init_pid, percent)
+            cgroups.prioritize(self.cgroup)
+
     def configure_link(self) -> None:
         network.set_address(self.network_namespace, self.address)
 
@@ -102,6 +115,8 @@ class Board:
         self._init_pid = int(shell(f"pgrep --parent {unshare.pid}"))
 
         cgroups.account_memory(self.cgroup, self._init_pid)
+        if self.cpu_percent is not None:
+            self.limit_cpu(self.cpu_percent)
         self.clock.attach(self.root)
         network.connect(self.network_namespace, self.number, self.name)
         self.configure_link()

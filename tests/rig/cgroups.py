@@ -1,7 +1,8 @@
 """The cgroups of a board: NAME, which its node creates for shims and pods, and NAME-node for the other processes."""
 
 import os
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from checks import eventually, require
@@ -10,6 +11,9 @@ ROOT = Path("/sys/fs/cgroup")
 IS_V2 = (ROOT / "cgroup.controllers").exists()
 MEMORY = ROOT if IS_V2 else ROOT / "memory"
 BLKIO = ROOT / "blkio"
+CPU = ROOT if IS_V2 else ROOT / "cpu"
+# A short period imitates a slow core. The default would stop the process for most of 100 ms.
+CPU_PERIOD_MICROSECONDS = 20_000
 
 
 def account_memory(name: str, pid: int) -> None:
@@ -37,6 +41,44 @@ def limit_writes(name: str, device: str, bytes_per_second: int, requests_per_sec
     for group in (ROOT / name, ROOT / f"{name}-node"):
         group.mkdir(exist_ok=True)
         (group / "io.max").write_text(f"{device} wbps={bytes_per_second or 'max'} wiops={requests_per_second or 'max'}")
+
+
+def prioritize(name: str) -> Path:
+    """Gives a cgroup a high CPU weight, so that other work on the machine does not delay it."""
+    group = CPU / name
+    group.mkdir(exist_ok=True)
+    if IS_V2:
+        (ROOT / "cgroup.subtree_control").write_text("+cpu")
+        (group / "cpu.weight").write_text("5000")
+    else:
+        (group / "cpu.shares").write_text("50000")
+    return group
+
+
+def limit_cpu(name: str, pid: int, percent: int) -> None:
+    """Gives a process and its future children a share of one core; 0 means no limit."""
+    group = prioritize(f"{name}-node")
+    quota = CPU_PERIOD_MICROSECONDS * percent // 100
+    if IS_V2:
+        (group / "cpu.max").write_text(f"{quota or 'max'} {CPU_PERIOD_MICROSECONDS}")
+    else:
+        (group / "cpu.cfs_period_us").write_text(str(CPU_PERIOD_MICROSECONDS))
+        (group / "cpu.cfs_quota_us").write_text(str(quota or -1))
+    (group / "cgroup.procs").write_text(str(pid))
+
+
+@contextmanager
+def prioritized_process(name: str) -> Iterator[None]:
+    """Runs this process in a new cgroup with a high CPU weight."""
+    entries = [line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines()]
+    original = next(path for _, controllers, path in entries if ("" if IS_V2 else "cpu") in controllers.split(","))
+
+    (prioritize(name) / "cgroup.procs").write_text(str(os.getpid()))
+    try:
+        yield
+    finally:
+        (CPU / original.lstrip("/") / "cgroup.procs").write_text(str(os.getpid()))
+        remove(name)
 
 
 def find(name: str) -> list[Path]:
