@@ -9,6 +9,7 @@ sys.path.append(str(Path(__file__).resolve().parent / "../rig"))
 
 import ageing
 import clock
+import full_cluster
 import lab
 import plan
 import runner
@@ -28,6 +29,11 @@ def parse_arguments() -> argparse.Namespace:
     options = scenarios.add_parser("slow-cards", parents=[common], help=slow_cards.__doc__)
     options.add_argument("--megabytes", type=int, default=300, help="of the image, and of each pod's file")
 
+    options = scenarios.add_parser("full-cluster", parents=[common], help=full_cluster.__doc__)
+    options.add_argument("--load", choices=full_cluster.LOADS, action="append", help="may be repeated (default: all)")
+    options.add_argument("--seconds", type=int, default=15, help="of each load (default: 15)")
+    options.add_argument("--fill", type=int, default=100, metavar="PERCENT", help="of the objects (default: 100)")
+
     options = scenarios.add_parser("census", parents=[common], help=ageing.__doc__)
     options.add_argument("--form", choices=ageing.FORMS, default="full")
 
@@ -43,6 +49,7 @@ def parse_arguments() -> argparse.Namespace:
         "--plan", type=plan.parse, action="append", default=[], help="FAULT:TARGET:SECONDS,…; may be repeated"
     )
     options.add_argument("--fast-cards", action="store_true", help="for a machine whose cgroups cannot limit I/O")
+    options.add_argument("--full", action="store_true", help="with the objects and the CPU share of full-cluster")
     clocks = options.add_mutually_exclusive_group()
     clocks.add_argument("--clocks", type=clock.parse_offsets, default=[], help="such as --clocks=-2h,+3m,+40d,-8y")
     clocks.add_argument("--same-clocks", action="store_true", help="for a machine other than x86_64")
@@ -53,6 +60,8 @@ def parse_arguments() -> argparse.Namespace:
 def run(entered: lab.Lab, arguments: argparse.Namespace) -> bool:
     if arguments.scenario == "slow-cards":
         return slow_cards.run(entered, arguments.megabytes)
+    if arguments.scenario == "full-cluster":
+        return full_cluster.run(entered, arguments.load or list(full_cluster.LOADS), arguments.seconds, arguments.fill)
     if arguments.scenario == "census":
         return ageing.run(entered, ageing.FORMS[arguments.form])
     if arguments.scenario == "spoil":
@@ -65,6 +74,7 @@ def run(entered: lab.Lab, arguments: argparse.Namespace) -> bool:
         clocks=arguments.clocks,
         fast_cards=arguments.fast_cards,
         same_clocks=arguments.same_clocks,
+        full=arguments.full,
     )
     return storm.run(entered, options)
 

@@ -10,8 +10,10 @@ from datetime import datetime
 
 import census
 import clock
+import full_objects
 import health
 import plan
+import slow_boards
 import tolerances
 from api import BATCH, CORE
 from board import Board
@@ -34,6 +36,7 @@ class Options:
     clocks: list[str]
     fast_cards: bool
     same_clocks: bool
+    full: bool
 
 
 class Storm:
@@ -56,10 +59,17 @@ class Storm:
         logs = lab.logs / f"from-round-{self.played + 1}"
         logs.mkdir(exist_ok=True)
         cluster = Cluster(dataclasses.replace(lab, logs=logs), cleanup, request_timeout=10)
+        if self.options.full:
+            slow_boards.prepare(cluster.boards)
         cluster.start("--fast-failover")
+        if self.options.full:
+            full_objects.fill(cluster.api())
         workload = Workload(cluster, cleanup)
         eventually(lambda: health.check(workload, set()))
 
+        if self.options.full:
+            for board in cluster.boards:
+                board.limit_cpu(slow_boards.CPU_PERCENT)
         if not self.options.fast_cards:
             cluster.set_speed(ORDINARY)
         if not self.options.same_clocks:
@@ -177,6 +187,9 @@ def take_census(workload: Workload, baseline: census.Census | None) -> census.Ce
     with workload.without_new_jobs(), ExitStack() as speeds:
         for board in cluster.boards:
             speeds.enter_context(board.card.at_speed(FAST))
+            if board.cpu_percent:
+                speeds.callback(board.limit_cpu, board.cpu_percent)
+                board.limit_cpu(0)
         eventually(delete_finished_pods)
         if baseline is None:
             return census.take_baseline(cluster, seconds=2)

@@ -221,6 +221,9 @@ check_census() {
   in_lab tests/endurance census
 }
 
+step full-cluster "$HOST" 'heavy loads on a full cluster of slow servers'
+check_full_cluster() { in_lab tests/endurance full-cluster; }
+
 step spoil "$HOST" '200 spoiled applications, about which status must agree with a real client'
 check_spoil() { in_lab tests/endurance spoil; }
 
