@@ -115,7 +115,12 @@ fn failures_quote_no_secret() {
     let hub_report = || fleet.hub("site ls -o json").stdout;
     assert!(eventually_after(Duration::from_mins(1), || hub_report().contains("probe-")));
 
-    let status = at_site("status -o json".to_owned()).must_say("denied: $(STORED) $(LITERAL)");
+    let status = at_site("status -o json".to_owned());
+    assert!(
+        status.stdout.contains("denied: $(STORED) $(LITERAL)"),
+        "{}",
+        status.stdout
+    );
     at_site(format!(
         "report --data-dir {} {}",
         node.data_dir().display(),
