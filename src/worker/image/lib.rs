@@ -107,7 +107,7 @@ pub struct Images {
     offers: Arc<Offers>,
     arriving: Arc<ArrivingLayers>,
     given: GivenLayers,
-    silent_registries: pull::SilentRegistries,
+    silence: pull::SilenceDetector,
     /// The binary for the built-in image.
     executable: PathBuf,
     damage_found: Notify,
@@ -166,7 +166,7 @@ impl Images {
             offers: Arc::new(Offers::open(dir)?),
             arriving: Arc::default(),
             given: GivenLayers::default(),
-            silent_registries: pull::SilentRegistries::default(),
+            silence: pull::SilenceDetector::default(),
             executable: executable.to_owned(),
             damage_found: Notify::new(),
             last_pull_progress: Mutex::default(),

@@ -7,9 +7,11 @@
 
 mod cluster;
 mod layer;
+mod silence;
 mod unpacking;
 
 pub(super) use layer::LayerLocks;
+pub(super) use silence::SilenceDetector;
 
 use super::digest::Digest;
 use super::documents::{Documents, ResolvedManifest};
@@ -23,26 +25,12 @@ use super::sources::{Credentials, Keyring, endpoints};
 use super::{Image, ImageConfig, ImageError, Images, Progress, media, platform};
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 
 /// Maximum queued progress messages. Further ones are dropped, since later ones supersede them.
 const PROGRESS_QUEUE: usize = 64;
-
-/// How long a silent registry is waited for before the cluster is asked what the name means. Packets to it may just
-/// vanish, and then its own timeout is much longer.
-const REGISTRY_PATIENCE: Duration = Duration::from_secs(10);
-
-/// The same, if the registry was silent within the last minutes: a board without a network may start many pods.
-const SHORT_PATIENCE: Duration = Duration::from_secs(2);
-const SILENCE_TIME: Duration = Duration::from_mins(5);
-
-/// Registries that did not answer, with the time. Bounded by [`SILENT_MAX`].
-pub(super) type SilentRegistries = Mutex<BTreeMap<String, Instant>>;
-const SILENT_MAX: usize = 64;
 
 /// From where a pulled image came.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -189,20 +177,18 @@ pub(super) async fn pull(
     let resolved = if options.is_for_node {
         asking.await
     } else {
-        let patience = pull.patience();
-        let answer = timeout(patience, &mut asking).await;
-        pull.record_silence(answer.is_err());
-        if let Ok(resolved) = answer {
-            resolved
-        } else {
-            let silent = ImageError::Unreachable {
-                registry: remote.registry(),
-                why: format!("no answer within {} s", patience.as_secs()),
-            };
-            match pull.take_from_cluster(silent, &options).await {
-                // The registry is the last hope.
-                Err(error) if error.is_transient() => asking.await,
-                done => return done,
+        match images.silence.wait(&remote, &mut asking).await {
+            Ok(resolved) => resolved,
+            Err(waited) => {
+                let silent = ImageError::Unreachable {
+                    registry: remote.registry(),
+                    why: format!("no answer within {} s", waited.as_secs()),
+                };
+                match pull.take_from_cluster(silent, &options).await {
+                    // The registry is the last hope.
+                    Err(error) if error.is_transient() => asking.await,
+                    done => return done,
+                }
             }
         }
     };
@@ -277,26 +263,6 @@ impl Pull<'_> {
         Ok(manifests.next())
     }
 
-    /// How long to wait for the registry before the cluster is asked.
-    fn patience(&self) -> Duration {
-        let silent = self.images.silent_registries.lock();
-        let silent = silent;
-        match silent.get(self.name.registry()) {
-            Some(since) if since.elapsed() < SILENCE_TIME => SHORT_PATIENCE,
-            _ => REGISTRY_PATIENCE,
-        }
-    }
-
-    fn record_silence(&self, is_silent: bool) {
-        let silent = self.images.silent_registries.lock();
-        let mut silent = silent;
-        if !is_silent {
-            silent.remove(self.name.registry());
-        } else if silent.len() < SILENT_MAX {
-            silent.insert(self.name.registry().to_owned(), Instant::now());
-        }
-    }
-
     fn tags(&self) -> Vec<String> {
         self.name.with_tag().into_iter().collect()
     }
@@ -368,7 +334,7 @@ impl Pull<'_> {
         media::check_configuration(&manifest.config.media_type, &what)?;
         for layer in &manifest.layers {
             media::check_layer(&layer.media_type, &what)?;
-            // Without a size we could neither limit the unpacked layer nor detect the end of a transfer.
+            // Without a size we could not detect the end of a transfer.
             if layer.size == 0 {
                 return Err(ImageError::Malformed {
                     what: format!("manifest of {what}"),

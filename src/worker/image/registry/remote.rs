@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// After this time the registry is asked beside silent mirrors. It must answer before the pull takes the image that the
 /// cluster has by the name.
@@ -27,6 +28,7 @@ pub struct RemoteImage {
     /// The endpoint that returned the manifest.
     active: AtomicUsize,
     stall: Duration,
+    responses: watch::Sender<()>,
 }
 
 impl RemoteImage {
@@ -36,16 +38,46 @@ impl RemoteImage {
         tokens: &Arc<TokenCache>,
         stall: Duration,
     ) -> Result<RemoteImage, ImageError> {
+        let responses = watch::Sender::new(());
         let sessions = endpoints
             .into_iter()
-            .map(|endpoint| Session::new(endpoint, name.registry(), Arc::clone(tokens), stall))
+            .map(|endpoint| {
+                Session::new(
+                    endpoint,
+                    name.registry(),
+                    Arc::clone(tokens),
+                    stall,
+                    responses.clone(),
+                )
+            })
             .collect::<Result<Vec<_>, _>>()?;
         Ok(RemoteImage {
             name: name.clone(),
             sessions,
             active: AtomicUsize::new(0),
             stall,
+            responses,
         })
+    }
+
+    pub fn name(&self) -> &Reference {
+        &self.name
+    }
+
+    /// Changes with each response from now on, except when a mirror fails or lacks the image.
+    pub fn responses(&self) -> watch::Receiver<()> {
+        self.responses.subscribe()
+    }
+
+    /// Asks all endpoints for the name, only to see whether one responds.
+    pub async fn probe(&self) {
+        let wanted = self.name.digest_or_tag();
+        let request = RegistryRequest::Resolve { wanted: &wanted };
+        let sessions = self.sessions.iter();
+        let mut asked: FuturesUnordered<_> = sessions
+            .map(|session| session.send_with_retries(request))
+            .collect();
+        while let Some(Err(_)) = asked.next().await {}
     }
 
     pub fn registry(&self) -> String {

@@ -15,6 +15,7 @@ use reqwest::{Client, Method, Response, Url};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 /// Maximum bytes of an error response that are read for its message.
 const ERROR_BYTES_MAX: usize = 16 * 1024;
@@ -47,6 +48,7 @@ pub struct Session {
     stall: Duration,
     /// Index of the credentials in use; the number of credentials stands for anonymous access.
     credentials_index: AtomicUsize,
+    responses: watch::Sender<()>,
 }
 
 impl Session {
@@ -55,6 +57,7 @@ impl Session {
         registry: &str,
         tokens: Arc<TokenCache>,
         stall: Duration,
+        responses: watch::Sender<()>,
     ) -> Result<Session, ImageError> {
         Ok(Session {
             client: tls::client(&endpoint, stall)?,
@@ -63,6 +66,7 @@ impl Session {
             tokens,
             stall,
             credentials_index: AtomicUsize::new(0),
+            responses,
         })
     }
 
@@ -200,7 +204,10 @@ impl Session {
                 let token =
                     login::request_token(&self.client, endpoint, self.stall, realm, credentials);
                 match token.await? {
-                    Ok(Some(token)) => token,
+                    Ok(Some(token)) => {
+                        self.responses.send_replace(());
+                        token
+                    }
                     Ok(None) => return Ok(Ok(response)),
                     Err(why) => return Ok(Err(why)),
                 }
@@ -269,7 +276,10 @@ impl Session {
         }
         let request = outside::send(self.client.request(method, url).headers(headers));
         match tokio::time::timeout(self.stall, request).await {
-            Ok(Ok(response)) => Ok(Ok(response)),
+            Ok(Ok(response)) => {
+                self.report_response(response.status());
+                Ok(Ok(response))
+            }
             // Connection refused or unknown host: a retry within seconds would not help.
             Ok(Err(OutsideError::Request(error))) if error.is_connect() || error.is_timeout() => {
                 let registry = self.endpoint.host.clone();
@@ -293,6 +303,14 @@ impl Session {
                 registry: self.endpoint.host.clone(),
                 why: stall_message(self.stall),
             }),
+        }
+    }
+
+    /// A mirror that lacks the image says nothing about the link to the registry.
+    fn report_response(&self, status: http::StatusCode) {
+        let is_registry = !self.endpoint.is_mirror || self.endpoint.host == self.registry;
+        if is_registry || status.is_success() || status == 401 {
+            self.responses.send_replace(());
         }
     }
 
