@@ -8,7 +8,7 @@ use super::ImageError;
 use super::decompress::decompress;
 use super::digest::{Digest, HashingReader};
 use super::durable::TempDir;
-use super::manifest::DOCUMENT_BYTES_MAX;
+use super::manifest::{DOCUMENT_BYTES_MAX, Descriptor, Manifest};
 use coracle_host::tar_entries::HeaderLimit;
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -182,6 +182,17 @@ impl Spool {
 
     pub fn has(&self, name: &str) -> bool {
         self.find(name).is_some()
+    }
+
+    pub fn has_blob(&self, blob: &Descriptor) -> bool {
+        Digest::parse(&blob.digest, "a blob").is_ok_and(|digest| self.has(&blob_name(&digest)))
+    }
+
+    /// Whether the configuration and all layers are here. `docker save` keeps the whole index of an image, but only the
+    /// platforms that were pulled.
+    pub fn has_content_of(&self, manifest: &Manifest) -> bool {
+        let mut blobs = manifest.config.iter().chain(&manifest.layers);
+        blobs.all(|blob| self.has_blob(blob))
     }
 
     fn require_member(&self, name: &str) -> Result<&Member, ImageError> {

@@ -3,9 +3,9 @@
 use super::archive::{Spool, blob_name};
 use super::decompress::decompress;
 use super::digest::Digest;
+use super::import::{DockerImage, name_of};
 use super::manifest::{self, Configuration, Descriptor, DescriptorPlatform, Manifest};
 use super::{ImageError, media};
-use serde::Deserialize;
 use std::io::Read;
 use std::path::Path;
 
@@ -30,14 +30,6 @@ pub struct ArchivedLayer {
     /// The digest that the uncompressed layer must have.
     pub diff_id: String,
     member: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct DockerEntry {
-    config: String,
-    repo_tags: Option<Vec<String>>,
-    layers: Vec<String>,
 }
 
 pub struct ArchiveContents(Spool);
@@ -74,7 +66,7 @@ impl ArchiveContents {
 
     fn docker_images(&self) -> Result<Vec<PlatformImage>, ImageError> {
         let (bytes, _) = self.0.read_document("manifest.json")?;
-        let entries: Vec<DockerEntry> = manifest::parse(&bytes, "manifest.json in the archive")?;
+        let entries: Vec<DockerImage> = manifest::parse(&bytes, "manifest.json in the archive")?;
         check_count(entries.len())?;
 
         let mut images = Vec::new();
@@ -137,9 +129,7 @@ impl ArchiveContents {
         for layer in &document.layers {
             members.push(blob_name(&Digest::parse(&layer.digest, what)?));
         }
-        let is_saved =
-            self.0.has(&blob_name(&id)) && members.iter().all(|member| self.0.has(member));
-        if !is_runnable || !is_saved {
+        if !is_runnable || !self.0.has_content_of(document) {
             return Ok(None);
         }
         describe(
@@ -180,18 +170,6 @@ fn describe(
         configuration,
         layers: layers.collect(),
     }))
-}
-
-/// The image-spec's annotation may be only a tag, which is no name.
-fn name_of(entry: &Descriptor) -> Option<String> {
-    let annotations = entry.annotations.as_ref()?;
-    let reference = annotations
-        .get("org.opencontainers.image.ref.name")
-        .filter(|name| name.contains(['/', ':']));
-    annotations
-        .get("io.containerd.image.name")
-        .or(reference)
-        .cloned()
 }
 
 fn check_count(count: usize) -> Result<(), ImageError> {

@@ -144,6 +144,19 @@ impl ImageError {
         }
     }
 
+    /// Adds the advice for archives to an error about platforms.
+    pub(super) fn in_archive(mut self) -> ImageError {
+        if let ImageError::Platform {
+            platform, offered, ..
+        } = &mut self
+        {
+            *offered = format!(
+                "{offered} in this archive; pull or build the image with `--platform {platform}`, and save it again"
+            );
+        }
+        self
+    }
+
     /// Extracts the error of a stream.
     pub(super) fn from_stream(error: std::io::Error, what: &str) -> ImageError {
         let text = error.to_string();

@@ -42,10 +42,10 @@ struct ArchivedImage {
 /// An entry of docker's `manifest.json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct DockerImage {
-    config: String,
-    repo_tags: Option<Vec<String>>,
-    layers: Vec<String>,
+pub(super) struct DockerImage {
+    pub config: String,
+    pub repo_tags: Option<Vec<String>>,
+    pub layers: Vec<String>,
 }
 
 /// What happens to a tag of the archive that this node already has.
@@ -75,7 +75,10 @@ pub(super) fn count_images(spool: &Spool) -> Result<usize, ImageError> {
 
 fn find_images(spool: &Spool) -> Result<Vec<ArchivedImage>, ImageError> {
     if spool.has("index.json") {
-        oci_images(spool)
+        match oci_images(spool) {
+            Err(ImageError::Unnamed) if spool.has("manifest.json") => docker_images(spool),
+            found => found,
+        }
     } else if spool.has("manifest.json") {
         docker_images(spool)
     } else {
@@ -97,7 +100,7 @@ fn import_image(
         reference: what.clone(),
     });
     if !found.platform_is_stated {
-        platform::check(&found.configuration.platform, &what)?;
+        platform::check(&found.configuration.platform, &what).map_err(ImageError::in_archive)?;
     }
     let diff_ids = found.configuration.diff_ids(found.layers.len(), &what)?;
     let _pin = images.pin(&diff_ids);
@@ -199,8 +202,8 @@ fn oci_images(spool: &Spool) -> Result<Vec<ArchivedImage>, ImageError> {
     // Entries with the same name are one image for several platforms.
     let mut by_name: BTreeMap<String, Vec<Descriptor>> = BTreeMap::new();
     for entry in entries {
-        for name in names_of(&entry) {
-            by_name.entry(name).or_default().push(entry.clone());
+        if let Some(name) = name_of(&entry) {
+            by_name.entry(name).or_default().push(entry);
         }
     }
     if by_name.is_empty() {
@@ -213,16 +216,14 @@ fn oci_images(spool: &Spool) -> Result<Vec<ArchivedImage>, ImageError> {
         .collect()
 }
 
-/// Full names in an entry's annotations: containerd's, otherwise the image-spec's if it is more than a tag.
-fn names_of(entry: &Descriptor) -> Vec<String> {
+/// The full name in an entry's annotations: containerd's, otherwise the image-spec's if it is more than a tag.
+pub(super) fn name_of(entry: &Descriptor) -> Option<String> {
     let annotation = |key: &str| entry.annotations.as_ref().and_then(|all| all.get(key));
     annotation("io.containerd.image.name")
         .or_else(|| {
             annotation("org.opencontainers.image.ref.name").filter(|name| name.contains(['/', ':']))
         })
         .cloned()
-        .into_iter()
-        .collect()
 }
 
 fn oci_image(
@@ -232,7 +233,7 @@ fn oci_image(
     used: &mut u64,
 ) -> Result<ArchivedImage, ImageError> {
     let parsed = Reference::parse(name)?;
-    let top = platform::choose(entries, name)?;
+    let top = choose_saved(spool, entries, name, used)?;
     let mut platform_is_stated = top.platform.is_some();
     let top_digest = Digest::parse(&top.digest, name)?;
     let mut digest = top_digest.clone();
@@ -244,7 +245,7 @@ fn oci_image(
         documents.extend(String::from_utf8(bytes));
         let Some(config) = document.config else {
             let entries = document.manifests.unwrap_or_default();
-            let chosen = platform::choose(&entries, name)?;
+            let chosen = choose_saved(spool, &entries, name, used)?;
             platform_is_stated = chosen.platform.is_some();
             digest = Digest::parse(&chosen.digest, name)?;
             continue;
@@ -276,6 +277,49 @@ fn oci_image(
     Err(ImageError::Archive {
         why: format!("its indexes are nested more than {INDEX_DEPTH_MAX} deep"),
     })
+}
+
+/// Selects the entry for this machine among those whose content is in the archive.
+fn choose_saved(
+    spool: &Spool,
+    entries: &[Descriptor],
+    name: &str,
+    used: &mut u64,
+) -> Result<Descriptor, ImageError> {
+    // The caller counts the chosen document.
+    if let Ok(best) = platform::choose(entries, name)
+        && is_saved(spool, best, &mut 0)?
+    {
+        return Ok(best.clone());
+    }
+
+    let mut saved = Vec::new();
+    for entry in entries {
+        let is_attestation = entry
+            .platform
+            .as_ref()
+            .is_some_and(|platform| platform.os == "unknown");
+        if !is_attestation && is_saved(spool, entry, used)? {
+            saved.push(entry.clone());
+        }
+    }
+
+    // Without any complete image, the import names the member that it misses.
+    let candidates = if saved.is_empty() { entries } else { &saved };
+    platform::choose(candidates, name)
+        .cloned()
+        .map_err(ImageError::in_archive)
+}
+
+fn is_saved(spool: &Spool, entry: &Descriptor, used: &mut u64) -> Result<bool, ImageError> {
+    if !spool.has_blob(entry) {
+        return Ok(false);
+    }
+
+    let digest = Digest::parse(&entry.digest, "an index")?;
+    let bytes = spool.read_blob(&digest)?;
+    charge(used, &bytes)?;
+    Ok(spool.has_content_of(&Manifest::parse(&bytes, &blob_name(&digest))?))
 }
 
 /// Counts a document, which is kept both as text and decoded.
@@ -373,7 +417,7 @@ mod tests {
             ("something.else", "busybox:1", false),
         ] {
             assert_eq!(
-                !names_of(&entry(key, value)).is_empty(),
+                name_of(&entry(key, value)).is_some(),
                 named,
                 "{key}={value}"
             );
