@@ -6,9 +6,12 @@
 
 use super::layers::IMPLICIT_DIRECTORIES_FILE;
 use super::tar_record;
+use nix::errno::Errno;
+use nix::unistd::{Whence, lseek64};
 use std::collections::HashMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -74,6 +77,9 @@ impl Reading<'_> {
         while let Some(bytes @ [_, ..]) = file.read(buffer).map(|length| buffer.get(..length))? {
             hasher.update(bytes);
             (self.progress)(bytes.len() as u64);
+            if bytes.iter().all(|byte| *byte == 0) {
+                hasher = append_zeros(hasher, skip_hole(&mut file)?);
+            }
         }
         self.drop_pages(&file);
         Ok(hasher.finalize())
@@ -84,6 +90,25 @@ impl Reading<'_> {
             coracle_host::drop_cached_pages(file);
         }
     }
+}
+
+/// Moves to the next data, and returns the distance. A small layer may have terabytes of holes.
+fn skip_hole(file: &mut File) -> io::Result<u64> {
+    let start = file.stream_position()?;
+    let end = match lseek64(file.as_raw_fd(), start.cast_signed(), Whence::SeekData) {
+        Ok(data) => data.cast_unsigned(),
+        Err(Errno::ENXIO) => file.seek(SeekFrom::End(0))?,
+        // The file system does not report holes.
+        Err(_) => start,
+    };
+    Ok(end.saturating_sub(start))
+}
+
+/// Zeros only shift the CRC's register, as `combine` does in logarithmic time. The register is the inverted CRC.
+fn append_zeros(hasher: crc32fast::Hasher, count: u64) -> crc32fast::Hasher {
+    let mut register = crc32fast::Hasher::new_with_initial(!hasher.finalize());
+    register.combine(&crc32fast::Hasher::new_with_initial_len(0, count));
+    crc32fast::Hasher::new_with_initial(!register.finalize())
 }
 
 impl Checksums {
@@ -174,5 +199,25 @@ mod tests {
         written.record(2, 1, None);
         let known = [0, 1, 2].map(|inode| written.0.get(&inode).copied());
         assert_eq!(known, [Some(8), None, None]);
+    }
+
+    #[test]
+    fn holes_count_as_zeros_without_being_read() {
+        use std::os::unix::fs::FileExt;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().write_all_at(&vec![0; 200_000], 0).unwrap();
+        file.as_file().write_all_at(b"data", 9_000_001).unwrap();
+        file.as_file().set_len(20_000_003).unwrap();
+
+        let read = std::cell::Cell::new(0);
+        let reading = Reading {
+            is_uncached: false,
+            progress: &|bytes| read.set(read.get() + bytes),
+        };
+        let crc = reading
+            .file(file.path(), &mut vec![0; BUFFER_BYTES])
+            .unwrap();
+        assert_eq!(crc, crc32fast::hash(&fs::read(file.path()).unwrap()));
+        assert!(read.get() < 10_000_000, "{read:?}");
     }
 }
