@@ -5,7 +5,8 @@
 use super::digest::Digest;
 use super::{ImageConfig, ImageError};
 use coracle_object::footprint::{Footprint, STRUCTURE_BYTES_MAX};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -21,11 +22,11 @@ pub(super) const LAYERS_MAX: usize = 127;
 pub(super) struct Manifest {
     pub schema_version: u32,
     /// Empty if written by older OCI tools.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub media_type: String,
     /// Only in an image manifest.
     pub config: Option<Descriptor>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub layers: Vec<Descriptor>,
     /// Only in an index.
     pub manifests: Option<Vec<Descriptor>>,
@@ -35,7 +36,7 @@ pub(super) struct Manifest {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Descriptor {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub media_type: String,
     pub digest: String,
     #[serde(default)]
@@ -48,11 +49,11 @@ pub(super) struct Descriptor {
 /// The platform that an index states for an image.
 #[derive(Debug, Clone, Default, Deserialize, PartialEq, Eq)]
 pub(super) struct DescriptorPlatform {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub os: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub architecture: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub variant: String,
 }
 
@@ -61,8 +62,8 @@ pub(super) struct DescriptorPlatform {
 pub(super) struct Configuration {
     #[serde(flatten)]
     pub platform: DescriptorPlatform,
-    #[serde(default)]
-    config: Option<ExecutionConfig>,
+    #[serde(default, deserialize_with = "ignore_case")]
+    config: ExecutionConfig,
     rootfs: RootFsLayers,
 }
 
@@ -73,15 +74,32 @@ struct RootFsLayers {
 
 // Docker writes null for an empty list.
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(default)]
 struct ExecutionConfig {
     entrypoint: Option<Vec<String>>,
     cmd: Option<Vec<String>>,
     env: Option<Vec<String>>,
+    #[serde(rename = "workingdir")]
     working_dir: Option<String>,
     user: Option<String>,
+    #[serde(rename = "stopsignal")]
     stop_signal: Option<String>,
-    volumes: Option<BTreeMap<PathBuf, serde_json::Value>>,
+    volumes: Option<BTreeMap<PathBuf, Value>>,
+}
+
+fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
+
+/// Go ignores the case of field names, so a configuration that was written by hand works with `cmd` for `Cmd`.
+fn ignore_case<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ExecutionConfig, D::Error> {
+    let fields: Map<String, Value> = null_as_default(deserializer)?;
+    let fields = fields
+        .into_iter()
+        .map(|(name, value)| (name.to_ascii_lowercase(), value));
+    serde_json::from_value(fields.collect()).map_err(serde::de::Error::custom)
 }
 
 /// Parses a document; `what` names it in errors.
@@ -157,7 +175,7 @@ impl Configuration {
     }
 
     pub fn into_image_config(self) -> ImageConfig {
-        let run = self.config.unwrap_or_default();
+        let run = self.config;
         ImageConfig {
             entrypoint: run.entrypoint.unwrap_or_default(),
             cmd: run.cmd.unwrap_or_default(),
@@ -179,5 +197,15 @@ mod tests {
         let text = format!(r#"{{"history": [{}0]}}"#, "[[0]],".repeat(100_000));
         let error = parse::<Configuration>(text.as_bytes(), "it").unwrap_err();
         assert!(matches!(error, ImageError::Limit { .. }), "{error}");
+    }
+
+    #[test]
+    fn null_and_the_case_of_names_are_read_as_in_go() {
+        let text = br#"{"variant": null, "config": {"cmd": ["a"], "Workingdir": "/b"}, "rootfs": {"diff_ids": []}}"#;
+        let config = parse::<Configuration>(text, "it")
+            .unwrap()
+            .into_image_config();
+        assert_eq!(config.cmd, ["a"]);
+        assert_eq!(config.working_dir, "/b");
     }
 }

@@ -46,11 +46,12 @@ pub fn resolve(security: &Security, passwd: &str, group: &str) -> Result<User, S
         Some(uid) => (uid, by_uid(uid)),
         None if name.is_empty() => (0, by_uid(0)),
         None => match (by_name(name), name.parse()) {
+            // A number is an ID, also if a user has it as a name.
+            (_, Ok(uid)) => (uid, by_uid(uid)),
             (Some(row), _) => (
                 number(&row, 2).ok_or(format!("user {name}: bad uid in /etc/passwd"))?,
                 Some(row),
             ),
-            (None, Ok(uid)) => (uid, by_uid(uid)),
             (None, Err(_)) => {
                 return Err(format!(
                     "unable to find user {name}: no matching entries in passwd file"
@@ -124,15 +125,20 @@ fn check_id(id: u32) -> Result<(), String> {
 
 /// Resolves a group's name or number. `file` is the content of /etc/group.
 pub fn group_id(wanted: &str, file: &str) -> Result<u32, String> {
+    if let Ok(gid) = wanted.parse() {
+        return Ok(gid);
+    }
     rows(file)
         .find(|row| row.first() == Some(&wanted))
         .and_then(|row| number(&row, 2))
-        .or_else(|| wanted.parse().ok())
         .ok_or_else(|| format!("unable to find group {wanted}: no matching entries in group file"))
 }
 
 fn rows(file: &str) -> impl Iterator<Item = Vec<&str>> {
-    file.lines().map(|line| line.split(':').collect())
+    let lines = file.lines().map(str::trim);
+    lines
+        .filter(|line| !line.starts_with('#'))
+        .map(|line| line.split(':').collect())
 }
 
 fn number(row: &[&str], at: usize) -> Option<u32> {
@@ -250,5 +256,19 @@ mod tests {
                 .unwrap_err()
                 .contains("breaks non-root policy")
         );
+    }
+
+    #[test]
+    fn odd_lines_and_numeric_names_are_read_as_in_containerd() {
+        let passwd = " web:x:33:34::/:\n7:x:1:1::/:\n";
+        let group = "#old:x:51:web\nlog:x:50:web \n8:x:2:\n";
+        for (user, expected) in [("web", (33, vec![34, 50])), ("7:8", (7, vec![8]))] {
+            let security = Security {
+                user: user.into(),
+                ..Security::default()
+            };
+            let user = resolve(&security, passwd, group).unwrap();
+            assert_eq!((user.uid, user.additional_gids), expected);
+        }
     }
 }

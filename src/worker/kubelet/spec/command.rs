@@ -18,9 +18,14 @@ pub fn args(
 ) -> Result<Vec<String>, ConfigError> {
     let command = container.command.as_deref().unwrap_or_default();
     let arguments = container.args.as_deref().unwrap_or_default();
+    // `ENTRYPOINT [""]` clears the entrypoint of a base image.
+    let entrypoint = match image.entrypoint.as_slice() {
+        [only] if only.is_empty() => &[],
+        entrypoint => entrypoint,
+    };
     let of_image: [&[String]; 2] = match (command, arguments) {
-        ([], []) => [&image.entrypoint, &image.cmd],
-        ([], _) => [&image.entrypoint, &[]],
+        ([], []) => [entrypoint, &image.cmd],
+        ([], _) => [entrypoint, &[]],
         _ => [&[], &[]],
     };
     let mut vector = Vec::new();
@@ -176,6 +181,23 @@ mod tests {
             ("900", 15),
         ] {
             assert_eq!(stop_signal(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_empty_entrypoint_is_absent() {
+        let image = ImageConfig {
+            entrypoint: strings(&[""]),
+            cmd: strings(&["cmd", ""]),
+            ..ImageConfig::default()
+        };
+        for (arguments, expected) in [(&[][..], &["cmd", ""][..]), (&["own"], &["own"])] {
+            let container = Container {
+                args: Some(strings(arguments)),
+                ..Container::default()
+            };
+            let found = args(&container, &image, &BTreeMap::new(), &Budget::default());
+            assert_eq!(found.unwrap(), expected);
         }
     }
 }

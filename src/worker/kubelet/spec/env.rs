@@ -42,7 +42,8 @@ pub fn environment(
     };
     let terminal = (inputs.container.tty == Some(true)).then_some(("TERM", "xterm"));
     let of_image = inputs.image.env.iter();
-    let of_image = of_image.map(|variable| variable.split_once('=').unwrap_or((variable, "")));
+    // A name without `=` sets nothing, as in containerd.
+    let of_image = of_image.filter_map(|variable| variable.split_once('='));
     let usual = [("PATH", PATH_DEFAULT), ("HOSTNAME", inputs.hostname)];
     for (name, value) in usual.into_iter().chain(terminal).chain(of_image) {
         budget.charge(name.len() + value.len() + ENTRY_BYTES)?;
@@ -266,7 +267,9 @@ mod tests {
         .unwrap();
         let container: Container = serde_json::from_value(container).unwrap();
         let image = ImageConfig {
-            env: vec!["PATH=/bin".to_string(), "FROM=image".to_string()],
+            env: ["PATH=/bin", "FROM=image", "UNSET"]
+                .map(str::to_owned)
+                .to_vec(),
             ..ImageConfig::default()
         };
         let node = NodeInfo {

@@ -151,7 +151,7 @@ pub fn build_config(container: &ContainerSpec, user: &User, pod: &PodContext<'_>
             "terminal": false,
             "user": {"uid": first + user.uid, "gid": first + user.gid, "additionalGids": groups},
             "args": container.args,
-            "env": environment(container, user, pod.hostname),
+            "env": environment(&container.env, container.tty, &user.home, pod.hostname),
             "cwd": working_directory(container),
             "noNewPrivileges": security.no_new_privileges,
             "oomScoreAdj": pod.oom_score_adj,
@@ -200,26 +200,28 @@ pub fn working_directory(container: &ContainerSpec) -> &Path {
     }
 }
 
-fn environment(container: &ContainerSpec, user: &User, hostname: &str) -> Vec<String> {
-    let mut env: Vec<String> = Vec::with_capacity(container.env.len() + 4);
+fn environment(own: &[String], has_tty: bool, home: &str, hostname: &str) -> Vec<String> {
+    // An empty `HOME` counts as unset, as in runc.
+    let own = || own.iter().filter(|variable| *variable != "HOME=");
+    let mut env: Vec<String> = Vec::new();
     for default in [
         PATH_DEFAULT.to_owned(),
         format!("HOSTNAME={hostname}"),
-        format!("HOME={}", user.home),
+        format!("HOME={home}"),
     ] {
         let key = default
             .split_inclusive('=')
             .next()
             .unwrap_or_default()
             .to_owned();
-        if !container.env.iter().any(|e| e.starts_with(&key)) {
+        if !own().any(|e| e.starts_with(&key)) {
             env.push(default);
         }
     }
-    if container.tty && !container.env.iter().any(|e| e.starts_with("TERM=")) {
+    if has_tty && !own().any(|e| e.starts_with("TERM=")) {
         env.push("TERM=xterm".to_owned());
     }
-    env.extend(container.env.iter().cloned());
+    env.extend(own().cloned());
     env
 }
 
@@ -283,5 +285,18 @@ fn root_propagation(container: &ContainerSpec) -> &'static str {
         "slave"
     } else {
         "private"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_home_is_that_of_the_user() {
+        for (own, expected) in [("HOME=", "HOME=/srv"), ("HOME=/own", "HOME=/own")] {
+            let env = environment(&[own.to_owned()], false, "/srv", "pod");
+            assert_eq!(env, [PATH_DEFAULT, "HOSTNAME=pod", expected]);
+        }
     }
 }
