@@ -65,10 +65,8 @@ fn devices_and_holes() {
         .remove(0);
     let null = std::fs::symlink_metadata(root.join("jail/dev/null")).unwrap();
     assert!(null.file_type().is_char_device());
-    assert!(
-        !root.join("dev/sda").exists(),
-        "covered by the container's own /dev"
-    );
+    let disk = root.join("dev/sda").metadata().unwrap();
+    assert_eq!(disk.rdev(), 0, "a whiteout");
     let holes = std::fs::read(root.join("holes")).unwrap();
     assert_eq!(
         (holes.len(), &holes[..4], &holes[999_996..]),
@@ -77,11 +75,6 @@ fn devices_and_holes() {
     let zeros = std::fs::metadata(root.join("zeros")).unwrap();
     assert_eq!(zeros.len(), 1_000_000);
     assert!(zeros.blocks() * 512 < 500_000, "zeros are not written out");
-
-    let hostile = Layer::new().block_device("sda");
-    let error = store.import(&one_layer("hostile:1", hostile)).unwrap_err();
-    assert!(error.to_string().contains("block device 1:3"), "{error}");
-    assert_eq!(store.leftovers().len(), 1, "{:?}", store.leftovers());
 }
 
 #[test]

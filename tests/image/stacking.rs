@@ -73,6 +73,10 @@ fn directories_inherit_attributes_of_lower_layers() {
     ] {
         assert_eq!(names(&mounted.path(path)), expected, "/{path}");
     }
+    assert_eq!(
+        mounted.path("srv").metadata().unwrap().mtime(),
+        1_000_000_000
+    );
     let note = attribute(&mounted.path("srv/data"), c"user.note");
     assert_eq!(note.as_deref(), Some(&b"hi"[..]));
 }
@@ -101,4 +105,36 @@ fn links_are_resolved_within_the_layer() {
     let tree = store.dir.path().join("layers").join(hex).join("fs");
     assert_eq!(std::fs::read(tree.join("usr/lib/x")).unwrap(), b"1");
     assert_eq!(std::fs::read(tree.join("etc/old/new")).unwrap(), b"2");
+}
+
+#[test]
+#[ignore = "needs containers"]
+fn devices_and_their_links_are_omitted() {
+    let store = Store::new();
+    let lower = Layer::new().file("replaced", b"1");
+    let upper = Layer::new()
+        .block_device("replaced")
+        .block_device("jail/disk")
+        .hard_link("links/disk", "jail/disk");
+    let mounted = Mounted::new(&store, &image(&store, [Layer::new(), lower, upper]));
+    assert_eq!(names(&mounted.path("")), ["jail", "links"]);
+    for directory in ["jail", "links"] {
+        assert!(names(&mounted.path(directory)).is_empty(), "{directory}");
+    }
+}
+
+#[test]
+#[ignore = "needs containers"]
+fn a_directory_without_entries_inherits_only_a_group_and_only_if_new() {
+    let store = Store::new();
+    let lower = Layer::new().file("a/b/old", b"1");
+    let upper = Layer::new()
+        .owned_dir("a", 0o2755, 7)
+        .file("a/c/new", b"2")
+        .file("a/b/new", b"2");
+    let mounted = Mounted::new(&store, &image(&store, [Layer::new(), lower, upper]));
+    for (path, gid) in [("a/b", 0), ("a/c", 7)] {
+        let found = mounted.path(path).metadata().unwrap();
+        assert_eq!((found.mode(), found.gid()), (0o40755, gid), "{path}");
+    }
 }

@@ -13,13 +13,20 @@ use super::tree::is_opaque;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// One layer of an image.
 struct LayerDirectories {
     tree: PathBuf,
     undescribed: BTreeSet<PathBuf>,
+}
+
+impl LayerDirectories {
+    /// The mode and group of an implicit directory, which depend on its parent's set-group-ID bit.
+    fn inherited(&self, path: &Path) -> io::Result<(u32, u32)> {
+        fs::metadata(self.tree.join(path)).map(|found| (found.mode(), found.gid()))
+    }
 }
 
 /// A layer's entry at a path.
@@ -69,6 +76,10 @@ pub(super) fn make_layer(
         for (path, like) in &directories {
             make_directory_like(like, &unfinished.join(path))?;
         }
+        // Creating a directory has changed the time of its parent.
+        for (path, like) in &directories {
+            File::open(unfinished.join(path))?.set_modified(fs::metadata(like)?.modified()?)?;
+        }
         fs::rename(&unfinished, dir)
     };
     made().map_err(failed)?;
@@ -89,10 +100,13 @@ fn directories_to_make(stack: &[LayerDirectories]) -> io::Result<BTreeMap<PathBu
         if having.len() < 2 {
             alone = Some(path);
         }
-        let (Some(uppermost), Some(like)) = (having.first(), explicit_layer(&having, path)) else {
+        let (Some(uppermost), Some(like)) = (having.first(), deciding_layer(&having, path)) else {
             continue;
         };
-        if uppermost.tree == like.tree {
+        if uppermost.tree == like.tree
+            || like.undescribed.contains(path)
+                && like.inherited(path)? == uppermost.inherited(path)?
+        {
             continue;
         }
         for parent in path.ancestors().skip(1) {
@@ -100,7 +114,7 @@ fn directories_to_make(stack: &[LayerDirectories]) -> io::Result<BTreeMap<PathBu
                 break;
             }
             let having = self::layers_with_directory(stack, parent)?;
-            if let Some(like) = explicit_layer(&having, parent).or(having.first().copied()) {
+            if let Some(like) = deciding_layer(&having, parent) {
                 directories.insert(parent.to_owned(), like.tree.join(parent));
             }
         }
@@ -127,12 +141,15 @@ fn layers_with_directory<'a>(
     Ok(having)
 }
 
-fn explicit_layer<'a>(
+/// The uppermost layer with an entry for the directory, or else the one that has created it.
+fn deciding_layer<'a>(
     having: &[&'a LayerDirectories],
     path: &Path,
 ) -> Option<&'a LayerDirectories> {
-    let mut having = having.iter().copied();
-    having.find(|layer| !layer.undescribed.contains(path))
+    let explicit = having
+        .iter()
+        .find(|layer| !layer.undescribed.contains(path));
+    explicit.or(having.last()).copied()
 }
 
 fn path_state(tree: &Path, path: &Path) -> io::Result<PathState> {

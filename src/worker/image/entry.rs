@@ -2,22 +2,28 @@
 //! can run it on any bytes.
 //!
 //! Whiteouts `.wh.NAME` and `.wh..wh..opq` are those of the image-spec ("Whiteouts"); for device nodes see
-//! [`check_device`].
+//! [`plan_device`].
 
 use super::sparse::{self, SparseFile};
+use super::tar_reader::{Header, TarReader, Timestamp};
 use super::tree::{LayerPath, PATH_BYTES_MAX};
-use coracle_host::tar_entries::{HeaderLimit, LimitedReader};
-use std::ffi::{OsStr, OsString};
+use std::ffi::{CString, OsStr, OsString};
 use std::io::{self, Read};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use tar::{Entry, EntryType};
+use tar::EntryType;
 
 /// Maximum number of entries of one layer; the largest public images have a few hundred thousand.
 const ENTRIES_MAX: u64 = 1_000_000;
 
 /// Maximum unpacked size of one layer. Few boards have a larger disk.
 pub const LAYER_BYTES_MAX: u64 = 32 * 1024 * 1024 * 1024;
+
+/// Maximum length of a layer's tar stream with its headers, which bounds the time for reading it.
+pub(super) const STREAM_BYTES_MAX: u64 = 2 * LAYER_BYTES_MAX;
+
+/// containerd counts nanoseconds in 64 bits, and gives files of other times the epoch.
+const SECONDS_MAX: i64 = i64::MAX / 1_000_000_000;
 
 /// Why a layer could not be unpacked.
 #[derive(Debug, thiserror::Error)]
@@ -36,10 +42,8 @@ pub enum UnpackError {
 /// The file to create for an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EntryAction {
-    /// Nothing: the entry describes no file, or one that is not needed.
+    /// Only its parents: the entry describes no file, or one that is not needed.
     Skip,
-    /// The layer's root directory: metadata only.
-    Root,
     /// Hides everything in its directory that comes from lower layers.
     Opaque,
     /// Hides one name of lower layers.
@@ -54,6 +58,8 @@ pub enum EntryAction {
         major: u32,
         minor: u32,
     },
+    /// Any other device.
+    OmittedDevice,
 }
 
 /// A checked entry.
@@ -65,8 +71,11 @@ pub struct PlannedEntry {
     pub gid: u32,
     /// Permission bits, at most `0o7777`.
     pub mode: u32,
-    /// Seconds since the epoch.
-    pub time: i64,
+    pub time: Timestamp,
+    /// The size of its content in the archive.
+    pub size: u64,
+    /// Names and values of extended attributes.
+    pub attributes: Vec<(CString, Vec<u8>)>,
 }
 
 /// Size of a layer, found by reading it without unpacking it.
@@ -103,22 +112,14 @@ pub(super) fn too_large(path: &LayerPath, bytes_max: u64) -> UnpackError {
     }
 }
 
-type Data<'e, 'a, R> = Entry<'e, LimitedReader<'a, R>>;
-
 /// Calls `act` for every entry of a tar stream with its data, in order.
-pub(super) fn for_each_entry<R: Read>(
-    stream: R,
-    mut act: impl FnMut(&PlannedEntry, &mut Data<'_, '_, R>) -> Result<(), UnpackError>,
+pub(super) fn for_each_entry(
+    stream: impl Read,
+    mut act: impl FnMut(&PlannedEntry, &mut dyn Read) -> Result<(), UnpackError>,
 ) -> Result<(), UnpackError> {
-    let limit = HeaderLimit::default();
-    let mut archive = tar::Archive::new(limit.reader(stream));
-    let mut entries = archive.entries().map_err(UnpackError::Source)?;
+    let mut reader = TarReader::new(stream.take(STREAM_BYTES_MAX));
     let mut count = 0;
-    loop {
-        let Some(entry) = limit.next(&mut entries) else {
-            return Ok(());
-        };
-        let mut entry = entry.map_err(UnpackError::Source)?;
+    while let Some(header) = reader.next_entry().map_err(UnpackError::Source)? {
         count += 1;
         if count > ENTRIES_MAX {
             return Err(UnpackError::Entry {
@@ -126,114 +127,94 @@ pub(super) fn for_each_entry<R: Read>(
                 why: format!("the layer has more than {ENTRIES_MAX} entries"),
             });
         }
-        let planned = plan(&mut entry)?;
-        act(&planned, &mut entry)?;
-        // Skip data of an entry that should have none.
-        let rest = (&mut entry).take(LAYER_BYTES_MAX);
-        io::copy(&mut { rest }, &mut io::sink()).map_err(UnpackError::Source)?;
+
+        let planned = plan(&header).map_err(|why| UnpackError::Entry {
+            path: as_path(&header.path).to_owned(),
+            why,
+        })?;
+        act(&planned, &mut reader)?;
     }
+    Ok(())
 }
 
-fn plan<R: Read>(entry: &mut Entry<'_, R>) -> Result<PlannedEntry, UnpackError> {
-    let mut raw = entry.path().map_err(UnpackError::Source)?.into_owned();
-    let sparse = match entry.pax_extensions().map_err(UnpackError::Source)? {
-        None => None,
-        Some(extensions) => {
-            let mut records = Vec::new();
-            for extension in extensions {
-                let extension = extension.map_err(UnpackError::Source)?;
-                records.push((
-                    extension.key_bytes().to_vec(),
-                    extension.value_bytes().to_vec(),
-                ));
-            }
-            sparse::parse(&records).map_err(|why| UnpackError::Entry {
-                path: raw.clone(),
-                why,
-            })?
-        }
+fn plan(header: &Header) -> Result<PlannedEntry, String> {
+    let sparse = match &header.sparse_map {
+        Some(map) => Some(SparseFile::from_map(map.size, &map.numbers)?),
+        None => sparse::parse(&header.records)?,
     };
-    if let Some(name) = sparse.as_ref().and_then(|sparse| sparse.name.clone()) {
-        raw = OsString::from_vec(name).into();
-    }
-    let refuse = |why: &str| UnpackError::Entry {
-        path: raw.clone(),
-        why: why.to_owned(),
-    };
-    let path = LayerPath::parse(&raw).map_err(refuse)?;
-    let header = entry.header();
-    let kind = header.entry_type();
-    let old = header.as_old();
-    let small = |field: &[u8], value: io::Result<u64>, why: &str| {
-        u32::try_from(parse_number(field, value)?).map_err(|_| refuse(why))
-    };
-    let (uid, gid, mode, time) = if kind.is_pax_global_extensions() {
-        (0, 0, 0, 0)
-    } else {
-        let why = "its user ID does not fit in 32 bits";
-        let uid = small(&old.uid, header.uid(), why)?;
-        let why = "its group ID does not fit in 32 bits";
-        let gid = small(&old.gid, header.gid(), why)?;
-        let mode = parse_number(&old.mode, header.mode().map(u64::from))? & 0o7777;
-        let time = parse_number(&old.mtime, header.mtime())?;
-        (uid, gid, mode as u32, i64::try_from(time).unwrap_or(0))
-    };
-    let step = if kind.is_pax_global_extensions() {
-        EntryAction::Skip
-    } else if path.is_root() {
-        if !kind.is_dir() {
-            return Err(refuse("the layer's root is not a directory"));
-        }
-        EntryAction::Root
-    } else if let Some(hidden) = path.name().as_bytes().strip_prefix(b".wh.") {
-        parse_whiteout(hidden)
-    } else {
-        match kind {
-            EntryType::Directory => EntryAction::Directory,
-            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                EntryAction::File(sparse)
-            }
-            EntryType::Symlink => EntryAction::Symlink(link_target(entry).map_err(refuse)?),
-            EntryType::Link => {
-                let target = link_target(entry).map_err(refuse)?;
-                let target = LayerPath::parse(&target).map_err(refuse)?;
-                if target.is_root() || target == path {
-                    return Err(refuse("a hard link to a directory or to itself"));
-                }
-                EntryAction::HardLink(target)
-            }
-            EntryType::Fifo => EntryAction::Fifo,
-            EntryType::Char | EntryType::Block => {
-                let major = header.device_major().map_err(UnpackError::Source)?;
-                let minor = header.device_minor().map_err(UnpackError::Source)?;
-                let numbers = (major.unwrap_or_default(), minor.unwrap_or_default());
-                check_device(&path.full_path(), kind == EntryType::Block, numbers).map_err(
-                    |why| UnpackError::Entry {
-                        path: path.full_path(),
-                        why,
-                    },
-                )?
-            }
-            // Tar has no type for sockets. Unknown types are skipped as by tar(1).
-            _ => EntryAction::Skip,
-        }
-    };
+    let sparse_name = sparse.as_ref().and_then(|sparse| sparse.name.as_ref());
+    let path = LayerPath::parse(as_path(sparse_name.unwrap_or(&header.path)))?;
+
     Ok(PlannedEntry {
+        action: plan_action(header, &path, sparse)?,
         path,
-        action: step,
-        uid,
-        gid,
-        mode,
-        time,
+        uid: owner_id(header.uid).ok_or("its user ID does not fit in 32 bits")?,
+        gid: owner_id(header.gid).ok_or("its group ID does not fit in 32 bits")?,
+        mode: (header.mode.cast_unsigned() & 0o7777) as u32,
+        time: match header.time.seconds {
+            0..=SECONDS_MAX => header.time,
+            _ => Timestamp::default(),
+        },
+        size: header.size,
+        attributes: attributes(header),
     })
 }
 
-/// A number in a header; a blank field is zero, as in Go, whose tools make images.
-fn parse_number(field: &[u8], value: io::Result<u64>) -> Result<u64, UnpackError> {
-    if field.iter().all(|byte| matches!(byte, 0 | b' ')) {
-        return Ok(0);
+fn plan_action(
+    header: &Header,
+    path: &LayerPath,
+    sparse: Option<SparseFile>,
+) -> Result<EntryAction, &'static str> {
+    // A container's root directory is always owned by root with mode 0755, whatever the layer's entry has.
+    if path.is_root() || header.kind.is_pax_global_extensions() {
+        return Ok(EntryAction::Skip);
     }
-    value.map_err(UnpackError::Source)
+    if let Some(hidden) = path.name().as_bytes().strip_prefix(b".wh.") {
+        return Ok(parse_whiteout(hidden));
+    }
+
+    Ok(match header.kind {
+        EntryType::Directory => EntryAction::Directory,
+        EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
+            EntryAction::File(sparse)
+        }
+        EntryType::Symlink => EntryAction::Symlink(link_target(header)?.to_owned()),
+        EntryType::Link => {
+            let target = LayerPath::parse(link_target(header)?)?;
+            if target.is_root() || target == *path {
+                return Err("a hard link to a directory or to itself");
+            }
+            EntryAction::HardLink(target)
+        }
+        EntryType::Fifo => EntryAction::Fifo,
+        EntryType::Char | EntryType::Block => plan_device(header.kind, header.device),
+        // Tar has no type for sockets. Unknown types are skipped as by tar(1).
+        _ => EntryAction::Skip,
+    })
+}
+
+fn as_path(bytes: &[u8]) -> &Path {
+    Path::new(OsStr::from_bytes(bytes))
+}
+
+/// Some systems have signed IDs: `nobody` is -2 on macOS.
+fn owner_id(id: i64) -> Option<u32> {
+    let signed = || i32::try_from(id).ok().map(i32::cast_unsigned);
+    u32::try_from(id).ok().or_else(signed)
+}
+
+/// Omits `trusted.` attributes, because an image could forge overlayfs' whiteouts with them, and the labels and hashes
+/// of security modules, which belong to this machine.
+fn attributes(header: &Header) -> Vec<(CString, Vec<u8>)> {
+    let allowed = header.records.iter().filter_map(|(key, value)| {
+        let name = key.strip_prefix(b"SCHILY.xattr.")?;
+        let is_label = name.starts_with(b"security.") && name != b"security.capability";
+        if is_label || name.starts_with(b"trusted.") {
+            return None;
+        }
+        Some((CString::new(name).ok()?, value.clone()))
+    });
+    allowed.collect()
 }
 
 /// `hidden` is the name after `.wh.`.
@@ -248,38 +229,27 @@ fn parse_whiteout(hidden: &[u8]) -> EntryAction {
     EntryAction::Whiteout(OsStr::from_bytes(hidden).to_owned())
 }
 
-fn link_target<R: Read>(entry: &Entry<'_, R>) -> Result<PathBuf, &'static str> {
-    let target = entry
-        .link_name()
-        .ok()
-        .flatten()
-        .map(|target| target.into_owned())
-        .filter(|target| !target.as_os_str().is_empty())
-        .ok_or("a link without target")?;
-    if target.as_os_str().len() >= PATH_BYTES_MAX || target.as_os_str().as_bytes().contains(&0) {
+fn link_target(header: &Header) -> Result<&Path, &'static str> {
+    if header.link.is_empty() {
+        return Err("a link without target");
+    }
+    if header.link.len() >= PATH_BYTES_MAX || header.link.contains(&0) {
         return Err("the link's target is too long or contains a NUL byte");
     }
-    Ok(target)
+    Ok(as_path(&header.link))
 }
 
 /// Character devices that every container has in its `/dev` (runtime-spec, "Default Devices"): null, zero, full,
 /// random, urandom, tty. Images contain them for services that run in a chroot.
 const STANDARD_DEVICES: [(u32, u32); 6] = [(1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0)];
 
-/// Checks a device node of an image. Nodes below `/dev` are skipped, because the container's own `/dev` covers them.
-/// Elsewhere only standard devices and overlayfs' whiteout 0/0 are allowed.
-fn check_device(path: &Path, is_block: bool, numbers: (u32, u32)) -> Result<EntryAction, String> {
-    let (major, minor) = numbers;
-    if !is_block && (numbers == (0, 0) || STANDARD_DEVICES.contains(&numbers)) {
-        return Ok(EntryAction::Node { major, minor });
+/// Only standard devices and overlayfs' whiteout 0/0 are created, so that no image brings access to the host's hardware.
+fn plan_device(kind: EntryType, numbers: (i64, i64)) -> EntryAction {
+    let mut allowed = STANDARD_DEVICES.into_iter().chain([(0, 0)]);
+    match allowed.find(|&(major, minor)| (major.into(), minor.into()) == numbers) {
+        Some((major, minor)) if kind == EntryType::Char => EntryAction::Node { major, minor },
+        _ => EntryAction::OmittedDevice,
     }
-    if path.starts_with("dev") {
-        return Ok(EntryAction::Skip);
-    }
-    let kind = if is_block { "block" } else { "character" };
-    Err(format!(
-        "it is the {kind} device {major}:{minor}; images may only contain the devices null, zero, full, random, urandom and tty"
-    ))
 }
 
 #[cfg(test)]
@@ -287,20 +257,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_standard_devices_are_allowed() {
-        for (path, is_block, numbers, expected) in [
-            ("var/chroot/dev/null", false, (1, 3), Some(true)),
-            ("gone", false, (0, 0), Some(true)),
-            ("dev/sda", true, (8, 0), Some(false)),
-            ("dev/mem", false, (1, 1), Some(false)),
-            ("sda", true, (8, 0), None),
-            ("null", true, (1, 3), None),
-            ("mem", false, (1, 1), None),
-            ("zero", true, (0, 0), None),
+    fn only_standard_devices_are_created() {
+        for (kind, numbers, is_created) in [
+            (EntryType::Char, (1, 3), true),
+            (EntryType::Char, (0, 0), true),
+            (EntryType::Char, (1, 1), false),
+            (EntryType::Char, (5, 1), false),
+            (EntryType::Block, (1, 3), false),
+            (EntryType::Block, (0, 0), false),
         ] {
-            let found = check_device(Path::new(path), is_block, numbers);
-            let made = found.as_ref().ok().map(|step| *step != EntryAction::Skip);
-            assert_eq!(made, expected, "{path} {numbers:?}: {found:?}");
+            let action = plan_device(kind, numbers);
+            assert_eq!(
+                action != EntryAction::OmittedDevice,
+                is_created,
+                "{kind:?} {numbers:?}"
+            );
         }
     }
 

@@ -12,6 +12,7 @@ use super::buffers::CountingReader;
 use super::decompress::decompress;
 use super::digest::{Digest, HashingReader};
 use super::durable::{TempDir, free_bytes, replace, sync_parent, sync_tree};
+use super::entry::STREAM_BYTES_MAX;
 use super::layer_checksum::{Checksums, Reading, WrittenFiles};
 use super::neighbours::ArrivingLayer;
 use super::pipeline::hash_and_consume;
@@ -29,12 +30,6 @@ use std::sync::Arc;
 
 /// Minimum number of hex digits in a short link's name.
 const SHORT_HEX_MIN: usize = 4;
-
-/// Maximum growth of a layer by unpacking. Deflate grows data at most 1,032 times; more is a zstd bomb.
-const GROWTH_MAX: u64 = 1100;
-
-/// Growth that is always allowed, for small layers.
-const GROWTH_FREE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The file beside a layer's tree that lists implicit directories.
 pub(super) const IMPLICIT_DIRECTORIES_FILE: &str = "undescribed";
@@ -316,12 +311,7 @@ impl Layers {
         let layer = expected.diff_id.to_string();
         let what = format!("layer {layer}");
         let mut transferred = Transfer::new(stream, expected.transferred.as_ref());
-        let outcome = unpack_hashed(
-            transferred.reader(),
-            root,
-            unpacked_bytes_max(expected),
-            recorder,
-        );
+        let outcome = unpack_hashed(transferred.reader(), root, recorder);
         let (diff_id, unpacked) = match outcome {
             Ok(done) => done,
             Err(UnpackError::Disk { path, source }) => {
@@ -490,33 +480,20 @@ impl<'a, R: Read> Transfer<'a, R> {
     }
 }
 
-/// Maximum unpacked size of this layer, to stop decompression bombs.
-fn unpacked_bytes_max(expected: &ExpectedLayer) -> u64 {
-    match expected.transferred_bytes {
-        0 => LAYER_BYTES_MAX,
-        bytes => bytes
-            .saturating_mul(GROWTH_MAX)
-            .saturating_add(GROWTH_FREE_BYTES)
-            .min(LAYER_BYTES_MAX),
-    }
-}
-
 /// Unpacks the layer and returns the digest of the uncompressed tar too.
 fn unpack_hashed(
     stream: &mut dyn Read,
     root: &Path,
-    bytes_max: u64,
     recorder: &mut RefCell<TarRecorder>,
 ) -> Result<(Digest, UnpackedLayer), UnpackError> {
     let tar = decompress(stream).map_err(UnpackError::Source)?;
     let outcome = hash_and_consume(tar, move |inner| {
         let recorder = &*recorder;
         let mut tar = CountingReader::new(RecordingReader { inner, recorder });
-        let unpacked = unpack(&mut tar, root, bytes_max, recorder)?;
+        let unpacked = unpack(&mut tar, root, recorder)?;
 
         // Padding after the archive's end is part of the digest.
-        tar.drain(2 * LAYER_BYTES_MAX)
-            .map_err(UnpackError::Source)?;
+        tar.drain(STREAM_BYTES_MAX).map_err(UnpackError::Source)?;
         Ok::<_, UnpackError>(unpacked)
     });
 

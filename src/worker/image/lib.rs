@@ -52,6 +52,7 @@ mod shared_libraries;
 mod slots;
 mod sources;
 mod sparse;
+mod tar_reader;
 mod tar_record;
 mod tree;
 mod types;

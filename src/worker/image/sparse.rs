@@ -1,6 +1,6 @@
 //! Sparse files in PAX archives: GNU tar's formats 0.0, 0.1 and 1.0 (GNU tar manual, "Storing Sparse Files").
 //!
-//! The only I/O is reading the map that format 1.0 puts before the data. The tar crate handles the old GNU format.
+//! The only I/O is reading the map that format 1.0 puts before the data. `tar_reader` reads the old GNU format's map.
 
 use std::io::{self, Read};
 
@@ -45,7 +45,7 @@ pub fn parse(records: &[(Vec<u8>, Vec<u8>)]) -> Result<Option<SparseFile>, Strin
             b"major" => major = parse_number(value)?,
             b"minor" => minor = parse_number(value)?,
             b"offset" | b"numbytes" => list.push(parse_number(value)?),
-            b"map" => {
+            b"map" if !value.is_empty() => {
                 for part in value.split(|byte| *byte == b',') {
                     list.push(parse_number(part)?);
                 }
@@ -68,6 +68,15 @@ pub fn parse(records: &[(Vec<u8>, Vec<u8>)]) -> Result<Option<SparseFile>, Strin
 }
 
 impl SparseFile {
+    /// `numbers` has the offset and length of each segment, in turn.
+    pub fn from_map(size: u64, numbers: &[u64]) -> Result<SparseFile, String> {
+        Ok(SparseFile {
+            name: None,
+            size,
+            segments: Some(parse_segments(numbers, size)?),
+        })
+    }
+
     /// The file's data segments; reads the map from `data` if it is there.
     pub fn read_segments(&self, data: &mut dyn Read) -> io::Result<Vec<Segment>> {
         if let Some(pieces) = &self.segments {

@@ -93,7 +93,7 @@ impl TarRecorder {
 
     /// The last `count` bytes read are now in a file of the tree. `path` has no symbolic links.
     pub fn copied(&mut self, path: &Path, offset: u64, count: usize) {
-        // Otherwise these bytes were made up by the tar reader: a hole.
+        // Otherwise more than this content was read, and all of it stays literal.
         if self.recent.len() != count || self.out.is_none() {
             return;
         }
@@ -530,6 +530,20 @@ mod tests {
             assert!(read == tar[from as usize..], "from byte {from}");
         }
         assert!(recorded.read_from(length + 1, Box::new(|| Ok(()))).is_err());
+    }
+
+    #[test]
+    fn a_layer_without_padding_is_read_as_it_was_received() {
+        let dir = tempfile::tempdir().unwrap();
+        let layers = Layers::open(dir.path()).unwrap();
+        let mut tar = layer(false);
+        while tar.pop_if(|byte| *byte == 0).is_some() {}
+
+        let recorded = layers.recorded(&unpacked(&layers, &tar)).unwrap();
+        let mut replay = recorded.read_from(0, Box::new(|| Ok(()))).unwrap();
+        let mut read = Vec::new();
+        replay.read_to_end(&mut read).unwrap();
+        assert!(read == tar);
     }
 
     #[test]

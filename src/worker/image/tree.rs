@@ -7,7 +7,7 @@
 use super::xattr;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
-use nix::sys::stat::{FileStat, Mode, SFlag, fstatat, mkdirat, mknodat};
+use nix::sys::stat::{FileStat, Mode, SFlag, fchmod, fstatat, mkdirat, mknodat};
 use nix::unistd::{UnlinkatFlags, linkat, symlinkat, unlinkat};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -54,6 +54,7 @@ impl LayerPath {
             match part {
                 Component::Normal(part) => parts.push(part),
                 Component::CurDir | Component::RootDir => {}
+                Component::ParentDir if parts.pop().is_some() => {}
                 Component::ParentDir | Component::Prefix(_) => {
                     return Err("the path leaves the layer with `..`");
                 }
@@ -189,7 +190,10 @@ impl LayerTree {
                 Err(Errno::ENOENT) => {
                     make_directory(parent, &name)?;
                     self.into_implicit_directories.add(inner.clone());
-                    open_directory(parent, &name)?
+                    let directory = open_directory(parent, &name)?;
+                    // Neither the umask nor the parent's set-group-ID bit applies.
+                    fchmod(directory.as_raw_fd(), Mode::from_bits_truncate(0o755))?;
+                    directory
                 }
                 Err(Errno::ENOTDIR | Errno::ELOOP) => {
                     let stat = stat(parent, &name)?.ok_or(Errno::ENOENT)?;
@@ -397,6 +401,7 @@ mod tests {
             ("./a", "", "a"),
             ("/etc/passwd", "etc", "passwd"),
             ("a//b/", "a", "b"),
+            ("a/b/../c", "a", "c"),
             ("./", "", ""),
             ("/", "", ""),
         ] {
@@ -407,7 +412,7 @@ mod tests {
                 "{text}"
             );
         }
-        for text in ["..", "../a", "a/../../b", "/..", "a/.."] {
+        for text in ["..", "../a", "a/../../b", "/.."] {
             assert!(LayerPath::parse(Path::new(text)).is_err(), "{text}");
         }
         assert!(LayerPath::parse(Path::new(&"a/".repeat(DEPTH_MAX + 1))).is_err());

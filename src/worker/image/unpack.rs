@@ -9,6 +9,7 @@ use super::durable::{free_bytes, sync_file_system};
 use super::entry::{self, EntryAction, PlannedEntry};
 use super::layer_checksum::WrittenFiles;
 use super::sparse::SparseFile;
+use super::tar_reader::Timestamp;
 use super::tar_record::TarRecorder;
 use super::tree::{self, LayerPath, LayerTree};
 use super::xattr;
@@ -20,13 +21,12 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, fchownat};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::ffi::{CString, OsStr};
+use std::ffi::OsStr;
 use std::fs::{File, Permissions};
 use std::io::{self, Read};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
-use tar::Entry;
 
 const COPY_BUFFER_BYTES: usize = 64 * 1024;
 
@@ -50,20 +50,17 @@ pub(super) struct UnpackedLayer {
     pub written: WrittenFiles,
 }
 
-/// Unpacks `stream` into the empty directory `root`, with at most `bytes_max` of file content. `recorder` also reads the
-/// stream.
+/// Unpacks `stream` into the empty directory `root`. `recorder` also reads the stream.
 pub(super) fn unpack(
     stream: impl Read,
     root: &Path,
-    bytes_max: u64,
     recorder: &RefCell<TarRecorder>,
 ) -> Result<UnpackedLayer, UnpackError> {
     let mut unpacker = Unpacker {
         tree: LayerTree::open(root).map_err(|errno| disk_error(root, errno))?,
         root: root.to_owned(),
         bytes: 0,
-        bytes_max,
-        checked_bytes: 0,
+        unchecked_bytes: 0,
         pacer: Pacer::default(),
         written: WrittenFiles::default(),
         directory_times: Vec::new(),
@@ -87,34 +84,29 @@ struct Unpacker<'a> {
     tree: LayerTree,
     root: PathBuf,
     bytes: u64,
-    bytes_max: u64,
-    /// `bytes` at the last check of the disk's free space.
-    checked_bytes: u64,
+    /// Bytes written since the last check of the disk's free space.
+    unchecked_bytes: u64,
     pacer: Pacer,
     written: WrittenFiles,
-    /// Times to set at the end, in reverse order, because creating files changes their directory's time.
-    directory_times: Vec<(LayerPath, i64)>,
+    /// Times to set at the end, because creating files changes their directory's time.
+    directory_times: Vec<(LayerPath, Timestamp)>,
     buffer: Vec<u8>,
     recorder: &'a RefCell<TarRecorder>,
 }
 
 impl Unpacker<'_> {
-    fn unpack_entry<R: Read>(
+    fn unpack_entry(
         &mut self,
         planned: &PlannedEntry,
-        entry: &mut Entry<'_, R>,
+        entry: &mut dyn Read,
     ) -> Result<(), UnpackError> {
         let path = &planned.path;
         let at = |errno: Errno| disk_error(&path.full_path(), errno);
-        match &planned.action {
-            // A container's root directory is always owned by root with mode 0755, whatever the layer's entry has.
-            EntryAction::Skip | EntryAction::Root => return Ok(()),
-            _ => {}
-        }
         self.pace(ENTRY_BYTES)?;
 
         let parent = self.tree.directory(path.parent()).map_err(at)?;
         match &planned.action {
+            EntryAction::Skip => return Ok(()),
             EntryAction::Opaque => {
                 let directory = tree::open_existing(&parent, OsStr::new("")).map_err(at)?;
                 return tree::make_opaque(&directory).map_err(at);
@@ -132,26 +124,14 @@ impl Unpacker<'_> {
                 if !has_directory {
                     tree::make_directory(&parent, path.name()).map_err(at)?;
                 }
-                self.set_directory_metadata(planned, entry)
+                self.set_directory_metadata(planned)
             }
             EntryAction::Symlink(target) => {
                 tree::make_symlink(&parent, path.name(), target).map_err(at)?;
                 set_special_metadata(planned, &parent).map_err(at)
             }
-            EntryAction::HardLink(target) => {
-                let from = self.tree.directory(target.parent()).map_err(at)?;
-                match tree::stat(&from, target.name()).map_err(at)? {
-                    Some(stat) if tree::file_type(&stat) != SFlag::S_IFDIR => {}
-                    _ => {
-                        return Err(UnpackError::Entry {
-                            path: path.full_path(),
-                            why: "a hard link to a file that is not in this layer".to_owned(),
-                        });
-                    }
-                }
-                // The target's entry has set the metadata.
-                tree::make_hard_link((&from, target.name()), (&parent, path.name())).map_err(at)
-            }
+            EntryAction::HardLink(target) => self.unpack_hard_link(planned, target, &parent),
+            EntryAction::OmittedDevice => omit_device(&parent, path.name()).map_err(at),
             EntryAction::Fifo => {
                 tree::make_node(&parent, path.name(), SFlag::S_IFIFO, 0).map_err(at)?;
                 set_special_metadata(planned, &parent).map_err(at)
@@ -162,11 +142,49 @@ impl Unpacker<'_> {
                 set_special_metadata(planned, &parent).map_err(at)
             }
             EntryAction::Skip
-            | EntryAction::Root
             | EntryAction::Opaque
             | EntryAction::File(_)
             | EntryAction::Whiteout(_) => Ok(()),
         }
+    }
+
+    fn unpack_hard_link(
+        &mut self,
+        planned: &PlannedEntry,
+        target: &LayerPath,
+        parent: &OwnedFd,
+    ) -> Result<(), UnpackError> {
+        let path = &planned.path;
+        let at = |errno| disk_error(&path.full_path(), errno);
+        let from = self.tree.directory(target.parent()).map_err(at)?;
+        let stat = match tree::stat(&from, target.name()).map_err(at)? {
+            Some(stat) if tree::is_whiteout(&stat) => {
+                return omit_device(parent, path.name()).map_err(at);
+            }
+            Some(stat) if tree::file_type(&stat) != SFlag::S_IFDIR => stat,
+            _ => {
+                return Err(UnpackError::Entry {
+                    path: path.full_path(),
+                    why: "a hard link to a file that is not in this layer".to_owned(),
+                });
+            }
+        };
+        tree::make_hard_link((&from, target.name()), (parent, path.name())).map_err(at)?;
+
+        // The last entry of a file decides its metadata. A needless chown(2) would clear its capabilities.
+        let kind = tree::file_type(&stat);
+        if (stat.st_uid, stat.st_gid, stat.st_mode & 0o7777)
+            != (planned.uid, planned.gid, planned.mode)
+        {
+            set_owner_and_mode(planned, parent, path.name(), kind != SFlag::S_IFLNK).map_err(at)?;
+        }
+        if kind == SFlag::S_IFREG && !planned.attributes.is_empty() {
+            set_xattrs(
+                planned,
+                &tree::open_existing(parent, path.name()).map_err(at)?,
+            )?;
+        }
+        set_time(parent, path.name(), planned.time).map_err(at)
     }
 
     /// Removes an earlier entry of the same name, unless both are directories. Returns whether a directory is there.
@@ -191,12 +209,12 @@ impl Unpacker<'_> {
         }
     }
 
-    fn unpack_file<R: Read>(
+    fn unpack_file(
         &mut self,
         planned: &PlannedEntry,
         sparse: Option<&SparseFile>,
         parent: &OwnedFd,
-        entry: &mut Entry<'_, R>,
+        entry: &mut dyn Read,
     ) -> Result<(), UnpackError> {
         let path = &planned.path;
         let at = |errno| disk_error(&path.full_path(), errno);
@@ -219,7 +237,7 @@ impl Unpacker<'_> {
         } else {
             Some(self.copy(entry, &file, 0, path)?)
         };
-        self.written.record(created.ino(), entry.size(), crc);
+        self.written.record(created.ino(), planned.size, crc);
 
         // Most files already have their owner and mode. The owner comes first, because chown(2) clears set-user-ID bits
         // and file capabilities.
@@ -230,12 +248,21 @@ impl Unpacker<'_> {
             file.set_permissions(Permissions::from_mode(planned.mode))
                 .map_err(failed)?;
         }
-        set_xattrs(entry, &file, path)?;
+        set_xattrs(planned, &file)?;
         let time = time_spec(planned.time);
         futimens(file.as_raw_fd(), &time, &time).map_err(at)
     }
 
+    /// Counts written bytes, for the disk's free space and for the rate of writes.
     fn pace(&mut self, written_bytes: u64) -> Result<(), UnpackError> {
+        self.unchecked_bytes += written_bytes;
+        if self.unchecked_bytes >= DISK_CHECK_BYTES {
+            self.unchecked_bytes = 0;
+            if free_bytes(&self.root).is_ok_and(|free| free == 0) {
+                return Err(disk_error(&self.root, Errno::ENOSPC));
+            }
+        }
+
         self.pacer.count(written_bytes);
         let paced = self.pacer.pace(|| sync_file_system(&self.root));
         paced.map_err(|source| UnpackError::Disk {
@@ -246,14 +273,8 @@ impl Unpacker<'_> {
 
     fn count_bytes(&mut self, bytes: u64, path: &LayerPath) -> Result<(), UnpackError> {
         self.bytes = self.bytes.saturating_add(bytes);
-        if self.bytes > self.bytes_max {
-            return Err(entry::too_large(path, self.bytes_max));
-        }
-        if self.bytes - self.checked_bytes >= DISK_CHECK_BYTES {
-            self.checked_bytes = self.bytes;
-            if free_bytes(&self.root).is_ok_and(|free| free == 0) {
-                return Err(disk_error(&path.full_path(), Errno::ENOSPC));
-            }
+        if self.bytes > LAYER_BYTES_MAX {
+            return Err(entry::too_large(path, LAYER_BYTES_MAX));
         }
         Ok(())
     }
@@ -315,10 +336,14 @@ impl Unpacker<'_> {
         };
         let pieces = sparse.read_segments(entry).map_err(UnpackError::Source)?;
         // Check the length including holes, because a copy of the file may fill them.
-        if sparse.size > self.bytes_max {
-            return Err(entry::too_large(path, self.bytes_max));
+        if sparse.size > LAYER_BYTES_MAX {
+            return Err(entry::too_large(path, LAYER_BYTES_MAX));
         }
         for piece in pieces {
+            // Even one byte takes a block.
+            if piece.bytes > 0 {
+                self.pace(HOLE_BYTES as u64)?;
+            }
             let before = self.bytes;
             self.copy(&mut entry.take(piece.bytes), file, piece.offset, path)?;
             if self.bytes - before != piece.bytes {
@@ -328,24 +353,20 @@ impl Unpacker<'_> {
         file.set_len(sparse.size).map_err(failed)
     }
 
-    fn set_directory_metadata<R: Read>(
-        &mut self,
-        planned: &PlannedEntry,
-        entry: &mut Entry<'_, R>,
-    ) -> Result<(), UnpackError> {
+    fn set_directory_metadata(&mut self, planned: &PlannedEntry) -> Result<(), UnpackError> {
         let path = &planned.path;
         let at = |errno| disk_error(&path.full_path(), errno);
         let parent = self.tree.directory(path.parent()).map_err(at)?;
         let directory = tree::open_existing(&parent, path.name()).map_err(at)?;
         self.tree.mark_explicit(path);
         set_owner_and_mode(planned, &parent, path.name(), true).map_err(at)?;
-        set_xattrs(entry, &directory, path)?;
+        set_xattrs(planned, &directory)?;
         self.directory_times.push((path.clone(), planned.time));
         Ok(())
     }
 
     fn finish(mut self) -> Result<UnpackedLayer, UnpackError> {
-        for (path, time) in std::mem::take(&mut self.directory_times).into_iter().rev() {
+        for (path, time) in std::mem::take(&mut self.directory_times) {
             let at = |errno| disk_error(&path.full_path(), errno);
             let parent = self.tree.directory(path.parent()).map_err(at)?;
             // A later entry may have replaced the directory.
@@ -370,6 +391,17 @@ fn make_whiteout(parent: &OwnedFd, hidden: &OsStr) -> Result<(), Errno> {
         }
         Some(_) => Ok(()),
     }
+}
+
+/// Leaves a whiteout, because the device replaces the file of a lower layer.
+fn omit_device(parent: &OwnedFd, name: &OsStr) -> Result<(), Errno> {
+    make_whiteout(parent, name)?;
+
+    // Overlayfs lists the whiteouts of a directory that only one layer has, unless it has this attribute. Such an entry
+    // cannot be opened, so a failure is harmless.
+    let directory = tree::open_existing(parent, OsStr::new(""))?;
+    let _ = xattr::set(&directory, c"trusted.overlay.origin", b"");
+    Ok(())
 }
 
 /// Sets the metadata of a symbolic link, FIFO or device, which must not be opened.
@@ -402,49 +434,29 @@ fn set_owner_and_mode(
     fchmodat(parent, name, mode, FchmodatFlags::FollowSymlink)
 }
 
-/// Sets `security.capability` and `user.` attributes from PAX records `SCHILY.xattr.*`.
-fn set_xattrs<R: Read>(
-    entry: &mut Entry<'_, R>,
-    file: &File,
-    path: &LayerPath,
-) -> Result<(), UnpackError> {
-    let Some(extensions) = entry.pax_extensions().map_err(UnpackError::Source)? else {
-        return Ok(());
-    };
-    for extension in extensions {
-        let extension = extension.map_err(UnpackError::Source)?;
-        let Some(name) = extension.key_bytes().strip_prefix(b"SCHILY.xattr.") else {
-            continue;
-        };
-        let Ok(name) = CString::new(name) else {
-            continue;
-        };
-        // Skip `trusted.` attributes, because an image could forge overlayfs' whiteouts with them, and the labels and
-        // hashes of this machine's security modules.
-        let is_foreign = name.as_bytes().starts_with(b"trusted.")
-            || name.as_bytes().starts_with(b"security.")
-                && name.as_c_str() != c"security.capability";
-        if is_foreign {
-            continue;
-        }
-        match xattr::set(file, &name, extension.value_bytes()) {
+fn set_xattrs(planned: &PlannedEntry, file: &File) -> Result<(), UnpackError> {
+    for (name, value) in &planned.attributes {
+        match xattr::set(file, name, value) {
             // Ignore attributes that the file system does not support, as containerd does, except for capabilities.
             Ok(()) => {}
             Err(Errno::EOPNOTSUPP | Errno::EINVAL) if name.as_c_str() != c"security.capability" => {
             }
-            Err(errno) => return Err(disk_error(&path.full_path(), errno)),
+            Err(errno) => return Err(disk_error(&planned.path.full_path(), errno)),
         }
     }
     Ok(())
 }
 
 #[allow(clippy::useless_conversion)] // Narrower on 32-bit boards.
-fn time_spec(seconds: i64) -> TimeSpec {
-    TimeSpec::new(seconds.try_into().unwrap_or(0), 0)
+fn time_spec(time: Timestamp) -> TimeSpec {
+    TimeSpec::new(
+        time.seconds.try_into().unwrap_or(0),
+        time.nanoseconds.into(),
+    )
 }
 
-fn set_time(parent: &OwnedFd, name: &OsStr, seconds: i64) -> Result<(), Errno> {
-    let time = time_spec(seconds);
+fn set_time(parent: &OwnedFd, name: &OsStr, time: Timestamp) -> Result<(), Errno> {
+    let time = time_spec(time);
     utimensat(
         Some(parent.as_raw_fd()),
         name,
