@@ -273,6 +273,14 @@ impl Oci {
         self
     }
 
+    /// Moves all images into an inner index with this name, as `docker save` does.
+    pub fn nested(mut self, name: &str) -> Oci {
+        let mut entry = self.blob("application/vnd.oci.image.index.v1+json", self.index());
+        entry["annotations"] = serde_json::json!({"io.containerd.image.name": name});
+        self.index = vec![entry];
+        self
+    }
+
     /// The index of all images.
     pub fn index(&self) -> Vec<u8> {
         let index = serde_json::json!({

@@ -1,17 +1,18 @@
 //! A fake registry with what Debian's cannot do: all kinds of authentication, broken and stalled connections, expired
-//! tokens, and TLS with custom certificates.
+//! tokens, latency, outages, redirects, and TLS with custom certificates.
 
 use crate::archives::Oci;
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Redirect, Response};
 use base64::Engine as _;
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 /// Authentication that the registry requires.
@@ -43,6 +44,12 @@ pub struct Faults {
     pub token_life: AtomicUsize,
     /// Refuse all tokens issued so far.
     pub revoked: AtomicBool,
+    /// The delay of each response.
+    pub latency_ms: AtomicU64,
+    /// Requests that arrive meanwhile are never answered.
+    pub outage: AtomicBool,
+    /// The ports that a request for a blob visits in turn.
+    redirects: Mutex<Vec<u16>>,
 }
 
 #[derive(Clone)]
@@ -120,6 +127,13 @@ impl FakeRegistry {
         }
     }
 
+    /// Each registry of the chain redirects requests for blobs to the next one, with `?hop=` and its position.
+    pub fn redirect_blobs(chain: &[&FakeRegistry]) {
+        for registry in chain {
+            *registry.faults.redirects.lock().unwrap() = chain.iter().map(|hop| hop.port).collect();
+        }
+    }
+
     /// Full name of an image in this registry.
     pub fn name(&self, rest: &str) -> String {
         format!("127.0.0.1:{}/{rest}", self.port)
@@ -175,6 +189,8 @@ async fn answer(State(shared): State<Shared>, request: Request) -> Response {
         "{} {} range={range} auth={authorization}",
         parts.method, parts.uri
     ));
+    delay(&shared.faults).await;
+
     let path = parts.uri.path().to_owned();
     if path == "/token" {
         let body = axum::body::to_bytes(body, 64 * 1024).await.unwrap();
@@ -202,11 +218,30 @@ async fn answer(State(shared): State<Shared>, request: Request) -> Response {
         let digest = crate::archives::digest(&bytes);
         return ([("docker-content-digest", digest)], bytes).into_response();
     }
+    if let Some(redirect) = redirect(&shared.faults, &parts.uri) {
+        return redirect.into_response();
+    }
     let digest = path.rsplit('/').next().unwrap_or_default();
     match shared.blobs.get(digest) {
         Some(blob) => serve(&shared, blob.clone(), &range).await,
         None => StatusCode::NOT_FOUND.into_response(),
     }
+}
+
+async fn delay(faults: &Faults) {
+    if faults.outage.load(Ordering::SeqCst) {
+        std::future::pending::<()>().await;
+    }
+    let latency = Duration::from_millis(faults.latency_ms.load(Ordering::SeqCst));
+    tokio::time::sleep(latency).await;
+}
+
+fn redirect(faults: &Faults, uri: &Uri) -> Option<Redirect> {
+    let hop = uri.query().and_then(|query| query.strip_prefix("hop="));
+    let next = hop.map_or(0, |hop| hop.parse::<usize>().unwrap()) + 1;
+    let port = *faults.redirects.lock().unwrap().get(next)?;
+    let location = format!("http://127.0.0.1:{port}{}?hop={next}", uri.path());
+    Some(Redirect::temporary(&location))
 }
 
 fn basic() -> String {

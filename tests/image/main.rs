@@ -4,6 +4,7 @@
 mod archives;
 mod crashes;
 mod credentials;
+mod distant_registries;
 mod fake_registry;
 mod formats;
 mod garbage_collection;
@@ -20,3 +21,4 @@ mod registry;
 mod stacking;
 mod store;
 mod transfers;
+mod writers;

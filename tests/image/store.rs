@@ -29,8 +29,12 @@ impl Drop for Store {
 
 impl Store {
     pub fn new() -> Store {
+        Store::with_stall_ms(STALL_MS)
+    }
+
+    pub fn with_stall_ms(stall_ms: u64) -> Store {
         let dir = tempfile::tempdir().unwrap();
-        let images = open(dir.path());
+        let images = open_with(dir.path(), stall_ms);
         Store {
             images,
             dir,
@@ -86,9 +90,13 @@ impl Store {
 }
 
 pub fn open(dir: &Path) -> Arc<Images> {
+    open_with(dir, STALL_MS)
+}
+
+fn open_with(dir: &Path, stall_ms: u64) -> Arc<Images> {
     let profile = ImageProfile {
         layers_parallel: 3,
-        stall_ms: STALL_MS,
+        stall_ms,
         ..ImageProfile::default()
     };
     let files = ConfigFiles {
