@@ -80,6 +80,13 @@ install_valgrind() {
   PATH=$valgrind/bin:$PATH
 }
 
+# Only unpacked: the package would start a service, and conflicts with Docker's.
+unpack_containerd() {
+  local containerd=$TOOLS/containerd
+  [ -x "$containerd/unpacked/usr/bin/containerd" ] || cross/unpack-debian.sh trixie containerd 1.7 "$containerd"
+  PATH=$containerd/unpacked/usr/bin:$PATH
+}
+
 # in_lab DIRECTORY COMMAND
 in_lab() {
   install_packages "${BUILD_PACKAGES[@]}" "${NODE_PACKAGES[@]}" "${ENDURANCE_PACKAGES[@]}" xz-utils
@@ -168,6 +175,13 @@ check_costs() {
   install_packages "${NODE_PACKAGES[@]}" "${ENDURANCE_PACKAGES[@]}"
   install_valgrind
   privileged python3 -B tests/costs "$(files_of last-release)" "$SHIPPED" --logs "$(mktemp -d "$STATE/costs-XXX")"
+}
+
+step containerd "$HOST" 'the files and the process of 300 generated images, compared with containerd'
+check_containerd() {
+  install_packages "${NODE_PACKAGES[@]}" "${ENDURANCE_PACKAGES[@]}" curl gcc libarchive-tools libc6-dev umoci
+  unpack_containerd
+  privileged python3 -B tests/containerd "$SHIPPED" --logs "$(mktemp -d "$STATE/containerd-XXX")"
 }
 
 step applications "$HOST" 'PostgreSQL, Traefik, Prometheus and others on three nodes; needs micromamba'

@@ -51,15 +51,15 @@ def program_files(name: str) -> Files:
     return {f"bin/{name}": program.read_bytes()} | {path: Path("/", path).read_bytes() for path in libraries}
 
 
-def config(layers: list[bytes], command: tuple[str, ...] = ()) -> bytes:
+def config(layers: list[bytes], defaults: dict[str, object]) -> bytes:
     architecture = {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]
     rootfs = {"type": "layers", "diff_ids": [digest(layer) for layer in layers]}
-    defaults = {"Cmd": command} if command else {}
     return json.dumps({"architecture": architecture, "os": "linux", "config": defaults, "rootfs": rootfs}).encode()
 
 
 def archive(tags: list[str], files: Files, command: tuple[str, ...] = ()) -> bytes:
     """An image as `docker save` writes it."""
     layer = tar(files)
+    configuration = config([layer], {"Cmd": command} if command else {})
     manifest = json.dumps([{"Config": "config.json", "RepoTags": tags, "Layers": ["layer.tar"]}])
-    return tar({"layer.tar": layer, "config.json": config([layer], command), "manifest.json": manifest.encode()})
+    return tar({"layer.tar": layer, "config.json": configuration, "manifest.json": manifest.encode()})

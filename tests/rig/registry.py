@@ -40,13 +40,15 @@ class Registry(ThreadingHTTPServer):
         """Adds an image and returns its name."""
         return self.publish_layers(tag, [images.tar(files)], gzip_level)
 
-    def publish_layers(self, tag: str, layers: list[bytes], gzip_level: int) -> str:
+    def publish_layers(
+        self, tag: str, layers: list[bytes], gzip_level: int, config: dict[str, object] | None = None
+    ) -> str:
         """Adds an image of these tar archives and returns its name."""
-        blobs = [gzip.compress(layer, gzip_level) for layer in layers]
+        blobs = [gzip.compress(layer, gzip_level, mtime=0) for layer in layers]
         manifest = {
             "schemaVersion": 2,
             "mediaType": MANIFEST_TYPE,
-            "config": self._add("application/vnd.oci.image.config.v1+json", images.config(layers)),
+            "config": self._add("application/vnd.oci.image.config.v1+json", images.config(layers, config or {})),
             "layers": [self._add("application/vnd.oci.image.layer.v1.tar+gzip", blob) for blob in blobs],
         }
 
