@@ -243,6 +243,7 @@ mod tests {
             seccomp_dir: "/s".into(),
             seccomp_default: true,
             apparmor: AppArmor::HostDefault("fallback"),
+            permissive_profile: None,
             allowed_unsafe_sysctls: Vec::new(),
         };
         security(
