@@ -148,7 +148,8 @@ fn input_outlives_its_client() {
         .send(Message::binary(vec![0; 1 + (1 << 20)]))
         .expect("sent");
     socket.close(None).expect("closed");
-    while socket.read().is_ok() {}
+    // The server pings an idle client, so a read's timeout alone would not end this.
+    assert!(crate::common::eventually(|| socket.read().is_err()));
     inside(&node, space, "target", "touch /tmp/go");
     wait_inside(&node, space, "target", "cat /tmp/count", "1048576\n");
 }

@@ -50,8 +50,8 @@ struct ProtocolChannels {
     output: mpsc::Receiver<(Output, Bytes)>,
 }
 
-fn channels() -> (SessionChannels, ProtocolChannels) {
-    let (input_sender, input) = mpsc::channel(PIECES_MAX);
+fn channels(input_pieces_max: usize) -> (SessionChannels, ProtocolChannels) {
+    let (input_sender, input) = mpsc::channel(input_pieces_max);
     let (output, output_receiver) = mpsc::channel(PIECES_MAX);
     let carried = ProtocolChannels {
         input: input_sender,

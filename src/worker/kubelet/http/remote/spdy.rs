@@ -92,7 +92,7 @@ async fn serve_upgraded(upgraded: Upgraded, requested: RequestedStreams, startin
         let Ok(Some(streams)) = streams else {
             return tracing::debug!("the client did not open its streams");
         };
-        let (remote, carried) = channels();
+        let (remote, carried) = channels(super::PIECES_MAX);
         // Ends when the process has exited and everything was sent.
         tokio::join!(
             run_session(remote, requested, starting),

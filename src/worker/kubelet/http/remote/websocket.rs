@@ -17,6 +17,10 @@ use tokio::sync::mpsc;
 /// read its input and therefore nothing is read from the client.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
+/// Some clients send a file and close at once. Their close frame is behind the input, and must be answered even if the
+/// process has not begun to read.
+const UNREAD_INPUT_BYTES_MAX: usize = 2 << 20;
+
 /// Upgrades to one of `protocols`, in order of preference; the error tells the client what is supported. Clients that
 /// name no subprotocol get the empty one, if it is listed.
 pub async fn upgrade(
@@ -96,7 +100,7 @@ pub(super) async fn serve(
     let upgrade = upgrade(request, "this", &protocols).await?;
     let dialect = Subprotocol::of(&upgrade.protocol);
     Ok(upgrade.accept(Framing::Channels, move |socket| async move {
-        let (remote, carried) = channels();
+        let (remote, carried) = channels(UNREAD_INPUT_BYTES_MAX / channel::CHUNK_BYTES);
         // Clients take a first empty frame as the sign that the connection is open.
         let first = if requested.stdout {
             Output::Stdout
