@@ -119,8 +119,15 @@ fn a_helm_chart_object_is_a_release() {
     let import = |image: &str, package: &str| {
         let archive = directory.path().join("helm.tar");
         crate::busybox::write_archive_with_program(&archive, image, &helm_program(package));
-        node.coracle(&["image", "import", &archive.to_string_lossy()])
-            .must();
+        // Other tests add Nodes to this cluster.
+        node.coracle(&[
+            "image",
+            "import",
+            "--node",
+            &node.name,
+            &archive.to_string_lossy(),
+        ])
+        .must();
     };
     // The node has no registry, like an offline site that was set up with an earlier release.
     import(EARLIER_IMAGE, EARLIER_JOB_PACKAGE);

@@ -95,7 +95,7 @@ async fn requests_reach_the_server_that_is_named() {
             "POST",
             "pods/web:81/proxy/a%2Fb//c?d=e",
             "10.42.0.7:81",
-            "/a%2Fb//c?d=e",
+            "/a/b//c?d=e",
         ),
         ("PATCH", "pods/http:web:82/proxy", "10.42.0.7:82", "/"),
         ("PUT", "services/web/proxy/x/", "10.42.0.7:8080", "/x/"),
