@@ -16,6 +16,7 @@ mod folder;
 pub mod manifest;
 pub mod objects;
 pub mod other_kinds;
+mod redact;
 mod sync;
 pub mod warnings;
 

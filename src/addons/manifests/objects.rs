@@ -4,6 +4,7 @@
 //! stays if it moved to another file, if somebody created it anew, or if somebody removed the annotation.
 
 use crate::manifest::{Manifest, ObjectId};
+use crate::redact::redact;
 use coracle_client::back_off::BackOff;
 use coracle_client::{Client, ClientError, DeleteParams, object_path};
 use coracle_kustomize::is_needed_by_others;
@@ -67,10 +68,15 @@ impl Needed {
 
 impl ObjectError {
     pub fn new(id: &ObjectId, error: &ClientError) -> ObjectError {
+        ObjectError::about(id, &Value::Null, error)
+    }
+
+    /// For a request that has sent `object`, whose values the error may quote.
+    pub fn about(id: &ObjectId, object: &Value, error: &ClientError) -> ObjectError {
         // An applied object is created if it does not exist, so only its namespace can be missing.
         let has_no_namespace = error.is_not_found() || error.is_namespace_terminating();
         ObjectError {
-            message: format!("{id}: {error}"),
+            message: format!("{id}: {}", redact(&error.to_string(), object)),
             is_final: matches!(error.code(), Some(400 | 422)),
             code: error.code(),
             needs: has_no_namespace.then(|| Needed::Namespace(id.namespace.clone())),
@@ -223,7 +229,7 @@ impl<'a> Objects<'a> {
         let response = self
             .patch(&uri, &object, (!is_dry_run).then_some(&id))
             .await;
-        let applied = response.map_err(|error| ObjectError::new(&id, &error))?;
+        let applied = response.map_err(|error| ObjectError::about(&id, &object, &error))?;
         if id.kind == DEFINITION && !is_dry_run {
             self.await_established(&path).await;
         }

@@ -192,7 +192,7 @@ async fn predict(
     }
 
     let id = ObjectId::of(&object);
-    let failed = |error: ClientError| ObjectError::new(&id, &error);
+    let failed = |error: ClientError| ObjectError::about(&id, &object, &error);
     if result
         .as_ref()
         .is_err_and(|error| adoption::may_be_merge_error(&id, error))
