@@ -442,7 +442,7 @@ impl JsonClient {
                 dialer.outbound.connect(&dialer.endpoint).await.map(drop)
             }
             JsonTransport::Url(client) => {
-                let origin = self.url.strip_suffix(&self.path).unwrap_or(&self.url);
+                let origin = self.origin();
                 match client.head(origin).send().await {
                     Err(error) if error.is_connect() => {
                         Err(OutboundError::Http(describe_failure(&error.into())))
@@ -454,10 +454,16 @@ impl JsonClient {
     }
 
     fn failed(&self, query: &str, cause: String) -> OutboundError {
-        OutboundError::Post {
-            url: format!("{}{query}", self.url),
-            cause,
-        }
+        let url = match self.transport {
+            // The path of an outside URL is often its credential.
+            JsonTransport::Url(_) => self.origin().to_owned(),
+            JsonTransport::Service(..) => format!("{}{query}", self.url),
+        };
+        OutboundError::Post { url, cause }
+    }
+
+    fn origin(&self) -> &str {
+        self.url.strip_suffix(&self.path).unwrap_or(&self.url)
     }
 
     async fn call(&self, query: &str, body: Bytes) -> Result<Response<Body>, String> {
