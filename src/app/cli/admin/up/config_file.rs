@@ -118,10 +118,7 @@ fn options(text: &str, verb: &Command, line: &[OsString]) -> Result<Vec<String>,
         Ok(yaml) if yaml.value.is_object() => anyhow::anyhow!(
             "this is YAML, as k3s has it, and the file must be TOML: write `name = \"value\"`, with the names of `coracle up --help`"
         ),
-        _ => match lookalike(text, &error) {
-            Some(cause) => anyhow::Error::from(error).context(cause),
-            None => error.into(),
-        },
+        _ => anyhow::anyhow!(syntax_error(text, &error)),
     })?;
     let mut arguments = Vec::new();
     for (name, value) in &table {
@@ -137,9 +134,27 @@ fn options(text: &str, verb: &Command, line: &[OsString]) -> Result<Vec<String>,
     Ok(arguments)
 }
 
-/// Names a character in the error's line that only looks like a space or a quote, as after pasting from a web page.
-fn lookalike(text: &str, error: &toml::de::Error) -> Option<String> {
-    let number = text.get(..error.span()?.start)?.matches('\n').count();
+/// Says where the error is. Unlike the parser's own text, it does not quote the line, which may have a token.
+fn syntax_error(text: &str, error: &toml::de::Error) -> String {
+    let message = error.message();
+    let Some(before) = error.span().and_then(|span| text.get(..span.start)) else {
+        return format!("TOML parse error: {message}");
+    };
+    let number = before.matches('\n').count();
+    let column = before.chars().rev().take_while(|&c| c != '\n').count() + 1;
+
+    let error = format!(
+        "TOML parse error at line {}, column {column}: {message}",
+        number + 1
+    );
+    match lookalike(text, number) {
+        Some(cause) => format!("{cause}: {error}"),
+        None => error,
+    }
+}
+
+/// Names a character in a line that only looks like a space or a quote, as after pasting from a web page.
+fn lookalike(text: &str, number: usize) -> Option<String> {
     text.lines().nth(number)?.chars().find_map(|character| {
         let (what, advice) = match character {
             '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
@@ -218,6 +233,19 @@ mod tests {
             let error =
                 options(&format!("# ours\n{line}\n"), &Command::new("up"), &[]).unwrap_err();
             assert!(error.to_string().contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_bad_line_is_not_quoted() {
+        for line in [
+            "token = plumtree",
+            "token = \"plumtree",
+            "token\u{a0}= 'plumtree'",
+        ] {
+            let error = expanded(&format!("# ours\n{line}\n"), &[]).unwrap_err();
+            assert!(error.contains("line 2, column"), "{error}");
+            assert!(!error.contains("plumtree"), "{error}");
         }
     }
 
