@@ -17,28 +17,23 @@ use std::path::{Component, Path, PathBuf};
 /// Maximum retries if a container moves directories during the lookup.
 const RACES_MAX: usize = 16;
 
-/// Why a subPath cannot be used.
+/// Why a subPath cannot be used. The path is left out, because `subPathExpr` may have put a secret into it.
 #[derive(Debug, thiserror::Error)]
 pub enum SubPathError {
-    #[error("subPath {0:?} must be relative and without '..'")]
-    Invalid(PathBuf),
-    #[error("subPath {0:?} leads out of its volume through a symbolic link")]
-    Outside(PathBuf),
-    #[error("subPath {path:?}: {cause}")]
-    Io { path: PathBuf, cause: io::Error },
+    #[error("subPath must be relative and without '..'")]
+    Invalid,
+    #[error("subPath leads out of its volume through a symbolic link")]
+    Outside,
+    #[error("subPath: {0}")]
+    Io(#[from] io::Error),
 }
 
-fn error_at(path: &Path, errno: Errno) -> SubPathError {
-    match errno {
-        Errno::EXDEV => SubPathError::Outside(path.to_owned()),
-        errno => io_error_at(path, errno.into()),
-    }
-}
-
-fn io_error_at(path: &Path, cause: io::Error) -> SubPathError {
-    SubPathError::Io {
-        path: path.to_owned(),
-        cause,
+impl From<Errno> for SubPathError {
+    fn from(errno: Errno) -> SubPathError {
+        match errno {
+            Errno::EXDEV => SubPathError::Outside,
+            errno => SubPathError::Io(errno.into()),
+        }
     }
 }
 
@@ -50,7 +45,7 @@ pub fn open_or_create(root: &Path, path: &Path) -> Result<OwnedFd, SubPathError>
         match part {
             Component::Normal(name) => parts.push(name),
             Component::CurDir => {}
-            _ => return Err(SubPathError::Invalid(path.to_owned())),
+            _ => return Err(SubPathError::Invalid),
         }
     }
     let root = open(
@@ -58,15 +53,12 @@ pub fn open_or_create(root: &Path, path: &Path) -> Result<OwnedFd, SubPathError>
         OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC,
         Mode::empty(),
     )
-    .map(own_fd)
-    .map_err(|errno| error_at(path, errno))?;
-    let mode = fstat(root.as_raw_fd())
-        .map_err(|errno| error_at(path, errno))?
-        .st_mode;
+    .map(own_fd)?;
+    let mode = fstat(root.as_raw_fd())?.st_mode;
     let mode = Mode::from_bits_truncate(mode & 0o7777);
     let mut races = 0;
     'again: loop {
-        let mut at = open_beneath(&root, Path::new(".")).map_err(|errno| error_at(path, errno))?;
+        let mut at = open_beneath(&root, Path::new("."))?;
         let mut done = PathBuf::new();
         for part in &parts {
             done.push(part);
@@ -77,23 +69,23 @@ pub fn open_or_create(root: &Path, path: &Path) -> Result<OwnedFd, SubPathError>
                         mkdirat(Some(at.as_raw_fd()), *part, Mode::from_bits_truncate(0o700));
                     match created {
                         Ok(()) => {
-                            set_mode(&at, part, mode).map_err(|cause| io_error_at(path, cause))?;
+                            set_mode(&at, part, mode)?;
                         }
                         // A dangling link, or another process has just created it.
                         Err(Errno::EEXIST) if races < RACES_MAX => {
                             races += 1;
                             continue 'again;
                         }
-                        Err(errno) => return Err(error_at(path, errno)),
+                        Err(errno) => return Err(errno.into()),
                     }
-                    open_beneath(&root, &done).map_err(|errno| error_at(path, errno))?
+                    open_beneath(&root, &done)?
                 }
                 // The kernel detected a concurrent rename.
                 Err(Errno::EAGAIN) if races < RACES_MAX => {
                     races += 1;
                     continue 'again;
                 }
-                Err(errno) => return Err(error_at(path, errno)),
+                Err(errno) => return Err(errno.into()),
             };
         }
         return Ok(at);
@@ -166,7 +158,7 @@ mod tests {
         assert!(!dir.path().join("x").exists());
         assert!(matches!(
             open_or_create(&root, Path::new("absolute")),
-            Err(SubPathError::Outside(_))
+            Err(SubPathError::Outside)
         ));
     }
 }

@@ -118,17 +118,26 @@ fn program_path(spec: &Spec) -> Result<PathBuf, String> {
     find_program(arguments(spec).first().map_or("", String::as_str), path)
 }
 
+/// Common mistakes are a whole command line in one string, and `args` without an entrypoint. Both may have secrets.
+fn without_arguments(program: &str) -> String {
+    let is_short_option = program.starts_with('-') && !program.starts_with("--");
+    let end = if is_short_option {
+        program.char_indices().nth(2).map(|(at, _)| at)
+    } else {
+        program.find(|character: char| character.is_whitespace() || character == '=')
+    };
+    match end.and_then(|end| program.get(..end)) {
+        Some(first) => format!("{first} …"),
+        None => program.to_owned(),
+    }
+}
+
 /// Errors have the wording of Go's os/exec, as users know from containerd and runc.
 fn find_program(program: &str, path: &str) -> Result<PathBuf, String> {
     let executable = |file: &Path| {
         fs::metadata(file).is_ok_and(|d| d.is_file() && d.permissions().mode() & 0o111 != 0)
     };
-    // A whole command line in one string is a common mistake, and its arguments may be secret.
-    let shown =
-        match program.split_once(|character: char| character.is_whitespace() || character == '=') {
-            Some((first, _)) => format!("{first} …"),
-            None => program.to_owned(),
-        };
+    let shown = without_arguments(program);
 
     if program.contains('/') {
         let file = Path::new(program);

@@ -129,7 +129,7 @@ fn clone_mount(root: &Path, sub_path: &Path) -> Result<(bool, OwnedFd), String> 
             .map(own_fd)
             .map_err(|e| format!("{}: {e}", root.display()))?
     } else {
-        subpath::open_or_create(root, sub_path).map_err(|e| e.to_string())?
+        subpath::open_or_create(root, sub_path).map_err(|e| format!("{}: {e}", root.display()))?
     };
     let metadata = fs::File::from(found.try_clone().map_err(|e| e.to_string())?)
         .metadata()
