@@ -8,6 +8,10 @@ use std::net::IpAddr;
 const HIDDEN: &str = "[hidden]";
 /// Shorter values occur in every text by chance.
 const SECRET_BYTES_MIN: usize = 6;
+/// A variable or option with one of these in its name has a secret as its value.
+const SECRET_NAMES: [&str; 6] = ["pass", "pwd", "secret", "token", "key", "auth"];
+/// The short options for a password in the clients of MariaDB, Mosquitto, Redis and LDAP.
+const PASSWORD_OPTIONS: [&str; 4] = ["-p", "-P", "-a", "-w"];
 const PUBLIC_VARIABLES: [&str; 3] = ["HOME", "HOSTNAME", "PATH"];
 
 #[derive(Deserialize)]
@@ -45,23 +49,25 @@ pub fn redact(runtime: &Runtime, pod_uid: &str, command: &[String], text: &str) 
     hide(text, &known)
 }
 
-/// A variable's value becomes `$(NAME)`, which still tells the owner what was there.
+/// A variable's value becomes `$(NAME)`, which still tells the owner what was there. A password's name is left out:
+/// in the place of a user name, it would tell that both are equal.
 fn hide(text: &str, process: &Process) -> String {
     let mut secrets: Vec<(&str, Option<&str>)> = values(process)
-        .map(|(name, value)| (value, Some(name)))
+        .map(|(name, value)| (value, Some(name).filter(|name| !names_secret(name))))
         .collect();
     let settings = process
         .env
         .iter()
         .filter_map(|entry| private_variable(entry))
         .map(|(_, value)| value);
-    let passwords: HashSet<&str> = process
+    let texts: Vec<&str> = process
         .args
         .iter()
         .map(String::as_str)
         .chain(settings)
-        .flat_map(passwords_in)
         .collect();
+    let mut passwords = passwords_by_position(&texts);
+    passwords.extend(texts.iter().flat_map(|text| passwords_by_spelling(text)));
     secrets.extend(passwords.into_iter().map(|word| (word, None)));
     secrets.retain(|(secret, _)| secret.len() >= SECRET_BYTES_MIN && text.contains(secret));
 
@@ -98,8 +104,54 @@ fn values(process: &Process) -> impl Iterator<Item = (&str, &str)> {
     variables.flat_map(|(name, value)| value.lines().map(move |line| (name, line.trim())))
 }
 
+fn names_secret(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    SECRET_NAMES.iter().any(|part| name.contains(part))
+}
+
+/// Finds `-pX`, `-p X`, `--password X`, `password=X`, `-u user:X` and `user:X@host`.
+fn passwords_by_position<'a>(texts: &[&'a str]) -> HashSet<&'a str> {
+    let is_separator = |character: char| character.is_whitespace() || "\"'`;&?".contains(character);
+    let words = texts.iter().flat_map(|text| text.split(is_separator));
+
+    let mut found = HashSet::new();
+    let mut previous = "";
+    for word in words.filter(|word| !word.is_empty()) {
+        let is_long_option = previous.starts_with("--") && !previous.contains('=');
+        if PASSWORD_OPTIONS.contains(&previous) || is_long_option && names_secret(previous) {
+            found.insert(word);
+        }
+        if matches!(previous, "-u" | "--user") {
+            found.extend(word.split_once(':').map(|(_, password)| password));
+        }
+        found.extend(
+            PASSWORD_OPTIONS
+                .iter()
+                .find_map(|option| word.strip_prefix(option)),
+        );
+
+        let assignment = word.split_once('=').filter(|(name, _)| names_secret(name));
+        found.extend(assignment.map(|(_, value)| value));
+        let login = word
+            .rsplit_once('@')
+            .and_then(|(login, _)| login.rsplit_once(':'));
+        found.extend(login.map(|(_, password)| password));
+        previous = word;
+    }
+    // `mkdir -p /data` has no password.
+    found.retain(|word| !word.starts_with('/'));
+    found
+}
+
 /// A command or URL mixes secrets with words that explain the failure. Those that no language has count as secrets.
-fn passwords_in(text: &str) -> impl Iterator<Item = &str> {
+fn passwords_by_spelling(text: &str) -> impl Iterator<Item = &str> {
+    // A program such as `python3` is named for its version.
+    let is_program = |word: &str| {
+        ["python", "php", "sqlite", "ruby"].iter().any(|name| {
+            let version = word.strip_prefix(name);
+            version.is_some_and(|version| version.len() <= 4 && version.parse::<f32>().is_ok())
+        })
+    };
     let words = text.split(|character: char| {
         character.is_whitespace() || "\"'`=:;@/&?,()|<>".contains(character)
     });
@@ -109,7 +161,7 @@ fn passwords_in(text: &str) -> impl Iterator<Item = &str> {
             .and_then(|rest| rest.get(1..))
             .unwrap_or(word)
     });
-    words.filter(|word| {
+    words.filter(move |word| !is_program(word)).filter(|word| {
         let has_digit = word.contains(|character: char| character.is_ascii_digit());
         let has_mixed_case =
             word.contains(char::is_lowercase) && word.chars().skip(1).any(char::is_uppercase);
@@ -124,11 +176,18 @@ mod tests {
     #[test]
     fn secrets_go_and_the_explanation_stays() {
         let process = Process {
-            args: vec!["mysqladmin ping -pplum7tree || cat /tmp/health".to_owned()],
+            args: [
+                "mysqladmin ping -pplum7tree || cat /tmp/health",
+                "python3 -pdamson --api-key greengage 'db://me:bullace@db?token=123456'",
+                "-a",
+                "mirabelle",
+            ]
+            .map(str::to_owned)
+            .to_vec(),
             env: [
                 "PASSWORD=swordfish",
                 "LONGER=swordfishing",
-                "KEY=first line\nfishing rod\n",
+                "TEXT=first line\nfishing rod\n",
                 "URL=db://app:pearTree@db",
                 "HOME=/tmp/health",
                 "HOST=10.43.0.1",
@@ -138,9 +197,12 @@ mod tests {
             .to_vec(),
         };
         for (text, expected) in [
-            ("wrong: 'swordfish', ü", "wrong: '$(PASSWORD)', ü"),
+            ("wrong: 'swordfish', ü", "wrong: '[hidden]', ü"),
+            ("damson greengage", "[hidden] [hidden]"),
+            ("bullace 123456 mirabelle", "[hidden] [hidden] [hidden]"),
+            ("python3: no mysqladmin", "python3: no mysqladmin"),
             ("swordfishing rod!", "$(LONGER)!"),
-            ("bad key first line", "bad key $(KEY)"),
+            ("bad key first line", "bad key $(TEXT)"),
             (
                 "db://app:pearTree@db refuses pearTree",
                 "$(URL) refuses [hidden]",
