@@ -258,7 +258,11 @@ impl Unpacker<'_> {
         self.unchecked_bytes += written_bytes;
         if self.unchecked_bytes >= DISK_CHECK_BYTES {
             self.unchecked_bytes = 0;
-            if free_bytes(&self.root).is_ok_and(|free| free == 0) {
+            let free = free_bytes(&self.root).map_err(|error| UnpackError::Disk {
+                path: self.root.clone(),
+                source: io::Error::other(error),
+            })?;
+            if free == 0 {
                 return Err(disk_error(&self.root, Errno::ENOSPC));
             }
         }

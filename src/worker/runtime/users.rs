@@ -1,6 +1,7 @@
 //! Finds the user that a container runs as: the image's `user[:group]`, resolved with the container's own files.
 
 use super::types::Security;
+use nix::errno::Errno;
 use std::fs;
 use std::io::Read;
 use std::path::Path;
@@ -18,7 +19,7 @@ pub struct User {
 
 /// Reads the file at `path` in a container with the root file system `root`, with links resolved inside it. Empty if
 /// missing.
-pub fn read_in_container(root: &Path, path: &str) -> String {
+pub fn read_in_container(root: &Path, path: &str) -> Result<String, String> {
     let read = || -> std::io::Result<String> {
         let path = safe_path::scoped_join(root, path)?;
         if !fs::metadata(&path)?.is_file() {
@@ -30,7 +31,19 @@ pub fn read_in_container(root: &Path, path: &str) -> String {
             .read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
-    read().unwrap_or_default()
+    match read() {
+        Err(error) if is_absent(&error) => Ok(String::new()),
+        text => text.map_err(|error| format!("cannot read {path} of the image: {error}")),
+    }
+}
+
+/// An endless link is an error of the lookup without a number. It leads to no file either.
+fn is_absent(error: &std::io::Error) -> bool {
+    let errno = error.raw_os_error().map(Errno::from_raw);
+    matches!(
+        errno,
+        None | Some(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP)
+    )
 }
 
 /// Resolves a container's user. `passwd` and `group` are the files' contents.
@@ -179,6 +192,15 @@ mod tests {
                 .unwrap_err()
                 .contains("unable to find user")
         );
+    }
+
+    #[test]
+    fn only_a_missing_file_is_empty() {
+        let root = Path::new("/proc/self");
+        assert_eq!(read_in_container(root, "/etc/passwd"), Ok(String::new()));
+        // The first page of a process gives EIO, like a rotten block.
+        let error = read_in_container(root, "/mem").unwrap_err();
+        assert!(error.contains("Input/output error"), "{error}");
     }
 
     #[test]

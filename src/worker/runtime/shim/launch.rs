@@ -164,14 +164,14 @@ pub fn start_container(
     }
     let merged = &container.root_fs.merged;
     confinement::check_image(merged)?;
-    let group_file = users::read_in_container(merged, "/etc/group");
+    let group_file = users::read_in_container(merged, "/etc/group")?;
     for group in &container.groups {
         let gid = users::group_id(group, &group_file)?;
         container.security.additional_gids.push(gid);
     }
     let user = users::resolve(
         &container.security,
-        &users::read_in_container(merged, "/etc/passwd"),
+        &users::read_in_container(merged, "/etc/passwd")?,
         &group_file,
     )?;
     let first_user = context.first_user.unwrap_or(0);

@@ -94,8 +94,8 @@ pub(super) fn prepare(request: &Request) -> Result<Vec<ClaimMount>, Error> {
     let image = jail.image();
     let user = users::resolve(
         &request.security,
-        &users::read_in_container(&image, "/etc/passwd"),
-        &users::read_in_container(&image, "/etc/group"),
+        &users::read_in_container(&image, "/etc/passwd").map_err(Error::Image)?,
+        &users::read_in_container(&image, "/etc/group").map_err(Error::Image)?,
     );
     let users::User { uid, gid, .. } = user.map_err(Error::Image)?;
     let user = Owner { uid, gid };
