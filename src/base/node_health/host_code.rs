@@ -23,6 +23,11 @@ crate::codes! {
     /// - Fix: Open TCP 6443 in its firewall, also for the other servers.
     /// - Section: Network
     ApiPortBlocked,
+    /// A node cannot load the AppArmor profile that keeps the host's profiles away from containers.
+    /// - Severity: watch
+    /// - Fix: Reinstall the package `apparmor`. The next container's start tries again.
+    /// - Section: Nodes
+    AppArmorProfileNotLoaded,
     /// A node cannot check or renew its certificate, or that of its API. Or the leader cannot work on those of
     /// Ingresses.
     /// - Severity: act

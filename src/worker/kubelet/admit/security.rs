@@ -5,6 +5,8 @@
 use crate::pod::state::{PodFailure, containers};
 use crate::spec::hostname::host_network;
 use crate::spec::security::{AppArmor, SecurityPolicy};
+use coracle_node_health::HostCode;
+use coracle_node_health::host_problems::{self, HostProblem};
 use coracle_records::sysctls::SAFE_SYSCTLS;
 use coracle_runtime::apparmor::{BuiltInProfile, LoadError, is_enabled, is_loaded};
 use k8s_openapi::api::core::v1::Pod;
@@ -47,15 +49,28 @@ pub async fn load_profile(
 
     if let Some(profile) = &policy.permissive_profile
         && is_named(profile)
-        && let Err(error) = profile.ensure_loaded().await
     {
-        // A host without the parser has no profiles either.
-        if !matches!(error, LoadError::NoParser) {
-            tracing::warn!(%error, "the host's AppArmor profiles may apply to programs of a container");
+        let loaded = profile.ensure_loaded().await;
+        report_permissive_profile(loaded.as_ref().err());
+        if loaded.is_err() {
+            *name = None;
         }
-        *name = None;
     }
     Ok(())
+}
+
+fn report_permissive_profile(error: Option<&LoadError>) {
+    // A host without the parser has no profiles either.
+    let error = error.filter(|error| !matches!(error, LoadError::NoParser));
+    let problem = error.map(|error| HostProblem {
+        predicate: format!(
+            "cannot keep the host's AppArmor profiles away from containers: {error}"
+        ),
+        remedy: "reinstall the package apparmor, and restart pods that are denied their own files"
+            .to_owned(),
+        is_urgent: false,
+    });
+    host_problems::set_for(HostCode::AppArmorProfileNotLoaded, "", problem);
 }
 
 pub fn admit(pod: &Pod, policy: &SecurityPolicy) -> Result<(), PodFailure> {
