@@ -12,14 +12,14 @@ tests![failures_quote_no_secret];
 const MARK: &str = "plumtree";
 
 /// The name of a pod that fails, and the fields of its container.
-const PODS: [(&str, &str); 10] = [
+const PODS: [(&str, &str); 12] = [
     (
         "probe-hangs",
         "SLEEP, readinessProbe: {exec: {command: [sh, -c, 'sleep 9; true -pplumtreeargument']}}",
     ),
     (
         "probe-prints",
-        "SLEEP, readinessProbe: {exec: {command: [sh, -c, 'echo denied: $STORED $LITERAL -pplumtree7echo; false']}}",
+        "SLEEP, readinessProbe: {exec: {command: [sh, -c, 'echo denied: $STORED $LITERAL -pplumtreeecho plumtree7echo; false']}}",
     ),
     (
         "probe-is-one-word",
@@ -53,7 +53,34 @@ const PODS: [(&str, &str); 10] = [
         "path-has-variable",
         "SLEEP, volumeMounts: [{name: v, mountPath: /v, subPathExpr: '$(ABSOLUTE)'}]",
     ),
+    (
+        "path-is-below-a-file",
+        "SLEEP, volumeMounts: [{name: s, mountPath: /v, subPathExpr: 'STORED/$(STORED)'}]",
+    ),
+    ("argument-is-program", "args: [-pplumtreeprogram]"),
 ];
+
+/// The files of the manifests folder that the API refuses.
+const REFUSED: [(&str, &str); 3] = [
+    (
+        "wrong-type",
+        "{apiVersion: v1, kind: Secret, metadata: {name: wrong-type}, stringData: plumtreescalar}",
+    ),
+    (
+        "edited-job",
+        "{apiVersion: batch/v1, kind: Job, metadata: {name: edited-job}, spec: {template: {spec: {restartPolicy: Never, \
+         containers: [{name: main, image: 'test.local/busybox:1', command: ['true', plumtreejob]}]}}}}",
+    ),
+    (
+        "closed-webhook",
+        "{apiVersion: v1, kind: ConfigMap, metadata: {name: closed-webhook, labels: {checked: 'yes'}}}",
+    ),
+];
+
+const WEBHOOK: &str = "{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration, metadata: {name: closed}, \
+    webhooks: [{name: closed.test.local, clientConfig: {url: 'https://127.0.0.1:1/plumtreewebhook'}, sideEffects: None, \
+    admissionReviewVersions: [v1], objectSelector: {matchLabels: {checked: 'yes'}}, \
+    rules: [{apiGroups: [''], apiVersions: [v1], operations: [CREATE], resources: [configmaps]}]}]}";
 
 const PROJECT: &str = r#"name: project
 services:
@@ -70,17 +97,27 @@ fn manifest() -> String {
     let pods = PODS.map(|(name, fields)| {
         let fields = fields.replace("SLEEP", "command: [sleep, '9999']");
         format!(
-            "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1, volumes: [{{name: v, emptyDir: {{}}}}], \
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1, volumes: [{{name: v, emptyDir: {{}}}}, {{name: s, secret: {{secretName: s}}}}], \
              containers: [{{name: main, image: 'test.local/busybox:1', envFrom: [{{secretRef: {{name: s}}}}], \
              env: [{{name: LITERAL, value: plumtreeliteral}}], {fields}}}]}}}}"
         )
     });
-    format!("---\n{secret}\n---\n{}\n", pods.join("\n---\n"))
+    let earlier_job = REFUSED[1].1.replace("plumtreejob", "plumtreeoldjob");
+    let others = [secret, WEBHOOK, &earlier_job].join("\n---\n");
+    format!("---\n{others}\n---\n{}\n", pods.join("\n---\n"))
 }
 
 fn failures_quote_no_secret() {
     let mut fleet = Fleet::start(1, &[]);
-    fleet.add_site("shop", SitePlan::USUAL);
+    let folder = fleet.path("manifests");
+    fs::create_dir(&folder).unwrap();
+    let site = fleet.prepare_site("shop", SitePlan::USUAL);
+    let board = &mut fleet.lab.nodes[site.boards[0]];
+    board
+        .options
+        .push(format!("--apply-dir={}", folder.display()));
+    board.up_unready();
+    fleet.sites.push(site);
     retry(|| fleet.hub("site approve shop"));
     fleet.await_release(&fleet.sites, 1);
     let site = &fleet.sites[0];
@@ -105,9 +142,21 @@ fn failures_quote_no_secret() {
     fs::write(file(".env"), "PASSWORD=plumtreedotenv").unwrap();
     at_site(format!("apply -f {}", file("pods.yaml"))).must();
     at_site(format!("compose -f {} up -d", file("compose.yaml"))).must();
+    for (name, object) in REFUSED {
+        fs::write(
+            folder.join(format!("{name}.yaml")),
+            format!("---\n{object}"),
+        )
+        .unwrap();
+    }
 
     let alerts = || receiver.bodies("POST").join("\n");
-    let names: Vec<&str> = PODS.iter().map(|pod| pod.0).chain(["database"]).collect();
+    let names: Vec<&str> = PODS
+        .iter()
+        .chain(&REFUSED)
+        .map(|case| case.0)
+        .chain(["database"])
+        .collect();
     let has_all = |text: String| seen(names.iter().find(|name| !text.contains(**name))).is_none();
     assert!(eventually_after(Duration::from_mins(4), || has_all(
         alerts()
