@@ -8,6 +8,7 @@
 #   --cpus NUMBER          default: as many as the host has
 #   --clock host|guest     without KVM, `guest` runs one CPU whose clock counts a nanosecond for each instruction, so that
 #                          deadlines do not depend on the host's speed; default: host
+#   --kvm yes|no           `no` emulates although /dev/kvm exists, which fails in some virtual machines; default: yes
 #   --memory SIZE          default: 8G
 #   --limit TIME           default: 60m
 #
@@ -45,7 +46,7 @@ boot() {
   # Emulated AVX is slower than the code that programs use without it.
   local processor=(-accel 'tcg,tb-size=1024' -cpu Westmere)
   if [ "$clock" = guest ]; then processor+=(-icount shift=0); else processor+=(-smp "$cpus"); fi
-  [ ! -w /dev/kvm ] || processor=(-accel kvm -cpu host -smp "$cpus")
+  [[ $kvm = no || ! -w /dev/kvm ]] || processor=(-accel kvm -cpu host -smp "$cpus")
   TMPDIR=$work timeout --foreground "$limit" qemu-system-x86_64 -M q35 "${processor[@]}" -m "$memory" \
     -nodefaults -nic none -display none -serial stdio -no-reboot -device virtio-rng-pci \
     -kernel "$system/vmlinuz" -initrd "$system/initramfs" \
@@ -54,13 +55,13 @@ boot() {
     -drive "file=$work/files.img,format=raw,if=virtio,cache=unsafe" < /dev/null
 }
 
-checkout=$here/../../.. binary='' clock=host cpus=$(nproc) memory=8G limit=60m
+checkout=$here/../../.. binary='' clock=host cpus=$(nproc) kvm=yes memory=8G limit=60m
 while [[ ${1:-} = -* ]]; do
-  [[ $# -ge 2 && $1 =~ ^--(checkout|binary|clock|cpus|memory|limit)$ ]] || usage
+  [[ $# -ge 2 && $1 =~ ^--(checkout|binary|clock|cpus|kvm|memory|limit)$ ]] || usage
   printf -v "${1#--}" %s "$2"
   shift 2
 done
-[[ $# -gt 0 && $clock =~ ^(host|guest)$ ]] || usage
+[[ $# -gt 0 && $clock =~ ^(host|guest)$ && $kvm =~ ^(yes|no)$ ]] || usage
 [ "$(uname -m)" = x86_64 ] || fail "this needs an x86_64 host"
 kubectl=$(command -v kubectl) || fail "kubectl is not on the PATH"
 checkout=$(realpath -e "$checkout")
