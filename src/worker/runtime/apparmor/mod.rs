@@ -10,6 +10,9 @@ use tokio::process::Command;
 use tokio::sync::Mutex;
 
 const PERMISSIVE_SUFFIX: &str = "-no-host-profiles";
+/// By default, newer parsers deny what a profile does not name, such as user namespaces. Older ones know neither those rules
+/// nor this file. With its list of features, the kernel checks only what the permissive profile allows.
+const ABI_FILE: &str = "/etc/apparmor.d/abi/3.0";
 const LOADED_PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
 const REMOVE_PROFILE: &str = "/sys/kernel/security/apparmor/.remove";
 const PARSER_DIRECTORIES: [&str; 4] = ["usr/sbin", "sbin", "usr/local/sbin", "usr/bin"];
@@ -136,7 +139,10 @@ impl BuiltInProfile {
             .spawn()?;
 
         if let Some(mut input) = child.stdin.take() {
-            let text = self.template.replace("PROFILE_NAME", &self.name);
+            let mut text = self.template.replace("PROFILE_NAME", &self.name);
+            if self.name.ends_with(PERMISSIVE_SUFFIX) && Path::new(ABI_FILE).exists() {
+                text.insert_str(0, "abi <abi/3.0>,\n");
+            }
             // This fails only if the parser has ended, and its own message says more.
             let _ = input.write_all(text.as_bytes()).await;
         }
