@@ -1,7 +1,7 @@
 //! Marked secrets are planted wherever users put them. No failure may bring one into what leaves the cluster.
 
 use crate::common::fleet::{Fleet, SitePlan, retry};
-use crate::common::{eventually_after, seen};
+use crate::common::{eventually, eventually_after, seen};
 use crate::health::receiver::Receiver;
 use std::fs;
 use std::time::Duration;
@@ -54,10 +54,10 @@ const PODS: [(&str, &str); 12] = [
         "SLEEP, volumeMounts: [{name: v, mountPath: /v, subPathExpr: '$(ABSOLUTE)'}]",
     ),
     (
-        "path-is-below-a-file",
+        "sub-path-is-below-a-file",
         "SLEEP, volumeMounts: [{name: s, mountPath: /v, subPathExpr: 'STORED/$(STORED)'}]",
     ),
-    ("argument-is-program", "args: [-pplumtreeprogram]"),
+    ("without-entrypoint", "args: [-pplumtreeprogram]"),
 ];
 
 /// The files of the manifests folder that the API refuses.
@@ -142,13 +142,6 @@ fn failures_quote_no_secret() {
     fs::write(file(".env"), "PASSWORD=plumtreedotenv").unwrap();
     at_site(format!("apply -f {}", file("pods.yaml"))).must();
     at_site(format!("compose -f {} up -d", file("compose.yaml"))).must();
-    for (name, object) in REFUSED {
-        fs::write(
-            folder.join(format!("{name}.yaml")),
-            format!("---\n{object}"),
-        )
-        .unwrap();
-    }
 
     let alerts = || receiver.bodies("POST").join("\n");
     let names: Vec<&str> = PODS
@@ -163,6 +156,22 @@ fn failures_quote_no_secret() {
     )));
     let hub_report = || fleet.hub("site ls -o json").stdout;
     assert!(eventually_after(Duration::from_mins(1), || hub_report().contains("probe-")));
+    // A report has only the first problems.
+    let report_of_pods = hub_report();
+
+    for (name, object) in REFUSED {
+        fs::write(
+            folder.join(format!("{name}.yaml")),
+            format!("---\n{object}"),
+        )
+        .unwrap();
+    }
+    let has_all = |text: String| seen(REFUSED.iter().find(|file| !text.contains(file.0))).is_none();
+    assert!(eventually(|| has_all(
+        at_site("status -o json".to_owned()).stdout
+    )));
+    // The other two could be passing errors, whose alerts come minutes later.
+    assert!(eventually_after(Duration::from_mins(4), || alerts().contains("edited-job")));
 
     let status = at_site("status -o json".to_owned());
     assert!(
@@ -185,7 +194,7 @@ fn failures_quote_no_secret() {
     let mut leaks = Vec::new();
     for (place, text) in [
         ("alerts", alerts()),
-        ("the hub", hub_report()),
+        ("the hub", report_of_pods + &hub_report()),
         ("status", status.stdout),
         ("the report", fs::read_to_string(file("report")).unwrap()),
         ("the node's log", node.log()),

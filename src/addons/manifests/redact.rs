@@ -57,15 +57,17 @@ impl Texts {
         match value {
             Value::Object(fields) => {
                 for (field, value) in fields {
-                    match value.as_str() {
-                        Some(name) if field == "name" => drop(self.names.insert(name.to_owned())),
-                        _ => self.collect(value, is_private || PRIVATE_FIELDS.contains(&&**field)),
-                    }
-                }
-                // A Secret may have a key `name`.
-                for data in ["data", "stringData", "binaryData"] {
-                    if let Some(Value::Object(entries)) = fields.get(data) {
-                        self.private.extend(entries.get("name").map(text_of));
+                    match (field.as_str(), value) {
+                        ("name", Value::String(name)) => drop(self.names.insert(name.clone())),
+                        // Their keys are the user's, and one may be `name`.
+                        ("data" | "stringData" | "binaryData", Value::Object(entries)) => {
+                            for entry in entries.values() {
+                                self.collect(entry, true);
+                            }
+                        }
+                        (field, _) => {
+                            self.collect(value, is_private || PRIVATE_FIELDS.contains(&field));
+                        }
                     }
                 }
             }
@@ -140,7 +142,7 @@ mod tests {
     fn values_go_and_the_explanation_stays() {
         let object = json!({
             "metadata": {"name": "prometheus"},
-            "stringData": {"pin": 4711, "name": "ann"},
+            "stringData": {"pin": 4711, "name": "annabelle"},
             "spec": {"replicas": -1, "args": ["prometheus", "pear", "swordfish"]},
         });
         for (message, expected) in [
@@ -157,7 +159,10 @@ mod tests {
                 "errors:\n  .a: expected string, got [hidden]\n  .b: expected list, got [hidden]\n  .c: expected map, got [hidden]",
             ),
             ("Invalid value: 4711: no", "Invalid value: [hidden]: no"),
-            (r#"Invalid value: "ann": no"#, "Invalid value: [hidden]: no"),
+            (
+                r#"Invalid value: "annabelle": no"#,
+                "Invalid value: [hidden]: no",
+            ),
             (
                 r#"a[1]: Duplicate value: map[string]interface {}{"b":"old"}"#,
                 "a[1]: Duplicate value: [hidden]",
@@ -166,6 +171,7 @@ mod tests {
                 r#"a: Invalid value: []interface {}{"old"}: no"#,
                 "a: Invalid value: [hidden]",
             ),
+            ("denied: annabelle", "denied: [hidden]"),
             ("denied: swordfish is weak", "denied: [hidden] is weak"),
         ] {
             assert_eq!(redact(message, &object), expected);

@@ -117,8 +117,7 @@ fn passwords_by_position<'a>(texts: &[&'a str]) -> HashSet<&'a str> {
     let mut found = HashSet::new();
     let mut previous = "";
     for word in words.filter(|word| !word.is_empty()) {
-        let is_long_option = previous.starts_with("--") && !previous.contains('=');
-        if PASSWORD_OPTIONS.contains(&previous) || is_long_option && names_secret(previous) {
+        if takes_password(previous, word) {
             found.insert(word);
         }
         if matches!(previous, "-u" | "--user") {
@@ -138,9 +137,20 @@ fn passwords_by_position<'a>(texts: &[&'a str]) -> HashSet<&'a str> {
         found.extend(login.map(|(_, password)| password));
         previous = word;
     }
-    // `mkdir -p /data` has no password.
-    found.retain(|word| !word.starts_with('/'));
+    // An argument of its own may have spaces.
+    let pairs = texts.iter().zip(texts.iter().skip(1));
+    found.extend(
+        pairs.filter_map(|(option, value)| takes_password(option, value).then_some(*value)),
+    );
     found
+}
+
+fn takes_password(option: &str, value: &str) -> bool {
+    match option.strip_prefix("--") {
+        Some(name) => names_secret(name) && !name.contains('=') && !name.ends_with("file"),
+        // `mkdir -p /data` has none.
+        None => PASSWORD_OPTIONS.contains(&option) && !value.starts_with('/'),
+    }
 }
 
 /// A command or URL mixes secrets with words that explain the failure. Those that no language has count as secrets.
@@ -181,6 +191,8 @@ mod tests {
                 "python3 -pdamson --api-key greengage 'db://me:bullace@db?token=123456'",
                 "-a",
                 "mirabelle",
+                "--password",
+                "/a ripe sloe",
             ]
             .map(str::to_owned)
             .to_vec(),
@@ -198,6 +210,7 @@ mod tests {
         };
         for (text, expected) in [
             ("wrong: 'swordfish', ü", "wrong: '[hidden]', ü"),
+            ("not /a ripe sloe", "not [hidden]"),
             ("damson greengage", "[hidden] [hidden]"),
             ("bullace 123456 mirabelle", "[hidden] [hidden] [hidden]"),
             ("python3: no mysqladmin", "python3: no mysqladmin"),
