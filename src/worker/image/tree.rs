@@ -110,10 +110,12 @@ struct Parent {
 pub(super) struct ImplicitDirectories {
     pub paths: BTreeSet<PathBuf>,
     bytes: usize,
+    created: u64,
 }
 
 impl ImplicitDirectories {
     fn add(&mut self, path: PathBuf) {
+        self.created += 1;
         self.bytes += path.as_os_str().len();
         if self.bytes <= IMPLICIT_BYTES_MAX {
             self.paths.insert(path);
@@ -223,6 +225,11 @@ impl LayerTree {
 
         self.ancestors = passed;
         self.ancestors.last().cloned().ok_or(Errno::ENOENT)
+    }
+
+    /// How many directories were created as parents of entries.
+    pub fn implicit_count(&self) -> u64 {
+        self.into_implicit_directories.created
     }
 
     /// Clears the cached parent, because something was removed that may be in its path.

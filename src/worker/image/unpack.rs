@@ -40,6 +40,9 @@ const DISK_CHECK_BYTES: u64 = 16 * 1024 * 1024;
 /// What an entry costs the disk besides its content: an inode, a name, and the rest of its last block.
 const ENTRY_BYTES: u64 = 4096;
 
+/// With more, the times of directories are set early, and later entries in them may change those.
+const DIRECTORY_TIMES_BYTES_MAX: usize = 16 << 20;
+
 /// Result of unpacking a layer.
 #[derive(Debug)]
 pub(super) struct UnpackedLayer {
@@ -64,6 +67,7 @@ pub(super) fn unpack(
         pacer: Pacer::default(),
         written: WrittenFiles::default(),
         directory_times: Vec::new(),
+        directory_times_bytes: 0,
         buffer: vec![0; COPY_BUFFER_BYTES],
         recorder,
     };
@@ -90,6 +94,7 @@ struct Unpacker<'a> {
     written: WrittenFiles,
     /// Times to set at the end, because creating files changes their directory's time.
     directory_times: Vec<(LayerPath, Timestamp)>,
+    directory_times_bytes: usize,
     buffer: Vec<u8>,
     recorder: &'a RefCell<TarRecorder>,
 }
@@ -102,9 +107,11 @@ impl Unpacker<'_> {
     ) -> Result<(), UnpackError> {
         let path = &planned.path;
         let at = |errno: Errno| disk_error(&path.full_path(), errno);
-        self.pace(ENTRY_BYTES)?;
-
+        let implicit_before = self.tree.implicit_count();
         let parent = self.tree.directory(path.parent()).map_err(at)?;
+        let implicit_bytes = (self.tree.implicit_count() - implicit_before) * ENTRY_BYTES;
+        self.pace(ENTRY_BYTES + implicit_bytes)?;
+
         match &planned.action {
             EntryAction::Skip => return Ok(()),
             EntryAction::Opaque => {
@@ -366,10 +373,16 @@ impl Unpacker<'_> {
         set_owner_and_mode(planned, &parent, path.name(), true).map_err(at)?;
         set_xattrs(planned, &directory)?;
         self.directory_times.push((path.clone(), planned.time));
+        self.directory_times_bytes +=
+            size_of::<(LayerPath, Timestamp)>() + path.full_path().as_os_str().len();
+        if self.directory_times_bytes >= DIRECTORY_TIMES_BYTES_MAX {
+            self.set_directory_times()?;
+        }
         Ok(())
     }
 
-    fn finish(mut self) -> Result<UnpackedLayer, UnpackError> {
+    fn set_directory_times(&mut self) -> Result<(), UnpackError> {
+        self.directory_times_bytes = 0;
         for (path, time) in std::mem::take(&mut self.directory_times) {
             let at = |errno| disk_error(&path.full_path(), errno);
             let parent = self.tree.directory(path.parent()).map_err(at)?;
@@ -378,6 +391,11 @@ impl Unpacker<'_> {
                 set_time(&parent, path.name(), time).map_err(at)?;
             }
         }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<UnpackedLayer, UnpackError> {
+        self.set_directory_times()?;
         Ok(UnpackedLayer {
             bytes: self.bytes,
             implicit_directories: self.tree.undescribed(),
