@@ -5,6 +5,8 @@
 //! next process learns what a stack overflow or the kernel's OOM killer interrupted. Work that has failed twice is set
 //! aside: its worker asks [`Work::is_set_aside`] and skips it.
 //!
+//! Work that holds its thread for long is logged, and liveness and traffic have threads of their own.
+//!
 //! The state belongs to the process. Without [`install_panic_hook`], as in unit tests, nothing is caught.
 
 mod faults;
@@ -15,7 +17,9 @@ pub mod planted;
 mod record_file;
 mod runaway;
 mod signals;
+mod stalls;
 mod tasks;
+mod threads;
 mod work;
 
 #[cfg(test)]
@@ -26,5 +30,6 @@ pub use history::{open, report};
 pub use panics::{MarkOnPanic, Panicked, install_panic_hook};
 pub use record_file::remove;
 pub use runaway::count_allocation;
-pub use tasks::{inherit, spawn, spawn_blocking, task};
+pub use tasks::{block_in_place, inherit, spawn, spawn_blocking, task};
+pub use threads::{DedicatedThreads, reserve_pool, spawn_reserved};
 pub use work::{Kind, Work, current_part, object_version};

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicUsize};
 
-/// More than the threads of any profile. A thread that finds no slot works without a note.
+/// More than the threads that are usually busy together. A thread that finds no slot works without a note.
 const SLOTS: usize = 16;
 /// Three nested notes with the longest names.
 const TEXT_BYTES: usize = 2032;

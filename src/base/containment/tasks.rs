@@ -1,10 +1,13 @@
 //! Starts tasks. tokio compiles its task machinery again for each type that it spawns, so these hand it trait objects.
 
+use crate::stalls::{allow_blocking, end_wait};
 use crate::{Panicked, Work};
 use std::pin::Pin;
+use std::time::Instant;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
-type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 type BoxCode<T> = Box<dyn FnOnce() -> T + Send>;
 
 /// tokio's `spawn`. A panic aborts the process, unless the future is wrapped in [`task`] or [`inherit`].
@@ -25,9 +28,24 @@ pub fn spawn_blocking<T: Send + 'static>(
     code: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
     fn start<T: Send + 'static>(work: Work, code: BoxCode<T>) -> JoinHandle<T> {
-        tokio::task::spawn_blocking(move || work.run(code).unwrap_or_else(Panicked::resume))
+        let queued = Instant::now();
+        tokio::task::spawn_blocking(move || {
+            end_wait(&work.name(), queued);
+            allow_blocking(|| work.run(code)).unwrap_or_else(Panicked::resume)
+        })
     }
     start(Work::current(), Box::new(code))
+}
+
+/// Runs code that may take seconds, while another thread takes over this worker's other tasks.
+pub fn block_in_place<T>(code: impl FnOnce() -> T) -> T {
+    let has_other_threads = Handle::try_current()
+        .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
+    if has_other_threads {
+        tokio::task::block_in_place(|| allow_blocking(code))
+    } else {
+        code()
+    }
 }
 
 /// Wraps a task that may end alone with a panic, such as a connection.

@@ -4,6 +4,7 @@ use crate::faults::{Cause, PAUSE};
 use crate::history;
 use crate::notes::{self, END, Scope};
 use crate::panics::{self, Panicked};
+use crate::stalls::{WorkName, time_slice};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::fmt::{Display, Write};
@@ -142,6 +143,10 @@ impl Work {
         Work(notes::of_scopes())
     }
 
+    pub(crate) fn name(&self) -> WorkName<'_> {
+        WorkName(&self.0)
+    }
+
     fn fields(&self) -> Option<Fields<'_>> {
         Fields::parse_all(&self.0).next()
     }
@@ -172,7 +177,7 @@ impl Work {
     /// Runs `code`, and catches its panic.
     pub fn run<T>(&self, code: impl FnOnce() -> T) -> Result<T, Panicked> {
         let (_scope, part) = (Scope::enter(&self.0), PART.get());
-        panics::catch(code).inspect_err(|_| PART.set(part))
+        time_slice(&self.name(), || panics::catch(code)).inspect_err(|_| PART.set(part))
     }
 
     /// Runs `future`, and catches its panic.
@@ -215,7 +220,7 @@ impl Work {
         poll_fn(|context| {
             let _scope = Scope::enter(&work.0);
             let outer = PART.replace(name);
-            let polled = Pin::new(&mut future).poll(context);
+            let polled = time_slice(&name, || Pin::new(&mut future).poll(context));
             PART.set(outer);
             polled
         })

@@ -16,9 +16,9 @@ use crate::kinds::Kind;
 use crate::status::{ApiError, ApiResult, qualified};
 use cluster::PolicyCluster;
 use coracle_admission::policy::{Denial, mutate, validate};
+use coracle_containment::block_in_place;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use serde_json::{Value, json};
-use tokio::runtime::{Handle, RuntimeFlavor};
 
 impl Api {
     /// Lets mutating policies change an object. Returns the names of those that did.
@@ -40,7 +40,7 @@ impl Api {
         }
         let name = object.field(["metadata", "name"]).clone();
         let attributes = request.attributes(None, old);
-        let changed = blocking(|| {
+        let changed = block_in_place(|| {
             let request = cluster.request(&attributes);
             mutate(&selection, &request, object, reinvocation)
         });
@@ -76,7 +76,7 @@ impl Api {
         if selection.is_empty() {
             return Ok(());
         }
-        let verdict = blocking(|| validate(&selection, &policy_request));
+        let verdict = block_in_place(|| validate(&selection, &policy_request));
         request.warnings.add(verdict.warnings);
         if !verdict.annotations.is_empty() {
             self.inner
@@ -121,17 +121,6 @@ impl Api {
                 .collect(),
             kinds,
         }
-    }
-}
-
-/// Runs expressions. Costly ones may take seconds, in which other requests go on.
-fn blocking<T>(run: impl FnOnce() -> T) -> T {
-    let has_other_threads = Handle::try_current()
-        .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    if has_other_threads {
-        tokio::task::block_in_place(run)
-    } else {
-        run()
     }
 }
 
