@@ -118,10 +118,8 @@ pub async fn blocking<T: Send + 'static>(
     disk: &dyn Disk,
     work: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
 ) -> Result<T, EngineError> {
-    // tokio compiles its task machinery again for each type of closure.
-    let work: Box<dyn FnOnce() -> _ + Send> = Box::new(work);
     match disk.pool() {
-        DiskPool::Threads => tokio::task::spawn_blocking(work)
+        DiskPool::Threads => coracle_containment::spawn_reserved(work)
             .await
             .unwrap_or_else(|e| Err(EngineError(format!("the disk task failed: {e}")))),
         DiskPool::Here { before, after } => {

@@ -174,9 +174,15 @@ pub async fn run(
 pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, NetworkError> + Send + 'static,
 ) -> Result<T, NetworkError> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|error| NetworkError::Thread(std::io::Error::other(error)))?
+    // `nft` runs one at a time, and waiting for it must not take the threads that raft needs.
+    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let turn = TURN.lock().await;
+    coracle_containment::spawn_reserved(move || {
+        let _turn = turn;
+        work()
+    })
+    .await
+    .map_err(|error| NetworkError::Thread(std::io::Error::other(error)))?
 }
 
 pub(crate) fn run_nft(

@@ -98,7 +98,7 @@ fn check_disk(data_dir: &Path) -> Option<Fault> {
 pub async fn watch(data_dir: PathBuf, store: ObjectStore) {
     loop {
         let path = data_dir.clone();
-        let mut check = tokio::task::spawn_blocking(move || check_disk(&path));
+        let mut check = coracle_containment::spawn_reserved(move || check_disk(&path));
         let checked = if let Ok(checked) = timeout(STALLED_AFTER, &mut check).await {
             checked
         } else {

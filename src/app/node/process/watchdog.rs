@@ -192,8 +192,8 @@ async fn send_keepalives(
     }
 }
 
-/// Checks the data directory on the blocking pool. Writes to a slow SD card can occupy that pool for longer than a
-/// watchdog's timeout, which is 15 s on some kernels, so a keepalive does not wait for the result.
+/// Checks the data directory on another thread. On a slow SD card that can take longer than a watchdog's timeout,
+/// which is 15 s on some kernels, so a keepalive does not wait for the result.
 struct DiskCheck<'a> {
     data_dir: &'a Path,
     pending: Option<(Instant, JoinHandle<bool>)>,
@@ -215,7 +215,7 @@ impl DiskCheck<'_> {
             let path = self.data_dir.to_owned();
             (
                 Instant::now(),
-                tokio::task::spawn_blocking(move || is_writable(&path)),
+                coracle_containment::spawn_reserved(move || is_writable(&path)),
             )
         });
         let Ok(result) = tokio::time::timeout(timeout, check).await else {
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_pool_stops_keepalives_only_when_it_hangs() {
+    fn a_late_check_stops_keepalives_only_when_it_hangs() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .max_blocking_threads(1)

@@ -44,7 +44,7 @@ pub async fn run(data_dir: &Path) {
 
 async fn attempt(path: PathBuf) -> io::Result<()> {
     let directory = path.with_file_name("");
-    let mut writing = tokio::task::spawn_blocking(move || {
+    let mut writing = coracle_containment::spawn_reserved(move || {
         let mut file = std::fs::File::create(&path)?;
         // Removed first, so that nothing stays behind.
         std::fs::remove_file(&path)?;

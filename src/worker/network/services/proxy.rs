@@ -193,7 +193,7 @@ async fn apply(
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, NetworkError> {
-    tokio::task::spawn_blocking(work)
+    coracle_containment::spawn_reserved(work)
         .await
         .map_err(|error| NetworkError::Thread(std::io::Error::other(error)))
 }

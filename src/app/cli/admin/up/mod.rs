@@ -355,6 +355,7 @@ async fn serve(
 /// The tokio runtime for a node with this profile.
 pub fn runtime(profile: &Profile) -> Result<tokio::runtime::Runtime, std::io::Error> {
     coracle_host::ticks::start();
+    coracle_containment::reserve_pool()?;
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(profile.threads.workers.max(1))
         .max_blocking_threads(profile.threads.blocking_max.max(1))
