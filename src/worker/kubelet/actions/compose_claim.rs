@@ -35,9 +35,7 @@ impl Worker {
         self.remove_dirs(vec![scratch.to_owned()]).await;
         let request = self.claim_request(options, image, scratch, draft)?;
         let _writing = self.ctx.pauses.begin_writing(&self.pod).await;
-        let preparing =
-            coracle_containment::spawn_blocking(move || volumes::prepare_claim(&request));
-        let added = preparing.await.map_err(|error| error.to_string())?;
+        let added = volumes::prepare_claim(&request).await;
         let added = added.map_err(|error| error.to_string())?;
 
         draft

@@ -54,10 +54,7 @@ impl Csi {
         }
         let ownership = Ownership::of(pod);
         if ownership.group.is_some() && !volume.read_only {
-            let changing = coracle_containment::spawn_blocking(move || {
-                crate::volumes::apply_in_child(ownership, &source)
-            });
-            changing.await.map_err(|error| error.to_string())??;
+            crate::volumes::apply_in_child(ownership, &source).await?;
         }
         record.is_ready = true;
         write(&record)?;

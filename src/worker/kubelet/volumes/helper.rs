@@ -13,7 +13,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Seek};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// The first argument of the child process.
@@ -102,98 +102,145 @@ fn answer_claim_request() -> io::Result<()> {
     Ok(())
 }
 
-/// Runs this program with the arguments, at most until the deadline. Blocks.
-pub fn run(arguments: &[&OsStr], deadline: Duration) -> Ended {
+fn command(arguments: &[&OsStr]) -> Command {
     let mut command = Command::new(PROGRAM);
     command.arg(VERB).args(arguments);
     command.stdin(Stdio::null()).stdout(Stdio::null());
-    run_command(&mut command, deadline)
+    command
 }
 
-fn run_command(command: &mut Command, deadline: Duration) -> Ended {
-    let started = Instant::now();
-    let mut child = match command.stderr(Stdio::piped()).spawn() {
+/// Runs this program with the arguments, at most until the deadline. Blocks, so the deadline must be short.
+pub fn run(arguments: &[&OsStr], deadline: Duration) -> Ended {
+    let mut child = match Helper::start(command(arguments), deadline) {
         Ok(child) => child,
-        Err(error) => return Ended::WithError(format!("cannot start a process: {error}")),
+        Err(ended) => return ended,
     };
-    let mut pause = PAUSE_FIRST;
     loop {
-        match child.try_wait() {
-            Ok(Some(status)) if status.success() => return Ended::Successfully,
-            Ok(Some(status)) => {
-                let mut message = String::new();
-                if let Some(output) = child.stderr.take() {
-                    // Anything that is not text would not help.
-                    let _ = output.take(MESSAGE_BYTES_MAX).read_to_string(&mut message);
-                }
-                let message = message.trim();
-                return Ended::WithError(if message.is_empty() {
-                    format!("the process ended with {status}")
-                } else {
-                    message.to_owned()
-                });
+        match child.check() {
+            Ok(ended) => return ended,
+            Err(pause) => std::thread::sleep(pause),
+        }
+    }
+}
+
+/// Holds no thread while the child runs. The child goes on until its deadline if the caller stops waiting.
+async fn run_long(command: Command, deadline: Duration) -> Ended {
+    let waiting = coracle_containment::spawn(async move {
+        let starting =
+            coracle_containment::spawn_blocking(move || Helper::start(command, deadline));
+        let mut child = starting
+            .await
+            .map_err(|error| Ended::WithError(error.to_string()))??;
+        loop {
+            match child.check() {
+                Ok(ended) => return Ok(ended),
+                Err(pause) => tokio::time::sleep(pause).await,
             }
-            Err(error) => return Ended::WithError(error.to_string()),
-            Ok(None) if started.elapsed() >= deadline => {
+        }
+    });
+    match waiting.await {
+        Ok(Ok(ended) | Err(ended)) => ended,
+        Err(error) => Ended::WithError(error.to_string()),
+    }
+}
+
+/// A running child process.
+struct Helper {
+    /// `None` after its deadline.
+    child: Option<Child>,
+    deadline: Instant,
+    pause: Duration,
+}
+
+impl Helper {
+    fn start(mut command: Command, time: Duration) -> Result<Helper, Ended> {
+        let child = command.stderr(Stdio::piped()).spawn();
+        let child =
+            child.map_err(|error| Ended::WithError(format!("cannot start a process: {error}")))?;
+        Ok(Helper {
+            child: Some(child),
+            deadline: Instant::now() + time,
+            pause: PAUSE_FIRST,
+        })
+    }
+
+    /// How it has ended, or else the pause until the next check.
+    fn check(&mut self) -> Result<Ended, Duration> {
+        let Some(mut child) = self.child.take() else {
+            return Ok(Ended::ByDeadline);
+        };
+        match child.try_wait() {
+            Ok(Some(status)) if status.success() => Ok(Ended::Successfully),
+            Ok(Some(status)) => Ok(Ended::WithError(error_message(child, status))),
+            Err(error) => Ok(Ended::WithError(error.to_string())),
+            Ok(None) if Instant::now() >= self.deadline => {
                 let _ = child.kill();
                 // It may end much later.
                 std::thread::spawn(move || child.wait());
-                return Ended::ByDeadline;
+                Ok(Ended::ByDeadline)
             }
             Ok(None) => {
-                std::thread::sleep(pause);
-                pause = back_off::doubled(pause, PAUSE_MAX);
+                self.child = Some(child);
+                let next = back_off::doubled(self.pause, PAUSE_MAX);
+                Err(std::mem::replace(&mut self.pause, next))
             }
         }
     }
 }
 
-/// Applies `fsGroup` to a volume whose device may wait for the node process. Blocks.
-pub fn apply_in_child(ownership: Ownership, root: &Path) -> Result<(), String> {
+fn error_message(child: Child, status: ExitStatus) -> String {
+    let mut message = String::new();
+    if let Some(output) = child.stderr {
+        // Anything that is not text would not help.
+        let _ = output.take(MESSAGE_BYTES_MAX).read_to_string(&mut message);
+    }
+    match message.trim() {
+        "" => format!("the process ended with {status}"),
+        message => message.to_owned(),
+    }
+}
+
+/// Applies `fsGroup` to a volume whose device may wait for the node process.
+pub async fn apply_in_child(ownership: Ownership, root: &Path) -> Result<(), String> {
     let group = ownership
         .group
         .map(|group| group.to_string())
         .unwrap_or_default();
     let on_root_mismatch = ownership.on_root_mismatch.to_string();
-    match run(
-        &[
-            SET_GROUP.as_ref(),
-            root.as_os_str(),
-            group.as_ref(),
-            on_root_mismatch.as_ref(),
-        ],
-        SET_GROUP_DEADLINE,
-    ) {
+    let command = command(&[
+        SET_GROUP.as_ref(),
+        root.as_os_str(),
+        group.as_ref(),
+        on_root_mismatch.as_ref(),
+    ]);
+    match run_long(command, SET_GROUP_DEADLINE).await {
         Ended::Successfully => Ok(()),
         Ended::WithError(message) => Err(message),
         Ended::ByDeadline => Err("fsGroup was not applied within an hour".to_owned()),
     }
 }
 
-/// Creates and checks a sub path of a volume on a server. Blocks.
-pub fn prepare_sub_path(root: &Path, path: &str) -> Result<(), String> {
-    match run(
-        &[SUB_PATH.as_ref(), root.as_os_str(), path.as_ref()],
-        SUB_PATH_DEADLINE,
-    ) {
+/// Creates and checks a sub path of a volume on a server.
+pub async fn prepare_sub_path(root: &Path, path: &str) -> Result<(), String> {
+    let command = command(&[SUB_PATH.as_ref(), root.as_os_str(), path.as_ref()]);
+    match run_long(command, SUB_PATH_DEADLINE).await {
         Ended::Successfully => Ok(()),
         Ended::WithError(message) => Err(message),
         Ended::ByDeadline => Err("the volume does not answer".to_owned()),
     }
 }
 
-/// Prepares the claim of a Compose project, and returns the mounts for the image's volumes. Blocks.
-pub(crate) fn prepare_claim(request: &Request) -> io::Result<Vec<ClaimMount>> {
+/// Prepares the claim of a Compose project, and returns the mounts for the image's volumes.
+pub(crate) async fn prepare_claim(request: &Request) -> io::Result<Vec<ClaimMount>> {
     // Unlike pipes, files in memory never make one process wait for the other.
     let create = || memfd_create(c"claim", MemFdCreateFlag::MFD_CLOEXEC).map(File::from);
     let input = create()?;
     let mut output = create()?;
     input.write_all_at(&serde_json::to_vec(request)?, 0)?;
 
-    let mut command = Command::new(PROGRAM);
-    command.args([VERB, PREPARE_CLAIM]);
+    let mut command = command(&[PREPARE_CLAIM.as_ref()]);
     command.stdin(input).stdout(output.try_clone()?);
-    match run_command(&mut command, PREPARE_CLAIM_DEADLINE) {
+    match run_long(command, PREPARE_CLAIM_DEADLINE).await {
         Ended::Successfully => {
             output.rewind()?;
             Ok(serde_json::from_reader(BufReader::new(output))?)
@@ -217,15 +264,37 @@ pub fn unmount(point: &Path) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_process_ends_by_itself_or_by_the_deadline() {
-        let ended = |script: &str, millis| {
-            let mut command = Command::new("sh");
-            run_command(command.args(["-c", script]), Duration::from_millis(millis))
-        };
-        assert_eq!(ended("exit 0", 10_000), Ended::Successfully);
+    fn start(script: &str, millis: u64) -> impl Future<Output = Ended> + use<> {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        run_long(command, Duration::from_millis(millis))
+    }
+
+    #[tokio::test]
+    async fn a_process_ends_by_itself_or_by_the_deadline() {
+        assert_eq!(start("exit 0", 10_000).await, Ended::Successfully);
         let error = Ended::WithError("no such server".to_owned());
-        assert_eq!(ended("echo no such server >&2; exit 1", 10_000), error);
-        assert_eq!(ended("exec sleep 60", 50), Ended::ByDeadline);
+        assert_eq!(
+            start("echo no such server >&2; exit 1", 10_000).await,
+            error
+        );
+        assert_eq!(start("exec sleep 60", 50).await, Ended::ByDeadline);
+    }
+
+    #[test]
+    fn waiting_holds_no_thread() {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder
+            .enable_time()
+            .max_blocking_threads(1)
+            .build()
+            .unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mark = directory.path().join("mark").display().to_string();
+
+        let first = start(&format!("until test -e {mark}; do sleep 0.1; done"), 20_000);
+        let second = start(&format!("touch {mark}"), 20_000);
+        let ended = runtime.block_on(futures::future::join(first, second));
+        assert_eq!(ended, (Ended::Successfully, Ended::Successfully));
     }
 }

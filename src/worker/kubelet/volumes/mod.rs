@@ -199,13 +199,8 @@ pub async fn prepare_remote_sub_paths(
             continue;
         };
 
-        let root = found.path.clone();
-        let path = draft.sub_path.clone();
-        let prepared =
-            coracle_containment::spawn_blocking(move || helper::prepare_sub_path(&root, &path))
-                .await;
-        prepared
-            .unwrap_or_else(|error| Err(error.to_string()))
+        helper::prepare_sub_path(&found.path, &draft.sub_path)
+            .await
             .map_err(|cause| VolumeError::SubPath {
                 volume: draft.volume.clone(),
                 cause,
