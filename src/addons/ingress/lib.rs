@@ -62,10 +62,12 @@ pub use port::ListenPort;
 pub use upstream::codec;
 
 use coracle_client::Client;
+use coracle_containment::{DedicatedThreads, Work};
 use coracle_network::catalog::Catalog;
 use coracle_node_health::path_checks::offer;
 use saved_failures::SavedFailures;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -82,6 +84,8 @@ pub struct Deps {
     pub other_classes: Option<Vec<String>>,
     /// Limit of connections. At the limit, idle connections and slow clients make room.
     pub connections_max: usize,
+    /// Serve the connections, so that no other work of the node holds them up.
+    pub threads: DedicatedThreads,
     /// Addresses whose `X-Forwarded-*` headers name the real client.
     pub trusted_proxies: Vec<ipnet::IpNet>,
     /// For large uploads that need a length, and for the lists of failing routes.
@@ -138,7 +142,7 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
     };
     let watching = async {
         ends.run_until_cancelled(catch_up::wait(&client)).await;
-        coracle_containment::Work::restarting_part("ingress controller", &ends, start).await;
+        Work::restarting_part("ingress controller", &ends, start).await;
     };
 
     let http = Arc::new(parts.http);
@@ -168,13 +172,22 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
     let log_path = parts.run_dir.join(access_log::FILE_NAME);
 
     // Before the first routes, clients wait in the backlog. They would get 404 and a self-signed certificate.
-    let serving = async {
-        stop.run_until_cancelled(has_routes.cancelled()).await;
-        tokio::join!(
-            listen::serve_when_free(&http, None, server.clone(), stop.clone()),
-            listen::serve_when_free(&https, Some(tls), server, stop.clone()),
-        );
-    };
+    let (ports, has_routes, ends) = (
+        [http.clone(), https.clone()],
+        has_routes.clone(),
+        stop.clone(),
+    );
+    let serving = parts.threads.run(async move {
+        let [http, https] = ports;
+        ends.run_until_cancelled(has_routes.cancelled()).await;
+        let listening = pin!(async {
+            tokio::join!(
+                listen::serve_when_free(&http, None, server.clone(), ends.clone()),
+                listen::serve_when_free(&https, Some(tls), server.clone(), ends.clone()),
+            );
+        });
+        Work::part("ingress", &ends, listening).await;
+    });
     tokio::join!(
         watching,
         stop.run_until_cancelled(Box::pin(class)),

@@ -17,7 +17,7 @@ pub struct ListenPort {
     gateways: Vec<IpAddr>,
     endpoints: watch::Sender<Vec<SocketAddr>>,
     /// Until the ingress takes it.
-    listener: Mutex<Option<TcpListener>>,
+    listener: Mutex<Option<std::net::TcpListener>>,
     error: Mutex<Option<String>>,
 }
 
@@ -44,8 +44,8 @@ impl ListenPort {
         self.address.port()
     }
 
-    fn bind(&self) -> io::Result<TcpListener> {
-        let bound = listen(self.address);
+    fn bind(&self) -> io::Result<std::net::TcpListener> {
+        let bound = coracle_connections::listen(self.address);
         *self.error.lock() = bound.as_ref().err().map(ToString::to_string);
         bound
     }
@@ -88,8 +88,11 @@ impl ListenPort {
     async fn listener(&self) -> TcpListener {
         let mut bound = self.listener.lock().take();
         loop {
-            if let Some(listener) = bound {
-                return listener;
+            // Only now does it belong to a runtime: the one that serves it.
+            match bound.map(TcpListener::from_std) {
+                Some(Ok(listener)) => return listener,
+                Some(Err(error)) => *self.error.lock() = Some(error.to_string()),
+                None => {}
             }
             tokio::time::sleep(RETRY_DELAY).await;
             bound = self.bind().ok();

@@ -4,6 +4,7 @@ use crate::{Node, NodeConfig};
 use coracle_api::bootstrap::{DNS_PORT, dns_address};
 use coracle_client::back_off::BackOff;
 use coracle_client::{Client, ClientError};
+use coracle_containment::{DedicatedThreads, Work};
 use coracle_dns_rules::{HostTable, NAME, NAMESPACE, Rules};
 use coracle_kubelet::Kubelet;
 use coracle_network::catalog::Catalog;
@@ -13,6 +14,7 @@ use coracle_network::{Network, PodCidr};
 use coracle_object::json_fields::text;
 use serde_json::Value;
 use std::net::{IpAddr, SocketAddrV4};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -24,7 +26,7 @@ impl Node {
     pub(crate) async fn start_dns(
         &mut self,
         config: &NodeConfig,
-        network: &Network,
+        network: &Arc<Network>,
         catalog: Catalog,
         services: PodCidr,
         other_nodes: watch::Receiver<Vec<RemoteNode>>,
@@ -41,9 +43,16 @@ impl Node {
             cache_bytes,
             lan: lan.clone(),
         };
-        let answering = dns::open(network, catalog, config, self.stop.child_token()).await?;
+        // Neither the node's other work nor a flood at the ingress holds this thread up.
+        let thread = DedicatedThreads::start("dns", 1)?;
+        let (host, stop) = (network.clone(), self.stop.child_token());
+        let opening = async move { dns::open(&host, catalog, config, stop).await.map(Box::pin) };
+        let answering = thread.run(opening).await?;
         network.set_dns_service(service);
-        self.run("dns", answering);
+
+        let stop = self.stop.clone();
+        let part = async move { Work::part("dns", &stop, answering).await };
+        self.run_unpaused("dns", async move { thread.run(part).await });
         Ok(lan)
     }
 

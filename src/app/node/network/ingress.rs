@@ -3,6 +3,7 @@
 use crate::{Node, NodeConfig};
 use anyhow::Context;
 use coracle_client::Client;
+use coracle_containment::DedicatedThreads;
 use coracle_ingress::service::{self, AddressChoice, Departure};
 use coracle_ingress::{Deps, ListenPort};
 use coracle_network::Network;
@@ -78,6 +79,8 @@ impl Node {
             data_dir: config.data_dir.clone(),
             run_dir: config.run_dir.clone(),
             connections_max: config.profile.ingress_connections_max,
+            threads: DedicatedThreads::start("ingress", config.profile.threads.workers)
+                .context("cannot start the ingress's threads")?,
         };
 
         self.ingress_departure = Some(departure);
