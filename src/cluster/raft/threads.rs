@@ -4,14 +4,26 @@
 //! So openraft and the tasks that each write or heartbeat wakes share the transport's thread. They must never block it:
 //! whatever may wait for the disk goes to the blocking pool or to [`Threads::on_workers`].
 
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+
+/// Far above the delay on an overloaded board, and short enough for operators to keep Leases of 15 s.
+const WORKERS_DELAY_MAX: Duration = Duration::from_secs(6);
+
+/// An empty task that was sent to the workers, and when.
+type Probe = (Instant, JoinHandle<()>);
 
 #[derive(Debug, Clone)]
 pub struct Threads {
     transport: Option<Handle>,
     /// The runtime that opened the member.
     workers: Handle,
+    probe: Arc<Mutex<Option<Probe>>>,
 }
 
 impl Threads {
@@ -19,6 +31,7 @@ impl Threads {
         Threads {
             transport,
             workers: Handle::current(),
+            probe: Arc::default(),
         }
     }
 
@@ -37,8 +50,19 @@ impl Threads {
         AbortOnDropHandle::new(self.workers.spawn(work)).await.ok()
     }
 
-    /// Waits for a free worker. A leader whose workers hang serves nobody, and must fall silent to be replaced.
-    pub async fn await_workers(&self) -> Option<()> {
-        self.on_workers(std::future::ready(())).await
+    /// Whether the workers have not run a task for long. A leader then serves nobody, and must fall silent to be replaced.
+    /// Busy workers are no reason: a successor would get the same load.
+    pub fn are_workers_stuck(&self) -> bool {
+        if self.transport.is_none() {
+            return false;
+        }
+        let mut probe = self.probe.lock();
+        if let Some((sent, task)) = &*probe
+            && !task.is_finished()
+        {
+            return sent.elapsed() >= WORKERS_DELAY_MAX;
+        }
+        *probe = Some((Instant::now(), self.workers.spawn(std::future::ready(()))));
+        false
     }
 }

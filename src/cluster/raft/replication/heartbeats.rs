@@ -93,7 +93,11 @@ async fn beat(core: &Core) -> Option<()> {
             .as_ref()
             .filter(|_| rounds > FULL_ROUNDS && rounds % FULL_ROUNDS != 0)
         else {
-            core.peers.threads.await_workers().await?;
+            if core.peers.threads.are_workers_stuck() {
+                // The next rounds must not bypass this check.
+                idle = None;
+                continue;
+            }
             core.raft.trigger().heartbeat().await.ok()?;
             // Waits for openraft, so that a leader in which it hangs falls silent.
             if idle.is_some() {

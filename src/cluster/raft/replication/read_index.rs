@@ -183,11 +183,10 @@ async fn confirm(core: &Core) -> Option<u64> {
     if is_quorum(&moment.configs, &yes) || core.lease.holds(&moment) {
         return Some(committed.index);
     }
-    // The round would keep the followers from electing a leader with a working disk.
-    if core.peers.disk_stall.is_stuck() {
+    // The round would keep the followers from electing a leader that works.
+    if core.peers.disk_stall.is_stuck() || core.peers.threads.are_workers_stuck() {
         return None;
     }
-    core.peers.threads.await_workers().await?;
 
     let (mut promised, asked) = (yes.clone(), Instant::now());
     let voters: BTreeSet<_> = moment.configs.iter().flatten().copied().collect();

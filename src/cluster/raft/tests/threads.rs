@@ -6,7 +6,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio_util::context::TokioContext;
 
 #[test]
-fn a_leader_whose_workers_hang_is_replaced() {
+fn a_leader_is_replaced_if_its_workers_hang_but_not_if_they_are_late() {
     let workers = Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -24,6 +24,11 @@ fn a_leader_whose_workers_hang_is_replaced() {
             cluster.join(number).await;
         }
         cluster.voters(3).await;
+
+        // Several times the silence after which followers begin an election.
+        let busy = workers.spawn(async { std::thread::sleep(Duration::from_secs(3)) });
+        busy.await.unwrap();
+        assert_eq!(cluster[12].core.leader(), Some(11));
 
         let (release, released) = std::sync::mpsc::channel::<()>();
         workers.spawn(async move { released.recv() });
