@@ -15,14 +15,20 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// The new content survives a power cut once this has returned.
 pub fn replace_durably(path: &Path, content: &[u8]) -> io::Result<()> {
-    write_and_rename(path, content, 0o666, File::sync_all)?;
-    sync_parent(path)
+    replace_and_sync(path, content, 0o666)
 }
 
 /// Like [`replace_durably`], for a file that only its owner may read.
 pub fn replace_private(path: &Path, content: &[u8]) -> io::Result<()> {
-    write_and_rename(path, content, 0o600, File::sync_all)?;
-    sync_parent(path)
+    replace_and_sync(path, content, 0o600)
+}
+
+/// A busy card takes seconds for this, in which the caller's worker must go on with other tasks.
+fn replace_and_sync(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    coracle_containment::block_in_place(|| {
+        write_and_rename(path, content, mode, File::sync_all)?;
+        sync_parent(path)
+    })
 }
 
 fn write_and_rename(
