@@ -50,6 +50,7 @@ impl Applier {
             changes: tokio::sync::watch::Sender::new(head.revision),
             is_closed: false.into(),
             usage: super::usage::Usage::default(),
+            summaries: super::summaries::Summaries::default(),
         });
         let applier = Applier {
             shared,
@@ -196,18 +197,18 @@ impl Applier {
             if batch.rows.is_empty() {
                 break;
             }
-            engine.write(batch)?;
+            self.shared.write(batch)?;
         }
         let mut batch = Batch::default();
         for object in objects {
             let (key, row) = object?;
             batch.put(rows::object_key(&key), row.encode());
             if batch.rows.len() >= REPLACE_ROWS {
-                engine.write(std::mem::take(&mut batch))?;
+                self.shared.write(std::mem::take(&mut batch))?;
             }
         }
         batch.put(rows::HEAD.to_vec(), encode_head(revision, tag)?);
-        engine.write(batch)?;
+        self.shared.write(batch)?;
         self.shared.window().reset(revision);
         self.announce(revision);
         Ok(())
@@ -251,7 +252,7 @@ impl Applier {
         let mut batch = changes.batch()?.unwrap_or_default();
         batch.rows.extend(more.rows);
         if !batch.rows.is_empty() {
-            self.shared.engine.write(batch)?;
+            self.shared.write(batch)?;
             self.shared.dirty().remove_written(&changes);
         }
         Ok(())
@@ -348,6 +349,7 @@ fn changes(
                 before: before.as_ref().map(|row| row.json.clone()),
             },
             before,
+            applied_at: tokio::time::Instant::now(),
         });
         touched.insert(key.clone(), after);
     }

@@ -4,12 +4,11 @@
 //! XChaCha20-Poly1305. It can only be decrypted in the context it was encrypted for. Plain `postcard` values that start
 //! with a number never start with `MARK`, which is a number in a needlessly long encoding.
 
+use super::cipher::{self, KEY_BYTES};
 use super::disk::{Disk, Reader};
 use super::engine::EngineError;
 use super::key_encryption_key::KeyEncryptionKey;
 use bytes::Bytes;
-use chacha20poly1305::aead::{Aead, KeyInit, Payload};
-use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use coracle_node_health::storage::report_repair;
 use data_encoding::HEXLOWER;
 use parking_lot::RwLock;
@@ -27,9 +26,8 @@ pub const COPY: &str = ".secrets.keys.copy";
 /// Zero as a two-byte varint, and the format's version.
 const MARK: [u8; 3] = [0x80, 0x00, 1];
 const ID_BYTES: usize = 4;
-pub const NONCE_BYTES: usize = 24;
+pub const NONCE_BYTES: usize = cipher::NONCE_BYTES;
 const HEAD_BYTES: usize = MARK.len() + ID_BYTES + NONCE_BYTES;
-const KEY_BYTES: usize = 32;
 /// Limit of old keys still in use; each is removed as soon as nothing needs it.
 const KEYS_MAX: usize = 16;
 /// Largest valid file.
@@ -200,18 +198,9 @@ impl EncryptionKeys {
     pub fn encrypt(&self, place: &[u8], value: &[u8]) -> Result<Vec<u8>, EngineError> {
         let (id, key) = self.current()?;
         let nonce: [u8; NONCE_BYTES] = random()?;
-        let payload = Payload {
-            msg: value,
-            aad: place,
-        };
-        let sealed = XChaCha20Poly1305::new(&key.into())
-            .encrypt(XNonce::from_slice(&nonce), payload)
-            .map_err(|_| EngineError("a value is too long to be encrypted".to_owned()))?;
-        let mut out = Vec::with_capacity(HEAD_BYTES + sealed.len());
-        out.extend_from_slice(&MARK);
-        out.extend_from_slice(&id.to_le_bytes());
-        out.extend_from_slice(&nonce);
-        out.extend_from_slice(&sealed);
+        let mut out = [&MARK[..], &id.to_le_bytes(), &nonce].concat();
+        cipher::seal(&key, &nonce, place, value, &mut out)
+            .ok_or_else(|| EngineError("a value is too long to be encrypted".to_owned()))?;
         Ok(out)
     }
 
@@ -231,14 +220,8 @@ impl EncryptionKeys {
         };
         let (head, sealed) = value.split_at_checked(HEAD_BYTES).ok_or_else(wrong)?;
         let nonce = head.last_chunk::<NONCE_BYTES>().ok_or_else(wrong)?;
-        let payload = Payload {
-            msg: sealed,
-            aad: place,
-        };
-        XChaCha20Poly1305::new(&key.into())
-            .decrypt(XNonce::from_slice(nonce), payload)
-            .map(Bytes::from)
-            .map_err(|_| wrong())
+        let text = cipher::open(&key, nonce, place, sealed);
+        text.map(Bytes::from).ok_or_else(wrong)
     }
 
     /// Creates a new key for new values; returns its ID. The key is durable before it is used.

@@ -6,9 +6,18 @@ use super::{Change, Revision, StoreError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Bytes counted per change in addition to its key and values.
 const CHANGE_BYTES: usize = 128;
+
+/// A change that a watch has not read stays this long, even beyond the history's limits.
+const UNREAD_AGE_MAX: Duration = Duration::from_secs(30);
+/// With such changes, the history grows to this multiple of its limits at most.
+const UNREAD_GROWTH_MAX: usize = 8;
+/// It may always hold this much: a few changes of the largest object.
+const UNREAD_BYTES_MIN: usize = 12 << 20;
 
 /// A change with the data to undo it.
 #[derive(Debug, Clone)]
@@ -16,6 +25,7 @@ pub struct HistoryEntry {
     pub change: Change,
     /// Shares its JSON with `change.before`.
     pub before: Option<Row>,
+    pub applied_at: Instant,
 }
 
 /// All changes with `floor < revision <= revision()`, in order.
@@ -77,13 +87,37 @@ impl History {
             }
         }
         self.revision = revision;
-        while self.changes.len() > self.entries_max || self.bytes > self.bytes_max {
-            let Some(oldest) = self.changes.front().map(|p| p.change.revision) else {
-                break;
-            };
+        self.trim();
+        changed
+    }
+
+    /// Drops the oldest changes beyond the limits, unless a watch is about to read them.
+    pub fn trim(&mut self) {
+        while (self.changes.len() > self.entries_max || self.bytes > self.bytes_max)
+            && let Some(oldest) = self.changes.front().map(|past| past.change.revision)
+            && oldest <= self.revision
+            && !self.is_awaited(oldest)
+        {
             self.drop_until(oldest);
         }
-        changed
+    }
+
+    fn is_awaited(&self, oldest: Revision) -> bool {
+        let bytes_max = self.bytes_max.saturating_mul(UNREAD_GROWTH_MAX);
+        let has_room = self.changes.len() <= self.entries_max.saturating_mul(UNREAD_GROWTH_MAX)
+            && self.bytes <= bytes_max.max(UNREAD_BYTES_MIN);
+        let transaction = self
+            .changes
+            .iter()
+            .take_while(|past| past.change.revision == oldest);
+        has_room
+            && transaction.zip(self.first..).any(|(past, position)| {
+                past.applied_at.elapsed() < UNREAD_AGE_MAX
+                    && self
+                        .subscriptions
+                        .of(&past.change)
+                        .any(|subscription| subscription.has_unread(position))
+            })
     }
 
     /// The changes that are not visible yet, newest first.

@@ -1,10 +1,9 @@
 //! The key-encryption key: kept outside this node's disk, for example on a USB stick. It encrypts the file with the
 //! keys of Secrets, so that the disk alone reveals none.
 
+use super::cipher;
 use super::encryption_keys::{NONCE_BYTES, random};
 use super::engine::EngineError;
-use chacha20poly1305::aead::{Aead, KeyInit};
-use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::io::Read;
@@ -88,21 +87,19 @@ impl KeyEncryptionKey {
         self.0.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Encrypts `text`; returns the nonce and the ciphertext. A nonce and what the cipher makes of `text`.
+    /// Encrypts `text`; returns the nonce and the ciphertext.
     pub fn encrypt(&self, text: &[u8]) -> Result<Vec<u8>, EngineError> {
         let nonce: [u8; NONCE_BYTES] = random()?;
-        let locked = XChaCha20Poly1305::new(&self.0.into())
-            .encrypt(XNonce::from_slice(&nonce), text)
-            .map_err(|_| EngineError("the keys are too long to be encrypted".to_owned()))?;
-        Ok([&nonce[..], &locked].concat())
+        let mut locked = nonce.to_vec();
+        cipher::seal(&self.0, &nonce, &[], text, &mut locked)
+            .ok_or_else(|| EngineError("the keys are too long to be encrypted".to_owned()))?;
+        Ok(locked)
     }
 
     /// Decrypts; `None`: it was encrypted with another key, or is damaged.
     pub fn decrypt(&self, locked: &[u8]) -> Option<Vec<u8>> {
-        let (nonce, locked) = locked.split_at_checked(NONCE_BYTES)?;
-        XChaCha20Poly1305::new(&self.0.into())
-            .decrypt(XNonce::from_slice(nonce), locked)
-            .ok()
+        let (nonce, locked) = locked.split_first_chunk()?;
+        cipher::open(&self.0, nonce, &[], locked)
     }
 }
 

@@ -10,11 +10,12 @@
 //! - Memory is bounded by the profile (engine cache, history).
 //!
 //! The store does not flush by itself: its owner can replay transactions, and calls [`Applier::flush`] before it
-//! discards them. It knows nothing of raft, HTTP, JSON or object kinds, except for the key prefix of Secrets
-//! (`encrypted_engine`): an object is bytes with an offset for its revision.
+//! discards them. It knows nothing of raft or HTTP. Except for `encrypted_engine`, `summaries` and watches by a
+//! field, an object is bytes with an offset for its revision.
 
 mod apply;
 mod cache_estimate;
+mod cipher;
 pub mod digest_engine;
 pub mod disk;
 pub mod encrypted_engine;
@@ -35,10 +36,15 @@ mod sled_handle;
 mod small_disk;
 mod std_disk;
 mod subscriptions;
+mod summaries;
 mod usage;
 mod watch;
 mod write_buffer;
 
+#[cfg(test)]
+mod history_tests;
+#[cfg(test)]
+mod summaries_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -55,7 +61,7 @@ pub use sled_engine::SledEngine;
 pub use small_disk::SmallDisk;
 pub use std_disk::{StdDisk, is_out_of_inodes};
 pub use subscriptions::FieldValue;
-pub use usage::Weigh;
+pub use usage::{CollectionUsage, Weigh};
 pub use watch::Watch;
 
 use bytes::Bytes;
@@ -212,6 +218,7 @@ struct StoreState {
     changes: tokio::sync::watch::Sender<Revision>,
     is_closed: AtomicBool,
     usage: usage::Usage,
+    summaries: summaries::Summaries,
 }
 
 impl StoreState {
@@ -224,6 +231,14 @@ impl StoreState {
 impl StoreState {
     fn dirty(&self) -> MutexGuard<'_, WriteBuffer> {
         self.write_buffer.lock()
+    }
+
+    /// Every write of objects to the engine passes here.
+    fn write(&self, batch: engine::Batch) -> Result<(), EngineError> {
+        let updates = self.summaries.prepare(&batch);
+        self.engine.write(batch)?;
+        self.summaries.apply(updates);
+        Ok(())
     }
 
     fn row(&self, key: &Key) -> Result<Option<Row>, EngineError> {
@@ -253,7 +268,7 @@ impl Store {
 
     /// A page of the objects whose keys have a prefix, sorted by key.
     pub fn list(&self, options: &ListOptions) -> Result<Page, StoreError> {
-        list::list(&self.shared, options)
+        list::list(&self.shared, options, list::Detail::Object)
     }
 
     /// All objects whose keys have a prefix, sorted by key. Only `chunk_rows` of them are in memory at a time.

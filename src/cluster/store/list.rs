@@ -1,5 +1,6 @@
 //! Lists at one revision without blocking writes: reads the engine's current rows and undoes later changes.
 
+use super::engine::Rows;
 use super::rows::{self, Row};
 use super::{Key, ListOptions, Page, Revision, StoreError, StoreState, Stored};
 use std::collections::BTreeSet;
@@ -14,35 +15,63 @@ const REMAINING_MAX: usize = 4096;
 /// A page with a limit ends with the object that exceeds this, because 500 objects may not fit into memory.
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
 
-pub(super) fn list(shared: &StoreState, options: &ListOptions) -> Result<Page, StoreError> {
+/// How much of each object a list must have.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Detail {
+    Object,
+    Summary,
+}
+
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    shared: &'a StoreState,
+    detail: Detail,
+}
+
+impl<'a> Source<'a> {
+    fn range(self, from: &[u8], to: &[u8]) -> Rows<'a> {
+        let engine = &*self.shared.engine;
+        match self.detail {
+            Detail::Object => engine.range(from, to),
+            Detail::Summary => self.shared.summaries.range(engine, from, to),
+        }
+    }
+}
+
+pub(super) fn list(
+    shared: &StoreState,
+    options: &ListOptions,
+    detail: Detail,
+) -> Result<Page, StoreError> {
+    let source = Source { shared, detail };
     if let Some(at) = options.at {
-        return page(shared, options, at);
+        return page(source, options, at);
     }
     for _ in 0..ATTEMPTS_MAX {
         let now = shared.window().revision();
-        match page(shared, options, now) {
+        match page(source, options, now) {
             Err(StoreError::Compacted { .. }) => {}
             done => return done,
         }
     }
     let _still = shared.applying.lock();
     let now = shared.window().revision();
-    page(shared, options, now)
+    page(source, options, now)
 }
 
-fn page(shared: &StoreState, options: &ListOptions, at: Revision) -> Result<Page, StoreError> {
+fn page(source: Source<'_>, options: &ListOptions, at: Revision) -> Result<Page, StoreError> {
     let limit = options.limit.filter(|limit| *limit > 0);
     let wanted = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
     let after = options.after.as_ref().map(|key| key.0.as_str());
     let bytes_max = limit.map_or(usize::MAX, |_| PAGE_BYTES_MAX);
-    let (mut rows, is_cut) = rows_within(shared, at, &options.prefix, after, wanted, bytes_max)?;
+    let (mut rows, is_cut) = rows_within(source, at, &options.prefix, after, wanted, bytes_max)?;
     let more = is_cut || limit.is_some_and(|limit| rows.len() > limit);
     if let Some(limit) = limit {
         rows.truncate(limit);
     }
     let remaining = match rows.last() {
         Some(_) if more && !options.counts_remaining => None,
-        Some((last, _)) if more => remaining(shared, &options.prefix, last, at)?,
+        Some((last, _)) if more => remaining(source.shared, &options.prefix, last, at)?,
         _ => Some(0),
     };
     let items = rows
@@ -73,7 +102,8 @@ fn remaining(
     from.push(0);
     let to = rows::objects_end(prefix);
     let mut keys = BTreeSet::new();
-    for row in shared.engine.range(&from, &to).take(REMAINING_MAX + 1) {
+    let summaries = shared.summaries.range(&*shared.engine, &from, &to);
+    for row in summaries.take(REMAINING_MAX + 1) {
         keys.insert(rows::key_of_object(row?.0)?.0);
     }
     if keys.len() > REMAINING_MAX {
@@ -120,18 +150,23 @@ pub(super) fn rows_at(
     after: Option<&str>,
     wanted: usize,
 ) -> Result<Vec<(String, Row)>, StoreError> {
-    Ok(rows_within(shared, at, prefix, after, wanted, usize::MAX)?.0)
+    let source = Source {
+        shared,
+        detail: Detail::Object,
+    };
+    Ok(rows_within(source, at, prefix, after, wanted, usize::MAX)?.0)
 }
 
 /// The same, but stops after reading `bytes_max` from the engine. Also returns whether it did.
 fn rows_within(
-    shared: &StoreState,
+    source: Source<'_>,
     at: Revision,
     prefix: &str,
     after: Option<&str>,
     wanted: usize,
     bytes_max: usize,
 ) -> Result<(Vec<(String, Row)>, bool), StoreError> {
+    let shared = source.shared;
     shared.window().check(at)?;
     if wanted == 0 {
         return Ok((Vec::new(), false));
@@ -153,7 +188,7 @@ fn rows_within(
         let dirty = dirty_after(shared, prefix, lower.as_deref());
         let count = CHUNK_ROWS.min(wanted - out.len());
         let mut chunk = Vec::new();
-        for row in shared.engine.range(&from, &to).take(count) {
+        for row in source.range(&from, &to).take(count) {
             let (key, value) = row?;
             bytes += value.len();
             chunk.push((rows::key_of_object(key)?.0, Row::decode(value)?));

@@ -48,7 +48,19 @@ impl Row {
 
     /// Decodes only the header; the JSON is a slice of `bytes`.
     pub fn decode(mut bytes: Bytes) -> Result<Row, EngineError> {
-        let (header, rest) = postcard::take_from_bytes::<(u64, u64, u64)>(&bytes)
+        let (revision, created, json) = Row::split(&bytes)?;
+        let start = bytes.len() - json.len();
+        bytes.advance(start);
+        Ok(Row {
+            revision,
+            created,
+            json: bytes,
+        })
+    }
+
+    /// The fields of an encoded row, in their order.
+    pub(super) fn split(bytes: &[u8]) -> Result<(Revision, Revision, &[u8]), EngineError> {
+        let (header, rest) = postcard::take_from_bytes::<(u64, u64, u64)>(bytes)
             .map_err(|e| EngineError(format!("an object's envelope is damaged: {e}")))?;
         let (revision, created, length) = header;
         if rest.len() as u64 != length {
@@ -57,13 +69,7 @@ impl Row {
                 rest.len()
             )));
         }
-        let start = bytes.len() - rest.len();
-        bytes.advance(start);
-        Ok(Row {
-            revision: Revision(revision),
-            created: Revision(created),
-            json: bytes,
-        })
+        Ok((Revision(revision), Revision(created), rest))
     }
 }
 

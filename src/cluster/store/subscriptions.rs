@@ -25,6 +25,8 @@ pub struct Subscription {
     changes: Mutex<VecDeque<u64>>,
     /// No change of the objects at or after this position was dropped.
     dropped_until: AtomicU64,
+    /// The position of the next change that each watch will read.
+    cursors: Mutex<Vec<Weak<AtomicU64>>>,
     wake: watch::Sender<()>,
 }
 
@@ -41,6 +43,24 @@ impl Subscription {
 
     pub fn has_lost_changes_from(&self, position: u64) -> bool {
         position < self.dropped_until.load(Ordering::Relaxed)
+    }
+
+    pub fn add_cursor(&self, position: u64) -> Arc<AtomicU64> {
+        let cursor = Arc::new(AtomicU64::new(position));
+        let mut cursors = self.cursors.lock();
+        cursors.retain(|other| other.strong_count() > 0);
+        cursors.push(Arc::downgrade(&cursor));
+        cursor
+    }
+
+    /// Whether a watch that can go on has not read the change at `position`.
+    pub fn has_unread(&self, position: u64) -> bool {
+        let cursors = self.cursors.lock();
+        let mut positions = cursors
+            .iter()
+            .filter_map(Weak::upgrade)
+            .map(|cursor| cursor.load(Ordering::Relaxed));
+        positions.any(|next| next <= position && !self.has_lost_changes_from(next))
     }
 
     pub fn receiver(&self) -> watch::Receiver<()> {
@@ -107,6 +127,7 @@ impl Subscriptions {
             start: history.end,
             changes: Mutex::default(),
             dropped_until: history.start.into(),
+            cursors: Mutex::default(),
             wake: watch::Sender::new(()),
         });
         by_name.insert(name.to_owned(), Arc::downgrade(&new));

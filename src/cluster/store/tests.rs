@@ -166,7 +166,8 @@ proptest! {
 fn a_watch_that_falls_behind_is_told() {
     let (applier, _) = Applier::open(Arc::new(Memory::default()), 2, 1 << 20).unwrap();
     let mut watch = applier.store().watch("", Revision(0)).unwrap();
-    for n in 0..5 {
+    // One more than eight times the limit.
+    for n in 0..17 {
         let body = Body {
             json: Bytes::new(),
             revision_at: 0,
@@ -183,7 +184,7 @@ fn a_watch_that_falls_behind_is_told() {
         matches!(
             told,
             Err(StoreError::Compacted {
-                oldest: Revision(3),
+                oldest: Revision(15),
                 ..
             })
         ),
@@ -231,7 +232,7 @@ fn changes_of_other_resources_neither_wake_a_watch_nor_end_it() {
         (None, Revision(11))
     );
     create("pods/a/missed".into());
-    (10..15).for_each(|n| create(format!("secrets/a/{n}")));
+    (10..30).for_each(|n| create(format!("secrets/a/{n}")));
     assert!(matches!(watch.poll(), Err(StoreError::Compacted { .. })));
 }
 

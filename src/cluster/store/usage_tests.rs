@@ -3,7 +3,7 @@
 use super::tests::Memory;
 use super::*;
 
-fn put(applier: &Applier, key: &str, bytes: Option<usize>) {
+pub fn put(applier: &Applier, key: &str, bytes: Option<usize>) {
     let (store, key) = (applier.store(), Key(key.into()));
     let current = store.get(&key).unwrap();
     let expect = current.map_or(Expect::Absent, |stored| Expect::Revision(stored.revision));
@@ -20,7 +20,7 @@ fn put(applier: &Applier, key: &str, bytes: Option<usize>) {
     applier.apply([&Txn { ops: vec![op] }], &[]).unwrap();
 }
 
-fn open() -> Applier {
+pub fn open() -> Applier {
     Applier::open(Arc::new(Memory::default()), 100, 1 << 20)
         .unwrap()
         .0
@@ -42,6 +42,14 @@ fn the_total_follows_every_change() {
     put(&applier, "a", None);
     put(&applier, "d", Some(5));
     assert_eq!(total(), 105);
+    put(&applier, "r/n/1", Some(7));
+    put(&applier, "r/n/2", Some(200));
+    let largest = applier.store().largest_collections(weigh, 1).unwrap();
+    let expected = CollectionUsage {
+        weight: 207,
+        objects: 2,
+    };
+    assert_eq!(largest, [("r/n".to_owned(), expected)]);
     applier
         .replace(std::iter::empty(), Revision(99), &[])
         .unwrap();

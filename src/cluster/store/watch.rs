@@ -4,7 +4,7 @@ use super::history::History;
 use super::subscriptions::{FieldValue, Subscription};
 use super::{Change, Revision, StoreError, StoreState};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
 /// A running watch. It ends with `Compacted` when the history drops a change of its objects that it has not seen.
@@ -14,8 +14,8 @@ pub struct Watch {
     subscription: Arc<Subscription>,
     changes: watch::Receiver<()>,
     prefix: String,
-    /// Sequence number of the next change to check.
-    cursor: u64,
+    /// Sequence number of the next change to check. It changes under the history's lock.
+    cursor: Arc<AtomicU64>,
     progress: Revision,
 }
 
@@ -31,9 +31,9 @@ impl Watch {
         Ok(Watch {
             shared: Arc::clone(shared),
             changes: subscription.receiver(),
+            cursor: subscription.add_cursor(cursor),
             subscription,
             prefix: prefix.to_owned(),
-            cursor,
             progress: from,
         })
     }
@@ -63,19 +63,22 @@ impl Watch {
     /// published, so such changes count too.
     pub fn is_unchanged(&self) -> bool {
         let window = self.shared.window();
-        window.skip_others(&self.subscription, self.cursor) == Some(window.end())
+        window.skip_others(&self.subscription, self.cursor()) == Some(window.end())
     }
 
     /// The next change if there is one; never waits.
     pub fn poll(&mut self) -> Result<Option<Change>, StoreError> {
-        let window = self.shared.window();
-        let Some(cursor) = window.skip_others(&self.subscription, self.cursor) else {
+        let mut window = self.shared.window();
+        // Releases what only this watch has kept.
+        window.trim();
+        let Some(mut cursor) = window.skip_others(&self.subscription, self.cursor()) else {
             return Err(self.compacted(&window));
         };
-        self.cursor = cursor;
+        self.cursor.store(cursor, Ordering::Relaxed);
         let mut changes = window.since(cursor).peekable();
         while let Some(change) = changes.next() {
-            self.cursor += 1;
+            cursor += 1;
+            self.cursor.store(cursor, Ordering::Relaxed);
             if change.key.0.starts_with(&self.prefix) {
                 let rest = changes.peek().map(|next| next.revision);
                 // A transaction may have several changes; its revision is complete after the last one.
@@ -91,6 +94,10 @@ impl Watch {
         }
         self.progress = self.progress.max(window.revision());
         Ok(None)
+    }
+
+    fn cursor(&self) -> u64 {
+        self.cursor.load(Ordering::Relaxed)
     }
 
     fn compacted(&self, window: &History) -> StoreError {
