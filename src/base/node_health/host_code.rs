@@ -18,6 +18,11 @@ crate::codes! {
     /// - Fix: Run `coracle alerts set` again.
     /// - Section: Alerts and release channels
     AlertsMisconfigured,
+    /// One client's requests have kept a server busy for a minute.
+    /// - Severity: watch
+    /// - Fix: Make that client watch instead of polling, or stop it.
+    /// - Section: Cluster
+    ApiClientLoad,
     /// A server with `--api-address` accepts no connections to its API.
     /// - Severity: act; watch if the port was never reached and is closed on all servers
     /// - Fix: Open TCP 6443 in its firewall, also for the other servers.
@@ -79,6 +84,11 @@ crate::codes! {
     /// - Fix: Run `sudo coracle doctor` on the node.
     /// - Section: Network
     ForwardPolicy,
+    /// The servers have elected a leader more than eight times within two minutes.
+    /// - Severity: watch
+    /// - Fix: Check the servers' links, power and load.
+    /// - Section: Cluster
+    FrequentElections,
     /// Requests to the heartbeat URL fail.
     /// - Severity: watch
     /// - Fix: Check the network and the URL.

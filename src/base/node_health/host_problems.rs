@@ -4,7 +4,7 @@ use crate::HostCode;
 use crate::registry::REGISTRY;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -31,6 +31,16 @@ pub fn set_for(code: HostCode, subject: &str, problem: Option<HostProblem>) {
         Some(problem) => insert(&key, problem),
         None => drop(REGISTRY.problems.lock().remove(&key)),
     }
+}
+
+/// Sets a problem that ends after `time`, unless it is set again.
+pub fn set_for_a_while(code: HostCode, subject: &str, problem: HostProblem, time: Duration) {
+    let key = key(code, subject);
+    REGISTRY
+        .expiries
+        .lock()
+        .insert(key.clone(), Instant::now() + time);
+    insert(&key, problem);
 }
 
 /// The code in a key of a [`Report`].
@@ -85,7 +95,29 @@ pub fn represents_cluster() -> bool {
 
 /// All problems, with the duties that are overdue now.
 pub fn report() -> Report {
-    let mut report = REGISTRY.duties.lock().overdue(Instant::now());
+    let now = Instant::now();
+    for (key, _) in REGISTRY
+        .expiries
+        .lock()
+        .extract_if(.., |_, end| *end <= now)
+    {
+        REGISTRY.problems.lock().remove(&key);
+    }
+
+    let mut report = REGISTRY.duties.lock().overdue(now);
     report.extend(REGISTRY.problems.lock().clone());
     report
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_for_a_while_ends_by_itself() {
+        for (time, is_shown) in [(Duration::from_hours(1), true), (Duration::ZERO, false)] {
+            set_for_a_while(HostCode::ApiClientLoad, "a", HostProblem::default(), time);
+            assert_eq!(report().contains_key("ApiClientLoad/a"), is_shown);
+        }
+    }
 }

@@ -5,6 +5,7 @@ use crate::host_problems::Report;
 use crate::path_checks::Check;
 use crate::storage::{Fault, Notice};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::{LazyLock, Weak};
 use std::time::Instant;
 use tokio::sync::watch;
@@ -15,6 +16,8 @@ pub static REGISTRY: LazyLock<Registry> = LazyLock::new(Registry::default);
 #[derive(Default)]
 pub struct Registry {
     pub problems: Mutex<Report>,
+    /// The problems that end by themselves, and when.
+    pub expiries: Mutex<BTreeMap<String, Instant>>,
     pub duties: Mutex<Ledger>,
     pub checks: Mutex<Vec<Weak<dyn Check>>>,
     pub fault: watch::Sender<Option<Fault>>,

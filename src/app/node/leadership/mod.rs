@@ -1,5 +1,6 @@
 //! Runs tasks on the leader only: scheduler, controllers, expiry.
 
+mod elections;
 pub(crate) mod tasks;
 
 use coracle_containment::Work;

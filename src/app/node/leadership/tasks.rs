@@ -174,9 +174,12 @@ async fn follow_leadership(
     leads: watch::Sender<bool>,
     stop: CancellationToken,
 ) {
+    let mut elections = super::elections::Elections::default();
     loop {
+        let status = control.status();
+        elections.observe(status.term);
         // The new leader's tasks must first see all writes of the previous leader.
-        let now = control.status().leads && (*leads.borrow() || control.read_index().await.is_ok());
+        let now = status.leads && (*leads.borrow() || control.read_index().await.is_ok());
         leads.send_if_modified(|led| std::mem::replace(led, now) != now);
         tokio::select! {
             () = control.changed() => {}
