@@ -4,6 +4,7 @@
 //! The first FlowSchema that matches a request determines its priority level. That has a number of seats for running
 //! requests and queues for waiting ones. Requests from inside this process and long-lived ones need no seat.
 
+mod client_load;
 pub mod defaults;
 mod schemas;
 mod seats;
@@ -39,6 +40,7 @@ pub struct FlowControl {
     store: Store,
     current: Mutex<Option<Configuration>>,
     seats: Arc<Seats>,
+    pub loads: client_load::ClientLoads,
 }
 
 /// The compiled objects, and watches for changes since.
@@ -77,6 +79,7 @@ impl FlowControl {
             store,
             current: Mutex::new(None),
             seats: Arc::default(),
+            loads: client_load::ClientLoads::default(),
         }
     }
 

@@ -3,7 +3,7 @@
 use super::leader::{accepts_any_revision, without_body};
 use super::timeout;
 use crate::aggregation::AggregatedApi;
-use crate::authz::{authorize, rbac};
+use crate::authz::{authorize, node_limits, rbac};
 use crate::encoding::{etag, gzip, negotiate, pretty, yaml};
 use crate::monitoring::request_metrics;
 use crate::request::Target;
@@ -26,6 +26,13 @@ fn is_long_lived(target: &Target, attributes: &rbac::Attributes) -> bool {
     attributes.verb == "watch" || *target == Target::ObjectVersions || is_forwarded(target)
 }
 
+/// Leases, health checks and nodes never wait for heavy clients.
+fn shows_liveness(user: Option<&User>, path: &str) -> bool {
+    path.starts_with("/apis/coordination.k8s.io/") && path.contains("/leases/")
+        || matches!(path, "/healthz" | "/livez" | "/readyz")
+        || user.and_then(node_limits::node_of).is_some()
+}
+
 /// Whether a kubelet, a pod or the admin API answers the request.
 pub fn is_forwarded(target: &Target) -> bool {
     match target {
@@ -44,16 +51,22 @@ impl Api {
         let upgrade = watch_socket::take_upgrade(&mut request).await;
         let info = audit::RequestInfo::of(&request);
         let wants_gzip = gzip::is_wanted(&request);
-        let response = self
-            .respond_contained(user.as_ref(), request, Some(info))
-            .await;
-        if let Some(upgrade) = upgrade {
-            watch_socket::respond(upgrade, response)
-        } else if wants_gzip {
-            gzip::compress_if_large(response)
+        let is_exempt = shows_liveness(user.as_ref(), request.uri().path());
+        let loads = &self.inner.flow_control.loads;
+        let client = loads.of(user.as_ref().map_or("system:anonymous", |user| &user.name));
+
+        let responding = pin!(self.respond_contained(user.as_ref(), request, Some(info)));
+        let response = if is_exempt {
+            responding.await
         } else {
-            response
-        }
+            loads.run(&client, responding).await
+        };
+        let response = match upgrade {
+            Some(upgrade) => return watch_socket::respond(upgrade, response),
+            None if wants_gzip => gzip::compress_if_large(response),
+            None => response,
+        };
+        response.map(|body| client.meter_body(body))
     }
 
     /// `info`: the request's details for the audit log, `None` for requests that are not audited.
