@@ -161,8 +161,25 @@ fn write_metadata_row(
 const CHUNK_BYTES: usize = 48 * 1024;
 const CHUNK_CAPACITY: usize = 64 * 1024;
 
+/// The stored objects of a list. They may be read only while it is sent.
+pub struct Items {
+    /// Their length, as far as they were read already.
+    pub bytes: usize,
+    pub objects: Box<dyn Iterator<Item = ApiResult<Bytes>> + Send>,
+}
+
+impl FromIterator<Bytes> for Items {
+    fn from_iter<I: IntoIterator<Item = Bytes>>(objects: I) -> Items {
+        let objects = Vec::from_iter(objects);
+        Items {
+            bytes: objects.iter().map(Bytes::len).sum(),
+            objects: Box::new(objects.into_iter().map(Ok)),
+        }
+    }
+}
+
 /// A list of stored objects.
-pub fn list(kind: &'static Kind, form: Form, metadata: Value, items: Vec<Bytes>) -> Response<Body> {
+pub fn list(kind: &'static Kind, form: Form, metadata: Value, items: Items) -> Response<Body> {
     let mut head = discovery::list_head(kind);
     head.set("metadata", metadata);
     let mut writer = managed_fields::ItemWriter::default();
@@ -181,7 +198,7 @@ pub fn list(kind: &'static Kind, form: Form, metadata: Value, items: Vec<Bytes>)
 /// A Table of stored objects. Only one is decoded at a time: 500 decoded pods would take 60 MiB.
 pub fn stream_table(
     kind: &'static Kind,
-    items: Vec<Bytes>,
+    items: Items,
     metadata: Value,
     include: IncludeObject,
 ) -> Response<Body> {
@@ -217,15 +234,14 @@ pub fn stream_table(
 pub fn stream_list(
     head: &Value,
     field: &str,
-    items: Vec<Bytes>,
+    items: Items,
     mut write: impl FnMut(&[u8], &mut Vec<u8>) -> ApiResult<()> + Send + 'static,
 ) -> Response<Body> {
     let mut head = head.to_string();
     // The head is an object with at least one field; the items go before its closing brace.
     head.pop();
     head.extend([",\"", field, "\":["]);
-    let bytes: usize = items.iter().map(Bytes::len).sum();
-    let mut items = items.into_iter();
+    let Items { bytes, mut objects } = items;
     let mut head = Some(head.into_bytes());
     let mut pool = ChunkPool::default();
     let mut is_first = true;
@@ -239,7 +255,7 @@ pub fn stream_list(
         let mut chunk = head.take().unwrap_or_else(|| pool.take());
         chunk.reserve(CHUNK_CAPACITY.min(2 * bytes));
         while chunk.len() < CHUNK_BYTES {
-            let Some(item) = items.next() else {
+            let Some(item) = objects.next() else {
                 chunk.extend_from_slice(b"]}");
                 has_ended = true;
                 return Some(Ok(Bytes::from(chunk)));
@@ -249,7 +265,7 @@ pub fn stream_list(
                 chunk.push(b',');
             }
             let start = chunk.len();
-            if let Err(error) = write(&item, &mut chunk) {
+            if let Err(error) = item.and_then(|item| write(&item, &mut chunk)) {
                 has_ended = true;
                 return Some(Err(error.message));
             }

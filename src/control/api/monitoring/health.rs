@@ -46,7 +46,8 @@ impl Api {
                 revision: self.inner.store.revision(),
                 more: false,
                 remaining: None,
-            },
+            }
+            .into(),
         )
     }
 

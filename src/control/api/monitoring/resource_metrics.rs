@@ -183,8 +183,14 @@ impl Api {
             counts_remaining: false,
             limit: None,
         };
-        let page = self.select(call, options, &selectors, None).await?;
-        page.items.into_iter().map(small).collect()
+        let selection = self.select(
+            call,
+            options,
+            &selectors,
+            None,
+            crate::verbs::selection::Need::Objects,
+        );
+        selection.await?.page.items.into_iter().map(small).collect()
     }
 
     /// The summaries by node.

@@ -162,6 +162,7 @@ async fn expire(
                 next = Some(0);
             }
         }
+        tokio::task::yield_now().await;
         if !page.more {
             return Ok(next);
         }

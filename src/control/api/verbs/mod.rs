@@ -10,6 +10,7 @@ mod last_copy;
 pub mod patch_body;
 pub mod read;
 pub mod scale;
+pub(crate) mod selection;
 pub mod subresources;
 pub mod update;
 pub mod update_rules;

@@ -1,10 +1,12 @@
 //! Handles GET and LIST.
 
+use super::selection::{Need, Search, Selection};
 use crate::authz::node_limits::{NODE_NAME, PODS};
 use crate::budgets::ListCharge;
 use crate::custom_kinds::Converter;
 use crate::encoding::form;
 use crate::encoding::negotiate::Form;
+use crate::kinds::Kind;
 use crate::routing::freshness::Freshness;
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, Call, list_metadata, prefix};
@@ -12,7 +14,7 @@ use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use coracle_object::selector::{FieldSelector, LabelSelector};
-use coracle_store::{Key, ListOptions, PAGE_BYTES_MAX, Page, Revision, Store};
+use coracle_store::{Key, ListOptions, PAGE_BYTES_MAX, Revision, Store, Stored};
 use http::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -135,12 +137,12 @@ impl Api {
     }
 
     pub(crate) async fn list(&self, call: &Call<'_>) -> ApiResult<Response<Body>> {
-        let page = self.page(call).await?;
-        self.answer_list(call, page)
+        let selection = self.page(call, Need::for_answer(call.form()?)).await?;
+        self.answer_list(call, selection)
     }
 
     /// The page of the collection that the query selects.
-    pub(crate) async fn page(&self, call: &Call<'_>) -> ApiResult<Page> {
+    pub(crate) async fn page(&self, call: &Call<'_>, need: Need) -> ApiResult<Selection> {
         let selectors = Selectors::of(call)?;
         let prefix = prefix(call.kind, call.path.namespace.as_deref());
         let limit = call
@@ -191,29 +193,31 @@ impl Api {
         let converter = needs_conversion(call.form()?, &selectors)
             .then(|| self.converter(call.kind))
             .flatten();
-        let page = self.select(call, options, &selectors, converter.as_ref());
-        let mut page = page.await.map_err(|error| {
+        let selection = self.select(call, options, &selectors, converter.as_ref(), need);
+        let mut selection = selection.await.map_err(|error| {
             let Some(Key(start)) = start.filter(|_| error.code == 410) else {
                 return error;
             };
             expired(start)
         })?;
+        let page = &mut selection.page;
         if !selectors.is_empty() {
             page.remaining = None;
         } else if let Some(remaining) = remaining {
             page.remaining = remaining.checked_sub(page.items.len() as u64);
         }
-        Ok(page)
+        Ok(selection)
     }
 
-    /// Like [`collect`], but reads only a node's own pods if it can: all nodes ask for theirs after an outage.
+    /// Like [`Search::run`], but reads only a node's own pods if it can: all nodes ask for theirs after an outage.
     pub(crate) async fn select(
         &self,
         call: &Call<'_>,
         options: ListOptions,
         selectors: &Selectors,
         converter: Option<&Converter<'_>>,
-    ) -> ApiResult<Page> {
+        need: Need,
+    ) -> ApiResult<Selection> {
         if let Some(node) = selectors.node(&options.prefix)
             && (options.at, &options.after) == (None, &None)
             && let Some(mut page) = self.inner.pod_index.list(node, &options.prefix)?
@@ -229,28 +233,44 @@ impl Api {
                 page.more = page.items.len() > fitting;
                 page.items.truncate(fitting);
             }
-            return Ok(page);
+            return Ok(page.into());
         }
         let (is_newest, mut charge) = (options.at.is_none(), ListCharge::new(self, call));
-        let page = collect(
-            &self.inner.store,
-            options,
+        let search = Search {
+            store: &self.inner.store,
             selectors,
             converter,
-            &mut charge,
-        )
-        .await;
+            need,
+        };
+        let selection = search.run(options, &mut charge).await;
         // Many writes during a long scan have pushed its revision out of the history.
-        let mut page = page.map_err(|error| match error.code {
+        let mut selection = selection.map_err(|error| match error.code {
             410 if is_newest => ApiError::overloaded(),
             _ => error,
         })?;
-        charge.attach(&mut page.items);
-        Ok(page)
+        charge.attach(&mut selection.page.items);
+        Ok(selection)
+    }
+
+    /// The selected objects, with the renewals of Leases until now.
+    pub(crate) fn objects_of(
+        &self,
+        kind: &Kind,
+        mut selection: Selection,
+    ) -> impl Iterator<Item = ApiResult<Stored>> + Send + use<> {
+        let items = std::mem::take(&mut selection.page.items).into_iter();
+        let items = items.map(|item| self.inner.lease_cache.with_renewal(kind, item));
+        selection.page.items = items.collect();
+        selection.into_objects()
     }
 
     /// Writes a list in the form that the client asked for.
-    pub(crate) fn answer_list(&self, call: &Call<'_>, page: Page) -> ApiResult<Response<Body>> {
+    pub(crate) fn answer_list(
+        &self,
+        call: &Call<'_>,
+        selection: Selection,
+    ) -> ApiResult<Response<Body>> {
+        let page = &selection.page;
         let next = page.more.then(|| page.items.last()).flatten().map(|last| {
             let previous = call
                 .query
@@ -270,35 +290,34 @@ impl Api {
         let lease_cache = &self.inner.lease_cache;
         let revision = lease_cache.list_revision(call.kind, page.revision);
         let metadata = list_metadata(revision, next, page.remaining);
-        let items = page.items.into_iter();
-        let items = items.map(|item| lease_cache.with_renewal(call.kind, item).json);
+        let items = form::Items {
+            bytes: page.items.iter().map(|item| item.json.len()).sum(),
+            objects: Box::new(
+                self.objects_of(call.kind, selection)
+                    .map(|item| Ok(item?.json)),
+            ),
+        };
         match call.form()? {
-            Form::Json | Form::WithoutManagedFields | Form::Discovery => {
-                let items = items.collect();
-                Ok(form::list(
-                    call.requested_kind,
-                    call.form()?,
-                    metadata,
-                    items,
-                ))
-            }
+            Form::Json | Form::WithoutManagedFields | Form::Discovery => Ok(form::list(
+                call.requested_kind,
+                call.form()?,
+                metadata,
+                items,
+            )),
             Form::Table => {
                 let include = form::include_object(&call.query)?;
                 Ok(form::stream_table(
                     call.requested_kind,
-                    items.collect(),
+                    items,
                     metadata,
                     include,
                 ))
             }
             Form::Metadata => {
                 let head = json!({"kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1", "metadata": metadata});
-                Ok(form::stream_list(
-                    &head,
-                    "items",
-                    items.collect(),
-                    |item, chunk| form::write_partial(item, true, chunk),
-                ))
+                Ok(form::stream_list(&head, "items", items, |item, chunk| {
+                    form::write_partial(item, true, chunk)
+                }))
             }
         }
     }
@@ -333,77 +352,10 @@ fn requested_revision(
     }
 }
 
-/// Rows read from the store at a time while a selector filters them.
-const SCAN_ROWS: usize = 500;
-
 /// Whether a webhook has to convert objects for a list or watch. For metadata it only has to if selectors may ask for other
 /// fields: see [`Api::object_response`].
 pub(crate) fn needs_conversion(form: Form, selectors: &Selectors) -> bool {
     form != Form::Metadata || !selectors.is_empty()
-}
-
-/// A page of the objects that the selectors match, in the version of `converter` if there is one. With selectors or
-/// without a limit the store is scanned in chunks, and each is charged before the next is read.
-async fn collect(
-    store: &Store,
-    options: ListOptions,
-    selectors: &Selectors,
-    converter: Option<&Converter<'_>>,
-    charge: &mut ListCharge<'_>,
-) -> ApiResult<Page> {
-    let read = async |options: &ListOptions| -> ApiResult<Page> {
-        let mut page = store.list(options)?;
-        if let Some(converter) = converter {
-            let objects = page.items.iter_mut().map(|item| &mut item.json);
-            converter.convert_stored(objects.collect()).await?;
-        }
-        Ok(page)
-    };
-    if selectors.is_empty() && options.limit.is_some() {
-        let page = read(&options).await?;
-        charge.grow(page.items.iter().map(|item| item.json.len()).sum())?;
-        return Ok(page);
-    }
-    let limit = options.limit.unwrap_or(usize::MAX);
-    let (mut bytes, bytes_max) = (0, options.limit.map_or(usize::MAX, |_| PAGE_BYTES_MAX));
-    let mut step = ListOptions {
-        // The store also ends a chunk by its size.
-        limit: Some(if selectors.is_empty() {
-            usize::MAX
-        } else {
-            SCAN_ROWS
-        }),
-        counts_remaining: false,
-        ..options
-    };
-    let mut found = Page {
-        items: Vec::new(),
-        revision: Revision(0),
-        more: false,
-        remaining: None,
-    };
-    loop {
-        let page = read(&step).await?;
-        found.revision = page.revision;
-        let last = page.items.last().map(|item| item.key.clone());
-        for item in page.items {
-            if !selectors.match_json(&item.json) {
-                continue;
-            }
-            if found.items.len() == limit || bytes >= bytes_max {
-                found.more = true;
-                break;
-            }
-            bytes += item.json.len();
-            found.items.push(item);
-        }
-        charge.grow(bytes)?;
-        if found.more || !page.more {
-            return Ok(found);
-        }
-        step.at = Some(found.revision);
-        step.after = last;
-    }
 }
 
 #[cfg(test)]

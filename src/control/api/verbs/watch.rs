@@ -3,6 +3,7 @@
 
 use super::delete::last_state;
 use super::read::{Selectors, needs_conversion};
+use super::selection::{DEFERRED_BYTES_MIN, Need};
 use super::watch_events::{EventId, line, value_line};
 use crate::budgets::stored::decode_for_table;
 use crate::custom_kinds::DefinitionWatch;
@@ -55,7 +56,7 @@ struct WatchStream {
     watch: Watch,
     ready: VecDeque<Bytes>,
     /// Objects of the initial state that were not sent yet.
-    initial: std::vec::IntoIter<Stored>,
+    initial: Option<Box<dyn Iterator<Item = ApiResult<Stored>> + Send>>,
     initial_end: Option<Revision>,
     bookmark_interval: Duration,
     next_bookmark: Instant,
@@ -110,8 +111,8 @@ impl Api {
         });
         // With a revision, only later changes are sent; without one, the current state comes first.
         let (from, initial) = match asked {
-            Some(from) if !initial_events => (from, Vec::new()),
-            None if send_initial == Some(false) => (current, Vec::new()),
+            Some(from) if !initial_events => (from, None),
+            None if send_initial == Some(false) => (current, None),
             _ => {
                 let options = ListOptions {
                     prefix: prefix.clone(),
@@ -120,10 +121,11 @@ impl Api {
                 let converter = needs_conversion(form, &selectors)
                     .then(|| self.converter(call.kind))
                     .flatten();
-                let page = self
-                    .select(call, options, &selectors, converter.as_ref())
+                let need = Need::for_answer(form);
+                let selection = self
+                    .select(call, options, &selectors, converter.as_ref(), need)
                     .await?;
-                (page.revision, page.items)
+                (selection.page.revision, Some(selection))
             }
         };
         let is_frugal = call.query.flag(frugal::PARAMETER);
@@ -137,11 +139,6 @@ impl Api {
             _ => rand::rng().random_range(seconds_min..seconds_min * 2),
         };
         let now = Instant::now();
-        let lease_cache = &self.inner.lease_cache;
-        let initial: Vec<Stored> = initial
-            .into_iter()
-            .map(|stored| lease_cache.with_renewal(call.kind, stored))
-            .collect();
         let watch = match selectors.node(&prefix) {
             Some(node) => self.inner.pod_index.watch(node, &prefix, from)?,
             None => store.watch(&prefix, from)?,
@@ -156,7 +153,7 @@ impl Api {
             marks_removed_pods: !call.is_from_component(),
             watch,
             ready: VecDeque::new(),
-            initial: initial.into_iter(),
+            initial: initial.map(|selection| Box::new(self.objects_of(call.kind, selection)) as _),
             initial_end: (initial_events && bookmarks).then_some(from),
             bookmark_interval,
             next_bookmark: now + bookmark_interval,
@@ -213,8 +210,17 @@ impl WatchStream {
             if self.ended {
                 return None;
             }
-            if let Some(stored) = self.initial.next() {
-                self.push_event("ADDED", &stored.json);
+            if let Some(initial) = &mut self.initial {
+                match initial.next() {
+                    Some(Ok(stored)) => {
+                        self.push_event("ADDED", &stored.json);
+                        if stored.json.len() >= DEFERRED_BYTES_MIN {
+                            tokio::task::yield_now().await;
+                        }
+                    }
+                    Some(Err(error)) => self.push_error(&error),
+                    None => self.initial = None,
+                }
                 continue;
             }
             if let Some(revision) = self.initial_end.take() {

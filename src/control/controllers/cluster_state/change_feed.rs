@@ -50,7 +50,9 @@ const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitio
 /// Watches the metadata of all objects of all kinds that can be listed and deleted. Kinds come and go with their
 /// definitions and with extension servers.
 pub(super) fn watch_metadata(client: &Client) -> Stream {
-    let definitions = informer_at::<Meta>(client, DEFINITIONS.to_owned(), Scope::default());
+    let metadata_client = client.clone().with_metadata_only();
+    let definitions =
+        informer_at::<Meta>(&metadata_client, DEFINITIONS.to_owned(), Scope::default());
     let scope = Scope {
         label_selector: Some(discovery::EXTENSION_SERVERS_SELECTOR.to_owned()),
         ..Scope::default()
@@ -148,7 +150,13 @@ fn watch_objects(client: &Client, resource: &Arc<Resource>, stop: &CancellationT
     let collection = object_path(group, version, plural, None, None, None);
     let (resource, stop) = (resource.clone(), stop.clone());
     let mut client = client.clone();
-    if !resource.is_stored_version {
+    // The server has the metadata of large kinds in memory. For others, plain objects are cheaper, because they come
+    // without their field managers.
+    let is_large = matches!(
+        plural.as_str(),
+        "secrets" | "configmaps" | "customresourcedefinitions"
+    );
+    if is_large || !resource.is_stored_version {
         client = client.with_metadata_only();
     }
     informer_at::<Meta>(&client, collection, Scope::default())

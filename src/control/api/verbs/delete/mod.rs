@@ -105,14 +105,14 @@ impl Api {
             admission: Some(&request),
         };
         // Deletes what a GET with the same query would return, including `limit` and `continue`.
-        let page = self.page(call).await?;
-        for together in page.items.chunks(CONCURRENT_DELETIONS) {
+        let selection = self.page(call, super::selection::Need::Objects).await?;
+        for together in selection.page.items.chunks(CONCURRENT_DELETIONS) {
             let deletions = together
                 .iter()
                 .map(|item| self.delete_listed(call.kind, item, &deletion));
             try_join_all(deletions).await?;
         }
-        self.answer_list(call, page)
+        self.answer_list(call, selection)
     }
 
     /// Deletes all objects below `prefix`. Returns whether none is left; some may still have finalizers.
