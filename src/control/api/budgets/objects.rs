@@ -14,11 +14,13 @@ use coracle_object::json_fields::{integer, list, text};
 use coracle_store::Key;
 use http::Response;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Copies of an object's text while it is listed: in the store, in the response and in the readers' caches.
 pub(super) const TEXT_COPIES: u64 = 4;
+
+/// Of a Secret, only this much text has those copies. Lists stream large ones, so the rest is only in the store's cache.
+const COPIED_SECRET_BYTES_MAX: u64 = 16 << 10;
 
 /// Entries in the garbage collector's graph and in indexes.
 const OBJECT_BYTES: u64 = 1024;
@@ -41,17 +43,24 @@ fn weight(key: &str, json: &[u8]) -> u64 {
         structure.saturating_sub(ORDINARY_BYTES),
     );
     let resource = key.split('/').next().unwrap_or_default();
+    match resource {
+        "secrets" => {
+            let copied = text.min(COPIED_SECRET_BYTES_MAX) * (TEXT_COPIES - 1);
+            return OBJECT_BYTES + text + copied + ordinary / 4 + beyond;
+        }
+        // The store and the OpenAPI documents have its text. A compiled schema is far smaller than its JSON values.
+        "customresourcedefinitions.apiextensions.k8s.io" => {
+            return OBJECT_BYTES + text * 2 + structure / 4;
+        }
+        _ => {}
+    }
+
     let is_custom = resource.matches('.').count() > 1 && !resource.ends_with(".k8s.io");
     // Caches keep only some fields or the text of these, and decode one object or page at a time.
     let is_packed = is_custom
         || matches!(
             resource,
-            "configmaps"
-                | "secrets"
-                | "events"
-                | "deployments.apps"
-                | "replicasets.apps"
-                | "customresourcedefinitions.apiextensions.k8s.io"
+            "configmaps" | "events" | "deployments.apps" | "replicasets.apps"
         );
     // Typed lists of variables, volumes or containers take several times as much as JSON values.
     let decoded = match resource {
@@ -185,23 +194,11 @@ impl Api {
         let used = store.total_weight(weight)?;
         let budget = self.inner.budgets.smallest(LARGE_AGE_MAX).objects_bytes;
         let is_nearly_full = used * 100 >= budget * NEARLY_FULL_PERCENT;
-        let mut collections = BTreeMap::<String, (u64, u64)>::new();
-        for stored in is_nearly_full
-            .then(|| store.scan("", 500))
-            .into_iter()
-            .flatten()
-        {
-            let stored = stored?;
-            let collection = stored.key.0.rsplit_once('/').unwrap_or_default().0;
-            let (bytes, count) = collections.entry(collection.to_owned()).or_default();
-            *bytes += weight(&stored.key.0, &stored.json);
-            *count += 1;
-        }
-        let mut largest: Vec<_> = collections.into_iter().collect();
-        largest.sort_by_key(|(_, size)| std::cmp::Reverse(*size));
-        let largest = largest.iter().take(LARGEST_MAX).map(|(collection, (bytes, count))| {
+        let largest =
+            store.largest_collections(weight, if is_nearly_full { LARGEST_MAX } else { 0 })?;
+        let largest = largest.iter().map(|(collection, usage)| {
             let (resource, namespace) = collection.split_once('/').unwrap_or((collection.as_str(), ""));
-            json!({"resource": resource, "namespace": namespace, "count": count, "bytes": bytes})
+            json!({"resource": resource, "namespace": namespace, "count": usage.objects, "bytes": usage.weight})
         });
         let answer = json!({
             "usedBytes": used, "budgetBytes": budget, "nearlyFull": is_nearly_full, "largest": largest.collect::<Value>(),

@@ -16,6 +16,7 @@ mod expiring_streams;
 mod flow_control;
 mod kinds;
 mod kubelet_port;
+mod large_objects;
 mod lease_takeover;
 mod lifecycles;
 mod metrics;
