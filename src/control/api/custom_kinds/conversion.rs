@@ -10,10 +10,7 @@ use serde_json::Value;
 impl CustomVersion {
     /// The version in which objects are stored.
     pub fn stored_version(&self) -> Option<String> {
-        let (_, definition) = self.definition()?;
-        definition
-            .stored_version()
-            .map(|version| version.name.clone())
+        self.slot.stored_version.lock().clone()
     }
 
     /// A stored object in this version.

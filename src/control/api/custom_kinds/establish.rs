@@ -6,6 +6,7 @@ use super::finalize::{finalize, modify};
 use crate::status::ApiError;
 use crate::{Api, decode_stored};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
+use coracle_object::json_text;
 use coracle_store::{Change, Key, Watch};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,17 +70,21 @@ struct Definitions {
 }
 
 /// The part of a definition that its status and those of others depend on. Its schemas change with the generation.
-fn summary(definition: &Value) -> Value {
-    let (metadata, spec) = (&definition["metadata"], &definition["spec"]);
-    json!({
+fn summary(json: &[u8]) -> Option<Value> {
+    let decode = |object: &[u8], name| {
+        let value = json_text::field(object, name).and_then(|text| decode_stored(text).ok());
+        value.unwrap_or_default()
+    };
+    let (metadata, spec) = (decode(json, "metadata"), json_text::field(json, "spec")?);
+    Some(json!({
         "metadata": {
-            "generation": metadata["generation"],
-            "deletionTimestamp": metadata["deletionTimestamp"],
+            "generation": metadata.field("generation"),
+            "deletionTimestamp": metadata.field("deletionTimestamp"),
             "annotations": {APPROVAL: metadata.field(["annotations", APPROVAL])},
         },
-        "spec": {"group": spec["group"], "names": spec["names"]},
-        "status": definition["status"],
-    })
+        "spec": {"group": decode(spec, "group"), "names": decode(spec, "names")},
+        "status": decode(json, "status"),
+    }))
 }
 
 impl Definitions {
@@ -90,9 +95,18 @@ impl Definitions {
         for item in store.scan(PREFIX, CHUNK_ROWS).at(revision) {
             let item = item?;
             definitions.set(&item.key, Some(&item.json));
-            // Decoding them all takes seconds on a board, and a new leader's heartbeats may share this thread.
             tokio::task::yield_now().await;
         }
+
+        // A new leader decodes only the schemas of definitions whose summary asks for a change.
+        let mut pending = std::mem::take(&mut definitions.pending);
+        pending.retain(|name| {
+            definitions.known.get(name).is_some_and(|known| {
+                !text(known, "/metadata/deletionTimestamp").is_empty()
+                    || definitions.next_status(name, known).is_some()
+            })
+        });
+        definitions.pending = pending;
         Ok((definitions, store.watch(PREFIX, revision)?))
     }
 
@@ -102,8 +116,7 @@ impl Definitions {
 
     fn set(&mut self, key: &Key, json: Option<&[u8]>) {
         let name = key.0.trim_start_matches(PREFIX);
-        let new = json.and_then(|json| decode_stored(json).ok());
-        let new = new.as_ref().map(summary);
+        let new = json.and_then(summary);
         let old = self.known.get(name);
         if old == new.as_ref() {
             return;
@@ -159,6 +172,17 @@ impl Definitions {
         !self.pending.is_empty()
     }
 
+    /// `None`: its status is right.
+    fn next_status(&self, name: &str, definition: &Value) -> Option<Value> {
+        let group = definition.field(["spec", "group"]);
+        let others = self.known.iter();
+        let others = others
+            .filter(|(other, known)| **other != name && *known.field(["spec", "group"]) == *group);
+        let others: Vec<&Value> = others.map(|(_, known)| known).collect();
+        let now = crate::objects::metadata::timestamp(coracle_object::clock::now());
+        coracle_custom_resources::next_status(definition, &others, &now)
+    }
+
     /// Returns whether nothing is left to do.
     async fn update_one(&mut self, api: &Api, name: &str) -> Result<bool, ApiError> {
         let key = Key(format!("{PREFIX}{name}"));
@@ -169,13 +193,7 @@ impl Definitions {
         if !text(&definition, "/metadata/deletionTimestamp").is_empty() {
             return finalize(api, name, &definition).await;
         }
-        let group = definition.field(["spec", "group"]);
-        let others = self.known.iter();
-        let others = others
-            .filter(|(other, known)| **other != name && *known.field(["spec", "group"]) == *group);
-        let others: Vec<&Value> = others.map(|(_, known)| known).collect();
-        let now = crate::objects::metadata::timestamp(coracle_object::clock::now());
-        let Some(status) = coracle_custom_resources::next_status(&definition, &others, &now) else {
+        let Some(status) = self.next_status(name, &definition) else {
             return Ok(true);
         };
         // A definition that changed meanwhile is decided anew after that change.

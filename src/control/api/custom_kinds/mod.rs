@@ -82,6 +82,8 @@ pub struct Slot {
     compiled: Mutex<Compiled>,
     cache: Arc<CompiledCache>,
     revision: AtomicU64,
+    /// Known without the schemas, so that discovery compiles none.
+    stored_version: Mutex<Option<String>>,
     /// The definition is being deleted, and takes no new objects.
     is_terminating: AtomicBool,
     /// The client of the conversion webhook, by the definition's revision.
@@ -236,6 +238,8 @@ struct VersionSummary {
     name: String,
     served: bool,
     #[serde(default)]
+    storage: bool,
+    #[serde(default)]
     deprecated: bool,
     #[serde(default)]
     deprecation_warning: Option<String>,
@@ -365,6 +369,7 @@ impl CustomKinds {
                 compiled: Mutex::new(Compiled::NotYet),
                 cache: self.cache.clone(),
                 revision: AtomicU64::new(0),
+                stored_version: Mutex::new(None),
                 is_terminating: AtomicBool::new(false),
                 webhook_client: Mutex::new(None),
                 conversions: Semaphore::new(CONCURRENT_REQUESTS),
@@ -375,6 +380,8 @@ impl CustomKinds {
             .store(revision.unwrap_or_default(), Ordering::Relaxed);
         let is_terminating = summary.metadata.deletion_timestamp.is_some();
         slot.is_terminating.store(is_terminating, Ordering::Relaxed);
+        let stored = summary.spec.versions.iter().find(|version| version.storage);
+        *slot.stored_version.lock() = stored.map(|version| version.name.clone());
         let mut served: Vec<&VersionSummary> = summary
             .spec
             .versions
