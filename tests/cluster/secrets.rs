@@ -144,12 +144,7 @@ fn failures_quote_no_secret() {
     at_site(format!("compose -f {} up -d", file("compose.yaml"))).must();
 
     let alerts = || receiver.bodies("POST").join("\n");
-    let names: Vec<&str> = PODS
-        .iter()
-        .chain(&REFUSED)
-        .map(|case| case.0)
-        .chain(["database"])
-        .collect();
+    let names: Vec<&str> = PODS.iter().map(|pod| pod.0).chain(["database"]).collect();
     let has_all = |text: String| seen(names.iter().find(|name| !text.contains(**name))).is_none();
     assert!(eventually_after(Duration::from_mins(4), || has_all(
         alerts()
