@@ -87,6 +87,11 @@ fn hold_history(store: &Store, revision: Revision) -> Option<Watch> {
     store.watch("", revision).ok()
 }
 
+fn charged(page: Page, charge: &mut ListCharge<'_>) -> ApiResult<Selection> {
+    charge.grow(page.items.iter().map(|item| item.json.len()).sum())?;
+    Ok(page.into())
+}
+
 pub(crate) struct Search<'a> {
     pub store: &'a Store,
     pub selectors: &'a Selectors,
@@ -107,15 +112,27 @@ impl Search<'_> {
         let uses_summaries = self.store.has_summaries(&options.prefix)
             && options.prefix.ends_with('/')
             && (!is_one_page || self.need == Need::Metadata);
+
+        // Most collections fit into one page, and reading that is quicker than completing each summary.
+        if uses_summaries && self.selectors.is_empty() && self.need != Need::Metadata {
+            let first = ListOptions {
+                limit: Some(usize::MAX),
+                counts_remaining: false,
+                ..options.clone()
+            };
+            let page = self.read(&first, false).await?;
+            if !page.more {
+                return charged(page, charge);
+            }
+        }
+
         // After an error the list reads whole rows, and fails only if a damaged one is among its own.
         while uses_summaries && matches!(self.store.build_summaries(&options.prefix), Ok(false)) {
             yield_now().await;
         }
 
         if is_one_page {
-            let page = self.read(&options, uses_summaries).await?;
-            charge.grow(page.items.iter().map(|item| item.json.len()).sum())?;
-            return Ok(page.into());
+            return charged(self.read(&options, uses_summaries).await?, charge);
         }
         let mut selection = self.scan(options, uses_summaries, charge).await?;
         if uses_summaries && self.need != Need::Metadata {
