@@ -177,7 +177,7 @@ fn old_revisions_are_gone_after_compaction() {
             .await
             .expect("create");
         let from = first.resource_version().expect("resourceVersion");
-        // More changes than the smallest profile keeps in its history.
+        // More changes than the smallest profile keeps in its history, even while another watch has not read them.
         let profile: toml::Value =
             toml::from_str(include_str!("../../firmware-profiles/pi-zero-2-w.toml"))
                 .expect("profile");
@@ -185,7 +185,7 @@ fn old_revisions_are_gone_after_compaction() {
             .as_integer()
             .expect("history_entries");
         let value = "x".repeat(64);
-        for number in 0..=limit {
+        for number in 0..=8 * limit {
             let patch = serde_json::json!({"data": {"value": format!("{number}-{value}")}});
             maps.patch("busy", &PatchParams::default(), &Patch::Merge(&patch))
                 .await
