@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A rolling upgrade of five servers stays below this.
+/// More than one election for each of five servers, as in a rolling upgrade.
 const ELECTIONS_MAX: usize = 8;
 const WINDOW: Duration = Duration::from_mins(2);
 /// Long enough for the next look at `status`.
