@@ -3,9 +3,14 @@
 use crate::busybox::IMAGE;
 use crate::common::{CommandResult, TestNode, eventually, free_port, run};
 use crate::import_busybox;
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 tests![
+    a_restart_refuses_no_connection,
     hosts_paths_and_certificates,
     settings_without_effect_get_a_warning
 ];
@@ -38,7 +43,8 @@ fn ask(scheme: &str, port: u16, host: &str, path: &str, more: &[&str]) -> Comman
         .arg(format!("{scheme}://{host}:{port}{path}")))
 }
 
-fn hosts_paths_and_certificates() {
+/// Also returns the ports for HTTP and HTTPS.
+fn node_with_ingress() -> (TestNode, u16, u16) {
     let mut node = TestNode::prepare();
     let (http, https) = (free_port(), free_port());
     node.options = vec![
@@ -48,6 +54,11 @@ fn hosts_paths_and_certificates() {
     ];
     node.up();
     import_busybox(&node);
+    (node, http, https)
+}
+
+fn hosts_paths_and_certificates() {
+    let (mut node, http, https) = node_with_ingress();
     ask("http", http, HOST, "/", &[]).must_say("no Ingress has a rule");
 
     let path = |path: &str, service: &str| {
@@ -260,4 +271,39 @@ fn settings_without_effect_get_a_warning() {
     );
     assert_eq!(create(&of_another).must().stderr, "");
     create(&service("", "loadBalancerClass: coracle.dev/api-address")).must_fail_with("reserved");
+}
+
+fn a_restart_refuses_no_connection() {
+    let (mut node, http, _) = node_with_ingress();
+    let ingress = "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: shop}\n\
+                   spec: {defaultBackend: {service: {name: front, port: {name: http}}}}\n";
+    node.apply(&(web("front") + ingress));
+    let visit = || ask("http", http, HOST, "/", &["--max-time", "60"]);
+    assert!(eventually(|| visit().stdout.contains("front")));
+
+    let is_done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let visitor = || {
+            while !is_done.load(Ordering::Relaxed) {
+                visit().must_say("front");
+            }
+        };
+        scope.spawn(visitor);
+        scope.spawn(visitor);
+        let restarts = scope.spawn(|| {
+            for _ in 0..3 {
+                node.stop();
+                node.up();
+            }
+        });
+        let restarted = restarts.join();
+        is_done.store(true, Ordering::Relaxed);
+        restarted.expect("the node restarts");
+    });
+
+    // Without a next process, the hold ends by itself.
+    node.stop();
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, http));
+    let refusal = TcpStream::connect_timeout(&address, Duration::from_mins(1)).unwrap_err();
+    assert_eq!(refusal.kind(), ErrorKind::ConnectionRefused);
 }

@@ -92,9 +92,13 @@ pub struct Deps {
     pub data_dir: PathBuf,
     /// For the access log.
     pub run_dir: PathBuf,
+    /// Cancelled by the ingress when it has its first routes.
+    pub has_routes: CancellationToken,
+    /// Closes the ports.
+    pub stop_serving: CancellationToken,
 }
 
-/// Serves until `stop`.
+/// Follows the cluster until `stop`, and serves with its last routes until [`Deps::stop_serving`].
 pub async fn run(parts: Deps, stop: CancellationToken) {
     let certificates = match certificates::Resolver::new() {
         Ok(certificates) => Arc::new(certificates),
@@ -129,7 +133,7 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
         parts.connections_max,
     ));
     let (client, ends) = (parts.client.clone(), stop.clone());
-    let has_routes = CancellationToken::new();
+    let has_routes = parts.has_routes;
     let start = || {
         sync::run(
             client.clone(),
@@ -141,7 +145,9 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
         )
     };
     let watching = async {
-        ends.run_until_cancelled(catch_up::wait(&client)).await;
+        let current =
+            async { tokio::join!(catch_up::wait(&client), parts.catalog.wait_complete()) };
+        ends.run_until_cancelled(current).await;
         Work::restarting_part("ingress controller", &ends, start).await;
     };
 
@@ -175,11 +181,15 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
     let (ports, has_routes, ends) = (
         [http.clone(), https.clone()],
         has_routes.clone(),
-        stop.clone(),
+        parts.stop_serving.clone(),
     );
     let serving = parts.threads.run(async move {
         let [http, https] = ports;
-        ends.run_until_cancelled(has_routes.cancelled()).await;
+        // Without routes, it must not serve the connections that have waited.
+        let waiting = ends.run_until_cancelled(has_routes.cancelled());
+        if waiting.await.is_none() {
+            return;
+        }
         let listening = pin!(async {
             tokio::join!(
                 listen::serve_when_free(&http, None, server.clone(), ends.clone()),
@@ -193,7 +203,9 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
         stop.run_until_cancelled(Box::pin(class)),
         stop.run_until_cancelled(Box::pin(service)),
         stop.run_until_cancelled(checks),
-        stop.run_until_cancelled(log.write_to(&log_path)),
+        parts
+            .stop_serving
+            .run_until_cancelled(log.write_to(&log_path)),
         serving,
     );
 }

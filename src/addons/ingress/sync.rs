@@ -96,6 +96,8 @@ pub async fn run(
     };
     let mut secrets = informer_at::<Value>(&client, at("/api/v1/secrets"), tls_only);
     let mut state = ClusterState::default();
+    // The first list by type reads all Secrets. So at first the Ingresses' own Secrets are read by name.
+    let mut lists_secrets = false;
     let mut completed_at = None;
     let mut due: Option<Instant> = None;
     loop {
@@ -112,7 +114,7 @@ pub async fn run(
             Some(event) = services.next() => state.apply_services(event),
             Some(()) = passwords.changed() => state.has_stale_routes = true,
             Some(event) = nodes.next() => state.nodes.apply(event, ListedNode::key, Some),
-            Some(event) = secrets.next() => state.secrets.apply(event, name_of, Certificate::of),
+            Some(event) = secrets.next(), if lists_secrets => state.secrets.apply(event, name_of, Certificate::of),
             Some(()) = other_secrets.changed() => {}
             Some(()) = status.changed() => {}
             () = settled => {
@@ -124,7 +126,9 @@ pub async fn run(
                     state.publish_certificates(&client, &mut other_secrets, &certificates);
 
                     let is_late = completed_at.get_or_insert_with(Instant::now).elapsed() >= SECRETS_TIMEOUT;
-                    if is_late || passwords.is_synced() && other_secrets.is_synced() {
+                    let has_secrets = passwords.is_synced() && other_secrets.is_synced();
+                    lists_secrets |= has_secrets || is_late;
+                    if has_secrets || is_late && state.secrets.is_synced() {
                         has_routes.cancel();
                     } else {
                         due = Some(Instant::now() + BATCH_DELAY);
@@ -133,6 +137,12 @@ pub async fn run(
                 state.update_status(&client, &mut status).await;
                 continue;
             }
+        }
+
+        // Clients wait for the first routes.
+        let is_first = completed_at.is_none() && state.is_complete();
+        if is_first {
+            due = Some(Instant::now());
         }
         due.get_or_insert(Instant::now() + BATCH_DELAY);
     }
@@ -238,10 +248,7 @@ impl ClusterState {
     }
 
     fn is_complete(&self) -> bool {
-        self.ingresses.is_synced()
-            && self.classes.is_synced()
-            && self.secrets.is_synced()
-            && self.services.is_synced()
+        self.ingresses.is_synced() && self.classes.is_synced() && self.services.is_synced()
     }
 
     /// Also starts to watch their passwords. Until those arrive, their routes refuse everybody.

@@ -141,7 +141,7 @@ impl Node {
         membership
             .mesh
             .serve(Service::Kubelet, Arc::new(KubeletHandler(own.clone())));
-        let role = KubeletOptions {
+        let mut role = KubeletOptions {
             client,
             is_server: false,
             heartbeat: super::transport::heartbeat::of_agent(
@@ -152,7 +152,10 @@ impl Node {
             local_kubelet: own,
             ingress: None,
         };
-        self.start_kubelet(config, runtime, role).await.map(drop)
+        let traffic = self.start_traffic(&config, &runtime, &mut role).await?;
+        self.start_kubelet(config, runtime, role, traffic)
+            .await
+            .map(drop)
     }
 
     /// The kubelet's transport: requests go to the servers, and the replica keeps what it needs of their answers.

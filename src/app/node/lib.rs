@@ -1,6 +1,6 @@
 //! Starts and stops all parts of a node: the only module that knows them all.
 //!
-//! Parts start in the order of their dependencies and stop in reverse. Containers are not parts: they belong to their
+//! Parts start in the order of their dependencies and stop in reverse, but traffic starts first and stops last. Containers are not parts: they belong to their
 //! shims and keep running when the node stops.
 
 mod admin_api;
@@ -19,7 +19,9 @@ mod pki;
 mod pods;
 pub mod process;
 mod ready;
+mod restart;
 mod server;
+mod stop;
 mod transport;
 mod witness;
 
@@ -45,7 +47,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 pub use coracle_ingress::service::AddressChoice as IngressAddress;
@@ -221,16 +222,13 @@ pub struct Node {
     kubelet_client: Option<(Client, String)>,
     /// Cancelled first: no new requests, no new pods.
     stop: CancellationToken,
-    /// Tasks with names for log messages.
-    tasks: Vec<(&'static str, JoinHandle<()>)>,
+    tasks: Vec<stop::NamedTask>,
+    traffic: stop::Traffic,
     clock: std::sync::Arc<clock::ClockSync>,
     /// The start in steady time.
     started_ms: i64,
     _lock: std::sync::Arc<coracle_host::DirectoryLock>,
 }
-
-/// How long a task may take to stop before it is abandoned.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A server on the LAN answers in milliseconds.
 const CLONE_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -251,6 +249,7 @@ impl Node {
     }
 
     async fn open(mut config: NodeConfig) -> Result<Node, anyhow::Error> {
+        restart::take_over_ports(&config.run_dir).await;
         // Otherwise a node that cannot run pods would create a cluster, or join one.
         Network::check_host().await?;
         if config
@@ -290,6 +289,7 @@ impl Node {
             kubelet_client: None,
             stop: CancellationToken::new(),
             tasks: Vec::new(),
+            traffic: stop::Traffic::default(),
             clock: clock::ClockSync::start(&membership.mesh),
             started_ms: coracle_object::clock::steady_ms(),
             _lock: membership.lock.clone(),
@@ -301,6 +301,7 @@ impl Node {
             started = node.start_parts(config, membership) => started,
             ended = transition::await_order(&mesh, &data_dir) => Err(ended),
         };
+        coracle_connections::reserved::release_unused();
         match started {
             Ok(()) => Ok(node),
             Err(cause) => {
@@ -452,38 +453,6 @@ impl Node {
     pub async fn stop_pods_when_removed(&self, grace: Duration) {
         self.mesh.removed().await;
         self.stop_pods(grace).await;
-    }
-
-    /// Stops all parts in reverse order and closes the store. Containers keep running.
-    pub async fn stop(mut self) {
-        if let Some(departure) = &self.ingress_departure {
-            departure.leave().await;
-        }
-
-        self.stop.cancel();
-        self.clock.set_raft(None);
-        while let Some((name, mut task)) = self.tasks.pop() {
-            match tokio::time::timeout(STOP_TIMEOUT, &mut task).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::error!("{name} failed: {error}"),
-                Err(_) => {
-                    tracing::warn!("{name} did not stop in time; abandoning it");
-                    task.abort();
-                }
-            }
-        }
-        if let Some(raft) = self.raft {
-            // A failed store may never finish a flush. Its log has all acknowledged writes.
-            let has_failed = async {
-                data_dir::storage_health::restart_is_due().await;
-                tracing::warn!("the failed store did not close in time; abandoning it");
-            };
-            tokio::select! {
-                () = raft.close() => {}
-                () = has_failed => {}
-            }
-        }
-        self.mesh.stop().await;
     }
 }
 

@@ -4,6 +4,7 @@ use super::network::addresses::Addresses;
 use super::network::ingress::IngressClients;
 use super::network::overlay;
 use super::network::pod_networks::PodNetworks;
+use super::network::traffic::PodTraffic;
 use super::transport::kubelet_proxy::LocalKubelet;
 use super::transport::neighbours;
 use super::{ClusterRanges, Node, NodeConfig, bind};
@@ -31,7 +32,7 @@ pub struct PodRuntime {
     services: PodCidr,
     runtime: Arc<Runtime>,
     events: mpsc::Receiver<RuntimeEvent>,
-    network: Arc<Network>,
+    pub network: Arc<Network>,
 }
 
 /// The kubelet's dependencies that differ between servers and agents.
@@ -72,6 +73,13 @@ impl PodRuntime {
         })
     }
 
+    pub fn cluster_ranges(&self) -> ClusterRanges {
+        ClusterRanges {
+            pods: self.ranges.cluster,
+            services: self.services,
+        }
+    }
+
     /// Routes pods' connections to the API's Service to this node's port. If pods cannot reach that port, returns a
     /// second listener for them.
     pub async fn route_api_service(
@@ -100,7 +108,9 @@ impl Node {
         config: NodeConfig,
         pod_runtime: PodRuntime,
         role: KubeletOptions,
+        traffic: PodTraffic,
     ) -> Result<Arc<ImageArchives>, anyhow::Error> {
+        let cluster = pod_runtime.cluster_ranges();
         let PodRuntime {
             executable,
             kubelet_dir,
@@ -110,17 +120,8 @@ impl Node {
             events,
             network,
         } = pod_runtime;
-        let cluster = ClusterRanges {
-            pods: ranges.cluster,
-            services,
-        };
         self.run_until_stop("colliding networks", cluster.watch(self.addresses.clone()));
-        let (others, other_nodes) = tokio::sync::watch::channel(Vec::new());
-        let overlay = self
-            .start_overlay(&config, &network, &role.client, cluster, others)
-            .await?;
-        let named_nodes = other_nodes.clone();
-        let places = other_nodes.clone();
+        let places = traffic.other_nodes;
         let settings = config.settings.clone();
         let [pods_dir, images_dir] = ["pods", "images"].map(|name| config.data_dir.join(name));
         let replicated_volumes = coracle_volumes::Volumes::start(coracle_volumes::Config {
@@ -171,28 +172,10 @@ impl Node {
             network.clone().run_probe_loop(),
         );
         self.kubelet_client = Some((role.client.clone(), config.node_name.clone()));
-        // Shared by the proxy, DNS and ingress of this node.
-        let catalog = self.start_catalog(
-            &role.client,
-            &config.node_name,
-            config.metered.is_none().then_some(other_nodes),
-        );
-        self.start_services(
-            &catalog,
-            &network,
-            &role.client,
-            &config.node_name,
-            services,
-        )?;
+        let catalog = traffic.catalog;
         self.start_path_checks(&config, &network, &catalog, &role.client, role.is_server);
-        self.start_ingress(&config, role.ingress, &network, &catalog)
-            .await?;
-        let policies = self.start_policies(&config, &network, overlay, &role.client, &catalog)?;
-        let lan = self
-            .start_dns(&config, &network, catalog.clone(), services, named_nodes)
-            .await?;
         let parts = KubeletDeps {
-            policies,
+            policies: traffic.policies,
             client: role.client.clone(),
             runtime,
             events,
@@ -235,7 +218,7 @@ impl Node {
             images_dir: config.data_dir.join("images"),
         };
         let (kubelet, running) = Kubelet::new(kubelet_config, parts, self.stop.child_token());
-        self.follow_dns_rules(lan, role.client, &kubelet);
+        traffic.dns_rules.begin(&kubelet);
         self.kubelet = Some(kubelet.clone());
         let _ = role.local_kubelet.set(kubelet);
         self.run("kubelet", running);

@@ -40,6 +40,7 @@ use coracle_raft::Raft;
 use coracle_upgrade::cluster::{Upgrader, UpgraderSettings};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
@@ -159,13 +160,15 @@ impl Node {
         let remote_agents = RemoteAgents::new(coracle_network::reachability::is_on_lan);
         let health = Health::new(masters.clone(), remote_agents);
         let overview = Arc::new(Overview::new(masters.clone()));
-        self.start_maintenance(
-            &config,
-            &raft,
-            (&api, health.clone()),
+        api.set_admin_api(Arc::new(admin_api::ServerAdminApi::new(
+            snapshot_source(&config, &raft),
+            raft.encryption_at_rest(),
+            raft.control(),
+            report,
+            (removal.clone(), announcements.clone()),
+            health.clone(),
             overview.clone(),
-            (report, removal.clone(), announcements.clone()),
-        );
+        )));
         let stop = self.stop.child_token();
         self.run(
             "token signing keys",
@@ -234,7 +237,7 @@ impl Node {
             "dialling absent nodes",
             dial_absent_nodes(mesh.clone(), own_state.clone(), self.stop.child_token()),
         );
-        let role = KubeletOptions {
+        let mut role = KubeletOptions {
             client: own_state,
             is_server: true,
             heartbeat: coracle_kubelet::Heartbeat::default(),
@@ -259,7 +262,6 @@ impl Node {
             ),
             servers.clone(),
         );
-        self.run_until_stop("alerts", alerts.run(masters.clone()));
         mesh.set_join_authority(Arc::new(JoinPolicy {
             client: masters.clone(),
             authority: authority.clone(),
@@ -279,6 +281,11 @@ impl Node {
                 self.stop.child_token(),
             ),
         );
+
+        let traffic = self.start_traffic(&config, &runtime, &mut role).await?;
+
+        self.start_maintenance(&config, &raft, &api);
+        self.run_until_stop("alerts", alerts.run(masters.clone()));
         if !config.apply_dirs.is_empty() {
             let settings = coracle_manifests::Settings {
                 folders: config.apply_dirs.clone(),
@@ -356,12 +363,22 @@ impl Node {
             health,
             upgrader,
             hub: Some(Arc::new(coracle_hub::channel::ChannelClient::new(agent))),
-            archives: self.start_kubelet(config, runtime, role).await?,
+            archives: self.start_kubelet(config, runtime, role, traffic).await?,
         };
         self.start_rollouts(hub, &site, &client);
         self.run_until_stop("releases", site.run());
         Ok(())
     }
+}
+
+/// What a snapshot is made of, and the directory for scheduled ones.
+fn snapshot_source(config: &NodeConfig, raft: &Raft) -> (coracle_snapshots::Source, PathBuf) {
+    let source = coracle_snapshots::Source {
+        store: raft.store.clone(),
+        pki: pki_dir(&config.data_dir),
+        node: config.node_name.clone(),
+    };
+    (source, coracle_snapshots::directory(&config.data_dir))
 }
 
 /// The pod networks: from the stored configuration, or assigned by the cluster.
@@ -441,29 +458,8 @@ impl Node {
     }
 
     /// Starts snapshots, the announcement of memory budgets and the key rotation of Secrets.
-    fn start_maintenance(
-        &mut self,
-        config: &NodeConfig,
-        raft: &Raft,
-        (api, health): (&Api, Arc<Health>),
-        overview: Arc<Overview>,
-        (report, removal, announcements): (CertificatesApi, NodeRemover, AnnouncementStatus),
-    ) {
-        let source = coracle_snapshots::Source {
-            store: raft.store.clone(),
-            pki: pki_dir(&config.data_dir),
-            node: config.node_name.clone(),
-        };
-        let directory = coracle_snapshots::directory(&config.data_dir);
-        api.set_admin_api(Arc::new(admin_api::ServerAdminApi::new(
-            (source.clone(), directory.clone()),
-            raft.encryption_at_rest(),
-            raft.control(),
-            report,
-            (removal, announcements),
-            health,
-            overview,
-        )));
+    fn start_maintenance(&mut self, config: &NodeConfig, raft: &Raft, api: &Api) {
+        let (source, directory) = snapshot_source(config, raft);
         let (control, name) = (raft.control(), config.node_name.clone());
         let other_servers = move || {
             let status = control.status();

@@ -10,8 +10,9 @@ use super::membership::raft_member::{await_rejoin, follow_members, store_failure
 use super::membership::{ClusterMembership, JoinPlan, MembershipConfig, persist_mesh_state};
 use super::membership::{removal, server_discovery};
 use super::network::addresses;
+use super::pki;
+use super::stop::STOP_TIMEOUT;
 use super::transport::raft::{MeshRaftTransport, RaftHandler};
-use super::{STOP_TIMEOUT, pki};
 use coracle_host::DirectoryLock;
 use coracle_mesh::join::Role;
 use coracle_mesh::rpc::Router;

@@ -1,11 +1,15 @@
 //! Accepts TCP connections, with a limit on their number.
 
+use super::listen::BACKLOG;
 use super::{ConnectionLimit, Socket};
+use futures::future::{Either, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 use socket2::{SockRef, TcpKeepalive};
+use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -13,8 +17,6 @@ use tokio_util::task::TaskTracker;
 const KEEPALIVE_IDLE: Duration = Duration::from_mins(1);
 /// Delay after an error. Usually the process is out of file descriptors, until connections close.
 const ERROR_DELAY: Duration = Duration::from_millis(100);
-/// Connections that wait in the kernel's queue. When it is full, new clients wait seconds for their next attempt.
-const BACKLOG: i32 = 1024;
 
 /// Serves each connection of `listener` until `stop`. A connection counts against `limit` until its socket is dropped,
 /// and its task ends when it is evicted. After `stop`, open connections have `drain` to finish.
@@ -29,9 +31,23 @@ pub async fn accept<F>(
 {
     let _ = SockRef::from(&listener).listen(BACKLOG);
     let connections = TaskTracker::new();
-    while let Some(accepted) = stop.run_until_cancelled(next(&listener, &limit)).await {
+    let mut last_accepts = 0..BACKLOG;
+    loop {
+        // Closing the listener would reset the connections that wait in its queue.
+        let accepted = match stop.run_until_cancelled(listener.accept()).await {
+            Some(accepted) => accepted,
+            None => match last_accepts.next().map(|_| accept_queued(&listener)) {
+                Some(Ok(queued)) => Ok(queued),
+                _ => break,
+            },
+        };
         match accepted {
-            Ok((socket, address)) => {
+            Ok((stream, address)) => {
+                let admitting = pin!(admit(stream, address, &limit));
+                let stopped = pin!(stop.cancelled());
+                let Either::Left(((socket, address), _)) = select(admitting, stopped).await else {
+                    break;
+                };
                 let connection = socket.connection();
                 // Boxed, because an async block would hold the large future twice.
                 let serving = Box::pin(serve(socket, address));
@@ -51,15 +67,24 @@ pub async fn accept<F>(
             }
         }
     }
+    drop(listener);
     connections.close();
     let _ = tokio::time::timeout(drain, connections.wait()).await;
 }
 
-async fn next(
-    listener: &TcpListener,
+/// Asks the kernel, because the runtime may not know yet that the listener is ready.
+fn accept_queued(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let stream = std::net::TcpStream::from(SockRef::from(listener).accept()?.0);
+    stream.set_nonblocking(true)?;
+    let address = stream.peer_addr()?;
+    Ok((TcpStream::from_std(stream)?, address))
+}
+
+async fn admit(
+    stream: TcpStream,
+    address: SocketAddr,
     limit: &ConnectionLimit,
-) -> std::io::Result<(Socket, SocketAddr)> {
-    let (stream, address) = listener.accept().await?;
+) -> (Socket, SocketAddr) {
     // A socket for both families shows IPv4 clients as IPv6 addresses.
     let address = SocketAddr::new(address.ip().to_canonical(), address.port());
     let _ = stream.set_nodelay(true);
@@ -69,5 +94,5 @@ async fn next(
         IpAddr::V4(source) => source.to_ipv6_mapped(),
         IpAddr::V6(source) => source,
     };
-    Ok((limit.admit(stream, source.to_bits()).await, address))
+    (limit.admit(stream, source.to_bits()).await, address)
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +29,10 @@ const PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time to answer running requests when the client's access ends. One of them may be the reason, and may need several
 /// writes on a slow disk: the removal of the node whose certificate the client uses.
 const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// At a stop, a connection younger than this may still send its first request. Clients repeat a request only on a
+/// connection that they have used before.
+const FIRST_REQUEST_TIME: Duration = Duration::from_millis(500);
+const FIRST_REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Limits per connection.
 #[derive(Debug, Clone, Copy)]
@@ -149,12 +154,19 @@ where
             std::future::pending::<()>().await;
         }
     };
+    let first_request_due = Instant::now() + FIRST_REQUEST_TIME;
+    let stopped = async {
+        stop.cancelled().await;
+        while !has_asked.load(Ordering::Relaxed) && Instant::now() < first_request_due {
+            tokio::time::sleep(FIRST_REQUEST_POLL_INTERVAL).await;
+        }
+    };
     // The set polls these only when one of them wakes, and not for each request.
     let mut interrupted = FuturesUnordered::from_iter([async {
         tokio::select! {
             () = silent => Some(CloseReason::NoRequest),
             () = outstayed => Some(CloseReason::AccessEnded),
-            () = stop.cancelled() => None,
+            () = stopped => None,
         }
     }]);
     let reason = tokio::select! {
@@ -193,7 +205,6 @@ mod tests {
     use std::pin::Pin;
     use std::task::{Context, Poll};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::time::Instant;
 
     /// Reads until the end of a response without a body.
     async fn read_response(client: &mut tokio::io::DuplexStream) -> String {
@@ -231,6 +242,27 @@ mod tests {
             client.write_all(b"body").await.unwrap();
             assert!(read_response(&mut client).await.starts_with("HTTP/1.1 403"));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_connection_gets_its_answer_during_a_stop() {
+        let (mut client, server) = tokio::io::duplex(1024);
+        let limits = ConnectionLimits {
+            streams_max: 10,
+            head: None,
+            drain: Duration::from_secs(1),
+            is_web_proxy: false,
+        };
+        let answer = |_: Request<Body>| async { Response::new(Body::empty()) };
+        let stop = CancellationToken::new();
+        stop.cancel();
+        tokio::spawn(serve(server, limits, answer, std::future::pending(), stop));
+
+        tokio::time::sleep(FIRST_REQUEST_TIME / 2).await;
+        let head = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n";
+        client.write_all(head).await.unwrap();
+
+        assert!(read_response(&mut client).await.starts_with("HTTP/1.1 200"));
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,10 +11,11 @@ pub mod http;
 mod limit;
 mod listen;
 pub mod private_socket;
+pub mod reserved;
 mod socket;
 mod unread_body;
 
 pub use accept::accept;
 pub use limit::ConnectionLimit;
-pub use listen::listen;
+pub use listen::{listen, listen_udp};
 pub use socket::{ClientWait, Connection, Protection, Socket};

@@ -37,6 +37,7 @@ pub mod overlay;
 pub mod ping;
 pub mod policy;
 pub mod port_checks;
+pub mod port_hold;
 mod probe;
 pub mod reachability;
 mod routing_rules;

@@ -16,7 +16,7 @@ use serde_json::Value;
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
 /// During an upgrade, one server may report a version that an older one refuses to hand out.
@@ -29,11 +29,9 @@ impl Node {
         network: &Arc<Network>,
         catalog: Catalog,
         services: PodCidr,
-        other_nodes: watch::Receiver<Vec<RemoteNode>>,
     ) -> Result<LanNames, anyhow::Error> {
         let cache_bytes = config.profile.dns.cache_bytes;
         let lan = LanNames::loading(cache_bytes);
-        self.follow_node_names(lan.clone(), config.node_name.clone(), other_nodes);
 
         let service = SocketAddrV4::new(dns_address(services.range()), DNS_PORT);
         let config = DnsConfig {
@@ -45,18 +43,20 @@ impl Node {
         };
         // Neither the node's other work nor a flood at the ingress holds this thread up.
         let thread = DedicatedThreads::start("dns", 1)?;
-        let (host, stop) = (network.clone(), self.stop.child_token());
+        let (host, stop) = (network.clone(), self.traffic.dns.stop.clone());
         let opening = async move { dns::open(&host, catalog, config, stop).await.map(Box::pin) };
         let answering = thread.run(opening).await?;
         network.set_dns_service(service);
 
-        let stop = self.stop.clone();
+        let stop = self.traffic.dns.stop.clone();
         let part = async move { Work::part("dns", &stop, answering).await };
-        self.run_unpaused("dns", async move { thread.run(part).await });
+        self.traffic
+            .dns
+            .spawn("dns", async move { thread.run(part).await });
         Ok(lan)
     }
 
-    fn follow_node_names(
+    pub(crate) fn follow_node_names(
         &mut self,
         lan: LanNames,
         own_name: String,
@@ -81,17 +81,19 @@ impl Node {
     }
 
     /// Reads the ConfigMap at the start, and whenever the kubelet's stream of versions reports another one.
-    pub(crate) fn follow_dns_rules(&mut self, lan: LanNames, client: Client, kubelet: &Kubelet) {
-        let subscription = kubelet.follow_config_map(NAMESPACE, NAME);
+    pub(crate) fn follow_dns_rules(&mut self, lan: LanNames, client: Client) -> RulesSubscription {
+        let (sender, kubelet) = oneshot::channel::<Kubelet>();
         // Works without a quorum, and from an agent's replica without any server.
         let client = client.with_cached_reads();
         self.run_until_stop("DNS rules", async move {
-            let mut reported = subscription.version.subscribe();
             let mut loaded = load_rules(&client, &lan).await.ok();
             if loaded.is_none() {
                 lan.set_rules(Rules::default());
             }
 
+            let Ok(kubelet) = kubelet.await else { return };
+            let subscription = kubelet.follow_config_map(NAMESPACE, NAME);
+            let mut reported = subscription.version.subscribe();
             let mut back_off = BackOff::default();
             while reported
                 .wait_for(|version| version.is_some() && *version != loaded)
@@ -116,6 +118,17 @@ impl Node {
                 }
             }
         });
+        RulesSubscription(sender)
+    }
+}
+
+/// DNS starts before the kubelet, which reports changes of its rules.
+pub(crate) struct RulesSubscription(oneshot::Sender<Kubelet>);
+
+impl RulesSubscription {
+    pub(crate) fn begin(self, kubelet: &Kubelet) {
+        // The receiver is gone only if the node stops.
+        let _ = self.0.send(kubelet.clone());
     }
 }
 

@@ -3,13 +3,14 @@
 use crate::{Node, NodeConfig};
 use anyhow::Context;
 use coracle_client::Client;
-use coracle_containment::DedicatedThreads;
+use coracle_containment::{DedicatedThreads, Work};
 use coracle_ingress::service::{self, AddressChoice, Departure};
 use coracle_ingress::{Deps, ListenPort};
 use coracle_network::Network;
 use coracle_network::catalog::Catalog;
 use ipnet::IpNet;
 use std::net::{IpAddr, SocketAddr};
+use tokio_util::sync::CancellationToken;
 
 /// The ingress's listening addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,20 +36,20 @@ pub struct IngressClients {
 }
 
 impl Node {
-    /// Agents have no `clients`.
+    /// Agents have no `clients`. The returned token is cancelled when the ingress serves.
     pub(crate) async fn start_ingress(
         &mut self,
         config: &NodeConfig,
         clients: Option<IngressClients>,
         network: &Network,
         catalog: &Catalog,
-    ) -> Result<(), anyhow::Error> {
+    ) -> Result<Option<CancellationToken>, anyhow::Error> {
         let node = config.node_name.clone();
         let Some(settings) = config.ingress.clone() else {
             if let Some(clients) = clients {
                 self.run_until_stop("leaving the ingress", service::retire(clients.admin, node));
             }
-            return Ok(());
+            return Ok(None);
         };
         let Some(clients) = clients else {
             anyhow::bail!(
@@ -62,7 +63,10 @@ impl Node {
                 .with_context(|| format!("the ingress cannot listen on {address}"))
         };
         let departure = Departure::default();
+        let has_routes = CancellationToken::new();
         let parts = Deps {
+            has_routes: has_routes.clone(),
+            stop_serving: self.traffic.ingress.stop.clone(),
             client: clients.proxy,
             catalog: catalog.clone(),
             http: open(settings.listeners.http)?,
@@ -84,10 +88,13 @@ impl Node {
         };
 
         self.ingress_departure = Some(departure);
-        self.run(
-            "ingress",
-            coracle_ingress::run(parts, self.stop.child_token()),
-        );
-        Ok(())
+        let IngressListeners { http, https } = settings.listeners;
+        self.traffic.ingress_ports = vec![http.port(), https.port()];
+        let stop = self.stop.clone();
+        let running = Box::pin(coracle_ingress::run(parts, stop.child_token()));
+        self.traffic.ingress.spawn("ingress", async move {
+            Work::part("ingress", &stop, running).await;
+        });
+        Ok(Some(has_routes))
     }
 }

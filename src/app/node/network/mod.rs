@@ -9,4 +9,5 @@ pub(crate) mod pod_networks;
 pub(crate) mod policies;
 pub(crate) mod ranges;
 pub(crate) mod services;
+pub(crate) mod traffic;
 pub(crate) mod zone;

@@ -6,9 +6,10 @@
 use crate::host_state::{HostResource, HostStateOwner};
 use crate::nft::{Chain, apply, replace};
 use crate::{NetworkError, NodeNetwork};
+use coracle_connections::{listen, listen_udp};
 use futures::future::BoxFuture;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use tokio::net::{TcpListener, UdpSocket};
 
 /// Preferred port, so that tracked connections still work after a restart. Any other one works too.
@@ -25,19 +26,9 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    pub async fn open(address: Ipv4Addr) -> Result<Sockets, NetworkError> {
-        let udp = match UdpSocket::bind((address, PREFERRED_PORT)).await {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                UdpSocket::bind((address, 0)).await
-            }
-            other => other,
-        };
-        let tcp = match TcpListener::bind((address, PREFERRED_PORT)).await {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                TcpListener::bind((address, 0)).await
-            }
-            other => other,
-        };
+    pub fn open(address: Ipv4Addr) -> Result<Sockets, NetworkError> {
+        let udp = on_free_port(address, listen_udp).and_then(UdpSocket::from_std);
+        let tcp = on_free_port(address, listen).and_then(TcpListener::from_std);
         let fail = |cause| NetworkError::Dns { address, cause };
         Ok(Sockets {
             udp: udp.map_err(fail)?,
@@ -63,6 +54,13 @@ impl Sockets {
             table: node.table.clone(),
             chains: chains(node, service, ports),
         })
+    }
+}
+
+fn on_free_port<S>(address: Ipv4Addr, bind: fn(SocketAddr) -> io::Result<S>) -> io::Result<S> {
+    match bind((address, PREFERRED_PORT).into()) {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => bind((address, 0).into()),
+        bound => bound,
     }
 }
 

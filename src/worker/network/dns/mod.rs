@@ -44,11 +44,15 @@ use super::{Network, NetworkError, PodCidr};
 use std::net::SocketAddrV4;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// A question for the addresses of `cluster.local`, which a node answers without a resolver.
 pub(crate) const OWN_QUESTION: &[u8] =
     b"\x00\x01\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00\x07cluster\x05local\x00\x00\x01\x00\x01";
+
+/// At the start, questions wait this long in the socket's queue for the Services. Without them, their names fail.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Settings of the DNS server.
 #[derive(Debug, Clone)]
@@ -74,7 +78,7 @@ pub async fn open(
     let node = network.node_network();
     // Makes the address reachable on nodes without a default route.
     network.add_address(*config.service.ip()).await?;
-    let sockets = Sockets::open(node.gateway).await?;
+    let sockets = Sockets::open(node.gateway)?;
     let rules = Arc::new(sockets.forward_rules(&node, config.service)?);
     super::nft::survive_crash(rules.apply().await)?;
     network.register_owner(rules)?;
@@ -87,10 +91,15 @@ pub async fn open(
             .into(),
     };
     let forwarder = Forwarder::new(resolvers, config.cache_bytes);
-    let names = Server::new(catalog, zone, forwarder.clone()).with_lan(config.lan.clone());
+    let names = Server::new(catalog.clone(), zone, forwarder.clone()).with_lan(config.lan.clone());
+    let serving = async move {
+        let listed = tokio::time::timeout(CATALOG_TIMEOUT, catalog.wait_complete());
+        stop.run_until_cancelled(listed).await;
+        serve(names, sockets, stop).await;
+    };
     Ok(async move {
         tokio::select! {
-            () = serve(names, sockets, stop) => {}
+            () = serving => {}
             () = Box::pin(forwarder.watch_outages()) => {}
             () = Box::pin(config.lan.supervise()) => {}
         }

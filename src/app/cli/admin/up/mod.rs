@@ -337,10 +337,11 @@ async fn serve(
             // Without it, the unit's own timeout counts.
             let _ = notify::notify(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
             node.stop_pods(shutdown_grace).await;
+            node.stop().await;
         } else {
             tracing::info!("stopping; containers keep running");
+            node.stop_for_restart().await;
         }
-        node.stop().await;
     };
     tokio::select! {
         () = stopping => ended,

@@ -64,7 +64,8 @@ impl Node {
             own: own.into_iter().chain(second).collect(),
             mtu,
         };
-        let opening = Overlay::open(overlay, self.mesh.clone(), self.stop.child_token());
+        let stop = self.traffic.overlay.stop.clone();
+        let opening = Overlay::open(overlay, self.mesh.clone(), stop.clone());
         let (overlay, moving) = match opening.await {
             Ok(opened) => opened,
             Err(error) => {
@@ -93,7 +94,10 @@ impl Node {
             self.stop.child_token(),
         );
         self.run("overlay nodes", following);
-        self.run("overlay", moving);
+        let moving = Box::pin(moving);
+        self.traffic.overlay.spawn("overlay", async move {
+            coracle_containment::Work::part("overlay", &stop, moving).await;
+        });
         network.register_owner(Arc::new(overlay.clone()))?;
         Ok(Some(overlay))
     }

@@ -1,0 +1,120 @@
+//! Stops a node. Traffic stops last, so that visitors and pods do not wait while the store closes.
+
+use super::restart::{HOLD_AFTER_EXIT, PortHold};
+use super::{Node, data_dir};
+use coracle_connections::reserved::Protocol;
+use coracle_network::dns::PREFERRED_PORT;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// How long a task may take to stop before it is abandoned.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A task, with its name for log messages.
+pub(crate) type NamedTask = (&'static str, JoinHandle<()>);
+
+/// A part that serves traffic from memory, and so can outlive the others.
+#[derive(Default)]
+pub(crate) struct TrafficPart {
+    pub stop: CancellationToken,
+    pub task: Option<NamedTask>,
+}
+
+impl TrafficPart {
+    pub(crate) fn spawn(
+        &mut self,
+        name: &'static str,
+        part: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.task = Some((name, coracle_containment::spawn(part)));
+    }
+
+    async fn stop(self) {
+        self.stop.cancel();
+        if let Some(task) = self.task {
+            join(task).await;
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Traffic {
+    pub ingress: TrafficPart,
+    pub ingress_ports: Vec<u16>,
+    pub overlay: TrafficPart,
+    pub dns: TrafficPart,
+    /// Set once the node has its nftables table.
+    pub port_hold: Option<PortHold>,
+}
+
+impl Node {
+    /// Stops all parts and closes the store. Containers keep running, and clients are refused from now on.
+    pub async fn stop(mut self) {
+        self.traffic.port_hold = None;
+        self.stop_for_restart().await;
+    }
+
+    /// Like [`Node::stop`], but new clients wait some seconds for the next process.
+    pub async fn stop_for_restart(mut self) {
+        if let Some(departure) = &self.ingress_departure {
+            departure.leave().await;
+        }
+        let traffic = std::mem::take(&mut self.traffic);
+
+        if let Some(hold) = &traffic.port_hold {
+            let is_traffic = |port| port == PREFERRED_PORT || traffic.ingress_ports.contains(&port);
+            hold.hold_and_settle(|port| !is_traffic(port.address.port()))
+                .await;
+        }
+        self.stop_parts().await;
+
+        // The ingress's last requests may need the overlay and DNS.
+        if let Some(hold) = &traffic.port_hold
+            && !traffic.ingress_ports.is_empty()
+        {
+            hold.hold_and_settle(|port| port.protocol == Protocol::Tcp)
+                .await;
+        }
+        traffic.ingress.stop().await;
+        traffic.overlay.stop().await;
+        self.mesh.stop().await;
+
+        if let Some(hold) = &traffic.port_hold {
+            hold.hold(HOLD_AFTER_EXIT, |_| true).await;
+        }
+        traffic.dns.stop().await;
+    }
+
+    /// In the reverse order of their start.
+    async fn stop_parts(&mut self) {
+        self.stop.cancel();
+        self.clock.set_raft(None);
+        while let Some(task) = self.tasks.pop() {
+            join(task).await;
+        }
+
+        if let Some(raft) = self.raft.take() {
+            // A failed store may never finish a flush. Its log has all acknowledged writes.
+            let has_failed = async {
+                data_dir::storage_health::restart_is_due().await;
+                tracing::warn!("the failed store did not close in time; abandoning it");
+            };
+            tokio::select! {
+                () = raft.close() => {}
+                () = has_failed => {}
+            }
+        }
+    }
+}
+
+async fn join((name, mut task): NamedTask) {
+    match tokio::time::timeout(STOP_TIMEOUT, &mut task).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::error!("{name} failed: {error}"),
+        Err(_) => {
+            tracing::warn!("{name} did not stop in time; abandoning it");
+            task.abort();
+        }
+    }
+}
