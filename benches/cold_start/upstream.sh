@@ -41,5 +41,12 @@ for program in kube-controller-manager kube-scheduler; do
 done
 # The size of the conntrack table is a setting of the whole host.
 keep_running kube-proxy --kubeconfig=kubeconfig --hostname-override=upstream --proxy-mode=nftables --conntrack-max-per-core=0 &
+# Only a bench that has copied these programs measures an ingress and DNS.
+if [ -e /var/lib/bin/traefik ]; then
+  keep_running env KUBECONFIG=kubeconfig traefik --entrypoints.web.address=:80 --providers.kubernetesingress \
+    --global.checknewversion=false --global.sendanonymoususage=false &
+  printf '.:1053 {\n kubernetes cluster.local {\n kubeconfig %s bench\n }\n cache 30\n}\n' "$PWD/kubeconfig" > Corefile
+  keep_running coredns -conf Corefile &
+fi
 sh "$node" "$3" "$4" 10250 --cgroup-root "/$cgroup" --node-ip "$address" &
 wait

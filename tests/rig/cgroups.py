@@ -22,6 +22,13 @@ def account_memory(name: str, pid: int) -> None:
     (group / "cgroup.procs").write_text(str(pid))
 
 
+def limit_memory(name: str, size: int) -> None:
+    """Limits the board's processes, without its pods, until it is switched off."""
+    if IS_V2:
+        (ROOT / "cgroup.subtree_control").write_text("+memory")
+    (MEMORY / f"{name}-node" / ("memory.max" if IS_V2 else "memory.limit_in_bytes")).write_text(str(size))
+
+
 def limit_writes(name: str, device: str, bytes_per_second: int, requests_per_second: int) -> None:
     """Throttles the board's writes to the device MAJOR:MINOR; 0 means no limit.
 

@@ -33,9 +33,10 @@ class Contender(Board):
     label: str
     programs: dict[str, Path]
     pki: str
+    kubeconfig: str
 
-    def api(self) -> Api:
-        return Api(self, admin_tls(self.root / self.pki), REQUEST_SECONDS)
+    def api(self, timeout: float = REQUEST_SECONDS) -> Api:
+        return Api(self, admin_tls(self.root / self.pki), timeout)
 
     def copy_programs(self) -> None:
         directory = self.root / "var/lib/bin"
@@ -46,6 +47,7 @@ class Contender(Board):
 
 class Coracle(Contender):
     pki = "var/lib/coracle/pki"
+    kubeconfig = "/var/lib/coracle/admin.kubeconfig"
 
     def __init__(self, lab: Lab, number: int, cleanup: ExitStack, binary: Path) -> None:
         super().__init__(lab, number, "server", cleanup)
@@ -59,6 +61,7 @@ class Coracle(Contender):
 class Upstream(Contender):
     label = "Kubernetes"
     pki = "var/lib/upstream/pki"
+    kubeconfig = "/var/lib/upstream/kubeconfig"
 
     def __init__(self, lab: Lab, number: int, cleanup: ExitStack) -> None:
         super().__init__(lab, number, "server", cleanup)

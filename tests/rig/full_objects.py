@@ -107,33 +107,49 @@ def require_ready_pods(api: Api, count: int) -> None:
     require(ready == count, f"{ready} of {count} pods are Ready")
 
 
-def fill(api: Api, percent: int = 100) -> list[str]:
-    """Creates the objects, and returns the paths of the custom resources."""
-    rng = random.Random(0)
+def share(count: int, percent: int) -> range:
+    return range(math.ceil(count * percent / 100))
 
-    def share(count: int) -> range:
-        return range(math.ceil(count * percent / 100))
 
+def create_namespaces(api: Api) -> None:
     for number in range(NAMESPACES):
         api.ensure("/api/v1/namespaces", {"metadata": {"name": namespace(number)}})
-    for number in share(DEPLOYMENTS):
-        deploy(api, number)
 
-    resources = []
+
+def definition_specs(rng: random.Random, percent: int = 100) -> list[Json]:
     sizes = rng.sample(DEFINITION_KILOBYTES, len(DEFINITION_KILOBYTES))
-    for number in share(len(sizes)):
-        spec = schema(rng, fields=sizes[number % len(sizes)] * 6 + 16)
-        resources.append(define(api, f"addon{number % API_GROUPS}.example.com", f"Thing{number}", spec))
+    return [schema(rng, fields=sizes[number % len(sizes)] * 6 + 16) for number in share(len(sizes), percent)]
 
-    for number in share(DASHBOARDS):
+
+def define_all(api: Api, specs: list[Json]) -> list[str]:
+    """Returns the paths of the custom resources."""
+    return [
+        define(api, f"addon{number % API_GROUPS}.example.com", f"Thing{number}", spec)
+        for number, spec in enumerate(specs)
+    ]
+
+
+def store_data(api: Api, rng: random.Random, percent: int = 100) -> None:
+    """Creates dashboards, Events and Helm's records."""
+    for number in share(DASHBOARDS, percent):
         data = {"dashboard.json": json.dumps(schema(rng, fields=180))}
         api.ensure(collection(0, "configmaps"), {"metadata": {"name": f"dashboard{number}"}, "data": data})
-    for number in share(EVENTS):
+    for number in share(EVENTS, percent):
         api.ensure(collection(number, "events"), event(rng, number))
-    for number in share(len(CHART_KILOBYTES) * HELM_HISTORY):
+    for number in share(len(CHART_KILOBYTES) * HELM_HISTORY, percent):
         upgrades, chart = divmod(number, len(CHART_KILOBYTES))
         release = helm_release(f"chart{chart}", namespace(chart), upgrades + 1, CHART_KILOBYTES[chart])
         api.ensure(collection(chart, "secrets"), release)
 
-    eventually(lambda: require_ready_pods(api, len(share(DEPLOYMENTS)) * REPLICAS))
+
+def fill(api: Api, percent: int = 100) -> list[str]:
+    """Creates the objects, and returns the paths of the custom resources."""
+    rng = random.Random(0)
+    create_namespaces(api)
+    for number in share(DEPLOYMENTS, percent):
+        deploy(api, number)
+    resources = define_all(api, definition_specs(rng, percent))
+    store_data(api, rng, percent)
+
+    eventually(lambda: require_ready_pods(api, len(share(DEPLOYMENTS, percent)) * REPLICAS))
     return resources
