@@ -35,8 +35,9 @@ LOADS = {
     "snapshot": Load(operation_loads.snapshot),
     "pull": Load(operation_loads.pull),
     "locked-claim": Load(operation_loads.locked_claim),
-    "pause-leader": Load(operation_loads.pause_leader, elections=1, pause_seconds=operation_loads.PAUSE_SECONDS),
+    "pause-leader": Load(operation_loads.pause_leader, elections=1, pause_seconds=operation_loads.PAUSE_SECONDS, is_planned=False),
     "restart": Load(operation_loads.restart, elections=1, restarts_leader=True),
+    "crash": Load(operation_loads.crash, elections=1, restarts_leader=True, is_planned=False),
 }
 
 
@@ -77,6 +78,7 @@ def measure(name: str, action: Action, context: Context, observers: Observers) -
     operators = [operator for operator in observers.operators if operator.server is not restarted]
     counts = {
         "needless elections": elections - load.elections,
+        "failed visits": sum(meter.failures for meter in observers.visitors) if load.is_planned else 0,
         "lost Leases": observers.lost_leases(),
         "expired watches": sum(informer.expired for operator in operators for informer in operator.informers),
     }
@@ -100,6 +102,7 @@ def run(lab: Lab, names: list[str], seconds: int, fill_percent: int) -> bool:
         cluster = Cluster(lab, cleanup, request_timeout=20, agents=0)
         slow_boards.prepare(cluster.servers)
         cluster.start(common_options="--ingress")
+        slow_boards.limit_memory(cluster.servers)
         custom_resources = full_objects.fill(cluster.api(), fill_percent)
         cpu_costs.report(cluster)
 

@@ -27,3 +27,4 @@ class Load:
     elections: int = 0
     pause_seconds: int = 0  # A paused server answers nobody, so the budgets of waits grow by this.
     restarts_leader: bool = False
+    is_planned: bool = True  # Then no visit to an ingress may fail.

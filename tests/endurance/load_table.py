@@ -8,6 +8,7 @@ from observers import Observers
 LEASE_BUDGET_SECONDS = 2
 TRAFFIC_BUDGET_SECONDS = 0.5
 RESTART_BUDGET_SECONDS = 1
+CRASH_BUDGET_SECONDS = 3
 MEMORY_BUDGET_MEBIBYTES = 96
 
 ROW = "{:<17}{:>10}{:>10}{:>12}{:>12}{:>6}{:>7}{:>5}{:>9}  {}"
@@ -26,7 +27,8 @@ def beside(value: float, budget: float, decimals: int = 0) -> str:
 
 
 def print_row(name: str, load: Load, observers: Observers, elections: int, evidence: str) -> None:
-    traffic_budget = RESTART_BUDGET_SECONDS if load.restarts_leader else TRAFFIC_BUDGET_SECONDS + load.pause_seconds
+    restart_budget = RESTART_BUDGET_SECONDS if load.is_planned else CRASH_BUDGET_SECONDS
+    traffic_budget = restart_budget if load.restarts_leader else TRAFFIC_BUDGET_SECONDS + load.pause_seconds
     cells = [
         beside(elections, load.elections),
         beside(max(meter.longest() for meter in observers.renewals), LEASE_BUDGET_SECONDS + load.pause_seconds, 2),

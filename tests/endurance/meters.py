@@ -19,12 +19,14 @@ class WaitMeter:
     def __init__(self, name: str, attempt: Callable[[], None], interval: float, stopped: threading.Event) -> None:
         self.name = name
         self.last_success = 0.0
+        self.failures = 0
 
         self._longest = 0.0
         self._waiting_since: float | None = None
         threading.Thread(target=self._run, args=(attempt, interval, stopped), daemon=True).start()
 
     def reset(self) -> None:
+        self.failures = 0
         self._longest = 0.0
 
     def longest(self) -> float:
@@ -39,6 +41,7 @@ class WaitMeter:
                 attempt()
             except (*FAILURES, HTTPException) as error:
                 log.info("%s: %r", self.name, error)
+                self.failures += 1
             else:
                 self._longest = self.longest()
                 self._waiting_since = None

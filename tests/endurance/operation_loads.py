@@ -4,6 +4,7 @@ import fcntl
 import json
 import os
 import time
+from collections.abc import Callable
 
 import images
 import slow_boards
@@ -161,11 +162,19 @@ def pause_leader(context: Context) -> Action:
 
 
 def restart(context: Context) -> Action:
+    return replace_process(context, context.leader.restart_node)
+
+
+def crash(context: Context) -> Action:
+    return replace_process(context, lambda: context.leader.signal_node("KILL"))
+
+
+def replace_process(context: Context, end: Callable[[], None]) -> Action:
     server = context.leader
 
     def action() -> str:
         before = server.node_pid()
-        server.restart_node()
+        end()
         eventually(lambda: require(server.node_pid() != before, "the node has not restarted"), pause=0.2)
         eventually(lambda: context.cluster.api(server).request("GET", "/readyz"), pause=0.2)
         return f"{server.name} ready in a new process"

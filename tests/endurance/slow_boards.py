@@ -3,10 +3,13 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import cgroups
 from board import Board
 from card import FAST, ORDINARY
 
 CPU_PERCENT = 25
+# The smallest board that must hold the objects. The node derives its budgets from this limit.
+NODE_MEBIBYTES = 512
 
 
 def prepare(boards: list[Board]) -> None:
@@ -14,6 +17,11 @@ def prepare(boards: list[Board]) -> None:
     for board in boards:
         board.profile = "pi-3"
         board.limit_cpu(0)
+
+
+def limit_memory(boards: list[Board]) -> None:
+    for board in boards:
+        cgroups.limit_memory(board.cgroup, NODE_MEBIBYTES << 20)
 
 
 @contextmanager
