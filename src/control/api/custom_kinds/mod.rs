@@ -84,6 +84,8 @@ pub struct Slot {
     revision: AtomicU64,
     /// Known without the schemas, so that discovery compiles none.
     stored_version: Mutex<Option<String>>,
+    /// Known without the schemas, so that listing an unused kind compiles none.
+    has_webhook: AtomicBool,
     /// The definition is being deleted, and takes no new objects.
     is_terminating: AtomicBool,
     /// The client of the conversion webhook, by the definition's revision.
@@ -370,6 +372,7 @@ impl CustomKinds {
                 cache: self.cache.clone(),
                 revision: AtomicU64::new(0),
                 stored_version: Mutex::new(None),
+                has_webhook: AtomicBool::new(false),
                 is_terminating: AtomicBool::new(false),
                 webhook_client: Mutex::new(None),
                 conversions: Semaphore::new(CONCURRENT_REQUESTS),
@@ -380,6 +383,8 @@ impl CustomKinds {
             .store(revision.unwrap_or_default(), Ordering::Relaxed);
         let is_terminating = summary.metadata.deletion_timestamp.is_some();
         slot.is_terminating.store(is_terminating, Ordering::Relaxed);
+        let has_webhook = text(&summary.spec.conversion, "/strategy") == "Webhook";
+        slot.has_webhook.store(has_webhook, Ordering::Relaxed);
         let stored = summary.spec.versions.iter().find(|version| version.storage);
         *slot.stored_version.lock() = stored.map(|version| version.name.clone());
         let mut served: Vec<&VersionSummary> = summary

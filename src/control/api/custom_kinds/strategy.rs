@@ -24,6 +24,10 @@ impl CustomVersion {
         self.slot.definition()
     }
 
+    pub(super) fn has_webhook(&self) -> bool {
+        self.slot.has_webhook.load(Ordering::Relaxed)
+    }
+
     pub fn is_terminating(&self) -> bool {
         self.slot.is_terminating.load(Ordering::Relaxed)
     }

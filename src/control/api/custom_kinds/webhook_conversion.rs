@@ -46,7 +46,10 @@ pub struct Converter<'k> {
 impl Api {
     /// `None`: objects of this kind are converted without a webhook, or not at all.
     pub(crate) fn converter<'k>(&self, kind: &'k Kind) -> Option<Converter<'k>> {
-        let custom = kind.strategy.custom()?;
+        let custom = kind
+            .strategy
+            .custom()
+            .filter(|custom| custom.has_webhook())?;
         let (revision, definition) = custom.definition()?;
         definition.webhook.is_some().then(|| Converter {
             kind,
