@@ -8,6 +8,7 @@ use flate2::write::GzEncoder;
 use futures::StreamExt;
 use http::{HeaderValue, Request, Response, header};
 use std::io::{self, Write};
+use std::net::IpAddr;
 
 /// Upstream's `defaultGzipThresholdBytes`: shorter responses are sent faster than they are compressed.
 const BYTES_MIN: usize = 128 * 1024;
@@ -25,7 +26,7 @@ pub(crate) fn mark_by_size(bytes: usize, mut response: Response<Body>) -> Respon
 }
 
 /// Whether the client accepts gzip and is not on this host.
-pub(crate) fn is_wanted(request: &Request<Body>) -> bool {
+pub(crate) fn is_wanted(request: &Request<Body>, own_address: impl FnOnce() -> IpAddr) -> bool {
     let is_gzip = |coding: &str| {
         let (name, weight) = coding.split_once(';').unwrap_or((coding, ""));
         let weight = weight.trim().strip_prefix("q=").map(str::parse::<f32>);
@@ -35,7 +36,7 @@ pub(crate) fn is_wanted(request: &Request<Body>) -> bool {
     let accepted = accepted.and_then(|codings| codings.to_str().ok());
     let source = request.extensions().get::<Source>();
     accepted.is_some_and(|codings| codings.split(',').any(is_gzip))
-        && !source.is_some_and(|source| source.0.is_loopback())
+        && !source.is_some_and(|source| source.0.is_loopback() || source.0 == own_address())
 }
 
 pub(crate) fn compress_if_large(response: Response<Body>) -> Response<Body> {
@@ -77,11 +78,17 @@ mod tests {
             ("gzip; q=0", "192.0.2.1", false),
             ("identity", "192.0.2.1", false),
             ("gzip", "127.0.0.1", false),
+            ("gzip", "192.0.2.7", false),
         ] {
             let request = Request::get("/").header(header::ACCEPT_ENCODING, accepted);
             let request = request.extension(Source(source.parse().unwrap()));
             let request = request.body(Body::empty()).unwrap();
-            assert_eq!(is_wanted(&request), expected, "{accepted} {source}");
+            let own_address = || IpAddr::from([192, 0, 2, 7]);
+            assert_eq!(
+                is_wanted(&request, own_address),
+                expected,
+                "{accepted} {source}"
+            );
         }
     }
 

@@ -50,7 +50,7 @@ impl Api {
         }
         let upgrade = watch_socket::take_upgrade(&mut request).await;
         let info = audit::RequestInfo::of(&request);
-        let wants_gzip = gzip::is_wanted(&request);
+        let wants_gzip = gzip::is_wanted(&request, || self.inner.address.lock().ip());
         let is_exempt = shows_liveness(user.as_ref(), request.uri().path());
         let loads = &self.inner.flow_control.loads;
         let client = loads.of(user.as_ref().map_or("system:anonymous", |user| &user.name));
