@@ -19,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 const DISCOVERY_PAUSE: Duration = Duration::from_secs(1);
 /// Delay until the next request for groups that are missing. A change of their server's availability ends it.
 const FAILURE_PAUSE: Duration = Duration::from_mins(1);
+/// A chart installs many definitions at once. One discovery covers all changes that are waiting, up to this number.
+const CHANGES_PER_DISCOVERY_MAX: usize = 1000;
 
 /// Changes of one kind.
 pub type Stream = BoxStream<'static, ObjectChange>;
@@ -61,6 +63,7 @@ pub(super) fn watch_metadata(client: &Client) -> Stream {
     let kinds = WatchedKinds {
         client: client.clone(),
         sources: futures::stream::select(definitions, servers)
+            .ready_chunks(CHANGES_PER_DISCOVERY_MAX)
             .map(drop)
             .boxed(),
         retry: None,
