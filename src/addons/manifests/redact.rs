@@ -23,13 +23,22 @@ const PRIVATE_FIELDS: [&str; 14] = [
     "values",
     "valuesContent",
 ];
+/// Any other field of a custom resource may have a password.
+const PUBLIC_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 /// A shorter value may be a word of the explanation, so it is hidden only where it is quoted as a value.
 const UNQUOTED_BYTES_MIN: usize = 8;
 
 /// Hides quoted maps and lists, and the values of `object`'s private fields. Paths, rules and other values stay.
 pub fn redact(message: &str, object: &Value) -> String {
     let mut texts = Texts::default();
-    texts.collect(object, false);
+    match object.as_object().filter(|_| is_custom(object)) {
+        Some(fields) => {
+            for (field, value) in fields {
+                texts.collect(value, !PUBLIC_FIELDS.contains(&field.as_str()));
+            }
+        }
+        None => texts.collect(object, false),
+    }
     let private: Vec<&String> = texts.private.difference(&texts.names).collect();
 
     let mut shown = hide_quoted(message, &texts.private);
@@ -43,6 +52,15 @@ pub fn redact(message: &str, object: &Value) -> String {
         }
     }
     shown
+}
+
+fn is_custom(object: &Value) -> bool {
+    let version = object.get("apiVersion").and_then(Value::as_str);
+    let (group, _) = version
+        .unwrap_or_default()
+        .split_once('/')
+        .unwrap_or_default();
+    group.contains('.') && !group.ends_with(".k8s.io")
 }
 
 #[derive(Default)]
@@ -137,6 +155,14 @@ fn skip_private_value<'a>(text: &'a str, private: &BTreeSet<String>) -> Option<&
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn no_value_of_a_custom_resource_is_quoted() {
+        let object = json!({"apiVersion": "dns.example/v1", "metadata": {"name": "provider1"}, "spec": {"apiKey": "swordfish"}});
+        let message = r#"provider1: spec.apiKey: Invalid value: "swordfish": too short"#;
+        let expected = "provider1: spec.apiKey: Invalid value: [hidden]: too short";
+        assert_eq!(redact(message, &object), expected);
+    }
 
     #[test]
     fn values_go_and_the_explanation_stays() {
