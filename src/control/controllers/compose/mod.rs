@@ -4,6 +4,7 @@
 //! stored. A recorded image is never changed here. The pods' own affinity keeps them together on one node.
 
 mod dependencies;
+mod one_shots;
 mod pins;
 #[cfg(test)]
 mod tests;
@@ -42,7 +43,13 @@ impl Controller for ComposeProjects {
                     .filter(|pod| pod.is_compose() || is_gated(pod));
                 return Vec::from_iter(pod.map(|pod| namespace_of(key(&pod.metadata))));
             }
-            Change::Node(diff) if readiness_changed(diff) => {
+            Change::Node(diff)
+                if readiness_changed(diff)
+                    || diff
+                        .new
+                        .as_ref()
+                        .is_some_and(|node| one_shots::is_cordoned(node)) =>
+            {
                 let projects = state.namespaces.iter().filter(|found| is_project(found));
                 return projects.map(|project| key(&project.metadata)).collect();
             }
@@ -71,6 +78,15 @@ impl Controller for ComposeProjects {
             Ok(record) => record,
             Err(wait) => return Plan::of(gated.filter_map(|pod| explain(pod, &wait)).collect()),
         };
+
+        // No gate is lifted beside these, because it may be that of a successor.
+        let stops = pods
+            .iter()
+            .filter_map(|pod| one_shots::stop_before_move(state, pod));
+        let stops: Vec<Action> = stops.collect();
+        if !stops.is_empty() {
+            return Plan::of(stops);
+        }
 
         let record = pins::learn(state, stored.clone(), &pods);
         let mut actions = Vec::new();

@@ -96,6 +96,36 @@ fn record(container: &str, reference: &str, pinned: &str) -> Value {
 }
 
 #[test]
+fn an_ended_service_of_a_profile_is_stopped_before_it_moves() {
+    use coracle_records::compose::HAS_PROFILE;
+    let silent = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
+    let cordoned = json!({"spec": {"unschedulable": true}});
+    let (ended, running) = (
+        json!({"terminated": {"exitCode": 0}}),
+        json!({"running": {}}),
+    );
+
+    for (node, state, has_profile, is_stopped) in [
+        (&silent, &ended, Some("true"), true),
+        (&cordoned, &ended, Some("true"), true),
+        (&json!({}), &ended, Some("true"), false),
+        (&silent, &running, Some("true"), false),
+        (&silent, &ended, None, false),
+    ] {
+        let mut pod = annotated(
+            POD_OPTIONS,
+            &json!({"containers": {"db": {"restart": "no"}}}),
+        );
+        pod["status"] = json!({"containerStatuses": [{"name": "db", "state": state}]});
+        let db = json!({"metadata": {"annotations": {HAS_PROFILE: has_profile}}, "spec": {"replicas": 1}});
+
+        let actions = reconcile(&json!({"pi": node, "pod": pod, "db": db}));
+        let stops = matches!(&actions[..], [Action::PatchKeepingManagers { patch, .. }] if patch["spec"]["replicas"] == 0);
+        assert_eq!(stops, is_stopped, "{node} {state} {has_profile:?}");
+    }
+}
+
+#[test]
 fn conditions_are_judged_on_current_pods() {
     let state = |state: Value| json!({"pod": {"status": {"containerStatuses": [{"name": "db", "state": state}]}}});
     let restoring = json!({"annotations": {crate::replacement::STOPPED_FOR: "data"}});

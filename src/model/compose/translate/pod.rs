@@ -10,7 +10,7 @@ use crate::names;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_records::compose::{
-    CLAIM, Condition, GATE, POD_OPTIONS, PROJECT, PodOptions, RUNS_COMPOSE,
+    CLAIM, Condition, GATE, HAS_PROFILE, POD_OPTIONS, PROJECT, PodOptions, RUNS_COMPOSE,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -130,6 +130,10 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
 
     let mut deployment = group.object("apps/v1", "Deployment", &group.name);
     deployment.set("spec", spec);
+    let has_profile = |service: &Setting| service.get("profiles").is_set();
+    if group.services.iter().all(has_profile) {
+        deployment.set(["metadata", "annotations", HAS_PROFILE], "true");
+    }
     pod.secrets.into_values().chain([deployment]).collect()
 }
 
