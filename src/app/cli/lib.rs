@@ -205,8 +205,10 @@ struct DoctorArgs {
     /// Fix what can be fixed safely.
     #[arg(long)]
     fix: bool,
+    #[command(flatten)]
+    output: coracle_kubectl::print::table_args::OutputArgs,
     /// Instead of the host, check all data of this node against its checksums. The node may be running or stopped.
-    #[arg(long, conflicts_with = "fix")]
+    #[arg(long, conflicts_with_all = ["fix", "output"])]
     verify: bool,
 }
 
@@ -387,7 +389,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
         Verb::Upgrade(args) => client_verb(upgrade::run_verb(args, client.data_dir)),
         Verb::Reset(args) => client_verb(reset::run(args, client.data_dir)),
         Verb::Doctor(args) if args.verify => doctor::verify::run(&client.data_dir),
-        Verb::Doctor(args) => Ok(doctor::run(args.fix, &client.data_dir)),
+        Verb::Doctor(args) => Ok(doctor::run(args.fix, args.output, &client.data_dir)),
         Verb::Report(args) => report::run(args, client),
         Verb::Release(args) => release::run(args, client),
         Verb::Site(args) => client_verb(site::run(args, client)),

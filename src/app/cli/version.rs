@@ -2,9 +2,10 @@
 
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_upgrade::Version;
 use http::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ pub struct VersionArgs {
     /// Print only the version of this program, without contacting a server.
     #[arg(long = "client")]
     client_only: bool,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// The line with this program's version. `coracle upgrade` uses it to recognise a coracle binary.
@@ -25,31 +28,44 @@ pub fn client_version() -> String {
 
 /// Succeeds even if the server does not respond.
 pub async fn run(args: VersionArgs, client: ClientArgs) -> Outcome {
-    println!("{}", client_version());
-    if args.client_only {
-        return Ok(ExitCode::SUCCESS);
+    let is_json = args.output.is_json();
+    if !is_json {
+        println!("{}", client_version());
     }
-    let server = async {
-        let session = client.connect()?;
-        let answer = session
-            .client
-            .send_value(Method::GET, "/version", None)
-            .await?;
-        Ok::<_, anyhow::Error>(answer)
+
+    let server = if args.client_only {
+        None
+    } else {
+        ask_server(client).await
     };
-    match tokio::time::timeout(SERVER_TIMEOUT, server).await {
-        Ok(Ok(answer)) => println!(
-            "Server Version: {}",
-            answer
-                .get("gitVersion")
-                .and_then(Value::as_str)
-                .unwrap_or("unknown")
-        ),
+    if is_json {
+        // The names are kubectl's.
+        let own = json!({"gitVersion": Version::own().to_string()});
+        print_json(&json!({"clientVersion": own, "serverVersion": server}));
+    } else if let Some(server) = server {
+        let version = server.get("gitVersion").and_then(Value::as_str);
+        println!("Server Version: {}", version.unwrap_or("unknown"));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn ask_server(client: ClientArgs) -> Option<Value> {
+    let asking = async {
+        let session = client.connect()?;
+        anyhow::Ok(
+            session
+                .client
+                .send_value(Method::GET, "/version", None)
+                .await?,
+        )
+    };
+    match tokio::time::timeout(SERVER_TIMEOUT, asking).await {
+        Ok(Ok(answer)) => return Some(answer),
         Ok(Err(cause)) => eprintln!("Server Version: unknown ({cause:#})"),
         Err(_) => eprintln!(
             "Server Version: unknown (no answer within {} s)",
             SERVER_TIMEOUT.as_secs()
         ),
     }
-    Ok(ExitCode::SUCCESS)
+    None
 }

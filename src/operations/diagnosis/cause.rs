@@ -29,7 +29,7 @@ impl std::fmt::Display for Fix {
 }
 
 /// One reason why an object is not healthy. Texts are sentences without a capital and a full stop.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Cause {
     pub problem: String,
     /// Deeper reasons: each explains the one before.
@@ -169,7 +169,7 @@ fn headline(facts: &PodFacts, healthy: bool) -> String {
 }
 
 /// The administrator's own shell must not expand a pod's text.
-pub(crate) fn shell_word(word: &str) -> String {
+pub fn shell_word(word: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./=:,@".contains(letter);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();

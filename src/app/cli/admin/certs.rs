@@ -4,6 +4,7 @@ use clap::Subcommand;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::print::table;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use http::Method;
 use serde_json::Value;
 use std::process::ExitCode;
@@ -12,13 +13,15 @@ use std::process::ExitCode;
 pub struct CertsArgs {
     #[command(subcommand)]
     verb: Option<CertsVerb>,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]
 enum CertsVerb {
     /// List the CA and every node's certificate with its expiry (default).
     #[command(visible_alias = "list")]
-    Ls,
+    Ls(OutputArgs),
     /// Create a new CA. The old one stays trusted until `--finish`, so nothing stops working meanwhile.
     RotateCa {
         /// Stop trusting the old CA. Kubeconfigs and join tokens from before the rotation no longer work.
@@ -37,12 +40,16 @@ const PATH: &str = "/coracle/certificates";
 
 pub async fn run(args: CertsArgs, client: ClientArgs) -> Outcome {
     let client = client.connect()?.client;
-    match args.verb {
-        None | Some(CertsVerb::Ls) => {
+    match args.verb.unwrap_or(CertsVerb::Ls(args.output)) {
+        CertsVerb::Ls(output) => {
             let certificates = client.send_value(Method::GET, PATH, None).await?;
-            print!("{}", render(&certificates));
+            if output.is_json() {
+                print_json(&certificates);
+            } else {
+                print!("{}", render(&certificates));
+            }
         }
-        Some(CertsVerb::ResetTime) => {
+        CertsVerb::ResetTime => {
             let now = coracle_object::clock::now();
             let path = format!("/coracle/time?now={}", now.as_second());
             let answer = client.send_value(Method::POST, &path, None).await?;
@@ -57,7 +64,7 @@ pub async fn run(args: CertsArgs, client: ClientArgs) -> Outcome {
                 count("missed")
             );
         }
-        Some(CertsVerb::RotateCa { finish: false, .. }) => {
+        CertsVerb::RotateCa { finish: false, .. } => {
             let path = format!("{PATH}/rotate");
             client.send_value(Method::POST, &path, None).await?;
             println!(
@@ -66,7 +73,7 @@ pub async fn run(args: CertsArgs, client: ClientArgs) -> Outcome {
                  new kubeconfigs (`coracle kubeconfig` on a server) and create new join tokens."
             );
         }
-        Some(CertsVerb::RotateCa { force, .. }) => {
+        CertsVerb::RotateCa { force, .. } => {
             let path = format!("{PATH}/finish{}", if force { "?force=true" } else { "" });
             client.send_value(Method::POST, &path, None).await?;
             println!("The old certificate authority is no longer trusted.");

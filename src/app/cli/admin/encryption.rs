@@ -4,6 +4,7 @@ use clap::Subcommand;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::print::table;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use http::Method;
 use serde_json::Value;
 use std::process::ExitCode;
@@ -17,7 +18,7 @@ pub struct EncryptionArgs {
 #[derive(Debug, Subcommand)]
 enum EncryptionVerb {
     /// Show the encryption keys of the server.
-    Status,
+    Status(OutputArgs),
     /// Create a new key and re-encrypt all Secrets with it. Old keys are deleted when nothing uses them any more.
     Rotate,
 }
@@ -25,10 +26,14 @@ enum EncryptionVerb {
 pub async fn run(args: EncryptionArgs, client: ClientArgs) -> Outcome {
     let client = client.connect()?.client;
     let (method, path) = match args.verb {
-        EncryptionVerb::Status => (Method::GET, "/coracle/encryption"),
+        EncryptionVerb::Status(_) => (Method::GET, "/coracle/encryption"),
         EncryptionVerb::Rotate => (Method::POST, "/coracle/encryption/rotate"),
     };
     let status = client.send_value(method, path, None).await?;
+    if matches!(args.verb, EncryptionVerb::Status(output) if output.is_json()) {
+        print_json(&status);
+        return Ok(ExitCode::SUCCESS);
+    }
     print!("{}", render(&status));
     let plain = status
         .get("plainSecrets")

@@ -3,7 +3,9 @@
 use clap::Subcommand;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::print::table;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_profile::Profile;
+use serde_json::json;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -17,27 +19,46 @@ pub struct ProfileArgs {
 enum ProfileVerb {
     /// List the profiles; `*` marks the one for this machine.
     #[command(visible_alias = "list")]
-    Ls,
+    Ls(OutputArgs),
     /// Print a profile's settings [default: those of the profile for this machine].
     Show {
         /// Name from `coracle profile ls`.
         name: Option<String>,
+        #[command(flatten)]
+        output: OutputArgs,
     },
     /// Print the name of the profile for this machine.
-    Detect,
+    Detect(OutputArgs),
 }
 
 pub fn run(args: ProfileArgs) -> Outcome {
     let own = || coracle_profile::detect(Path::new("/"));
     match args.verb {
-        ProfileVerb::Ls => print!("{}", list(&coracle_profile::all()?, &own()?.name)),
-        ProfileVerb::Show { name } => {
-            let name = name.map_or_else(|| own().map(|own| own.name), Ok)?;
-            print!("{}", coracle_profile::source(&name)?);
+        ProfileVerb::Ls(output) if output.is_json() => {
+            let profiles = coracle_profile::all()?;
+            let items = profiles.iter().map(|profile| settings(&profile.name));
+            let items = items.collect::<Result<Vec<_>, _>>()?;
+            print_json(&json!({"detected": own()?.name, "items": items}));
         }
-        ProfileVerb::Detect => println!("{}", own()?.name),
+        ProfileVerb::Ls(_) => print!("{}", list(&coracle_profile::all()?, &own()?.name)),
+        ProfileVerb::Show { name, output } => {
+            let name = name.map_or_else(|| own().map(|own| own.name), Ok)?;
+            if output.is_json() {
+                print_json(&json!(settings(&name)?));
+            } else {
+                print!("{}", coracle_profile::source(&name)?);
+            }
+        }
+        ProfileVerb::Detect(output) if output.is_json() => {
+            print_json(&json!({"name": own()?.name}));
+        }
+        ProfileVerb::Detect(_) => println!("{}", own()?.name),
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn settings(name: &str) -> Result<toml::Table, anyhow::Error> {
+    Ok(toml::from_str(coracle_profile::source(name)?)?)
 }
 
 fn list(profiles: &[Profile], own: &str) -> String {

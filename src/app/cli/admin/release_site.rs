@@ -7,7 +7,9 @@ use coracle_diagnosis::cluster::release::ReleaseStatus;
 use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_releases::site::{EVIDENCE_PATH, Evidence, Request, Requests};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
@@ -36,8 +38,10 @@ pub enum Verb {
     /// At a site: show or change its own values, which override those of the channel.
     Values {
         /// NAME=VALUE sets a value, and NAME- removes it.
-        #[arg(value_name = "CHANGE")]
+        #[arg(value_name = "CHANGE", conflicts_with = "output")]
         changes: Vec<String>,
+        #[command(flatten)]
+        output: OutputArgs,
     },
 }
 
@@ -83,12 +87,15 @@ pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
             .await?;
         }
         Verb::Unpin => ask(&client, Request::Pin(None), "follows its channel").await?,
-        Verb::Values { changes } if changes.is_empty() => {
+        Verb::Values { output, .. } if output.is_json() => {
+            print_json(&json!({"values": Requests::read(&client).await?.values}));
+        }
+        Verb::Values { changes, .. } if changes.is_empty() => {
             for (name, value) in Requests::read(&client).await?.values {
                 println!("{name}={value}");
             }
         }
-        Verb::Values { changes } => {
+        Verb::Values { changes, .. } => {
             ask(
                 &client,
                 Request::Values(parse_changes(&changes)?),

@@ -90,7 +90,12 @@ fn in_progress(all: &[Progress]) -> String {
 
     let mut out = "In progress:\n".to_owned();
     for progress in all.iter().take(PROGRESS_LINES_MAX) {
-        let _ = writeln!(out, "   {}", progress.object.before(&progress.title));
+        let _ = writeln!(
+            out,
+            "   {} [{}]",
+            progress.object.before(&progress.title),
+            progress.object
+        );
     }
     if all.len() > PROGRESS_LINES_MAX {
         let _ = writeln!(out, "   and {} more", all.len() - PROGRESS_LINES_MAX);
@@ -110,7 +115,7 @@ fn report(status: &ClusterStatus, headers: bool) -> String {
             out,
             "{}. {}\n   {}",
             at + 1,
-            problem.headline(),
+            problem.status_line(),
             problem.next_step()
         );
     }

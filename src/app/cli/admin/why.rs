@@ -14,8 +14,10 @@ use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_kubectl::discovery::Discovery;
 use coracle_kubectl::object_ref::ObjectRef;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_kubectl::resource_args;
 use coracle_object::json_fields::text;
+use serde_json::json;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
@@ -30,15 +32,17 @@ pub struct WhyArgs {
     object: Option<String>,
     #[arg(hide = true)]
     name: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 pub async fn run(args: WhyArgs, client: ClientArgs) -> Outcome {
     let session = client.connect()?;
     let object = match (args.object, args.name) {
-        (None, _) => return explain_problems(&session, None, None).await,
+        (None, _) => return explain_problems(&session, None, None, args.output).await,
         // A pod's name has no capitals, so it is never a code.
         (Some(code), name) if known_code(&code) == Some(code.as_str()) => {
-            return explain_problems(&session, Some(&code), name.as_deref()).await;
+            return explain_problems(&session, Some(&code), name.as_deref(), args.output).await;
         }
         (Some(kind), Some(name)) => format!("{kind}/{name}"),
         (Some(object), None) => object,
@@ -55,7 +59,11 @@ pub async fn run(args: WhyArgs, client: ClientArgs) -> Outcome {
         ),
     };
 
-    print!("{report}");
+    if args.output.is_json() {
+        print_json(&json!({"causes": causes}));
+    } else {
+        print!("{report}");
+    }
     Ok(if causes.is_empty() {
         ExitCode::SUCCESS
     } else {
@@ -64,7 +72,12 @@ pub async fn run(args: WhyArgs, client: ClientArgs) -> Outcome {
 }
 
 /// It needs no more than `status` does, so it works without a quorum and for objects that are gone.
-async fn explain_problems(session: &Session, code: Option<&str>, name: Option<&str>) -> Outcome {
+async fn explain_problems(
+    session: &Session,
+    code: Option<&str>,
+    name: Option<&str>,
+    output: OutputArgs,
+) -> Outcome {
     let status = cluster::ask(&session.client, true).await?;
     let mut problems = status.problems;
     let count = problems.len();
@@ -73,6 +86,10 @@ async fn explain_problems(session: &Session, code: Option<&str>, name: Option<&s
         code.is_none_or(|code| problem.code == code) && (name.is_none() || name == own_name)
     });
 
+    if output.is_json() {
+        print_json(&json!({"problems": problems}));
+        return Ok(u8::from(!problems.is_empty()).into());
+    }
     if problems.is_empty() {
         match count {
             0 => println!("The cluster has no problem now."),

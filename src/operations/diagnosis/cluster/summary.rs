@@ -11,6 +11,16 @@ const REASON_CHARS_MAX: usize = 200;
 impl Problem {
     /// The first line: object, cause and code.
     pub fn headline(&self) -> String {
+        self.object_and_cause() + &self.silence_and_code()
+    }
+
+    /// The headline as `coracle status` prints it. Scripts read the object in brackets.
+    pub fn status_line(&self) -> String {
+        let object = self.object.as_ref().map(|object| format!(" [{object}]"));
+        self.object_and_cause() + &object.unwrap_or_default() + &self.silence_and_code()
+    }
+
+    fn object_and_cause(&self) -> String {
         let mut line = self.object_and_title();
         if let Some(reason) = self.reasons.first() {
             let mut letters = reason.chars();
@@ -25,7 +35,7 @@ impl Problem {
             [only] => write!(line, " [affects {only}]"),
             all => write!(line, " [affects {} objects]", all.len()),
         };
-        line + &self.silence_and_code()
+        line
     }
 
     /// The second line. It is the `why` that has the rest, or the remedy if there is no rest. Other commands may need

@@ -8,15 +8,9 @@ use crate::admin::volume::job::{DEPLOYMENT, POD, POLL};
 use anyhow::ensure;
 use coracle_kubectl::Outcome;
 use coracle_object::json_fields::integer;
-use coracle_records::compose::SERVICE;
+use coracle_records::compose::{SERVICE, STOPPED_REPLICAS};
 use serde_json::json;
 use std::process::ExitCode;
-
-/// The number of replicas to which `coracle compose start` returns.
-/// - On: Deployment
-/// - Set by: `coracle compose`; editor
-/// - Section: Names that Coracle sets
-const STOPPED_REPLICAS: &str = "coracle.dev/compose-replicas";
 
 #[derive(Debug, clap::Args)]
 pub struct ServiceArgs {

@@ -8,11 +8,13 @@ use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::items;
 use coracle_kubectl::print::table::render;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::json_fields::text;
 use coracle_records::compose::PROJECT;
+use serde_json::json;
 use std::process::ExitCode;
 
-pub async fn run(context: &Context) -> Outcome {
+pub async fn run(context: &Context, output: OutputArgs) -> Outcome {
     let client = context.client.connect()?.client;
     let selector = [("labelSelector", PROJECT.to_owned())];
     let mut lines = vec![
@@ -20,24 +22,36 @@ pub async fn run(context: &Context) -> Outcome {
             .map(str::to_owned)
             .to_vec(),
     ];
+    let mut projects = Vec::new();
 
     for namespace in items(fetch(&client, "/api/v1/namespaces", &selector).await?) {
         let deployed = Deployed::find(&context.client, label(&namespace, PROJECT)).await?;
         let containers = deployed.containers(&[]).await?;
         let running = containers
             .iter()
-            .filter(|container| container.state == State::Running);
+            .filter(|container| container.state == State::Running)
+            .count();
         let claims = deployed.list(CLAIM).await?;
         let class = claims
             .first()
-            .map_or("<none>", |claim| text(claim, "/spec/storageClassName"));
+            .map(|claim| text(claim, "/spec/storageClassName"));
+        projects.push(json!({
+            "name": deployed.name,
+            "running": running,
+            "containers": containers.len(),
+            "storageClass": class,
+        }));
         lines.push(vec![
             deployed.name,
-            format!("{}/{}", running.count(), containers.len()),
-            class.to_owned(),
+            format!("{running}/{}", containers.len()),
+            class.unwrap_or("<none>").to_owned(),
         ]);
     }
 
-    print!("{}", render(&lines, &mut Vec::new()));
+    if output.is_json() {
+        print_json(&json!({"items": projects}));
+    } else {
+        print!("{}", render(&lines, &mut Vec::new()));
+    }
     Ok(ExitCode::SUCCESS)
 }

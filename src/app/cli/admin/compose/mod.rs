@@ -28,6 +28,7 @@ use anyhow::{bail, ensure};
 use context::{Context, ProjectArgs};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::print::table_args::OutputArgs;
 
 #[derive(Debug, clap::Args)]
 pub struct ComposeArgs {
@@ -55,7 +56,7 @@ enum ComposeVerb {
     Import(import::ImportArgs),
     /// List all projects, also those of which only the data is left.
     #[command(visible_alias = "list")]
-    Ls,
+    Ls(OutputArgs),
     /// Stop services. Their containers and logs are removed.
     Stop(lifecycle::StopArgs),
     /// Start stopped services.
@@ -70,7 +71,7 @@ impl ComposeArgs {
     /// Such a verb works in steps, and a closed pipe must not end it between two.
     pub fn changes_project(&self) -> bool {
         use ComposeVerb::{Config, Exec, Logs, Ls, Ps};
-        !matches!(self.verb, Config(_) | Ps(_) | Logs(_) | Exec(_) | Ls)
+        !matches!(self.verb, Config(_) | Ps(_) | Logs(_) | Exec(_) | Ls(_))
     }
 }
 
@@ -96,7 +97,7 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
         ComposeVerb::Logs(args) => logs::run(&args, context).await,
         ComposeVerb::Exec(args) => exec::run(&args, context).await,
         ComposeVerb::Import(args) => Box::pin(import::run(&args, context)).await,
-        ComposeVerb::Ls => list::run(context).await,
+        ComposeVerb::Ls(output) => list::run(context, output).await,
         ComposeVerb::Stop(args) => lifecycle::stop(&args, context).await,
         ComposeVerb::Start(args) => lifecycle::start(&args, context).await,
         ComposeVerb::Restart(args) => {

@@ -31,7 +31,13 @@ pub struct PsArgs {
     #[arg(long, group = "output")]
     services: bool,
     /// With `json`, each line is one container.
-    #[arg(long, default_value = "table", group = "output")]
+    #[arg(
+        short = 'o',
+        long,
+        visible_alias = "output",
+        default_value = "table",
+        group = "output"
+    )]
     format: Format,
 }
 

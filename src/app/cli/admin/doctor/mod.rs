@@ -26,13 +26,16 @@ pub mod verify;
 #[cfg(test)]
 mod board_tests;
 
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use network::FirewallTrial;
+use serde_json::json;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
 /// Result of a check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Level {
     Ok,
     Warn,
@@ -40,7 +43,7 @@ pub enum Level {
 }
 
 /// One line of the report.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Check {
     pub level: Level,
     pub subject: &'static str,
@@ -99,7 +102,7 @@ pub fn inspect(root: &Path, data_dir: &Path) -> String {
 }
 
 /// Prints all checks of this machine. With `fix`, applies the safe fixes first.
-pub fn run(fix: bool, data_dir: &Path) -> ExitCode {
+pub fn run(fix: bool, output: OutputArgs, data_dir: &Path) -> ExitCode {
     let root = Path::new("/");
     let mut lines = Vec::new();
     if fix {
@@ -116,7 +119,11 @@ pub fn run(fix: bool, data_dir: &Path) -> ExitCode {
         checks.extend(network::check(data_dir, &facts.service, trial));
     }
     checks.extend(cluster::check(data_dir));
-    lines.extend(checks.iter().map(Check::line));
+    if output.is_json() {
+        print_json(&json!({"fixes": std::mem::take(&mut lines), "checks": checks}));
+    } else {
+        lines.extend(checks.iter().map(Check::line));
+    }
     let mut out = std::io::stdout().lock();
     for line in lines {
         // A closed pipe (`doctor | head`) ends the output, but does not change the exit code.

@@ -10,6 +10,7 @@ use coracle_image::Image;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, Session, get, request};
 use coracle_kubectl::print::table;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::json_fields::at;
 use http::{Method, header};
 use serde_json::{Value, json};
@@ -40,6 +41,8 @@ enum ImageVerb {
         /// Do not shorten IDs and digests.
         #[arg(long)]
         no_trunc: bool,
+        #[command(flatten)]
+        output: OutputArgs,
     },
     /// Remove images that no container uses.
     Rm {
@@ -65,7 +68,11 @@ pub async fn run(args: ImageArgs, client: ClientArgs) -> Outcome {
     let node = node(&session.client, args.node, here).await?;
     let images = path(&node);
     match args.verb {
-        ImageVerb::Ls { no_trunc } => list(&session, &images, no_trunc).await,
+        ImageVerb::Ls { output, .. } if output.is_json() => {
+            print_json(&json!({"items": fetch_all(&session, &images).await?}));
+            Ok(ExitCode::SUCCESS)
+        }
+        ImageVerb::Ls { no_trunc, .. } => list(&session, &images, no_trunc).await,
         ImageVerb::Rm { references } => remove(&session, &images, references).await,
         ImageVerb::Import { archives } => import(&session, &images, archives).await,
         ImageVerb::Pull {

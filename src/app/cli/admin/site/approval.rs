@@ -10,6 +10,7 @@ use coracle_hub::site::{CLONED, REENROL_ANNOTATION};
 use coracle_hub::{Approval, Site};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 use std::process::ExitCode;
@@ -41,8 +42,10 @@ pub enum Verb {
     /// At a site: print the fingerprint of its key.
     Identity {
         /// Replace the key, which makes this cluster a new site. It needs a valid token and a new approval.
-        #[arg(long)]
+        #[arg(long, conflicts_with = "output")]
         reset: bool,
+        #[command(flatten)]
+        output: OutputArgs,
     },
 }
 
@@ -81,7 +84,7 @@ pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
             }
         }
         Verb::Remove { names, force } => remove(&client, &names, force).await?,
-        Verb::Identity { reset } => identity(&client, reset).await?,
+        Verb::Identity { reset, output } => identity(&client, reset, output).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -277,16 +280,17 @@ async fn remove(client: &Client, names: &[String], force: bool) -> Result<(), an
     Ok(())
 }
 
-async fn identity(client: &Client, reset: bool) -> Result<(), anyhow::Error> {
+async fn identity(client: &Client, reset: bool, output: OutputArgs) -> Result<(), anyhow::Error> {
     const NO_SITE: &str = "this cluster is not a site; start one of its servers with --hub-address";
     if !reset {
-        println!(
-            "{}",
-            secrets::read_key(client, SITE_KEY)
-                .await?
-                .context(NO_SITE)?
-                .fingerprint()
-        );
+        let key = secrets::read_key(client, SITE_KEY)
+            .await?
+            .context(NO_SITE)?;
+        if output.is_json() {
+            print_json(&json!({"key": key.fingerprint()}));
+        } else {
+            println!("{}", key.fingerprint());
+        }
         return Ok(());
     }
 

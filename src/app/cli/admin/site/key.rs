@@ -7,7 +7,9 @@ use coracle_hub::Site;
 use coracle_hub::rotation::{self, HubKeys};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_releases::SigningKey;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -27,7 +29,7 @@ pub enum Verb {
         unsigned: bool,
     },
     /// Show the hub's key, and the sites that may still trust an old one. Exits with 1 if there are any.
-    Status,
+    Status(OutputArgs),
 }
 
 pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
@@ -41,7 +43,17 @@ pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
             );
             rotate(&client, &key).await
         }
-        Verb::Status => Ok(print_status(&HubKeys::fetch(&client).await?, &sites)),
+        Verb::Status(output) if output.is_json() => {
+            let keys = HubKeys::fetch(&client).await?;
+            let outdated = keys.outdated(sites.iter());
+            print_json(&json!({
+                "key": keys.current.fingerprint(),
+                "isExposed": keys.is_exposed,
+                "outdatedSites": outdated,
+            }));
+            Ok(u8::from(keys.is_exposed || !outdated.is_empty()).into())
+        }
+        Verb::Status(_) => Ok(print_status(&HubKeys::fetch(&client).await?, &sites)),
     }
 }
 

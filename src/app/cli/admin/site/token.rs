@@ -8,6 +8,8 @@ use coracle_hub::token::{self, MAX_PENDING, SiteToken, Token};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::print::table::render;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
+use serde_json::json;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -31,7 +33,7 @@ pub enum Verb {
     },
     /// List the tokens, without their secrets.
     #[command(visible_alias = "ls")]
-    List,
+    List(OutputArgs),
     /// Remove tokens. Approved sites stay connected.
     #[command(visible_aliases = ["rm", "revoke"])]
     Remove {
@@ -66,7 +68,7 @@ pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
                 .await?
             );
         }
-        Verb::List => list(&client).await?,
+        Verb::List(output) => list(&client, output).await?,
         Verb::Remove { ids, pending } => {
             for text in &ids {
                 let whole = text.parse::<Token>();
@@ -89,9 +91,23 @@ async fn create(client: &Client, terms: SiteToken) -> Result<Token, StateError> 
     }
 }
 
-async fn list(client: &Client) -> Result<(), anyhow::Error> {
+async fn list(client: &Client, output: OutputArgs) -> Result<(), anyhow::Error> {
     let sites = all_sites(client).await?;
     let tokens = token::list(client).await?;
+    let count_pending = |id: &str| sites.iter().filter(|site| site.is_pending_with(id)).count();
+    if output.is_json() {
+        let items = tokens.iter().map(|(id, token)| {
+            json!({
+                "id": id,
+                "expires": token.expires.map(|time| format!("{time:.0}")),
+                "pending": count_pending(id),
+                "pendingMax": token.terms.max_pending,
+                "description": token.terms.description,
+            })
+        });
+        print_json(&json!({"items": items.collect::<Vec<_>>()}));
+        return Ok(());
+    }
     if tokens.is_empty() {
         eprintln!("No tokens found; create one with `coracle site token create`");
         return Ok(());
@@ -104,10 +120,7 @@ async fn list(client: &Client) -> Result<(), anyhow::Error> {
     ];
     for (id, token) in tokens {
         let expires = crate::admin::token::expiry(token.expires, coracle_object::clock::now());
-        let pending = sites
-            .iter()
-            .filter(|site| site.is_pending_with(&id))
-            .count();
+        let pending = count_pending(&id);
         lines.push(vec![
             id,
             expires,

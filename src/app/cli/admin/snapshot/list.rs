@@ -2,6 +2,8 @@
 
 use coracle_kubectl::Outcome;
 use coracle_kubectl::print::table;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
+use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -10,6 +12,8 @@ pub struct ListArgs {
     /// Directory to list [default: the node's snapshot directory].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 pub fn run(args: &ListArgs, data_dir: &Path) -> Outcome {
@@ -18,6 +22,21 @@ pub fn run(args: &ListArgs, data_dir: &Path) -> Outcome {
         .clone()
         .unwrap_or_else(|| coracle_snapshots::directory(data_dir));
     let found = coracle_snapshots::list(&directory)?;
+    if args.output.is_json() {
+        let items = found.iter().map(|snapshot| {
+            json!({
+                "name": snapshot.name,
+                "created": format!("{:.0}", snapshot.head.created),
+                "revision": snapshot.head.revision,
+                "bytes": snapshot.bytes,
+                "node": snapshot.head.node,
+                "cluster": snapshot.head.cluster,
+                "isEncrypted": snapshot.head.encryption.is_some(),
+            })
+        });
+        print_json(&json!({"items": items.collect::<Vec<_>>()}));
+        return Ok(ExitCode::SUCCESS);
+    }
     if found.is_empty() {
         eprintln!("No snapshots found in {}.", directory.display());
         return Ok(ExitCode::SUCCESS);

@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use coracle_client::Client;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::json_fields::{FieldsMut, text};
 use coracle_snapshots::{
     RETENTION, SCHEDULE, SECRET_NAME, SECRET_NAMESPACE, SECRET_TYPE, Schedule,
@@ -34,8 +35,10 @@ pub struct ScheduleArgs {
     #[arg(long, conflicts_with = "passphrase_file")]
     no_passphrase: bool,
     /// Turn automatic snapshots off. Existing snapshots are kept.
-    #[arg(long, conflicts_with_all = ["cron", "retention", "time_zone", "passphrase_file", "no_passphrase"])]
+    #[arg(long, conflicts_with_all = ["cron", "retention", "time_zone", "passphrase_file", "no_passphrase", "output"])]
     off: bool,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// The Secret's data, decoded.
@@ -65,16 +68,17 @@ pub async fn run(args: ScheduleArgs, client: ClientArgs) -> Outcome {
         && !args.no_passphrase;
     if is_query {
         match present {
+            None if args.output.is_json() => print_json(&json!({"isOn": false})),
             None => {
                 println!("No schedule is set. To set one: coracle snapshot schedule '{SCHEDULE}'");
             }
-            Some(_) => show(&fields),
+            Some(_) => show(&fields, args.output),
         }
         return Ok(ExitCode::SUCCESS);
     }
     let fields = merge_settings(fields, &args)?;
     write(&client, &secrets, present, &fields).await?;
-    show(&fields);
+    show(&fields, args.output);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -155,11 +159,20 @@ async fn write(
     Ok(())
 }
 
-fn show(fields: &Fields) {
+fn show(fields: &Fields, output: OutputArgs) {
     let field = |name: &str, default: &str| {
         let value = fields.get(name).and_then(Value::as_str);
         value.unwrap_or(default).to_owned()
     };
+    if output.is_json() {
+        return print_json(&json!({
+            "isOn": true,
+            "schedule": field("schedule", SCHEDULE),
+            "timeZone": field("timeZone", "UTC"),
+            "retention": field("retention", &RETENTION.to_string()).parse::<u64>().ok(),
+            "isEncrypted": fields.contains_key("lock"),
+        }));
+    }
     println!(
         "Every server saves a snapshot at {:?} ({}) if anything has changed, and keeps the newest {}{}.",
         field("schedule", SCHEDULE),

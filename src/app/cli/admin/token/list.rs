@@ -4,28 +4,47 @@ use super::tokens;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::print::table::render;
+use coracle_kubectl::print::table_args::{TableArgs, print_json};
 use coracle_object::time::human_duration;
 use coracle_records::join_token::JoinToken;
 use jiff::Timestamp;
+use serde_json::json;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
 pub struct ListArgs {
-    /// Omit the header line.
-    #[arg(long)]
-    no_headers: bool,
+    #[command(flatten)]
+    table: TableArgs,
 }
 
 pub async fn run(args: ListArgs, client: ClientArgs) -> Outcome {
     let session = client.connect()?;
     let tokens = tokens(&session.client).await?;
+    if args.table.is_json() {
+        let items = tokens.iter().map(|token| {
+            json!({
+                "id": token.id,
+                "role": token.role,
+                "expires": token.expires.map(|time| format!("{time:.0}")),
+                "uses": token.admitted.len(),
+                "usesMax": token.uses_max,
+                "description": token.description,
+            })
+        });
+        print_json(&json!({"items": items.collect::<Vec<_>>()}));
+        return Ok(ExitCode::SUCCESS);
+    }
     if tokens.is_empty() {
         eprintln!("No tokens found; create one with `coracle token create`");
         return Ok(ExitCode::SUCCESS);
     }
     print!(
         "{}",
-        table(&tokens, coracle_object::clock::now(), !args.no_headers)
+        table(
+            &tokens,
+            coracle_object::clock::now(),
+            args.table.has_headers()
+        )
     );
     Ok(ExitCode::SUCCESS)
 }

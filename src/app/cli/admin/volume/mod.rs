@@ -18,10 +18,12 @@ use coracle_diagnosis::cluster::volume_states;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_kubectl::print::table::render;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::json_fields::FieldsMut;
 use coracle_replication::Record;
 use job::Objects;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use serde_json::json;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
@@ -34,13 +36,18 @@ pub struct VolumeArgs {
 enum VolumeVerb {
     /// List the claims of all namespaces that are replicated or have backups.
     #[command(visible_alias = "list")]
-    Ls,
+    Ls(OutputArgs),
     /// Turn a claim into a replicated one. Its workloads are stopped while the files are copied.
     Replicate(replace::ReplicateArgs),
     /// Back up a claim now. With --repository, also from now on by a schedule.
     Backup(backup::BackupArgs),
     /// List the backups of a claim.
-    Backups(backup::SourceArgs),
+    Backups {
+        #[command(flatten)]
+        source: backup::SourceArgs,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
     /// Create a claim from a backup. With --all, bring back all claims that have lost their data.
     Restore(restore::RestoreArgs),
     /// End a `replicate` or `restore`, or the report of one that has failed. The claim keeps its volume.
@@ -66,15 +73,20 @@ struct Named {
 
 pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
     match args.verb {
-        VolumeVerb::Ls => list(&client.connect()?.client).await?,
+        VolumeVerb::Ls(output) => list(&client.connect()?.client, output).await?,
         VolumeVerb::Replicate(args) => {
             Box::pin(replace::replicate(Objects(&client.connect()?), args)).await?;
         }
         VolumeVerb::Backup(args) => {
             Box::pin(backup::back_up(Objects(&client.connect()?), &args)).await?;
         }
-        VolumeVerb::Backups(args) => {
-            Box::pin(backup::list_backups(Objects(&client.connect()?), &args)).await?;
+        VolumeVerb::Backups { source, output } => {
+            Box::pin(backup::list_backups(
+                Objects(&client.connect()?),
+                &source,
+                output,
+            ))
+            .await?;
         }
         VolumeVerb::Restore(args) => {
             Box::pin(restore::restore(Objects(&client.connect()?), &args)).await?;
@@ -165,7 +177,7 @@ async fn replicated(
     Ok(volumes.into_iter().filter_map(describe).collect())
 }
 
-async fn list(client: &Client) -> Result<(), anyhow::Error> {
+async fn list(client: &Client, output: OutputArgs) -> Result<(), anyhow::Error> {
     let now = coracle_client::server_time::ask(client).await?.as_second();
     let mut lines = vec![
         [
@@ -185,10 +197,18 @@ async fn list(client: &Client) -> Result<(), anyhow::Error> {
         eprintln!("Warning: copies on nodes that are not ready count too: {error:#}");
     }
 
-    for mut state in volume_states(client, now).await? {
-        if let Ok(ready) = &ready {
+    let mut states = volume_states(client, now).await?;
+    if let Ok(ready) = &ready {
+        for state in &mut states {
             state.count_only(ready);
         }
+    }
+    if output.is_json() {
+        print_json(&json!({"items": states}));
+        return Ok(());
+    }
+
+    for state in states {
         let claim = if state.claim.is_empty() {
             "<none>".to_owned()
         } else {
