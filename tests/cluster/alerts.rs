@@ -5,6 +5,7 @@ use crate::health::receiver::Receiver;
 use crate::lab::Lab;
 
 tests![
+    only_an_option_reports_the_end_of_one_problem_among_several,
     a_silenced_problem_calls_when_its_silence_ends,
     a_server_that_was_cut_off_blames_nobody
 ];
@@ -51,4 +52,41 @@ fn a_server_that_was_cut_off_blames_nobody() {
         receiver.bodies("POST")
     );
     assert!(!receiver.bodies("POST").concat().contains("NoQuorum"));
+}
+
+fn only_an_option_reports_the_end_of_one_problem_among_several() {
+    let lab = Lab::cluster(1, 0);
+    let run = |line: &str| lab.nodes[0].coracle(&line.split(' ').collect::<Vec<_>>());
+    let open_alerts = || {
+        let ledger = std::fs::read(lab.nodes[0].data_dir().join("alerts.json")).ok()?;
+        let ledger: serde_json::Value = serde_json::from_slice(&ledger).ok()?;
+        Some(ledger["open"].as_array().map_or(0, Vec::len))
+    };
+
+    for (option, partial_ends) in [("", 0), (" --report-each-end", 1)] {
+        let receiver = Receiver::start(lab.host());
+        run(&format!("alerts set {} --after=1s{option}", receiver.url)).must();
+        for name in ["one", "two"] {
+            run(&format!(
+                "create deployment {name} --image=127.0.0.1:1/Invalid/web"
+            ))
+            .must();
+        }
+        assert!(eventually(|| seen(open_alerts()) == Some(2)));
+        run("delete deployment one").must();
+        assert!(eventually(|| seen(open_alerts()) == Some(1)));
+        run("delete deployment two").must();
+        assert!(eventually(
+            || seen(receiver.states()).ends_with(&["resolved".to_owned()])
+        ));
+
+        let messages = receiver.messages();
+        let is_partial =
+            |message: &&serde_json::Value| message["state"] == "firing" && message["newCount"] == 0;
+        assert_eq!(
+            messages.iter().filter(is_partial).count(),
+            partial_ends,
+            "{messages:?}"
+        );
+    }
 }

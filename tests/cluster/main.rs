@@ -49,6 +49,7 @@ mod stranger;
 mod thin_links;
 mod tls;
 mod tokens;
+mod unconfirmed;
 mod upgrades;
 mod volume_recovery;
 mod volume_sizes;
@@ -98,6 +99,7 @@ fn main() -> std::process::ExitCode {
         replacing,
         removal,
         restores,
+        unconfirmed,
         hostile,
         replica,
         services,

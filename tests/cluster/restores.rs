@@ -11,7 +11,7 @@ tests![
     old_servers_follow_orders_but_no_rehearsal
 ];
 
-fn restore(lab: &Lab, node: usize, snapshot: &str, options: &[&str]) -> CommandResult {
+pub fn restore(lab: &Lab, node: usize, snapshot: &str, options: &[&str]) -> CommandResult {
     let mut command = coracle();
     command
         .args(["snapshot", "restore", snapshot])

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 tests![
+    a_stopped_node_is_reset_only_while_its_partner_answers,
     a_volume_outlives_its_board_and_its_card,
     a_lone_copy_waits_for_a_person
 ];
@@ -384,4 +385,24 @@ fn a_lone_copy_waits_for_a_person() {
     site.await_current(&[1, 2]);
     site.kubectl(&format!("drain {} --timeout=60s", site.name(1)));
     site.await_rows_on(2);
+}
+
+fn a_stopped_node_is_reset_only_while_its_partner_answers() {
+    let mut site = Site::start(Lab::cluster(1, 2));
+    site.kubectl("scale statefulset db --replicas=0").must();
+    site.kubectl("wait --for=delete pod/db-0 --timeout=60s")
+        .must();
+    for node in [1, 2] {
+        site.lab.nodes[node].stop();
+    }
+    site.on_node(2, &["reset", "--yes"])
+        .must_fail_with("use --destroy-volumes");
+
+    site.lab.nodes[1].up_unready();
+    assert!(eventually(|| site.on_node(2, &["reset", "--yes"]).ok));
+
+    // The record still lists the copy that is gone.
+    site.lab.nodes[1].stop();
+    site.on_node(1, &["reset", "--yes"])
+        .must_fail_with("use --destroy-volumes");
 }

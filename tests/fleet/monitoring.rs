@@ -50,7 +50,10 @@ pub fn lists(fleet: &mut Fleet) {
 pub fn receive_alerts(fleet: &Fleet) -> Receiver {
     let receiver = Receiver::start(fleet.lab.host());
     fleet
-        .hub(&format!("alerts set {} --after=5s", receiver.url))
+        .hub(&format!(
+            "alerts set {} --after=5s --report-each-end",
+            receiver.url
+        ))
         .must();
     receiver
 }

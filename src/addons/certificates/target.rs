@@ -14,6 +14,9 @@ use serde_json::{Value, json};
 /// - Section: Names that Coracle sets
 const FINGERPRINT: &str = "coracle.dev/tls-fingerprint";
 
+/// Leaves room for the ending of a copy's name.
+const COPY_BASE_CHARS_MAX: usize = 230;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Owner {
     /// The Secret does not exist.
@@ -107,6 +110,32 @@ impl Target {
             "type": SECRET_TYPE,
             "data": data,
         })
+    }
+}
+
+/// Copies the certificate of the Secret `NAMESPACE/NAME` to a new one beside it, and returns that one's name.
+pub async fn save_copy(client: &Client, id: &str) -> Result<Option<String>, ClientError> {
+    let secret = store::get(client, &collection(id), name(id)).await?;
+    let data = secret.field("data");
+    if Leaf::of(&secret).is_err() {
+        return Ok(None);
+    }
+
+    // The digest keeps a later change from overwriting this copy.
+    let base: String = name(id).chars().take(COPY_BASE_CHARS_MAX).collect();
+    let copy = format!(
+        "{}-replaced-{:.6}",
+        base.trim_end_matches('.'),
+        content(data)
+    );
+    let object = json!({"metadata": {"name": copy}, "type": secret.field("type"), "data": data});
+    let body = Some(("application/json", &object));
+    match client
+        .send_value(http::Method::POST, &collection(id), body)
+        .await
+    {
+        Err(error) if !error.is_conflict() => Err(error),
+        _ => Ok(Some(copy)),
     }
 }
 

@@ -66,6 +66,7 @@ impl Node {
             client,
             hub: hub.clone(),
             agent: agent.clone(),
+            mode: self.serving_mode.subscribe(),
         });
         (hub, agent)
     }

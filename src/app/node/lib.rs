@@ -15,6 +15,7 @@ mod leadership;
 pub mod local_view;
 pub mod membership;
 pub mod network;
+mod old_behaviour;
 mod pki;
 mod pods;
 pub mod process;
@@ -36,9 +37,10 @@ use coracle_network::{ClusterCidr, Network, NetworkConfig, PodCidr};
 use coracle_object::address_pool::AddressPool;
 use coracle_profile::Profile;
 use coracle_raft::Raft;
+use coracle_records::generation::ServingMode;
 use data_dir::host_record::HostRecord;
 use futures::future::{BoxFuture, LocalBoxFuture};
-use generation::transition;
+use generation::{serving_mode, transition};
 use membership::{ClusterMembership, MembershipConfig};
 use network::addresses::Addresses;
 use network::pod_networks::PodNetworks;
@@ -81,6 +83,8 @@ pub struct NodeConfig {
     /// Default: `/run/coracle`, on tmpfs.
     pub run_dir: PathBuf,
     pub node_name: String,
+    /// A new node joins under this name if the other is taken.
+    pub fallback_name: Option<String>,
     /// The API's address. Default: `[::]:6443`.
     pub listen: SocketAddr,
     /// The kubelet's address for monitoring tools. Default: `[::]:10250`; `None`: it has none.
@@ -163,6 +167,7 @@ impl NodeConfig {
         MembershipConfig {
             data_dir: self.data_dir.clone(),
             node_name: self.node_name.clone(),
+            fallback_name: self.fallback_name.clone(),
             pod_cidr: self.pod_cidr,
             overlay: self.overlay,
             mesh_listen: self.mesh_listen,
@@ -216,6 +221,9 @@ pub struct Node {
     ingress_departure: Option<coracle_ingress::service::Departure>,
     outages: watch::Sender<reachability::Outages>,
     is_failover_fast: watch::Sender<bool>,
+    serving_mode: watch::Sender<ServingMode>,
+    /// The mode, unless the node is removed.
+    restored_mode: watch::Sender<ServingMode>,
     /// Whether it forwards packets for Services, as it tells other nodes.
     is_serving: std::sync::Arc<std::sync::atomic::AtomicBool>,
     /// The kubelet's API client and the node's name.
@@ -272,8 +280,11 @@ impl Node {
         }
         let membership = config.membership_config(&addresses.borrow());
         let membership = ClusterMembership::restore_or_join(&membership).await?;
+        config
+            .node_name
+            .clone_from(&membership.cluster_config.node_name);
         config.overlay = Some(membership.cluster_config.overlay);
-        generation::forks::report_unconfirmed(membership.mesh.generation());
+        let mode = serving_mode::at_start(membership.mesh.generation());
         let mut node = Node {
             data_dir: config.data_dir.clone(),
             kubeconfig: config.data_dir.join("admin.kubeconfig"),
@@ -285,6 +296,8 @@ impl Node {
             ingress_departure: None,
             outages: watch::Sender::default(),
             is_failover_fast: watch::Sender::default(),
+            serving_mode: watch::Sender::new(mode),
+            restored_mode: watch::Sender::new(mode),
             is_serving: reachability::serve(&membership.mesh),
             kubelet_client: None,
             stop: CancellationToken::new(),
@@ -328,6 +341,13 @@ impl Node {
                 self.stop.child_token(),
             ),
         );
+        let publishing = serving_mode::publish(
+            self.mesh.clone(),
+            self.restored_mode.subscribe(),
+            self.serving_mode.clone(),
+            config.run_dir.clone(),
+        );
+        self.run_until_stop("serving mode", publishing);
         let following = network::addresses::update_mesh(
             self.addresses.clone(),
             self.mesh.clone(),
@@ -343,6 +363,18 @@ impl Node {
             Role::Witness => anyhow::bail!(
                 "this directory belongs to a witness; start it with `coracle witness`"
             ),
+        }
+    }
+
+    fn follow_serving_mode(&mut self, client: Client, is_server: bool) {
+        if self.mesh.generation().is_unconfirmed() {
+            let follower = serving_mode::Follower {
+                mesh: self.mesh.clone(),
+                client,
+                is_server,
+                mode: self.restored_mode.clone(),
+            };
+            self.run_until_stop("the restore's mode", follower.run());
         }
     }
 

@@ -19,7 +19,7 @@ use super::pods::{KubeletOptions, PodRuntime};
 use super::transport::api_gateway::{self, ServerDialer};
 use super::transport::kubelet_proxy::{KubeletHandler, KubeletProxy, LocalKubelet};
 use super::transport::leader_forwarding::{LeaderClient, LeaderHandler};
-use super::{ClusterRanges, Node, NodeConfig, RequestedRanges, admin_api, bind};
+use super::{ClusterRanges, Node, NodeConfig, RequestedRanges, admin_api, bind, old_behaviour};
 use anyhow::Context;
 use coracle_alerts::Alerts;
 use coracle_api::bootstrap::stored_service_network;
@@ -252,7 +252,8 @@ impl Node {
             let (control, mesh) = (control.clone(), mesh.clone());
             Arc::new(move || member_addresses(&control, &mesh))
         };
-        let alerts = Alerts::open(&raft, mesh.clone(), health.clone(), &config.data_dir);
+        let mode = self.serving_mode.subscribe();
+        let alerts = Alerts::open(&raft, mesh.clone(), health.clone(), mode, &config.data_dir);
         server_discovery::serve(
             mesh,
             super::transport::heartbeat::serve(
@@ -270,6 +271,7 @@ impl Node {
             removals: membership.removals.clone(),
             servers,
             ranges: cluster,
+            reserved_names: parking_lot::Mutex::default(),
             overlay: membership.cluster_config.overlay,
         }));
         self.run(
@@ -282,6 +284,15 @@ impl Node {
             ),
         );
 
+        match old_behaviour::detect(&masters, &config.data_dir).await {
+            Ok(Some(file)) => {
+                let keeping = old_behaviour::keep(masters.clone(), file);
+                self.run_until_stop("objects of earlier releases", keeping);
+            }
+            Ok(None) => {}
+            Err(error) => tracing::warn!("cannot tell the cluster's earlier release: {error:#}"),
+        }
+        self.follow_serving_mode(masters.clone(), true);
         let traffic = self.start_traffic(&config, &runtime, &mut role).await?;
 
         self.start_maintenance(&config, &raft, &api);

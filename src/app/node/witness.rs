@@ -72,6 +72,8 @@ pub struct WitnessConfig {
     pub data_dir: PathBuf,
     /// Its member name; it has no Node object.
     pub node_name: String,
+    /// A new witness joins under this name if the other is taken.
+    pub fallback_name: Option<String>,
     pub mesh_listen: SocketAddr,
     /// The address announced to servers; `None`: the host's.
     pub advertise: Option<IpAddr>,
@@ -112,26 +114,27 @@ impl Witness {
         }
         let own = addresses::Addresses::follow(config.advertise).await?;
         let mesh_addresses = own.borrow().of_mesh(config.mesh_listen);
-        let member = Member {
-            name: config.node_name.clone(),
-            addresses: mesh_addresses.clone(),
-            witness: true,
-            standby: false,
-        };
         let membership = ClusterMembership::restore_or_join(&MembershipConfig {
+            fallback_name: config.fallback_name.clone(),
             data_dir: config.data_dir.clone(),
             node_name: config.node_name,
             pod_cidr: None,
             seed: None,
             overlay: None,
             mesh_listen: config.mesh_listen,
-            mesh_addresses,
+            mesh_addresses: mesh_addresses.clone(),
             host: None,
             limits: limits(),
             store_profile: STORE_PROFILE,
             join: config.join,
         })
         .await?;
+        let member = Member {
+            name: membership.cluster_config.node_name.clone(),
+            addresses: mesh_addresses,
+            witness: true,
+            standby: false,
+        };
         let following = addresses::update_mesh(own, membership.mesh.clone(), config.mesh_listen);
         membership.mesh.spawn(following);
         let started = tokio::select! {

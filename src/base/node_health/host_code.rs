@@ -229,8 +229,8 @@ crate::codes! {
     /// - Fix: Check the uplink and the node's `resolv.conf`, or the domain's `forward`.
     /// - Section: Network
     ResolverUnreachable,
-    /// The cluster was restored on an empty board, and counts as a rehearsal. It takes no boards from the original,
-    /// announces no addresses, and sends no alerts or reports to a hub.
+    /// The cluster was restored on an empty board, and nobody has confirmed it. It takes no boards from the original,
+    /// and sends no heartbeats or reports to a hub. A rehearsal also announces no addresses and sends no alerts.
     /// - Severity: watch
     /// - Fix: If it replaces the original, run `coracle snapshot confirm`.
     /// - Section: Cluster

@@ -87,12 +87,6 @@ pub fn has(code: HostCode) -> bool {
     REGISTRY.problems.lock().contains_key(code.as_str())
 }
 
-/// Whether this node may act for its cluster towards the outside: announce addresses and send alerts. A
-/// rehearsal or a removed node would compete with the real cluster.
-pub fn represents_cluster() -> bool {
-    !has(HostCode::RestoreUnconfirmed) && !has(HostCode::NodeRemoved)
-}
-
 /// All problems, with the duties that are overdue now.
 pub fn report() -> Report {
     let now = Instant::now();

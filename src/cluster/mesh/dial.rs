@@ -274,6 +274,9 @@ pub async fn connect_and_greet(
             Ok(link) => {
                 if link.peer.server && !*shared.is_removed.borrow() {
                     host_problems::clear(HostCode::NodeRemoved);
+                    shared
+                        .is_refused_as_removed
+                        .send_if_modified(std::mem::take);
                 }
                 Ok(())
             }
@@ -307,11 +310,15 @@ fn note_removal(shared: &MeshState, connection: &quinn::Connection) {
             // An older release announces removals also to a generation that has replaced its own.
             return;
         }
-        report_removal();
+        report_removal(shared);
     }
 }
 
-pub fn report_removal() {
+pub fn report_removal(shared: &MeshState) {
+    let was_refused = *shared.is_refused_as_removed.borrow();
+    if !was_refused {
+        shared.is_refused_as_removed.send_replace(true);
+    }
     let problem = HostProblem {
         predicate: "was removed from its cluster".to_owned(),
         remedy: "to use this board again, run `sudo coracle reset` on it, which deletes its volumes too, and join with a new token".to_owned(),

@@ -33,6 +33,7 @@ pub struct NextGeneration {
 #[derive(Debug, Clone)]
 pub struct RefusedPeer {
     pub name: String,
+    pub is_server: bool,
     pub generation: Generation,
     pub conflict: Conflict,
     seen: Instant,
@@ -88,6 +89,7 @@ impl GenerationGate {
 
     fn record_refusal(&self, peer: Peer, hello: &HelloFrame, conflict: Conflict) {
         let refusal = RefusedPeer {
+            is_server: peer.role() == crate::join::Role::Server,
             name: peer.name,
             generation: hello.generation.clone().unwrap_or_default(),
             conflict,

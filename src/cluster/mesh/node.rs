@@ -102,6 +102,7 @@ impl Mesh {
             refused_as_clone: watch::Sender::default(),
             generation: GenerationGate::new(generation),
             is_removed: watch::Sender::default(),
+            is_refused_as_removed: watch::Sender::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             services: RwLock::new(HashMap::new()),
@@ -361,7 +362,12 @@ impl Mesh {
     /// Reports a removal that this node has learnt of before its start.
     pub fn set_removed(&self) {
         self.shared.is_removed.send_replace(true);
-        super::dial::report_removal();
+        super::dial::report_removal(&self.shared);
+    }
+
+    /// Whether the servers refuse this node as removed. Unlike [`Mesh::removed`] it includes agents, and can end.
+    pub fn refused_as_removed(&self) -> watch::Receiver<bool> {
+        self.shared.is_refused_as_removed.subscribe()
     }
 
     /// The address book, for the owner to persist.

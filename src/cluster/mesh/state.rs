@@ -69,6 +69,7 @@ pub struct MeshState {
     pub generation: GenerationGate,
     /// Set when a server among the members has refused this node as removed.
     pub is_removed: watch::Sender<bool>,
+    pub is_refused_as_removed: watch::Sender<bool>,
     pub stop: CancellationToken,
     pub tasks: TaskTracker,
     pub services: RwLock<HashMap<Service, Arc<RegisteredHandler>>>,

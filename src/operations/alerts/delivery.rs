@@ -14,6 +14,7 @@ use coracle_node_health::duties::Duty;
 use coracle_node_health::host_problems::{self, HostProblem};
 use coracle_object::clock;
 use coracle_object::time::unix_seconds;
+use coracle_records::generation::{self, ServingMode};
 use k8s_openapi::api::core::v1::Secret;
 use std::borrow::Cow;
 use std::time::Duration;
@@ -164,6 +165,17 @@ impl Alerts {
         failures: usize,
     ) -> Result<Option<SendError>, SendError> {
         let mut waiting = Vec::from(ledger.outbox);
+        let settings = webhook.settings;
+        if settings.format == Format::Json && !settings.reports_each_end {
+            // A receiver may open a ticket for each message that fires.
+            let is_news = |message: &Notification| {
+                message.state != State::Firing
+                    || message.new_count() > 0
+                    || message.resolved_count == 0
+            };
+            waiting.retain(is_news);
+            self.edit(|ledger| ledger.outbox.retain(is_news));
+        }
         let sent = outbox::send_next(webhook, render, &waiting, failures).await?;
 
         waiting.truncate(sent.settled);
@@ -254,13 +266,25 @@ impl Alerts {
 
 /// Sends a test message and a heartbeat from this server.
 pub async fn send_test(client: &Client) -> Result<(), String> {
+    let record = client.get(Some(generation::NAMESPACE), generation::NAME);
+    let mode = match record.await {
+        Ok(record) => ServingMode::of(&record),
+        Err(error) if error.is_not_found() => ServingMode::Full,
+        Err(error) => return Err(error.to_string()),
+    };
     let settings = &match client.get::<Secret>(Some(NAMESPACE), SECRET).await {
-        Ok(secret) => Settings::read(&secret)?,
+        Ok(secret) => Settings::read(&secret)?.in_mode(mode),
         Err(error) if error.is_not_found() => {
             return Err("alerts are off: run `coracle alerts set URL`".to_owned());
         }
         Err(error) => return Err(error.to_string()),
     };
+    if settings.url.is_none() && !mode.is_authoritative() {
+        let command = generation::CONFIRM_COMMAND;
+        return Err(format!(
+            "a restored cluster sends no heartbeat before `{command}`"
+        ));
+    }
     let release = running_release(client).await;
 
     if let Some(url) = &settings.url {

@@ -35,6 +35,7 @@ use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
 use coracle_node_health::storage;
 use coracle_raft::{MembershipControl, Raft, Writer};
+use coracle_records::generation::ServingMode;
 use coracle_store::Store;
 use futures::StreamExt;
 use futures::future::join;
@@ -65,6 +66,7 @@ pub struct Alerts {
     control: MembershipControl,
     mesh: Mesh,
     health: Arc<Health>,
+    mode: watch::Receiver<ServingMode>,
     file: PathBuf,
     ledger: SharedLedger,
     is_sender: watch::Sender<bool>,
@@ -72,7 +74,13 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    pub fn open(raft: &Raft, mesh: Mesh, health: Arc<Health>, data_dir: &Path) -> Alerts {
+    pub fn open(
+        raft: &Raft,
+        mesh: Mesh,
+        health: Arc<Health>,
+        mode: watch::Receiver<ServingMode>,
+        data_dir: &Path,
+    ) -> Alerts {
         let (file, ledger) = (data_dir.join(FILE), SharedLedger::default());
         match coracle_host::mirror::read(&file) {
             Ok(json) => sender::merge(&ledger, &json),
@@ -89,6 +97,7 @@ impl Alerts {
             control,
             mesh,
             health,
+            mode,
             file,
             ledger,
             is_sender: watch::Sender::new(false),
@@ -128,7 +137,8 @@ impl Alerts {
                 });
                 host_problems::set_for(HostCode::AlertsMisconfigured, "", problem);
 
-                let settings = settings.unwrap_or_default();
+                let mode = *self.mode.borrow();
+                let settings = settings.unwrap_or_default().map(|all| all.in_mode(mode));
                 current.send_if_modified(|current| {
                     std::mem::replace(current, settings.clone()) != settings
                 });
@@ -191,7 +201,7 @@ impl Alerts {
         };
         let mut changes = self.ledger.subscribe();
         loop {
-            let is_sender = election.run().await && host_problems::represents_cluster();
+            let is_sender = election.run().await && self.mode.borrow().serves();
             let has_changed = self
                 .is_sender
                 .send_if_modified(|was| std::mem::replace(was, is_sender) != is_sender);

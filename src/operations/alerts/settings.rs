@@ -1,6 +1,7 @@
 //! The settings of alerts. They are in a Secret, because whoever has a webhook's URL can post to it.
 
 use coracle_client::outside::{Trust, Url};
+use coracle_records::generation::ServingMode;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
@@ -35,10 +36,18 @@ pub struct Settings {
     pub format: Format,
     /// How long a problem must last, and how long it must be gone.
     pub after_seconds: u64,
+    /// Whether `json` also has messages that only name ended problems, with the state `firing`.
+    #[serde(default = "as_in_version_0_3")]
+    pub reports_each_end: bool,
     pub heartbeat_url: Option<String>,
     pub heartbeat_seconds: u64,
     /// Certificates in PEM that are trusted beside the host's.
     pub authority: Option<String>,
+}
+
+/// Version 0.3.0 stored no such field, and sent these messages.
+fn as_in_version_0_3() -> bool {
+    true
 }
 
 impl Default for Settings {
@@ -49,6 +58,7 @@ impl Default for Settings {
             url: None,
             format: Format::Json,
             after_seconds: 20,
+            reports_each_end: false,
             heartbeat_url: None,
             heartbeat_seconds: 300,
             authority: None,
@@ -73,6 +83,15 @@ impl Settings {
             .ok_or_else(|| format!("the Secret {NAMESPACE}/{SECRET} has no valid {KEY}"))?;
         settings.check()?;
         Ok(settings)
+    }
+
+    /// An unconfirmed cluster marks its messages. Its heartbeat would hide the death of the original.
+    pub(crate) fn in_mode(mut self, mode: ServingMode) -> Settings {
+        if !mode.is_authoritative() {
+            self.name += " (unconfirmed restore)";
+            self.heartbeat_url = None;
+        }
+        self
     }
 
     pub fn check(&self) -> Result<(), String> {

@@ -13,7 +13,7 @@ use coracle_client::back_off::BackOff;
 use coracle_client::cache::ObjectCache;
 use coracle_client::informer::{Scope, informer};
 use coracle_client::stored::Stored;
-use coracle_node_health::{HostCode, host_problems};
+use coracle_records::generation::ServingMode;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Secret;
@@ -45,6 +45,7 @@ pub struct Supervisor {
     pub client: Client,
     pub hub: Hub,
     pub agent: Agent,
+    pub mode: watch::Receiver<ServingMode>,
 }
 
 #[derive(Clone, PartialEq)]
@@ -71,8 +72,9 @@ impl Supervisor {
         });
         let as_site = while_set(roles.site.subscribe(), |role| {
             Box::pin(async move {
-                // The hub would take a rehearsal for a clone, and cut off the real site. A confirmation restarts the node.
-                if host_problems::has(HostCode::RestoreUnconfirmed) {
+                // The hub would take a rehearsal for a clone, and cut off the real site.
+                let mut mode = self.mode.clone();
+                if mode.wait_for(|mode| mode.is_authoritative()).await.is_err() {
                     return std::future::pending().await;
                 }
 

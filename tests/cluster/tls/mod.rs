@@ -217,17 +217,14 @@ fn limits_last_and_foreign_secrets_stay() {
 
 fn change_the_authority_and_back(site: &Site) {
     let public = site.certificate("shop");
-    let other_directory = format!(
-        "tls acme --agree-tos --directory=https://{}/other",
-        site.lab.host()
-    );
-    for command in ["tls local --domain=shop.site.test", &other_directory] {
-        site.coracle(command)
-            .must_fail_with("default/shop, default/twin. Confirm with --yes");
-    }
+    let warning = site
+        .coracle("tls local --domain=shop.site.test")
+        .must()
+        .stderr;
+    assert!(warning.contains("default/shop, default/twin"), "{warning}");
+    let (_, copy) = warning.split_once("stays in the Secret ").unwrap();
+    assert_eq!(site.certificate(copy.split_once('.').unwrap().0), public);
 
-    site.coracle("tls local --domain=shop.site.test --yes")
-        .must();
     let local = site.await_other_certificate("shop", &public);
     site.await_output("why ingress/shop", &["from the local authority"]);
 

@@ -38,6 +38,7 @@ pub struct Target {
     pub address: SocketAddr,
     pub is_http2: bool,
     pub tls: Option<Tls>,
+    pub keeps_source: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -214,22 +215,21 @@ impl Connection {
     }
 }
 
-async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+async fn connect(target: &Target) -> io::Result<TcpStream> {
+    let address = target.address;
     let socket = if address.is_ipv4() {
         TcpSocket::new_v4()?
     } else {
         TcpSocket::new_v6()?
     };
-    coracle_network::ingress_tag::mark(&socket);
+    coracle_network::ingress_tag::mark(&socket, target.keeps_source);
     socket.set_nodelay(true)?;
     SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_IDLE))?;
     socket.connect(address).await
 }
 
 async fn dial(target: &Target) -> Result<Box<dyn Stream>, EndpointError> {
-    let stream = connect(target.address)
-        .await
-        .map_err(EndpointError::Connect)?;
+    let stream = connect(target).await.map_err(EndpointError::Connect)?;
     let Some(tls) = &target.tls else {
         return Ok(Box::new(stream));
     };

@@ -8,9 +8,11 @@ use coracle_client::{Client, ListParams, object_path};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::print::table_args::TableArgs;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::duration::parse_non_negative_ms;
 use http::Method;
 use k8s_openapi::api::core::v1::{Node, Secret};
+use serde_json::json;
 use std::io::BufRead;
 use std::process::ExitCode;
 
@@ -21,6 +23,8 @@ use std::process::ExitCode;
 pub struct AlertsArgs {
     #[command(subcommand)]
     verb: Option<AlertsVerb>,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -50,6 +54,9 @@ struct SetArgs {
     /// How long a problem must last before the call, and be gone before the next [default: 20s].
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds, requires = "url")]
     after: Option<u64>,
+    /// In the format json, also send a message when one of several problems ends. Its state is `firing`, with a `newCount` of 0.
+    #[arg(long, requires = "url")]
+    report_each_end: bool,
     /// The cluster's name in messages [default: the name of its oldest node].
     #[arg(long, requires = "url")]
     name: Option<String>,
@@ -76,6 +83,7 @@ pub async fn run(args: AlertsArgs, client: ClientArgs) -> Outcome {
     let session = client.connect()?;
     let client = &session.client;
     match args.verb {
+        None if args.output.is_json() => print_settings(client).await?,
         None => match client.get::<Secret>(Some(NAMESPACE), SECRET).await {
             Ok(secret) => show(&Settings::read(&secret).map_err(anyhow::Error::msg)?),
             Err(error) if error.is_not_found() => {
@@ -102,6 +110,29 @@ pub async fn run(args: AlertsArgs, client: ClientArgs) -> Outcome {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Only the hosts of the URLs, as in the text.
+async fn print_settings(client: &Client) -> Result<(), anyhow::Error> {
+    let settings = match client.get::<Secret>(Some(NAMESPACE), SECRET).await {
+        Ok(secret) => Settings::read(&secret).map_err(anyhow::Error::msg)?,
+        Err(error) if error.is_not_found() => Settings::default(),
+        Err(error) => return Err(error.into()),
+    };
+    let webhook = settings.url.as_deref().map(|url| {
+        json!({
+            "host": host_of(url),
+            "name": settings.name,
+            "format": settings.format,
+            "afterSeconds": settings.after_seconds,
+            "reportsEachEnd": settings.reports_each_end,
+        })
+    });
+    let heartbeat = settings.heartbeat_url.as_deref();
+    let heartbeat =
+        heartbeat.map(|url| json!({"host": host_of(url), "seconds": settings.heartbeat_seconds}));
+    print_json(&json!({"webhook": webhook, "heartbeat": heartbeat}));
+    Ok(())
 }
 
 fn read_url(typed: String) -> Result<String, anyhow::Error> {
@@ -137,6 +168,7 @@ async fn set(client: &Client, args: SetArgs) -> Result<(), anyhow::Error> {
         url: args.url.map(read_url).transpose()?,
         format: args.format.unwrap_or_default(),
         after_seconds: args.after.unwrap_or(defaults.after_seconds),
+        reports_each_end: args.report_each_end,
         heartbeat_url: args.heartbeat.map(read_url).transpose()?,
         heartbeat_seconds: args
             .heartbeat_interval

@@ -26,8 +26,10 @@ pub fn run(args: WitnessArgs, data_dir: PathBuf) -> Outcome {
     log_to_stderr("info");
     coracle_node::data_dir::prepare(&data_dir)?;
     let cluster = ClusterConfig::read(&data_dir)?;
+    let (node_name, fallback_name) = args.member.node_name(cluster.as_ref(), None, &data_dir)?;
     let config = WitnessConfig {
-        node_name: args.member.node_name(cluster.as_ref(), &data_dir)?,
+        node_name,
+        fallback_name,
         data_dir,
         mesh_listen: args.member.mesh_listen,
         advertise: args.member.advertise,

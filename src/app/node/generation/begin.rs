@@ -16,6 +16,7 @@ use coracle_mesh::identity::{
 use coracle_mesh::join::Role;
 use coracle_profile::StoreProfile;
 use coracle_raft::RecoveryResult;
+use coracle_records::generation::ServingMode;
 use coracle_snapshots::{
     Amendments, RESTORE_DIRECTORY, REVISION_BUMP, SnapshotHeader, fingerprint,
 };
@@ -93,10 +94,19 @@ fn end_restore(data_dir: &Path, generation: Generation) -> Result<(), anyhow::Er
     Ok(std::fs::File::open(data_dir)?.sync_all()?)
 }
 
+/// What the user has said about a restore on an empty board.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestorePurpose {
+    Unknown,
+    Rehearsal,
+    Replacement,
+}
+
 /// The generation that a restore begins.
 pub struct RestorePlan<'a> {
     data_dir: &'a Path,
     generation: Generation,
+    mode: ServingMode,
     snapshot_revision: u64,
     /// A member's authority, if it was rotated after the snapshot. The other nodes may trust no other.
     newer_authority: Option<KeyFiles>,
@@ -108,6 +118,7 @@ impl<'a> RestorePlan<'a> {
         data_dir: &'a Path,
         head: &SnapshotHeader,
         snapshot: &SnapshotAccess,
+        purpose: RestorePurpose,
     ) -> Result<RestorePlan<'a>, anyhow::Error> {
         resume_restore(data_dir)?;
 
@@ -120,8 +131,23 @@ impl<'a> RestorePlan<'a> {
                 intact_authority(data_dir).filter(|keys| !is_authority_of(head, keys));
         }
 
-        let generation = snapshot.generation.restored(member.as_ref());
+        let mut generation = snapshot.generation.restored(member.as_ref());
+        let mode = match purpose {
+            RestorePurpose::Rehearsal => {
+                anyhow::ensure!(
+                    generation.is_unconfirmed(),
+                    "nothing was restored: this board is a server of the snapshot's cluster, so a restore here sets the whole cluster back; rehearse on a spare board"
+                );
+                ServingMode::Rehearsal
+            }
+            RestorePurpose::Unknown if generation.is_unconfirmed() => ServingMode::Pending,
+            RestorePurpose::Unknown | RestorePurpose::Replacement => {
+                generation = generation.confirmed([]).unwrap_or(generation);
+                ServingMode::Full
+            }
+        };
         Ok(RestorePlan {
+            mode,
             data_dir,
             generation,
             snapshot_revision: head.revision,
@@ -129,8 +155,8 @@ impl<'a> RestorePlan<'a> {
         })
     }
 
-    pub fn is_unconfirmed(&self) -> bool {
-        self.generation.is_unconfirmed()
+    pub fn mode(&self) -> ServingMode {
+        self.mode
     }
 
     /// Adds the generation's changes to those of the restore.
@@ -143,7 +169,7 @@ impl<'a> RestorePlan<'a> {
             .generation
             .number
             .saturating_sub(snapshot.generation.number + 1);
-        let record = config_map::stored(&self.generation, self.snapshot_revision);
+        let record = config_map::stored(&self.generation, self.mode, self.snapshot_revision);
         amendments.added.insert(config_map::store_key(), record);
 
         if self.newer_authority.is_some() {

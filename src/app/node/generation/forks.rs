@@ -79,18 +79,6 @@ impl OtherSide {
     }
 }
 
-/// Call it before any part starts: those that act towards the outside look for this problem.
-pub fn report_unconfirmed(own: &Generation) {
-    if own.is_unconfirmed() {
-        let problem = HostProblem {
-            predicate: "runs a restored cluster as a rehearsal: it takes no old boards, announces no addresses, and sends no alerts or reports to a hub".to_owned(),
-            remedy: format!("only if it replaces the original cluster, run `sudo {CONFIRM_COMMAND}`; the original's servers then give up their stores"),
-            is_urgent: false,
-        };
-        host_problems::set(HostCode::RestoreUnconfirmed, problem);
-    }
-}
-
 /// Names the nodes of other generations while this server meets them.
 pub async fn report(mesh: Mesh) {
     let mut changes = mesh.refusal_changes();

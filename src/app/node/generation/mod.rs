@@ -8,10 +8,11 @@
 mod begin;
 pub(crate) mod config_map;
 pub(crate) mod forks;
+pub(crate) mod serving_mode;
 pub(crate) mod transition;
 
 pub(crate) use begin::resume;
-pub use begin::{RestorePlan, recover};
+pub use begin::{RestorePlan, RestorePurpose, recover};
 pub use transition::GenerationChanged;
 
 use crate::data_dir::private_file;

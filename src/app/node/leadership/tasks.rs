@@ -77,6 +77,7 @@ impl Node {
             };
             run_controllers(controllers.clone(), authority.clone(), settings, term)
         });
+        let classes = api.clone();
         let (api, definitions, aggregated) = (api.clone(), api.clone(), api.clone());
         self.run_leading(
             "expiry of events and certificate requests",
@@ -89,6 +90,13 @@ impl Node {
         });
         self.run_leading("aggregated APIs", &leads, move |term| {
             coracle_api::aggregation::run(aggregated.clone(), term)
+        });
+        let (api, masters) = (classes, client("system:coracle", &["system:masters"]));
+        self.run_leading("deleted IngressClasses", &leads, move |term| {
+            let releasing = api.clone().release_ingress_classes(masters.clone());
+            async move {
+                term.run_until_cancelled(releasing).await;
+            }
         });
         // Charts may have any object, also roles.
         let charts = client("system:coracle:helm-charts", &["system:masters"]);

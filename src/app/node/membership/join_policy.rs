@@ -15,10 +15,12 @@ use coracle_records::join_token::{JoinToken, NAMESPACE};
 use futures::future::{BoxFuture, FutureExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Secret};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// Files in the authority's directory that all servers share.
 pub const SHARED_KEYS: [&str; 5] = [
@@ -35,6 +37,8 @@ pub const SHARED_KEYS: [&str; 5] = [
 pub const KEY_ANNOTATION: &str = "coracle.dev/key";
 /// Attempts to record a token's use despite concurrent joins.
 const ATTEMPTS_MAX: usize = 8;
+/// Time for a node that has joined to create its Node.
+const REGISTRATION_TIME: Duration = Duration::from_secs(20);
 
 /// Decides who may join.
 pub struct JoinPolicy {
@@ -48,6 +52,8 @@ pub struct JoinPolicy {
     pub servers: Arc<dyn Fn() -> Vec<MemberAddresses> + Send + Sync>,
     pub ranges: ClusterRanges,
     pub overlay: Mode,
+    /// The names of nodes that have just joined, with their keys.
+    pub reserved_names: Mutex<BTreeMap<String, (PeerId, Instant)>>,
 }
 
 impl JoinAuthority for JoinPolicy {
@@ -66,6 +72,7 @@ impl JoinPolicy {
             return Err(Refusal::new(Reason::Forbidden, message));
         }
         self.check_name(&claim.ask.name, claim.id, role).await?;
+        self.reserve_name(&claim.ask.name, claim.id)?;
         let failed =
             |error: &dyn std::fmt::Display| Refusal::new(Reason::Failed, error.to_string());
         let subject = NodeSubject {
@@ -188,11 +195,32 @@ impl JoinPolicy {
         if key.is_some_and(|key| *key == format!("{:016x}", newcomer.0)) {
             return Ok(());
         }
-        let words = format!(
-            "node {name} already exists; choose another name with --node-name, or, if that node is gone for good or was reset, first run `coracle node remove {name}` on a server"
-        );
-        Err(Refusal::new(Reason::Forbidden, words))
+        Err(name_is_taken(name))
     }
+
+    /// Keeps two boards that join at once apart, although neither has a Node yet.
+    fn reserve_name(&self, name: &str, newcomer: PeerId) -> Result<(), Refusal> {
+        let removed = self.removals.nodes();
+        let mut reserved = self.reserved_names.lock();
+        reserved.retain(|_, (key, since)| {
+            since.elapsed() < REGISTRATION_TIME && !removed.contains(*key)
+        });
+
+        let (owner, _) = reserved
+            .entry(name.to_owned())
+            .or_insert((newcomer, Instant::now()));
+        if *owner != newcomer {
+            return Err(name_is_taken(name));
+        }
+        Ok(())
+    }
+}
+
+fn name_is_taken(name: &str) -> Refusal {
+    let words = format!(
+        "node {name} already exists; choose another name with --node-name, or, if that node is gone for good or was reset, first run `coracle node remove {name}` on a server"
+    );
+    Refusal::new(Reason::Forbidden, words)
 }
 
 /// Refuses names of the API server: its addresses and DNS names.

@@ -3,6 +3,7 @@
 pub(crate) mod absent_nodes;
 pub(crate) mod cluster_config;
 pub mod cluster_seed;
+pub mod inquiry;
 pub(crate) mod join_policy;
 pub(crate) mod lost_identity;
 pub(crate) mod member_record;
@@ -21,11 +22,12 @@ use anyhow::Context;
 use cluster_config::ClusterConfig;
 use coracle_api::bootstrap::SERVICE_NETWORK;
 use coracle_host::{DirectoryLock, lock_directory};
+use coracle_mesh::Reason;
 use coracle_mesh::identity::{
     Authority, NodeIdentity, NodeSubject, certificates, fingerprint, install_keys, pki_dir,
     write_private,
 };
-use coracle_mesh::join::{JoinConfig, JoinRequest, Role, Token, join};
+use coracle_mesh::join::{JoinConfig, JoinError, JoinRequest, Role, Token, join};
 use coracle_mesh::rpc::Router;
 use coracle_mesh::{BookEntry, Config, Limits, Mesh, MeshIdentity, PeerId, Service, TimeFloor};
 use coracle_network::PodCidr;
@@ -57,6 +59,8 @@ pub struct JoinPlan {
 pub struct MembershipConfig {
     pub data_dir: PathBuf,
     pub node_name: String,
+    /// A new node joins under this name if the cluster refuses the other.
+    pub fallback_name: Option<String>,
     pub pod_cidr: Option<PodCidr>,
     /// The overlay's mode for packets between nodes; `None`: as the cluster has it.
     pub overlay: Option<Mode>,
@@ -153,7 +157,8 @@ impl ClusterMembership {
         if let (Some(seed), Some((_, trusted))) = (&config.seed, identity.credential()?) {
             cluster_seed::remove(seed, &trusted);
         }
-        if cluster_config.node_name != config.node_name {
+        let is_fallback = Some(&cluster_config.node_name) == config.fallback_name.as_ref();
+        if cluster_config.node_name != config.node_name && !is_fallback {
             anyhow::bail!(
                 "this node is a member named {}, and its name cannot change to {}; start it with --node-name {}, or run `coracle reset` to make it a new node",
                 cluster_config.node_name,
@@ -312,20 +317,34 @@ async fn join_cluster(
     let token = plan.token.clone().context(
         "this node needs a token to join the cluster; create one with `coracle token create` on a server",
     )?;
-    let ask = JoinRequest {
-        token_id: token.id().to_owned(),
-        role: plan.role,
-        name: config.node_name.clone(),
-        request: identity.request()?,
-        addresses: config.mesh_addresses.clone(),
+    let servers = server_name::resolve_all(&plan.servers).await?;
+    let request = identity.request()?;
+    let join_as = |name: &str| {
+        join(JoinConfig {
+            token: token.clone(),
+            servers: servers.clone(),
+            ask: JoinRequest {
+                token_id: token.id().to_owned(),
+                role: plan.role,
+                name: name.to_owned(),
+                request: request.clone(),
+                addresses: config.mesh_addresses.clone(),
+            },
+            time: time.clone(),
+        })
     };
-    let welcome = join(JoinConfig {
-        token,
-        servers: server_name::resolve_all(&plan.servers).await?,
-        ask,
-        time: time.clone(),
-    })
-    .await?;
+
+    let mut node_name = &config.node_name;
+    let welcome = match (join_as(node_name).await, &config.fallback_name) {
+        // If the cause is not the name, the second refusal is the same.
+        (Err(JoinError::Refused { refusal, .. }), Some(fallback))
+            if refusal.reason == Reason::Forbidden =>
+        {
+            node_name = fallback;
+            join_as(fallback).await?
+        }
+        (joined, _) => joined?,
+    };
     let cluster_cidr = read_network(&welcome.settings, CLUSTER_CIDR)?;
     let service_cidr = read_network(&welcome.settings, SERVICE_CIDR)?;
     if let (Some(pods), Some(host)) = (cluster_cidr, &config.host) {
@@ -356,7 +375,7 @@ async fn join_cluster(
     let assigned: Option<PodCidr> = read_network(&welcome.settings, POD_CIDR)?;
     let cluster_config = ClusterConfig {
         role: plan.role,
-        node_name: config.node_name.clone(),
+        node_name: node_name.clone(),
         pod_cidr: config.pod_cidr.or(assigned),
         cluster_cidr,
         service_cidr,
@@ -401,24 +420,35 @@ fn start_mesh(
     identity: &NodeIdentity,
     time: TimeFloor,
 ) -> Result<Mesh, anyhow::Error> {
+    let mut mesh = mesh_config(&config.data_dir, config.mesh_listen, identity, time)?;
+    mesh.limits = config.limits.clone();
+    mesh.limits.message_bytes_max = MESSAGE_BYTES_MAX;
+    mesh.advertise.clone_from(&config.mesh_addresses);
+    Ok(Mesh::start(mesh)?)
+}
+
+/// The mesh's settings that are stored in the data directory.
+fn mesh_config(
+    data_dir: &Path,
+    listen: SocketAddr,
+    identity: &NodeIdentity,
+    time: TimeFloor,
+) -> Result<Config, anyhow::Error> {
     let (credential, trusted_pem) = identity.credential()?.with_context(|| {
         format!(
             "{}: the node's certificate is missing",
-            config.data_dir.join("identity").display()
+            data_dir.join("identity").display()
         )
     })?;
     let identity = MeshIdentity {
         credential,
         trusted_pem,
     };
-    let mut mesh = Config::new(identity, config.mesh_listen, time);
-    mesh.limits = config.limits.clone();
-    mesh.limits.message_bytes_max = MESSAGE_BYTES_MAX;
-    mesh.advertise.clone_from(&config.mesh_addresses);
-    mesh.book = read_book(&config.data_dir);
-    mesh.generation = GenerationRecord::read(&config.data_dir)?.current;
-    mesh.banned = removal::read_banned(&config.data_dir)?;
-    Ok(Mesh::start(mesh)?)
+    let mut mesh = Config::new(identity, listen, time);
+    mesh.book = read_book(data_dir);
+    mesh.generation = GenerationRecord::read(data_dir)?.current;
+    mesh.banned = removal::read_banned(data_dir)?;
+    Ok(mesh)
 }
 
 pub const ADDRESS_BOOK_FILE: &str = "peers.json";

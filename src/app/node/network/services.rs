@@ -36,6 +36,7 @@ impl Node {
             self.outages.subscribe(),
             self.stop.child_token(),
         );
+        let catalog = catalog.with_serving_mode(self.serving_mode.subscribe());
         self.run_unpaused("Service catalog", keeping);
         let Some(nodes) = nodes else {
             return catalog;

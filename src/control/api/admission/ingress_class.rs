@@ -4,42 +4,89 @@
 use crate::kinds::Kind;
 use crate::status::{ApiError, ApiResult};
 use crate::{Api, decode_stored};
+use coracle_client::back_off::BackOff;
+use coracle_client::{Client, PatchType};
 use coracle_ingress_rules::annotations::protections;
 use coracle_ingress_rules::classes::{CLASS, CONTROLLER, serving_class};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{FieldsMut, list, text};
 use coracle_store::Store;
-use serde_json::Value;
+use k8s_openapi::api::networking::v1::IngressClass;
+use serde_json::{Value, json};
+use std::time::Duration;
 
+/// Keeps a deleted class until no Ingress relies on its protections.
+/// - On: IngressClass (finalizer)
+/// - Set by: The API server
+/// - Section: Names that Coracle sets
+const FINALIZER: &str = "coracle.dev/ingress-protection";
 const CHUNK_ROWS: usize = 16;
+/// The keys of Ingresses and of their classes begin with it.
+const COMMON_PREFIX: &str = "ingress";
+/// Changes within this time are checked together.
+const BATCH_DELAY: Duration = Duration::from_millis(100);
 
 impl Api {
-    pub(crate) fn check_ingress_class_deletion(&self, kind: &Kind, class: &Value) -> ApiResult<()> {
-        if (kind.group, kind.plural) != ("networking.k8s.io", "ingressclasses")
-            || text(class, "/spec/controller") != CONTROLLER
-        {
-            return Ok(());
-        }
-        let keys = protections(class);
-        if keys.is_empty() {
+    /// Gives a class that is being deleted its finalizer, if it needs one.
+    pub(crate) fn hold_ingress_class(&self, kind: &Kind, class: &mut Value) -> ApiResult<()> {
+        if (kind.group, kind.plural) != ("networking.k8s.io", "ingressclasses") {
             return Ok(());
         }
 
         let name = text(class, "/metadata/name");
-        let why = if name == CLASS {
-            "a server would recreate it without its protections".to_owned()
-        } else if let Some(ingress) = first_user(&self.inner.store, name)? {
-            format!(
-                "it protects Ingress {ingress}; delete its Ingresses first, or give them another class"
-            )
-        } else {
-            return Ok(());
-        };
-        let message = format!(
-            "IngressClass {name} cannot be deleted: {why}. To give up the protections, run `kubectl annotate ingressclass {name} {}-`",
-            keys.join("- ")
-        );
-        Err(ApiError::forbidden(message).with_details(kind, name))
+        if name == CLASS && has_protections(class) {
+            let message = format!(
+                "IngressClass {name} cannot be deleted: a server would recreate it without its protections. To give up the protections, run `kubectl annotate ingressclass {name} {}-`",
+                protections(class).join("- ")
+            );
+            return Err(ApiError::forbidden(message).with_details(kind, name));
+        }
+
+        let mut finalizers = list(class, "/metadata/finalizers").to_vec();
+        if !finalizers.contains(&FINALIZER.into()) && is_needed(&self.inner.store, class)? {
+            finalizers.push(FINALIZER.into());
+            class.set(["metadata", "finalizers"], finalizers);
+        }
+        Ok(())
     }
+
+    /// Removes the finalizer from classes that protect nothing any more. Runs on the leader, and never returns.
+    pub async fn release_ingress_classes(self, client: Client) {
+        let store = &self.inner.store;
+        let mut back_off = BackOff::default();
+        loop {
+            let changes = store.watch(COMMON_PREFIX, store.revision());
+            match (changes, release_unneeded(store, &client).await) {
+                (Ok(mut changes), Ok(())) => {
+                    back_off.reset();
+                    let _ = changes.next().await;
+                    tokio::time::sleep(BATCH_DELAY).await;
+                }
+                (_, released) => {
+                    tracing::debug!(?released, "cannot check deleted IngressClasses yet");
+                    tokio::time::sleep(back_off.next_pause()).await;
+                }
+            }
+        }
+    }
+}
+
+async fn release_unneeded(store: &Store, client: &Client) -> ApiResult<()> {
+    for class in all_classes(store)? {
+        let all = list(&class, "/metadata/finalizers");
+        let others: Vec<_> = all.iter().filter(|name| **name != FINALIZER).collect();
+        if others.len() == all.len() || is_needed(store, &class)? {
+            continue;
+        }
+
+        let version = text(&class, "/metadata/resourceVersion");
+        let patch = json!({"metadata": {"resourceVersion": version, "finalizers": others}});
+        let name = text(&class, "/metadata/name");
+        let patched = client.patch::<IngressClass>(None, name, None, PatchType::Merge, &patch);
+        patched
+            .await
+            .map_err(|error| ApiError::internal(error.to_string()))?;
+    }
+    Ok(())
 }
 
 pub(super) fn all_classes(store: &Store) -> ApiResult<Vec<Value>> {
@@ -50,20 +97,25 @@ pub(super) fn all_classes(store: &Store) -> ApiResult<Vec<Value>> {
     Ok(classes)
 }
 
-/// `NAMESPACE/NAME` of an Ingress that the class serves.
-fn first_user(store: &Store, name: &str) -> ApiResult<Option<String>> {
+fn has_protections(class: &Value) -> bool {
+    text(class, "/spec/controller") == CONTROLLER && !protections(class).is_empty()
+}
+
+/// Whether the class protects an Ingress.
+fn is_needed(store: &Store, class: &Value) -> ApiResult<bool> {
+    if !has_protections(class) {
+        return Ok(false);
+    }
+
+    let name = text(class, "/metadata/name");
     let classes = all_classes(store)?;
     for stored in store.scan("ingresses.networking.k8s.io/", CHUNK_ROWS) {
         let ingress: Value = decode_stored(&stored?.json)?;
         if serving_class(&ingress, classes.iter())
             .is_some_and(|class| text(class, "/metadata/name") == name)
         {
-            return Ok(Some(format!(
-                "{}/{}",
-                text(&ingress, "/metadata/namespace"),
-                text(&ingress, "/metadata/name")
-            )));
+            return Ok(true);
         }
     }
-    Ok(None)
+    Ok(false)
 }

@@ -3,18 +3,20 @@
 use super::jobs::variable;
 use super::schedule::{CLUSTER, UNCONFIRMED};
 use crate::cluster_state::ClusterState;
-use coracle_records::generation;
+use coracle_records::generation::{self, ServingMode};
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::Value;
 
 /// As long as restic's short IDs.
 const ID_CHARS: usize = 8;
+pub const ON_BRANCH: &str = "branch";
 
 pub struct Identity {
     /// The cluster's ID. After a restore, a dot and the generation's ID follow.
     pub tag: String,
-    /// The cluster may be a rehearsal.
-    pub is_unconfirmed: bool,
+    pub mode: ServingMode,
+    /// See [`lineage`].
+    pub lineage: String,
 }
 
 impl Identity {
@@ -33,7 +35,10 @@ impl Identity {
         };
         Some(Identity {
             tag,
-            is_unconfirmed: record.is_some_and(|record| generation::is_unconfirmed(record)),
+            mode: record
+                .map(|record| ServingMode::of(record))
+                .unwrap_or_default(),
+            lineage: record.map(|record| lineage(record)).unwrap_or_default(),
         })
     }
 
@@ -43,11 +48,27 @@ impl Identity {
     }
 }
 
+/// The generations whose branches this one continues, by their IDs as in tags.
+pub fn lineage(record: &ConfigMap) -> String {
+    let ids = generation::lineage(record).into_iter();
+    let ids: Vec<String> = ids.map(|id| format!("{:08x}", id >> 32)).collect();
+    ids.join(" ")
+}
+
+/// The value of [`UNCONFIRMED`]: what a backup does in another cluster's repository.
+pub fn unconfirmed(mode: ServingMode) -> &'static str {
+    match mode {
+        ServingMode::Full => "no",
+        ServingMode::Provisional | ServingMode::Pending => ON_BRANCH,
+        ServingMode::Rehearsal | ServingMode::Removed => "yes",
+    }
+}
+
 /// Whether the leader has yet to tell a backup's template of this generation, or of its confirmation.
 pub fn lags_behind(job_spec: &Value, record: &ConfigMap) -> bool {
     let id = generation::id(record).unwrap_or_default();
     let suffix = format!(".{id:.ID_CHARS$}");
     let has_id = variable(job_spec, CLUSTER).is_some_and(|tag| tag.ends_with(&suffix));
-    let is_unconfirmed = variable(job_spec, UNCONFIRMED) == Some("yes");
-    !has_id || is_unconfirmed != generation::is_unconfirmed(record)
+    let told = variable(job_spec, UNCONFIRMED).unwrap_or("no");
+    !has_id || told != unconfirmed(ServingMode::of(record))
 }

@@ -5,7 +5,8 @@
 //! Invariants: each backup is tagged with its volume, and a Job refuses a volume that does not continue the earlier backups. A snapshot
 //! gets the tag `consistent` only when it is complete and has files. A backup's pod never keeps a claim from moving or being deleted.
 //! Backups are ordered by their numbers and Jobs by their revisions, never by a clock. A Job never removes the backup that it has made,
-//! and does not continue a fork unless a person says so. A cluster that may be a rehearsal writes to no other cluster's repository.
+//! and does not continue a fork unless a person says so. In another cluster's repository, an unconfirmed restore
+//! writes only to a branch, and a rehearsal not at all.
 
 mod identity;
 mod jobs;
@@ -16,11 +17,11 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use identity::lags_behind;
+pub use identity::{lags_behind, lineage};
 pub use jobs::{
     Repository, claim_volume, container, inspection_job, job_spec, set_variable, variable,
 };
-pub use schedule::{CLUSTER, VOLUME, annotation, current_job_spec, nodes_with_data};
+pub use schedule::{CLUSTER, LINEAGE, VOLUME, annotation, current_job_spec, nodes_with_data};
 pub(crate) use schedule::{exit_code, revision};
 pub use settings::Settings;
 

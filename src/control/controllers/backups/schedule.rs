@@ -1,6 +1,6 @@
 //! A CronJob that backs up a claim: the template that it should have, and why it waits.
 
-use super::identity::Identity;
+use super::identity::{Identity, ON_BRANCH, unconfirmed};
 use super::jobs::{set_variable, update_scripts, variable};
 use super::settings::Settings;
 use crate::cluster_state::{ClusterState, key};
@@ -21,6 +21,8 @@ use serde_json::{Value, json};
 pub const VOLUME: &str = "VOLUME";
 /// The variable that names the cluster and its generation.
 pub const CLUSTER: &str = "CLUSTER";
+/// The variable that names the generations whose branches count.
+pub const LINEAGE: &str = "LINEAGE";
 pub const UNCONFIRMED: &str = "UNCONFIRMED";
 const VOLUME_ORIGIN: &str = "VOLUME_ORIGIN";
 const BACKED_UP: &str = "backed-up";
@@ -64,9 +66,11 @@ impl<'a> Schedule<'a> {
     pub fn newer_job_spec(&self) -> Option<Value> {
         let mut wanted = current_job_spec(self.cron_job, self.claim?);
         if let Some(identity) = &self.identity {
-            let is_unconfirmed = if identity.is_unconfirmed { "yes" } else { "no" };
             set_variable(&mut wanted, CLUSTER, &identity.tag);
-            set_variable(&mut wanted, UNCONFIRMED, is_unconfirmed);
+            set_variable(&mut wanted, UNCONFIRMED, unconfirmed(identity.mode));
+            if !identity.lineage.is_empty() {
+                set_variable(&mut wanted, LINEAGE, &identity.lineage);
+            }
         }
         (wanted != json!(self.cron_job.spec.job_template.spec)).then_some(wanted)
     }
@@ -87,15 +91,20 @@ impl<'a> Schedule<'a> {
     /// A Job of an earlier release names no cluster, and would not spare another cluster's repository.
     fn is_of_this_generation(&self, job: &Job) -> bool {
         self.identity.as_ref().is_none_or(|identity| {
-            variable_of(job, CLUSTER).map_or(!identity.is_unconfirmed, |tag| tag == identity.tag)
+            variable_of(job, CLUSTER)
+                .map_or(identity.mode.is_authoritative(), |tag| tag == identity.tag)
         })
     }
 
     /// Why the repository may belong to a cluster that still lives. A backup that has succeeded here ends the doubt.
     pub fn missing_consent(&self) -> Option<Wait> {
         let identity = self.identity.as_ref()?;
-        let is_proof = |job: &Job| has_succeeded(job) && self.is_of_this_generation(job);
-        if identity.is_unconfirmed && !self.jobs().any(is_proof) {
+        let is_proof = |job: &Job| {
+            has_succeeded(job)
+                && self.is_of_this_generation(job)
+                && variable_of(job, UNCONFIRMED) != Some(ON_BRANCH)
+        };
+        if !identity.mode.serves() && !self.jobs().any(is_proof) {
             return Some(Wait::Unconfirmed);
         }
 

@@ -60,6 +60,27 @@ fn the_newest_backup_is_the_one_made_last() {
 }
 
 #[test]
+fn a_branch_counts_only_for_its_own_lineage() {
+    let backups = [
+        "2030-01-01 a number=1 cluster=c",
+        "2030-01-02 b number=2 cluster=c.one branch-consistent",
+        "2030-01-03 d number=3 cluster=c.one branch-consistent",
+    ];
+    let script = "read_backups; number=3; read_policy --keep-last=1; find_expired; echo $good/$stray/$expired";
+    for (cluster, expected) in [
+        ("", "a/d/"),
+        ("CLUSTER=c.one LINEAGE=one branch=branch-", "d// b"),
+        ("CLUSTER=c.two LINEAGE='one two' branch=branch-", "d//"),
+    ] {
+        assert_eq!(run(&backups, &format!("{cluster}\n{script}")), expected);
+    }
+
+    // The original has lived on, so the branch was a rehearsal's.
+    let later = [&backups[..], &["2030-01-04 e number=3 cluster=c"]].concat();
+    assert_eq!(run(&later, "echo $good/$stray"), "e/");
+}
+
+#[test]
 fn retention_counts_along_the_chain() {
     let other = "volume=w";
     // The dates of four backups, a tag of the first two, the policy, and the backups that go.

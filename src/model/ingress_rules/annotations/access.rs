@@ -65,7 +65,8 @@ fn alternatives(reader: &mut Reader, class: &Value) -> Alternatives {
         return Alternatives::default();
     }
 
-    let covers_inherited = says_any(&mut Reader::new(class));
+    let covers_inherited =
+        says_any(&mut Reader::new(class)) || super::is_set(class, super::SATISFY_COVERS_CLASS);
     let mut covers = |name: &str| {
         let (is_covered, owner) = match reader.is_inherited(name) {
             None => return false,

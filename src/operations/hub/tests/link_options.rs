@@ -30,6 +30,7 @@ impl Node {
 
     fn start(&self, cluster: &Cluster, options: Options) -> Task {
         let supervisor = Supervisor {
+            mode: tokio::sync::watch::channel(coracle_records::generation::ServingMode::Full).1,
             node: self.server.hub.members().own.0.to_string(),
             data_dir: self.directory.path().to_owned(),
             options,

@@ -25,6 +25,7 @@ pub use view::{ServiceEndpoints, View};
 
 use crate::reachability::Outages;
 use coracle_client::Client;
+use coracle_records::generation::ServingMode;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -34,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 pub struct Catalog {
     views: watch::Receiver<Arc<View>>,
     outages: watch::Receiver<Outages>,
+    serving_mode: watch::Receiver<ServingMode>,
 }
 
 impl Catalog {
@@ -47,6 +49,7 @@ impl Catalog {
         let catalog = Catalog {
             views,
             outages: outages.clone(),
+            serving_mode: watch::channel(ServingMode::Full).1,
         };
         let syncing = async move {
             let start = || {
@@ -67,7 +70,21 @@ impl Catalog {
         Catalog {
             views: watch::channel(Arc::new(view)).1,
             outages: watch::channel(Outages::default()).1,
+            serving_mode: watch::channel(ServingMode::Full).1,
         }
+    }
+
+    #[must_use]
+    pub fn with_serving_mode(self, serving_mode: watch::Receiver<ServingMode>) -> Catalog {
+        Catalog {
+            serving_mode,
+            ..self
+        }
+    }
+
+    /// Whether this node may take the addresses of load balancers.
+    pub fn serving_mode(&self) -> watch::Receiver<ServingMode> {
+        self.serving_mode.clone()
     }
 
     /// The newest view. Empty until the first lists arrived; see [`View::is_complete`].

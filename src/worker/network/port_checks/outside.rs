@@ -142,7 +142,7 @@ impl Check for OutsideCheck {
             }
 
             let outcomes = self.outcomes.lock();
-            announced_addresses(&view, &self.node)
+            announced_addresses(&view, &self.node, *self.catalog.serving_mode().borrow())
                 .into_iter()
                 .filter(|address| !is_within(&lans, *address))
                 .map(|address| Observation::AddressOutsideLan { address })

@@ -11,6 +11,7 @@ use crate::NetworkError;
 use crate::catalog::{Kind, View};
 use crate::netlink::{Netlink, address_of, netlink_error};
 use coracle_object::ip_family::IpFamily;
+use coracle_records::generation::ServingMode;
 use futures::TryStreamExt;
 use ipnet::IpNet;
 use rtnetlink::packet_route::address::AddressMessage;
@@ -26,8 +27,8 @@ pub const ANNOUNCEMENTS: u8 = 3;
 pub const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Addresses that `node` has to announce.
-pub fn announced_addresses(view: &View, node: &str) -> BTreeSet<IpAddr> {
-    if !coracle_node_health::host_problems::represents_cluster() {
+pub fn announced_addresses(view: &View, node: &str, mode: ServingMode) -> BTreeSet<IpAddr> {
+    if !mode.serves() {
         return BTreeSet::new();
     }
 
@@ -37,7 +38,9 @@ pub fn announced_addresses(view: &View, node: &str) -> BTreeSet<IpAddr> {
             && service.announced_by.as_deref() == Some(node)
     });
     let addresses = services.flat_map(|service| service.load_balancer_ips.iter());
-    addresses.copied().collect()
+    // Only IPv4 addresses are probed, so only they are known to be free.
+    let is_allowed = |address: &IpAddr| mode.is_authoritative() || address.is_ipv4();
+    addresses.copied().filter(is_allowed).collect()
 }
 
 /// Adds and removes addresses, so that the node has these.

@@ -73,10 +73,12 @@ impl Proxy {
 
     /// The addresses that this node has to have.
     fn addresses(&self, view: &View) -> BTreeSet<IpAddr> {
-        let own = announce::announced_addresses(view, &self.place.node);
+        let mode = *self.catalog.serving_mode().borrow();
+        let own = announce::announced_addresses(view, &self.place.node, mode);
         match &*self.usable.borrow() {
             Some(usable) => &own & usable,
-            None => own,
+            None if mode.is_authoritative() => own,
+            None => BTreeSet::new(),
         }
     }
 

@@ -9,6 +9,7 @@ use crate::catalog::{Catalog, View};
 use crate::reachability::Outages;
 use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
+use coracle_records::generation::ServingMode;
 use futures::StreamExt;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -52,12 +53,13 @@ struct Prober {
 }
 
 impl Prober {
-    fn assign(&mut self, view: &View, node: &str) {
+    fn assign(&mut self, view: &View, node: &str, mode: ServingMode) {
         if !view.is_complete() {
             return;
         }
 
-        let own = announced_addresses(view, node);
+        let own = announced_addresses(view, node, mode);
+        self.conflicts.is_deferential = !mode.is_authoritative();
         let all = view
             .services()
             .iter()
@@ -162,13 +164,18 @@ pub async fn run(
     usable: &watch::Sender<Option<BTreeSet<IpAddr>>>,
 ) {
     let (mut views, mut outages) = (catalog.changes(), catalog.outages());
+    let mut mode = catalog.serving_mode();
     let mut prober = Prober::default();
     let mut announcing = None;
     let mut had_outage = false;
     views.mark_changed();
     loop {
         tokio::select! {
-            Ok(()) = views.changed() => prober.assign(&views.borrow_and_update(), &config.node),
+            Ok(()) = views.changed() => {
+                let now = *mode.borrow();
+                prober.assign(&views.borrow_and_update(), &config.node, now);
+            }
+            Ok(()) = mode.changed() => views.mark_changed(),
             Ok(()) = outages.changed() => {
                 let has_outage = !outages.borrow_and_update().gone.is_empty();
                 if std::mem::replace(&mut had_outage, has_outage) && !has_outage {

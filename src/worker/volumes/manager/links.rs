@@ -6,6 +6,7 @@ use super::Volumes;
 use super::copy::LocalCopy;
 use super::supervisor::RETRY;
 use crate::process::frames::{Greeting, Status};
+use bytes::Bytes;
 use coracle_host::back_off::exponential;
 use coracle_mesh::{Duplex, Handler, Peer, Purpose, Refusal, Service};
 use futures::future::{BoxFuture, FutureExt};
@@ -118,6 +119,10 @@ async fn relay(stream: Duplex, mut socket: UnixStream) {
 pub struct Incoming(pub Weak<Volumes>);
 
 impl Handler for Incoming {
+    fn call(&self, from: Peer, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
+        super::inventory::router(self.0.clone()).call(from, &request)
+    }
+
     fn admit_stream(&self, _: &Peer) -> Result<(), Refusal> {
         Ok(())
     }

@@ -75,6 +75,7 @@ pub fn run(args: &DemoArgs) -> Outcome {
 
     let node = DemoNode::choose(directory)?;
     let config = NodeConfig {
+        fallback_name: None,
         data_dir: node.data_dir.clone(),
         run_dir: node.record.run_dir.clone(),
         node_name: "demo".to_owned(),

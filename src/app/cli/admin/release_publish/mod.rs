@@ -7,6 +7,7 @@ mod sealing_key;
 mod site;
 
 use clap::{Subcommand, value_parser};
+use coracle_diagnosis::cause::shell_word;
 use coracle_hub::channel::{Checkout, Scope};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
@@ -208,7 +209,8 @@ async fn withdraw(
     channel: &ChannelArgs,
     client: &ClientArgs,
 ) -> Result<(), anyhow::Error> {
-    let effect = match channel.change(client, |open| open.withdraw(number)).await? {
+    let remaining = channel.change(client, |open| open.withdraw(number)).await?;
+    let effect = match remaining {
         _ if channel.channel.is_none() => {
             "Sites that run it go to the last release that was rolled out, if there is one."
                 .to_owned()
@@ -219,6 +221,19 @@ async fn withdraw(
         None => "The channel has no other release for its sites; publish one.".to_owned(),
     };
     println!("Release {number} is withdrawn. {effect}");
+
+    if let Some(earlier) = remaining.filter(|earlier| *earlier < number) {
+        let quoted = |path: &PathBuf| shell_word(&path.to_string_lossy());
+        let command = match &channel.channel {
+            Some(directory) => format!("build MANIFESTS --channel {}", quoted(directory)),
+            None => "push MANIFESTS".to_owned(),
+        };
+        eprintln!(
+            "A hub does not resume a rollout that this release has replaced. To roll release {earlier} out, publish its manifests again:\n  \
+             coracle release {command} --key {}",
+            quoted(&channel.key)
+        );
+    }
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! Names the claims whose data a reset deletes, and guards the last copies of replicated ones.
 
+use coracle_node::membership::inquiry;
 use coracle_volumes::{StoredCopy, stored_copies};
 use std::path::Path;
 use std::{fmt, io};
@@ -30,6 +31,14 @@ impl Claims {
         })
     }
 
+    /// Without an answer, the copies stay guarded.
+    pub async fn ask_cluster(&mut self, data_dir: &Path, run_dir: &Path, is_running: bool) {
+        let asked = inquiry::find_other_copies(data_dir, run_dir, is_running, &mut self.copies);
+        if let Err(error) = asked.await {
+            eprintln!("note: cannot ask the cluster for other copies: {error:#}");
+        }
+    }
+
     pub fn check_other_copies(&self) -> Result<(), anyhow::Error> {
         let last: Vec<String> = self
             .copies
@@ -39,7 +48,7 @@ impl Claims {
             .collect();
         anyhow::ensure!(
             last.is_empty(),
-            "nothing was removed, because {} may have no current copy but this node's: reset the node while it runs and `coracle volume ls` shows another, or use --destroy-volumes",
+            "nothing was removed, because {} may have no current copy but this node's: reset the node while `coracle volume ls` shows another on a node that runs, or use --destroy-volumes",
             last.join(" and ")
         );
         Ok(())

@@ -71,7 +71,13 @@ pub async fn run(args: ResetArgs, data_dir: PathBuf) -> Outcome {
         &data_dir,
         live_record.map(|record| record.run_dir.as_path()),
     ) {
-        Ok(claims) => {
+        Ok(mut claims) => {
+            if let Some(record) = record.as_ref().filter(|_| !args.destroy_volumes) {
+                let is_running = !running.is_empty();
+                claims
+                    .ask_cluster(&data_dir, &record.run_dir, is_running)
+                    .await;
+            }
             print!("{claims}");
             if !args.destroy_volumes {
                 claims.check_other_copies()?;

@@ -2,8 +2,9 @@
 
 use crate::admin::up::{node_args, node_name};
 use coracle_kubectl::Outcome;
-use coracle_node::generation::RestorePlan;
+use coracle_node::generation::{RestorePlan, RestorePurpose};
 use coracle_node::{Revocations, SnapshotAccess};
+use coracle_records::generation::ServingMode;
 use jiff::Timestamp;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -44,8 +45,14 @@ pub struct RestoreArgs {
     /// token of the old cluster is accepted.
     #[arg(long)]
     new_authority: bool,
+    /// The original cluster is lost, and this one replaces it at once, as after `coracle snapshot confirm`.
+    #[arg(long)]
+    confirm: bool,
+    /// The original cluster lives. This one announces no addresses, and makes no backups or alerts.
+    #[arg(long, conflicts_with = "confirm")]
+    rehearsal: bool,
     /// Only verify the whole file and list its nodes and join tokens; restore nothing.
-    #[arg(long, conflicts_with_all = ["force", "stolen", "revoke_tokens", "new_authority"])]
+    #[arg(long, conflicts_with_all = ["force", "stolen", "revoke_tokens", "new_authority", "confirm", "rehearsal"])]
     check: bool,
 }
 
@@ -72,7 +79,12 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         authority: args.new_authority,
     };
     coracle_node::data_dir::check_format(data_dir)?;
-    let plan = RestorePlan::new(data_dir, &head, &access)?;
+    let purpose = match (args.confirm, args.rehearsal) {
+        (true, _) => RestorePurpose::Replacement,
+        (_, true) => RestorePurpose::Rehearsal,
+        _ => RestorePurpose::Unknown,
+    };
+    let plan = RestorePlan::new(data_dir, &head, &access, purpose)?;
     let amendments = access.revoke(&revocations, data_dir)?;
     let amendments = plan.amend(amendments, &access);
     coracle_node::data_dir::private_directory::make_private(data_dir)?;
@@ -113,7 +125,13 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
     }
     print_hub_advice(&access);
     println!("Start the node with `coracle up`.");
-    if plan.is_unconfirmed() {
+    if plan.mode() == ServingMode::Pending {
+        println!(
+            "This board was no member of the cluster, so the restore counts as a rehearsal if it meets the original. Otherwise it \
+             serves, but takes no old boards, and sends no heartbeats or reports to a hub. If it replaces the cluster, run \
+             `coracle snapshot confirm` after the start."
+        );
+    } else if plan.mode() == ServingMode::Rehearsal {
         println!(
             "This board was no member of the cluster, so the restore counts as a rehearsal: it takes no old boards, announces no \
              addresses, and sends no alerts or reports to a hub. If it replaces the cluster, run `coracle snapshot confirm` after the start."

@@ -1,13 +1,15 @@
-//! Asks before working certificates are replaced with ones that clients may not trust.
+//! Asks before working certificates are replaced with ones that clients may not trust. A script gets a
+//! warning and copies of them.
 
 use crate::admin::confirm;
 use coracle_certificates::settings::{self, Settings};
-use coracle_certificates::{losses, store};
+use coracle_certificates::{losses, store, target};
 use coracle_client::Client;
+use std::io::IsTerminal;
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Consent {
-    /// Do not ask before certificates are replaced with ones that clients may not trust.
+    /// Do not ask before certificates are replaced with ones that clients may not trust, and keep no copies of them.
     #[arg(short, long)]
     yes: bool,
 }
@@ -25,20 +27,31 @@ impl Consent {
         change(&mut new);
 
         let lost = losses::find(client, &old, &new).await?;
-        if lost.is_empty() {
-            return Ok(());
-        }
-        self.ask(&lost.join(", "))
+        self.ask(client, &lost).await
     }
 
-    pub fn ask(self, secrets: &str) -> Result<(), anyhow::Error> {
-        let warning = format!(
-            "This replaces the certificates in these Secrets with ones that clients may not trust: {secrets}."
-        );
-        if self.yes {
-            eprintln!("warning: {warning}");
+    /// `secrets` are `NAMESPACE/NAME`.
+    pub async fn ask(self, client: &Client, secrets: &[String]) -> Result<(), anyhow::Error> {
+        if secrets.is_empty() {
             return Ok(());
         }
-        confirm::ask(&warning)
+        let warning = format!(
+            "This replaces the certificates in these Secrets with ones that clients may not trust: {}.",
+            secrets.join(", ")
+        );
+        if !self.yes && std::io::stdin().is_terminal() {
+            confirm::ask(&warning)?;
+        } else {
+            eprintln!("warning: {warning}");
+        }
+
+        if !self.yes {
+            for id in secrets {
+                if let Some(copy) = target::save_copy(client, id).await? {
+                    eprintln!("The present certificate of {id} stays in the Secret {copy}.");
+                }
+            }
+        }
+        Ok(())
     }
 }

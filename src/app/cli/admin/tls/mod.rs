@@ -14,7 +14,9 @@ use coracle_client::Client;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_kubectl::print::table_args::TableArgs;
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::names::check_subdomain;
+use serde_json::json;
 use std::process::ExitCode;
 
 const OFF: &str = "no authority is set; run `coracle tls acme --agree-tos` for public names, or `coracle tls local` for a LAN's";
@@ -25,6 +27,8 @@ const FOLLOW: &str = "To follow the certificates: coracle tls ls";
 pub struct TlsArgs {
     #[command(subcommand)]
     verb: Option<TlsVerb>,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -98,6 +102,13 @@ pub async fn run(args: TlsArgs, client: ClientArgs) -> Outcome {
     let session = client.connect()?;
     let client = &session.client;
     match args.verb {
+        None if args.output.is_json() => {
+            let settings = load(client).await?;
+            print_json(&json!({
+                "acme": settings.acme.map(|acme| json!({"directory": acme.directory})),
+                "local": settings.local.map(|local| json!({"domains": local.domains})),
+            }));
+        }
         None => show(&load(client).await?),
         Some(TlsVerb::Acme(args)) => {
             let consent = args.consent;
@@ -137,7 +148,7 @@ pub async fn run(args: TlsArgs, client: ClientArgs) -> Outcome {
             let settings = load(client).await?;
             ensure!(!settings.is_off(), OFF);
             if losses::by_adoption(client, &settings, &id).await? {
-                consent.ask(&id)?;
+                consent.ask(client, std::slice::from_ref(&id)).await?;
             }
 
             target::adopt(client, &id).await?;

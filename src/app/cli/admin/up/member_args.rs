@@ -84,19 +84,22 @@ pub struct MemberFlags {
 impl MemberFlags {
     /// # Errors
     /// The name is not valid for a node.
+    /// Also returns the name to use if the cluster has a node with the first.
     pub fn node_name(
         &self,
         config: Option<&ClusterConfig>,
+        config_file: Option<&Path>,
         data_dir: &Path,
-    ) -> Result<String, anyhow::Error> {
+    ) -> Result<(String, Option<String>), anyhow::Error> {
         let sources = NameSources {
+            is_prepared_card: config_file.is_some_and(|file| file.starts_with("/boot")),
             requested: self.node_name.as_deref(),
             current: config.map(|known| known.node_name.as_str()),
             host_name: &host::name()?,
             data_dir,
             root: Path::new("/"),
         };
-        Ok(sources.choose()?)
+        Ok((sources.choose()?, sources.fallback()))
     }
 
     /// Starts the board's watchdog: from now on it resets the board unless it gets keepalives.

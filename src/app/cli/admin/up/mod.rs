@@ -147,7 +147,9 @@ fn start(
     let full_disk = FullDiskStart::begin(&data_dir);
     coracle_node::data_dir::prepare(&data_dir)?;
     let cluster = ClusterConfig::read(&data_dir)?;
-    let node_name = args.member.node_name(cluster.as_ref(), &data_dir)?;
+    let (node_name, fallback_name) =
+        args.member
+            .node_name(cluster.as_ref(), config_file, &data_dir)?;
     if let Some(known) = &cluster {
         warn_of_ignored_flags(known, role, args.cluster_cidr, args.service_cidr);
     }
@@ -193,6 +195,7 @@ fn start(
         data_dir,
         run_dir: names.run_dir,
         node_name,
+        fallback_name,
         listen: args.listen,
         kubelet_listen: args.kubelet_listen.0,
         advertise: args.member.advertise,
@@ -297,6 +300,7 @@ async fn serve(
         () = stop.wait() => return Err(StartInterrupted.into()),
     };
     drop(full_disk);
+    let name = coracle_node::name_of(&data_dir).unwrap_or_else(|| name.clone());
     if let Err(error) = node_name::remember(&name, &data_dir, Path::new("/")) {
         tracing::warn!("cannot store the node's name: {error}");
     }

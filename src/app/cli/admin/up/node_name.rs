@@ -40,6 +40,8 @@ pub struct NameSources<'a> {
     pub current: Option<&'a str>,
     pub host_name: &'a str,
     pub data_dir: &'a Path,
+    /// The node's configuration is on the boot partition, as on cards that are all alike.
+    pub is_prepared_card: bool,
     /// The host's root directory.
     pub root: &'a Path,
 }
@@ -74,17 +76,24 @@ impl NameSources<'_> {
             return Ok(pattern.replace(PLACEHOLDER, &serial));
         }
 
+        let unique = self.unique_host_name().filter(|_| self.is_prepared_card);
+        Ok(unique.unwrap_or_else(|| self.host_name.to_owned()))
+    }
+
+    /// The name for a new node that finds its stock host name taken.
+    pub fn fallback(&self) -> Option<String> {
+        let is_free_to_choose = self.requested.is_none() && self.current.is_none();
+        self.unique_host_name()
+            .filter(|_| is_free_to_choose && !self.is_prepared_card)
+    }
+
+    fn unique_host_name(&self) -> Option<String> {
         // Pods and volumes in the data of an earlier version are bound to the plain host name.
         let has_data = ["store", "host.json"]
             .iter()
             .any(|name| self.data_dir.join(name).exists());
-        if !has_data
-            && self.has_stock_host_name()
-            && let Some(serial) = serial(self.root)
-        {
-            return Ok(format!("{}-{serial}", self.host_name));
-        }
-        Ok(self.host_name.to_owned())
+        let serial = serial(self.root).filter(|_| !has_data && self.has_stock_host_name())?;
+        Some(format!("{}-{serial}", self.host_name))
     }
 
     fn has_stock_host_name(&self) -> bool {
@@ -159,6 +168,7 @@ mod tests {
             current: None,
             host_name: "raspberrypi",
             data_dir: root,
+            is_prepared_card: true,
             root,
         }
     }
@@ -195,6 +205,19 @@ mod tests {
             };
             assert_eq!(sources.choose().ok().as_deref(), expected);
         }
+    }
+
+    #[test]
+    fn without_a_card_the_serial_number_is_only_the_fallback() {
+        let directory = tempfile::tempdir().unwrap();
+        write(directory.path(), SERIAL, "111111");
+        let mut sources = stock(directory.path());
+        sources.is_prepared_card = false;
+
+        assert_eq!(sources.choose().unwrap(), "raspberrypi");
+        assert_eq!(sources.fallback().unwrap(), "raspberrypi-111111");
+        sources.requested = Some("raspberrypi");
+        assert_eq!(sources.fallback(), None);
     }
 
     #[test]

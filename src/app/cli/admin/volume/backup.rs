@@ -8,6 +8,7 @@ use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use coracle_client::ClientError;
 use coracle_controllers::backups::{self, Settings, current_job_spec, set_variable};
+use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
 use coracle_records::claim_backup::{
     BACKUP_WAITS, PAUSE_SECONDS_DEFAULT, PAUSE_SECONDS_MAX, Wait, schedule_name,
@@ -366,7 +367,11 @@ async fn run_backup(
     Ok(())
 }
 
-pub async fn list_backups(objects: Objects<'_>, source: &SourceArgs) -> Result<(), anyhow::Error> {
+pub async fn list_backups(
+    objects: Objects<'_>,
+    source: &SourceArgs,
+    output: OutputArgs,
+) -> Result<(), anyhow::Error> {
     let repository = Repository::of(objects, source).await?;
     let claim = objects.find(CLAIM, &source.claim).await?;
     let nodes = ReadyNodes::of(objects, &claim.unwrap_or_default()).await?;
@@ -377,6 +382,10 @@ pub async fn list_backups(objects: Objects<'_>, source: &SourceArgs) -> Result<(
     if let Some(node) = found.nodes.first() {
         eprintln!("The repository is on node {node}.");
     }
-    print!("{}", found.listing.table);
+    if output.is_json() {
+        print_json(&json!({"items": found.listing.backups}));
+    } else {
+        print!("{}", found.listing.table);
+    }
     Ok(())
 }

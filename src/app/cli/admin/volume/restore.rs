@@ -9,7 +9,7 @@ use super::search::{self, Extent, Found, ReadyNodes};
 use anyhow::{Context, bail, ensure};
 use coracle_client::object_path;
 use coracle_controllers::backups::{
-    CLUSTER, current_job_spec, inspection_job, nodes_with_data, set_variable, variable,
+    CLUSTER, LINEAGE, current_job_spec, inspection_job, nodes_with_data, set_variable, variable,
 };
 use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::connect::Session;
@@ -57,6 +57,7 @@ struct Origin {
     found: Option<Found>,
     /// The tag of this cluster's backups, if the claim has a schedule.
     cluster: Option<String>,
+    lineage: String,
     /// The claim has lost its schedule, and these are its own backups.
     resumes_schedule: bool,
 }
@@ -94,6 +95,7 @@ impl RestoreArgs {
             repository,
             found,
             cluster: cluster.map(str::to_owned),
+            lineage: super::schedule::lineage(objects, claim).await?,
             resumes_schedule,
         })
     }
@@ -102,6 +104,7 @@ impl RestoreArgs {
         let name = temporary_name(claim);
         let mut job = origin.repository.restore_job(&name, &self.snapshot, &name);
         set_variable(&mut job, "RESTIC_PROGRESS_FPS", "0.1");
+        set_variable(&mut job, LINEAGE, &origin.lineage);
         if let Some(cluster) = &origin.cluster {
             set_variable(&mut job, CLUSTER, cluster);
         }

@@ -42,16 +42,8 @@ pub async fn schedule_of(objects: Objects<'_>, claim: &str) -> Result<Value, any
 
 /// Returns the schedule once the leader has updated it for the claim's volume and the cluster's generation.
 pub async fn when_current(objects: Objects<'_>, claim: &Value) -> Result<Value, anyhow::Error> {
-    let client = &objects.0.client;
-    let record = match client
-        .get::<ConfigMap>(Some(generation::NAMESPACE), generation::NAME)
-        .await
-    {
-        Ok(record) => Some(record),
-        // The cluster was never restored, or this user may not know. The leader deletes a Job of another generation.
-        Err(error) if matches!(error.code(), Some(403 | 404)) => None,
-        Err(error) => return Err(error.into()),
-    };
+    // The leader deletes a Job of another generation.
+    let record = generation_record(objects).await?;
 
     let began = Instant::now();
     loop {
@@ -72,6 +64,30 @@ pub async fn when_current(objects: Objects<'_>, claim: &Value) -> Result<Value, 
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// `None`: the cluster was never restored, or this user may not know.
+async fn generation_record(objects: Objects<'_>) -> Result<Option<ConfigMap>, anyhow::Error> {
+    let client = &objects.0.client;
+    match client
+        .get(Some(generation::NAMESPACE), generation::NAME)
+        .await
+    {
+        Ok(record) => Ok(Some(record)),
+        Err(error) if matches!(error.code(), Some(403 | 404)) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The generations whose branches this cluster continues.
+pub async fn lineage(objects: Objects<'_>, claim: &str) -> Result<String, anyhow::Error> {
+    if let Some(record) = generation_record(objects).await? {
+        return Ok(backups::lineage(&record));
+    }
+    let schedule = objects.find(CRON_JOB, &schedule_name(claim)).await?;
+    let schedule = schedule.unwrap_or_default();
+    let known = variable(schedule.field(JOB_SPEC), backups::LINEAGE);
+    Ok(known.unwrap_or_default().to_owned())
 }
 
 /// Changes nothing unless the repository opens: the schedule's Secret may be the only record of the right password.

@@ -5,7 +5,7 @@ use super::backup::Repository;
 use super::job::{JOB, Objects, POD, VOLUME, if_present};
 use anyhow::{Context, bail};
 use coracle_client::{ClientError, ListParams};
-use coracle_controllers::backups::{Settings, nodes_with_data};
+use coracle_controllers::backups::{LINEAGE, Settings, nodes_with_data, set_variable};
 use coracle_diagnosis::gather::{events, fetch};
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{FieldsMut, list, text};
@@ -34,11 +34,51 @@ pub enum Miss {
 /// What a pod has read in the repository.
 pub struct Listing {
     pub table: String,
+    /// The oldest first, as in the table.
+    pub backups: Vec<Backup>,
     /// The ID of the newest backup. It is empty if there is none.
     newest: String,
     /// The cluster that has made that backup. Earlier releases name none.
     pub cluster: Option<String>,
     pub settings: Option<Settings>,
+}
+
+#[derive(serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Backup {
+    id: String,
+    number: u64,
+    time: String,
+    /// `consistent` or `empty`.
+    kind: String,
+    /// Unknown with older versions of restic.
+    bytes: Option<u64>,
+    volume: String,
+    cluster: String,
+    is_on_branch: bool,
+}
+
+impl Backup {
+    /// Reads a record of `chain.sh`.
+    fn parse(record: &str) -> Option<Backup> {
+        let fields: Vec<&str> = record.split(',').collect();
+        let [number, id, kind, volume, cluster, time, bytes, branch] = fields[..] else {
+            return None;
+        };
+        Some(Backup {
+            id: id.to_owned(),
+            number: number.parse().ok()?,
+            time: format!("{time}Z"),
+            kind: kind.to_owned(),
+            bytes: bytes
+                .parse()
+                .ok()
+                .filter(|bytes| *bytes > 0 || kind == "empty"),
+            volume: volume.to_owned(),
+            cluster: cluster.to_owned(),
+            is_on_branch: !branch.is_empty(),
+        })
+    }
 }
 
 impl Listing {
@@ -47,6 +87,7 @@ impl Listing {
         let mut fields = head.lines().next()?.split(',');
         Some(Listing {
             table: table.to_owned(),
+            backups: head.lines().rev().filter_map(Backup::parse).collect(),
             newest: fields.next()?.to_owned(),
             cluster: fields
                 .next()
@@ -79,7 +120,9 @@ impl Repository {
         extent: Extent,
     ) -> Result<Found, anyhow::Error> {
         let name = object_name("list-backups", claim);
-        let spec = self.location.list_job(&name);
+        let mut spec = self.location.list_job(&name);
+        let lineage = super::schedule::lineage(objects, claim).await?;
+        set_variable(&mut spec, LINEAGE, &lineage);
         let parse = |output: String| {
             Listing::parse(&output).with_context(|| format!("job {name} says: {output}"))
         };

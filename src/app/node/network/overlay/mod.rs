@@ -21,6 +21,11 @@ use tokio::sync::watch;
 /// The last known nodes, so that pods can reach other nodes after a reboot before any server answers.
 pub(crate) const FILE: &str = "places.json";
 
+/// The other nodes, as this one has last seen them.
+pub(crate) fn saved_nodes(data_dir: &std::path::Path) -> nodes::Places {
+    nodes::read(&data_dir.join(FILE))
+}
+
 /// The mesh annotations of this node's Node object.
 pub fn annotations(id: PeerId, addresses: &[SocketAddr]) -> BTreeMap<String, String> {
     let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();

@@ -22,6 +22,15 @@ use coracle_store::{Key, Store};
 use references::{Reference, is_referenced, uses_claim};
 use serde_json::{Value, json};
 
+/// Settings that every node follows, by namespace and name.
+const CONFIG_MAPS_OF_ALL_NODES: [(&str, &str); 2] = [
+    (coracle_dns_rules::NAMESPACE, coracle_dns_rules::NAME),
+    (
+        coracle_records::generation::NAMESPACE,
+        coracle_records::generation::NAME,
+    ),
+];
+
 /// The prefix of nodes' user names, and their group.
 pub(crate) const PREFIX: &str = "system:node:";
 pub(crate) const GROUP: &str = "system:nodes";
@@ -127,8 +136,7 @@ fn check_resource(
         }
         "secrets" => Reference::Secret,
         "configmaps"
-            if resource.namespace == coracle_dns_rules::NAMESPACE
-                && resource.name == coracle_dns_rules::NAME =>
+            if CONFIG_MAPS_OF_ALL_NODES.contains(&(&resource.namespace, &resource.name)) =>
         {
             return Ok(Ok(()));
         }

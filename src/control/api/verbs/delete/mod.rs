@@ -198,9 +198,9 @@ impl Api {
             if deletion.admission.is_some() {
                 crate::sites::check_deletion(kind, &before)?;
             }
-            self.check_ingress_class_deletion(kind, &before)?;
             check_preconditions(kind, name, options, &before)?;
             let mut object = before.clone();
+            self.hold_ingress_class(kind, &mut object)?;
             let mut ops = also(&mut object)?;
             if custom_kinds::is_definition(kind) {
                 custom_kinds::mark_deleted(&mut object, coracle_object::clock::now());

@@ -1,21 +1,22 @@
 # shellcheck shell=sh disable=SC2034,SC2154
 # Puts a repository's backups in the order in which they were made. Their numbers decide, because dates may be wrong.
-# A record is one word: NUMBER,ID,KIND,VOLUME,CLUSTER,TIME,BYTES.
+# A record is one word: NUMBER,ID,KIND,VOLUME,CLUSTER,TIME,BYTES,BRANCH.
 
 unpack() {
   blanks=$IFS IFS=,
   # shellcheck disable=SC2086
   set -- $1
   IFS=$blanks
-  its_number=$1 its_id=$2 its_kind=$3 its_volume=$4 its_cluster=$5 its_time=$6 its_bytes=$7
+  its_number=$1 its_id=$2 its_kind=$3 its_volume=$4 its_cluster=$5 its_time=$6 its_bytes=$7 its_branch=${8:-}
 }
 
 # Sets `dated`: the records by date. `links`: PREDECESSOR:NUMBER for each tag `after`. `highest`: the highest number, and
 # `settings`: the schedule of that backup. Backups by earlier releases lack tags, and may be empty in spite of their tag.
+# A branch counts only for the generations in $LINEAGE. `stray`: the newest backup of another branch, if it is the newest of all.
 parse_backups() {
-  restic snapshots --no-lock --json --tag consistent --tag empty > /cache/backups
+  restic snapshots --no-lock --json --tag consistent --tag empty --tag branch-consistent --tag branch-empty > /cache/backups
   read -r backups < /cache/backups
-  dated='' links='' highest=0 settings=''
+  dated='' links='' highest=0 settings='' stray='' stray_number=0
 
   # `time` is the first field of each backup, and `short_id` the last.
   set -f
@@ -23,7 +24,7 @@ parse_backups() {
   for field in $backups; do
     field=${field%\"}
     case $field in
-      '"time":'*) its_time=${field##*\"} its_number='' its_kind=consistent its_volume='' its_cluster='' its_bytes=0 its_settings='' predecessors='' ;;
+      '"time":'*) its_time=${field##*\"} its_number='' its_kind=consistent its_volume='' its_cluster='' its_bytes=0 its_settings='' its_branch='' predecessors='' ;;
       *' '* | '"number='*[!0-9]*) ;;
       '"number='[1-9]*) its_number=${field#*=} ;;
       '"after='*) predecessors=$predecessors${field#*=}, ;;
@@ -31,9 +32,15 @@ parse_backups() {
       '"cluster='*) its_cluster=${field#*=} ;;
       '"settings='*) its_settings=${field#*=} ;;
       '"empty' | '"total_files_processed":0') its_kind=empty ;;
+      '"branch-consistent') its_branch=branch ;;
+      '"branch-empty') its_branch=branch its_kind=empty ;;
       '"total_bytes_processed":'*) its_bytes=${field#*:} ;;
       '"short_id":'*)
-        dated="$dated $its_number,${field##*\"},$its_kind,$its_volume,$its_cluster,${its_time%"${its_time#????-??-??T??:??:??}"},$its_bytes"
+        if is_foreign_branch; then
+          [ "$its_kind" = empty ] || [ "${its_number:-0}" -lt "$stray_number" ] || stray=${field##*\"} stray_number=${its_number:-0}
+          continue
+        fi
+        dated="$dated $its_number,${field##*\"},$its_kind,$its_volume,$its_cluster,${its_time%"${its_time#????-??-??T??:??:??}"},$its_bytes,$its_branch"
         for id in $predecessors; do links="$links $id:${its_number:-1}"; done
         [ "${its_number:-0}" -le "$highest" ] || highest=$its_number settings=$its_settings
         ;;
@@ -41,6 +48,12 @@ parse_backups() {
   done
   IFS=$blanks
   set +f
+  [ "$stray_number" -gt "$highest" ] || stray=''
+}
+
+is_foreign_branch() {
+  [ -n "$its_branch" ] || return 1
+  case " ${LINEAGE:-} " in *" ${its_cluster#*.} "*) return 1 ;; esac
 }
 
 # Sets `chain`: the records, newest first. An earlier release gives no number, also after a downgrade. Its backup follows
@@ -70,15 +83,16 @@ sort_backups() {
 }
 
 # Sets `last`: the newest backup. `good`: the newest with files. `ours`: the newest with files that $CLUSTER has made.
-# `own`: how many were made of $volume.
+# `own`: how many were made of $volume. `trunk`: the newest outside a branch.
 read_backups() {
   parse_backups
   sort_backups
-  last='' last_volume='' last_cluster='' last_kind='' good='' good_volume='' ours='' ours_volume='' own=0
+  last='' last_volume='' last_cluster='' last_kind='' good='' good_volume='' ours='' ours_volume='' own=0 trunk='' trunk_cluster=''
   for record in $chain; do
     unpack "$record"
     [ "$its_volume" != "$volume" ] || own=$((own + 1))
     [ -n "$last" ] || last=$its_id last_volume=$its_volume last_cluster=$its_cluster last_kind=$its_kind
+    [ -n "$trunk$its_branch" ] || trunk=$its_id trunk_cluster=$its_cluster
     [ "$its_kind" = consistent ] || continue
     [ -n "$good" ] || good=$its_id good_volume=$its_volume
     [ -n "$ours" ] || [ "$its_cluster" != "${CLUSTER:-unknown}" ] || ours=$its_id ours_volume=$its_volume

@@ -4,6 +4,11 @@
 printf %s "$CERTIFICATES" > /cache/ca.pem
 [ ! -s /cache/repository ] || read -r RESTIC_REPOSITORY < /cache/repository
 
+# A cluster that is restored but not confirmed backs up to a branch. Its tags differ, so the original ignores it.
+branch='' draft=draft
+use_branch() { branch=branch- draft=draft-$CLUSTER; }
+[ ! -e /cache/branch ] || use_branch
+
 fail() {
   echo "$2" >&2
   exit "$1"

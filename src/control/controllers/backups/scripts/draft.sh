@@ -1,13 +1,13 @@
 # shellcheck shell=sh disable=SC2154
 # The first pass sends most of the data while the claim's pods run.
-# The controller sets VOLUME, VOLUME_ORIGIN, CLUSTER, UNCONFIRMED and SETTINGS. The kubelet sets VOLUME_RECREATED and
+# The controller sets VOLUME, VOLUME_ORIGIN, CLUSTER, LINEAGE, UNCONFIRMED and SETTINGS. The kubelet sets VOLUME_RECREATED and
 # CLUSTER_TIME, and a person ACCEPT_VOLUME.
 
 # A stale lock is one of a dead process on this host, or one older than 30 minutes. Its process ID may be that of
 # `restic unlock` itself, so one try is not enough. Returns 11 if a lock stays.
 clear_locks() {
   for _ in 1 2 3; do
-    restic forget --quiet --tag draft --keep-last 1 2> /cache/error && return
+    restic forget --quiet --tag "$draft" --keep-last 1 2> /cache/error && return
     # Other errors show again in later steps, and must not stop the backup.
     [ $? = 11 ] || return 0
     restic unlock
@@ -56,8 +56,10 @@ open_repository
 read_backups
 link_to_chain
 
-if [ "$UNCONFIRMED" = yes ] && [ -n "$last" ] && [ "$last_cluster" != "$CLUSTER" ]; then
-  fail 24 "This cluster was restored on an empty board, and the original may still write to the repository, so no backup was made. If this cluster replaces it, run \`coracle snapshot confirm\`."
+if [ "${UNCONFIRMED:-no}" != no ] && [ -n "$trunk" ] && [ "$trunk_cluster" != "$CLUSTER" ]; then
+  [ "$UNCONFIRMED" = branch ] || fail 24 "This cluster was restored on an empty board, and the original may still write to the repository, so no backup was made. If this cluster replaces it, run \`coracle snapshot confirm\`."
+  : > /cache/branch
+  use_branch
 fi
 
 may_be_empty=yes
@@ -80,7 +82,7 @@ sync -f /data
 base=--force
 [ "$good_volume" != "$volume" ] || base=--parent=$good
 tries=${LOCK_TRIES:-70}
-until back_up --tag draft --retry-lock 30s "$base"; do
+until back_up --tag "$draft" --retry-lock 30s "$base"; do
   # 3: files have vanished meanwhile.
   [ "$code" != 3 ] || break
   [ "$code" = 11 ] || exit "$code"

@@ -19,7 +19,7 @@ forget() {
   restic forget --quiet --retry-lock 10m "$@"
 }
 
-[ "$is_shared" = yes ] || restic tag --quiet --retry-lock 10m --set "$kind,$tags" "$snapshot"
+[ "$is_shared" = yes ] || restic tag --quiet --retry-lock 10m --set "$branch$kind,$tags" "$snapshot"
 read_backups
 [ "$own" -gt "$own_before" ] || fail 1 "The backup could not be tagged as $kind."
 
@@ -32,14 +32,14 @@ else
     read_policy "$@"
     find_expired
     # A person has put other options into the CronJob, which restic applies by date.
-    [ -z "$is_custom" ] || [ $# = 0 ] || forget --tag "consistent,volume=$volume" --keep-tag "number=$number" "$@"
+    [ -z "$is_custom" ] || [ $# = 0 ] || forget --tag "${branch}consistent,volume=$volume${branch:+,cluster=$CLUSTER}" --keep-tag "number=$number" "$@"
   else
     echo "The claim has no files. This backup is restored only by its ID."
     find_older_empty
   fi
   # shellcheck disable=SC2086
   [ -z "$expired" ] || forget $expired
-  forget --tag draft --unsafe-allow-remove-all --prune
+  forget --tag "$draft" --unsafe-allow-remove-all --prune
 fi
 
 # shellcheck disable=SC2086

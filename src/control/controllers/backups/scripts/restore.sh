@@ -19,6 +19,9 @@ if [ "$snapshot" = latest ]; then
   if [ "${ours:-$good}" != "$good" ] && { is_taken_over || [ "$ours_volume" != "$good_volume" ]; }; then
     fail 23 "The backups have forked. Choose this cluster's newest with \`--snapshot $ours\`, or the other cluster's with \`--snapshot $good\`."
   fi
+  if [ -n "$stray" ] && [ "$last_cluster" != "${CLUSTER:-unknown}" ]; then
+    fail 23 "A restored cluster that nobody has confirmed has made a newer backup. Choose it with \`--snapshot $stray\`, or, if that was a rehearsal, the original's newest with \`--snapshot $good\`."
+  fi
   [ "$last_kind" = consistent ] || echo "The newest backup is empty, so an earlier one is restored."
   snapshot=$good
 fi

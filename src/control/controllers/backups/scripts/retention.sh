@@ -39,12 +39,18 @@ keep_for() {
   periods="$periods $1 " is_kept=yes
 }
 
+# On a branch, all backups of other clusters stay.
+may_remove() {
+  [ -z "${branch:-}" ] || [ "$its_cluster" = "$CLUSTER" ]
+}
+
 # Sets `expired`. The backup $number has just been made, and is never among them.
 find_expired() {
   expired='' oldest='' periods='' has_other='' age=0 later_day=''
   for record in $chain; do
     unpack "$record"
     [ "$its_kind" = consistent ] || continue
+    may_remove || continue
 
     # Monthly backups are two months apart at most. A longer gap may be a jump of the clock, and ages nothing.
     read_date "$its_time"
@@ -76,6 +82,7 @@ find_older_empty() {
   expired=''
   for record in $chain; do
     unpack "$record"
+    may_remove || continue
     [ "$its_kind" != empty ] || [ "$its_number" -ge "$number" ] || expired="$expired $its_id"
   done
 }

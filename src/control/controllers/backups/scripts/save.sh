@@ -15,7 +15,7 @@ kind=consistent
 has_files /data || kind=empty
 [ $kind = consistent ] || [ "$may_be_empty" = yes ] || refuse_empty_volume
 
-save "$parent" draft
+save "$parent" "$draft"
 # `restic tag` needs the repository for itself. A further pass does not, and reads no file again.
-[ "$is_shared" = no ] || save "$snapshot" "$kind,$tags"
+[ "$is_shared" = no ] || save "$snapshot" "$branch$kind,$tags"
 echo "$kind $snapshot" > /cache/saved

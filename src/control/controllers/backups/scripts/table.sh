@@ -16,27 +16,19 @@ print_size() {
   printf '%d.%03d %s' $((thousandths / 1000)) $((thousandths % 1000)) "$unit"
 }
 
-unpack_labels() {
-  unpack "$1"
-  labels=$its_kind${its_volume:+,volume=$its_volume}${its_cluster:+,cluster=$its_cluster}
-}
-
 # Prints the records in its arguments in reverse.
 print_table() {
-  reversed='' width=4 rule=----------------------------------------
-  for record; do
-    unpack_labels "$record"
-    [ ${#labels} -le "$width" ] || width=${#labels}
-    reversed="$record $reversed"
-  done
+  reversed='' rule=----------------------------------------
+  for record; do reversed="$record $reversed"; done
 
-  printf "ID        Time                 Host     %-${width}s  Size\n%s\n" Tags $rule$rule
+  printf "ID        Time                 Host     Tags        Size\n%s\n" $rule$rule
   for record in $reversed; do
-    unpack_labels "$record"
-    printf "%s  %s %s  coracle  %-${width}s  " "$its_id" "${its_time%T*}" "${its_time#*T}" "$labels"
+    unpack "$record"
     # Older versions of restic record no size, and their backups must not look empty.
-    if [ "$its_bytes" != 0 ] || [ "$its_kind" = empty ]; then print_size "$its_bytes"; fi
-    echo
+    size=''
+    if [ "$its_bytes" != 0 ] || [ "$its_kind" = empty ]; then size=$(print_size "$its_bytes"); fi
+    labels=${its_volume:+,volume=$its_volume}${its_cluster:+,cluster=$its_cluster}${its_branch:+,branch}
+    printf '%s  %s %s  coracle  %-10s  %s%s\n' "$its_id" "${its_time%T*}" "${its_time#*T}" "$its_kind" "$size" "${labels:+  ${labels#,}}"
   done
   printf '%s\n' $rule$rule "$# snapshots"
 }
