@@ -30,6 +30,9 @@ def parse_arguments() -> argparse.Namespace:
     kind.add_argument("--hub", action="store_true", help="record a hub and its site instead")
     kind.add_argument("--rolled-back-from", type=Path, help="a newer binary, which runs on the data in between")
 
+    options = commands.add_parser("record-outputs", parents=[common], help=recorder.record_outputs.__doc__)
+    options.add_argument("fixture", type=Path, help="its directory")
+
     return parser.parse_args()
 
 
@@ -38,6 +41,8 @@ def main() -> int:
     if arguments.command == "record":
         name = arguments.commit + (ROLLED_BACK if arguments.rolled_back_from else "") + (HUB if arguments.hub else "")
         test = partial(recorder.run, fixture=Fixture(RELEASES / name), newer=arguments.rolled_back_from)
+    elif arguments.command == "record-outputs":
+        test = partial(recorder.record_outputs, fixture=Fixture(arguments.fixture.resolve()))
     else:
         directories = arguments.fixture or sorted(RELEASES.iterdir())
         test = partial(verify.run, fixtures=[Fixture(directory.resolve()) for directory in directories])

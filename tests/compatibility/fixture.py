@@ -21,6 +21,7 @@ class Fixture:
         self.is_hub = self.name.endswith(HUB)
         self.surface_file = directory / "surface.txt"
         self.objects_file = directory / "objects.json"
+        self.outputs_file = directory / "outputs.txt"
         self.snapshot = directory / "snapshot"
         self.channel = directory / "channel.tar.xz"
         self.channel_key = directory / "channel.pub"

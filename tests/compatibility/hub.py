@@ -5,6 +5,7 @@ import json
 from contextlib import ExitStack
 
 import nodes
+import outputs
 from api import CORE
 from checks import eventually, require, shell
 from fixture import Fixture
@@ -74,15 +75,22 @@ def fill(hub: Node, site: Node) -> None:
     await_output(hub, "site rollout status", "Release 3 is paused")
 
 
-def check(lab: Lab, fixture: Fixture) -> None:
+def start(lab: Lab, fixture: Fixture, cleanup: ExitStack) -> tuple[Node, Node]:
     shell(f"rm -rf {lab.work}/channel; tar --extract --file '{fixture.channel}' --directory {lab.work}")
+    hub, site = create_nodes(lab, cleanup)
+    nodes.set_date(nodes.CHECKED_AT, hub, site)
+    hub.start(fixture.unpack_command("hub"))
+    site.start(fixture.unpack_command("site"))
+
+    await_output(hub, "site rollout status", "Release 3 is paused")
+    await_release(site, 1)
+    return hub, site
+
+
+def check(lab: Lab, fixture: Fixture) -> None:
     with ExitStack() as cleanup:
-        hub, site = create_nodes(lab, cleanup)
-        nodes.set_date(nodes.CHECKED_AT, hub, site)
-        hub.start(fixture.unpack_command("hub"))
-        site.start(fixture.unpack_command("site"))
-        await_output(hub, "site rollout status", "Release 3 is paused")
-        await_release(site, 1)
+        hub, site = start(lab, fixture, cleanup)
+        outputs.check(hub, fixture)
 
         hub.coracle("site rollout resume")
         await_release(site, 3)

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import time
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -9,6 +10,7 @@ from pathlib import Path
 import contents
 import hub
 import nodes
+import outputs
 import surface
 import verify
 from api import APPS, CORE, Api, Json
@@ -24,6 +26,8 @@ DERIVED = [
     "/api/v1/persistentvolumes",
     "/apis/storage.k8s.io/v1/storageclasses",
 ]
+# Time for the first reports and checks, whose fields the recording should have.
+SETTLING_SECONDS = 15
 TAR = "tar --create --xz --sparse --xattrs --numeric-owner --sort=name"
 
 
@@ -191,4 +195,25 @@ def run(lab: Lab, fixture: Fixture, newer: Path | None) -> bool:
     if fixture.has_verb("release"):
         publish(lab, 2)
         shell(f"{TAR} --file '{fixture.channel}' --directory {lab.work} channel")
+    return True
+
+
+def record_outputs(lab: Lab, fixture: Fixture) -> bool:
+    """Runs a release on its own fixture, and keeps its exit codes and JSON fields."""
+    nodes.fix_date(lab.binary)
+    with ExitStack() as cleanup:
+        if fixture.is_hub:
+            server, _ = hub.start(lab, fixture, cleanup)
+        else:
+            server = Node(lab, 1, "server", cleanup)
+            agent = Node(lab, 2, "agent", cleanup)
+            nodes.set_date(nodes.CHECKED_AT, server, agent)
+            agent.start(fixture.unpack_command(agent.role))
+            verify.start_server(server, fixture)
+            verify.secret_in_pod(server)
+            if fixture.has_verb("release"):
+                verify.runs_release(server, server.connect(), 2)
+
+        time.sleep(SETTLING_SECONDS)
+        outputs.record(server, fixture)
     return True

@@ -9,6 +9,7 @@ import contents
 import hub
 import migrations
 import nodes
+import outputs
 import surface
 from api import CORE, Api
 from checks import FAILURES, CheckError, eventually, log, require, shell
@@ -86,6 +87,14 @@ def runs_release(server: Node, api: Api, number: int) -> None:
     server.in_pod("site", f"grep -x {number} /site/version")
 
 
+def start_server(server: Node, fixture: Fixture) -> None:
+    if fixture.has_verb("release"):
+        work = server.lab.work
+        shell(f"rm -rf {work}/channel; tar --extract --file '{fixture.channel}' --directory {work}")
+        server.follow_channel(fixture)
+    server.start(fixture.unpack_command(server.role))
+
+
 def check_data(fixture: Fixture, server: Node, agent: Node) -> None:
     work = server.lab.work
     with part(fixture, "the agent starts its pod without a server"):
@@ -93,10 +102,7 @@ def check_data(fixture: Fixture, server: Node, agent: Node) -> None:
         eventually(lambda: agent.run("pgrep --full '^sleep|^/bin/sh -c trap'"), pause=POLL_SECONDS)
 
     with part(fixture, "objects, with the release's client certificate"):
-        if fixture.has_verb("release"):
-            shell(f"rm -rf {work}/channel; tar --extract --file '{fixture.channel}' --directory {work}")
-            server.follow_channel(fixture)
-        server.start(fixture.unpack_command(server.role))
+        start_server(server, fixture)
         api = server.connect(work / "pki")
         same_objects(api, fixture)
 
@@ -128,6 +134,10 @@ def check_data(fixture: Fixture, server: Node, agent: Node) -> None:
     if fixture.has_verb("release"):
         with part(fixture, "release channel"):
             runs_release(server, api, 2)
+
+    if not fixture.is_rolled_back:
+        with part(fixture, "exit codes and JSON fields"):
+            outputs.check(server, fixture)
 
 
 def check_snapshot(fixture: Fixture, server: Node) -> None:
