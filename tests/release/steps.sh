@@ -163,6 +163,20 @@ check_packages() {
 step compatibility "$HOST" 'the data, snapshots, volumes, channels and flags of earlier releases'
 check_compatibility() { in_lab tests/compatibility check; }
 
+step earlier-suites '' 'the black-box suites of earlier releases, with a debug build' src
+check_earlier_suites() {
+  install_packages "${BUILD_PACKAGES[@]}" "${NODE_PACKAGES[@]}" "${TEST_PACKAGES[@]}" "${NODE_TEST_PACKAGES[@]}" \
+    "${EXTENDED_PACKAGES[@]}" git python3-venv
+  install_rust
+  install_kubectl
+  install_restic
+  install_pebble_and_bind
+  # Some tests need a debug build's crash points.
+  cargo build --locked --bins
+  tests/release/earlier_suites.sh build
+  privileged_with_rust tests/release/earlier_suites.sh run "target/$(rustc --print host-tuple)/debug/coracle"
+}
+
 step upgrade "$HOST last-release" 'a rolling upgrade from the last release; CORACLE_LAST_RELEASE may name its binary'
 check_upgrade() {
   install_packages "${NODE_PACKAGES[@]}" busybox-static curl e2fsprogs iproute2 python3-venv skopeo
