@@ -21,7 +21,9 @@ pub fn stop_before_move(state: &ClusterState, pod: &PodView) -> Option<Action> {
         .get(&(String::new(), pod.spec.node_name.clone()?));
     // The status on a silent node is from before any eviction. A drain ends containers itself.
     let is_moving = match node {
-        Some(node) if readiness(node) != "Unknown" => is_cordoned(node) && !pod.is_terminating(),
+        Some(node) if readiness(node) != "Unknown" => {
+            (is_cordoned(node) || readiness(node) == "False") && !ended_by_deletion(pod)
+        }
         _ => true,
     };
     if !is_moving || pod.is_finished() || !has_ended(pod) {
@@ -51,6 +53,22 @@ pub fn stop_before_move(state: &ClusterState, pod: &PodView) -> Option<Action> {
             "metadata": {"annotations": {STOPPED_REPLICAS: replicas.to_string()}},
             "spec": {"replicas": 0},
         }),
+    })
+}
+
+fn ended_by_deletion(pod: &PodView) -> bool {
+    let Some(deadline) = &pod.metadata.deletion_timestamp else {
+        return false;
+    };
+    let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or(0);
+    let began = deadline.0.as_second().saturating_sub(grace);
+
+    let statuses = pod.status.container_statuses.iter();
+    let mut ends = statuses.filter_map(|status| status.state.terminated.as_ref());
+    ends.any(|end| {
+        end.finished_at
+            .as_ref()
+            .is_none_or(|at| at.0.as_second() >= began)
     })
 }
 

@@ -104,10 +104,14 @@ fn an_ended_service_of_a_profile_is_stopped_before_it_moves() {
         json!({"terminated": {"exitCode": 0}}),
         json!({"running": {}}),
     );
+    let [before_eviction, by_eviction] = ["2030-01-01T00:00:00Z", "2030-01-01T00:01:01Z"]
+        .map(|time| json!({"terminated": {"exitCode": 0, "finishedAt": time}}));
 
     for (node, state, has_profile, is_stopped) in [
         (&silent, &ended, Some("true"), true),
         (&cordoned, &ended, Some("true"), true),
+        (&cordoned, &before_eviction, Some("true"), true),
+        (&cordoned, &by_eviction, Some("true"), false),
         (&json!({}), &ended, Some("true"), false),
         (&silent, &running, Some("true"), false),
         (&silent, &ended, None, false),
@@ -117,6 +121,10 @@ fn an_ended_service_of_a_profile_is_stopped_before_it_moves() {
             &json!({"containers": {"db": {"restart": "no"}}}),
         );
         pod["status"] = json!({"containerStatuses": [{"name": "db", "state": state}]});
+        if state["terminated"]["finishedAt"].is_string() {
+            pod["metadata"]["deletionTimestamp"] = json!("2030-01-01T00:01:30Z");
+            pod["metadata"]["deletionGracePeriodSeconds"] = json!(30);
+        }
         let db = json!({"metadata": {"annotations": {HAS_PROFILE: has_profile}}, "spec": {"replicas": 1}});
 
         let actions = reconcile(&json!({"pi": node, "pod": pod, "db": db}));
