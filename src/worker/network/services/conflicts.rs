@@ -19,7 +19,7 @@ use tokio::time::Instant;
 const PROBES: u32 = 3;
 const PROBES_UNANSWERED_MAX: u32 = 4;
 /// Five minutes of settled probes: an original that reboots keeps its addresses.
-const DEFERENTIAL_UNANSWERED_MAX: u32 = 150;
+const YIELDING_UNANSWERED_MAX: u32 = 150;
 /// A machine is a foreign device after it has answered in this many rounds, but never for the DNS address.
 const DEVICE_ROUNDS: u32 = 3;
 /// Nodes agree sooner than this.
@@ -87,7 +87,7 @@ pub struct Conflict {
 
 #[derive(Default)]
 pub struct Conflicts {
-    pub is_deferential: bool,
+    pub yields_to_all: bool,
     own: BTreeMap<Ipv4Addr, AddressState>,
     /// The cluster's addresses that need no probe before their use. `None` before the first assignment.
     established: Option<BTreeSet<IpAddr>>,
@@ -96,7 +96,7 @@ pub struct Conflicts {
 impl Conflicts {
     /// `all` has the addresses that any node has to announce, and `own` those of this node.
     pub fn assign(&mut self, own: &BTreeSet<IpAddr>, mut all: BTreeSet<IpAddr>) {
-        if self.is_deferential {
+        if self.yields_to_all {
             all.retain(|address| own.contains(address) && self.is_established(*address));
         } else if let Some(before) = &self.established {
             all.retain(|address| {
@@ -139,7 +139,7 @@ impl Conflicts {
             answered_rounds: 0,
             unanswered_rounds: 0,
         });
-        if self.is_deferential {
+        if self.yields_to_all {
             rival.answered_rounds = DEVICE_ROUNDS;
         }
         rival.has_announced |= claim.is_announcement && !rival.is_device();
@@ -151,7 +151,7 @@ impl Conflicts {
 
     /// Records that a machine has answered for the DNS address.
     pub fn observe_node(&mut self, node: MacAddress) {
-        if self.is_deferential {
+        if self.yields_to_all {
             return;
         }
         for state in self.own.values_mut() {
@@ -163,8 +163,8 @@ impl Conflicts {
 
     /// Begins a round of probes, and returns the addresses to probe.
     pub fn next_round(&mut self, now: Instant) -> Vec<Ipv4Addr> {
-        let unanswered_max = if self.is_deferential {
-            DEFERENTIAL_UNANSWERED_MAX
+        let unanswered_max = if self.yields_to_all {
+            YIELDING_UNANSWERED_MAX
         } else {
             PROBES_UNANSWERED_MAX
         };
@@ -323,7 +323,7 @@ mod tests {
         let own = BTreeSet::from([IpAddr::V4(ADDRESS)]);
         for (holders, expected) in [(&[][..], "---+++++"), (&[NODE], "--------")] {
             let mut conflicts = Conflicts {
-                is_deferential: true,
+                yields_to_all: true,
                 ..Conflicts::default()
             };
             conflicts.assign(&own, own.clone());
