@@ -18,10 +18,24 @@ use std::path::{Path, PathBuf};
 const FILE: &str = "upgraded-from-0.2";
 const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
 const OLD_RUNTIMES: [&str; 2] = ["coracle://0.1.", "coracle://0.2."];
+/// Pods and traffic wait meanwhile.
+const ATTEMPTS_MAX: usize = 3;
 const NETWORKING: &str = "/apis/networking.k8s.io/v1";
 
 /// Call it before the kubelet starts. Returns the file of the unfinished work, if there is any.
-pub async fn detect(client: &Client, data_dir: &Path) -> Result<Option<PathBuf>, anyhow::Error> {
+pub async fn detect(client: &Client, data_dir: &Path) -> Option<PathBuf> {
+    let mut back_off = BackOff::default();
+    for _ in 0..ATTEMPTS_MAX {
+        match try_detect(client, data_dir).await {
+            Ok(file) => return file,
+            Err(error) => tracing::warn!("cannot tell the cluster's earlier release: {error:#}"),
+        }
+        tokio::time::sleep(back_off.next_pause()).await;
+    }
+    None
+}
+
+async fn try_detect(client: &Client, data_dir: &Path) -> Result<Option<PathBuf>, anyhow::Error> {
     let servers = ListParams {
         label_selector: Some(SERVER_LABEL.to_owned()),
         ..ListParams::default()
@@ -36,7 +50,11 @@ pub async fn detect(client: &Client, data_dir: &Path) -> Result<Option<PathBuf>,
 
     let file = data_dir.join(FILE);
     if !servers.is_empty() && servers.iter().all(is_old) {
-        coracle_host::replace_durably(&file, b"")?;
+        // On a full disk the work is done all the same.
+        if let Err(error) = coracle_host::replace_durably(&file, b"") {
+            tracing::warn!("{}: {error}", file.display());
+        }
+        return Ok(Some(file));
     }
     Ok(file.try_exists()?.then_some(file))
 }

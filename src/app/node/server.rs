@@ -284,13 +284,9 @@ impl Node {
             ),
         );
 
-        match old_behaviour::detect(&masters, &config.data_dir).await {
-            Ok(Some(file)) => {
-                let keeping = old_behaviour::keep(masters.clone(), file);
-                self.run_until_stop("objects of earlier releases", keeping);
-            }
-            Ok(None) => {}
-            Err(error) => tracing::warn!("cannot tell the cluster's earlier release: {error:#}"),
+        if let Some(file) = old_behaviour::detect(&masters, &config.data_dir).await {
+            let keeping = old_behaviour::keep(masters.clone(), file);
+            self.run_until_stop("objects of earlier releases", keeping);
         }
         self.follow_serving_mode(masters.clone(), true);
         let traffic = self.start_traffic(&config, &runtime, &mut role).await?;
