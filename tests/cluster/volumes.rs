@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 tests![
+    a_removed_node_is_reset_unless_the_removal_has_checked_nothing,
     a_stopped_node_is_reset_only_while_its_partner_answers,
     a_volume_outlives_its_board_and_its_card,
     a_lone_copy_waits_for_a_person
@@ -385,6 +386,21 @@ fn a_lone_copy_waits_for_a_person() {
     site.await_current(&[1, 2]);
     site.kubectl(&format!("drain {} --timeout=60s", site.name(1)));
     site.await_rows_on(2);
+}
+
+fn a_removed_node_is_reset_unless_the_removal_has_checked_nothing() {
+    for (options, may_reset) in [("--stolen", false), ("", true)] {
+        let mut site = Site::start(Lab::cluster(1, 2));
+        site.kubectl("scale statefulset db --replicas=0").must();
+        site.kubectl("wait --for=delete pod/db-0 --timeout=60s")
+            .must();
+        site.lab.nodes[2].stop();
+        let line = format!("node remove {} {options}", site.lab.nodes[2].name);
+        let words: Vec<&str> = line.split_whitespace().collect();
+        site.lab.nodes[0].coracle(&words).must();
+
+        assert_eq!(site.on_node(2, &["reset", "--yes"]).ok, may_reset, "{line}");
+    }
 }
 
 fn a_stopped_node_is_reset_only_while_its_partner_answers() {

@@ -172,7 +172,7 @@ impl AdminApi for ServerAdminApi {
                 path => match path.strip_prefix("/coracle/members/") {
                     Some(rest) => {
                         let words: Vec<&str> = rest.split('/').collect();
-                        members.change(method, &words).await
+                        members.change(method, &words, request.uri().query()).await
                     }
                     None => ApiError::no_resource().into_response(),
                 },

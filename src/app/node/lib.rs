@@ -345,9 +345,10 @@ impl Node {
             self.mesh.clone(),
             self.restored_mode.subscribe(),
             self.serving_mode.clone(),
-            config.run_dir.clone(),
         );
         self.run_until_stop("serving mode", publishing);
+        let noting = membership::inquiry::note_release(self.mesh.clone(), config.run_dir.clone());
+        self.run_until_stop("release of volumes", noting);
         let following = network::addresses::update_mesh(
             self.addresses.clone(),
             self.mesh.clone(),

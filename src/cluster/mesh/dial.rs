@@ -277,6 +277,7 @@ pub async fn connect_and_greet(
                     shared
                         .is_refused_as_removed
                         .send_if_modified(std::mem::take);
+                    shared.is_released.send_if_modified(std::mem::take);
                 }
                 Ok(())
             }
@@ -309,6 +310,9 @@ fn note_removal(shared: &MeshState, connection: &quinn::Connection) {
         } else if shared.is_server() && !shared.generation.own.is_original() {
             // An older release announces removals also to a generation that has replaced its own.
             return;
+        }
+        if close.error_code == super::wire::CloseCode::Released.code() {
+            shared.is_released.send_replace(true);
         }
         report_removal(shared);
     }

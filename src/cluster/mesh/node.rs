@@ -103,6 +103,8 @@ impl Mesh {
             generation: GenerationGate::new(generation),
             is_removed: watch::Sender::default(),
             is_refused_as_removed: watch::Sender::default(),
+            released: parking_lot::Mutex::default(),
+            is_released: watch::Sender::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             services: RwLock::new(HashMap::new()),
@@ -274,6 +276,20 @@ impl Mesh {
         }
         drop(table);
         self.tell(changed);
+    }
+
+    /// Tells this member, once it is banned, that the cluster does not need its volumes.
+    pub fn release(&self, id: PeerId) {
+        self.shared.released.lock().insert(id);
+    }
+
+    pub fn has_released(&self, id: PeerId) -> bool {
+        self.shared.released.lock().contains(&id)
+    }
+
+    /// Whether a server has said so to this node.
+    pub fn released(&self) -> watch::Receiver<bool> {
+        self.shared.is_released.subscribe()
     }
 
     /// The set given to the last [`Mesh::ban`].

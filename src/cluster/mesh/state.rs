@@ -70,6 +70,10 @@ pub struct MeshState {
     /// Set when a server among the members has refused this node as removed.
     pub is_removed: watch::Sender<bool>,
     pub is_refused_as_removed: watch::Sender<bool>,
+    /// The removed members that are refused with [`CloseCode::Released`].
+    pub released: Mutex<BTreeSet<PeerId>>,
+    /// Set when a server has refused this node with that code.
+    pub is_released: watch::Sender<bool>,
     pub stop: CancellationToken,
     pub tasks: TaskTracker,
     pub services: RwLock<HashMap<Service, Arc<RegisteredHandler>>>,
@@ -260,7 +264,15 @@ impl MeshState {
             return Err(REJECT_SELF);
         }
         if self.is_banned(id) {
-            return Err(REJECT_BANNED);
+            let close = if self.released.lock().contains(&id) {
+                CloseCode::Released
+            } else {
+                REJECT_BANNED.close
+            };
+            return Err(Rejected {
+                close,
+                ..REJECT_BANNED
+            });
         }
         let connected = |member: &PeerEntry| member.link().is_some();
         let is_connected = table.members.get(&id).is_some_and(connected);

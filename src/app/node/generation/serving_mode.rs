@@ -9,7 +9,6 @@ use coracle_node_health::HostCode;
 use coracle_node_health::host_problems::{self, HostProblem};
 use coracle_records::generation::{self, CONFIRM_COMMAND, NAME, NAMESPACE, ServingMode};
 use k8s_openapi::api::core::v1::ConfigMap;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -18,8 +17,6 @@ use tokio::time::{Instant, timeout};
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 const PENDING_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// In the run directory, while the servers refuse this node as removed. `coracle reset` reads it.
-const REMOVED_FILE: &str = "removed";
 
 /// The mode before the cluster's record has been read.
 pub fn at_start(own: &Generation) -> ServingMode {
@@ -52,32 +49,21 @@ fn report(mode: ServingMode) {
     host_problems::set(HostCode::RestoreUnconfirmed, problem);
 }
 
-/// Whether the node that uses this run directory has heard of its removal.
-pub fn is_removed(run_dir: &Path) -> bool {
-    run_dir.join(REMOVED_FILE).exists()
-}
-
 /// Publishes the mode. `restored` is the mode that follows from the generation alone.
 pub async fn publish(
     mesh: Mesh,
     mut restored: watch::Receiver<ServingMode>,
     mode: watch::Sender<ServingMode>,
-    run_dir: PathBuf,
 ) {
     let mut refused = mesh.refused_as_removed();
-    let file = run_dir.join(REMOVED_FILE);
     loop {
         let is_removed = *refused.borrow_and_update();
-        let (now, noted) = if is_removed {
-            (ServingMode::Removed, std::fs::write(&file, ""))
+        let now = if is_removed {
+            ServingMode::Removed
         } else {
-            let now = *restored.borrow_and_update();
-            (now, coracle_host::remove_if_present(&file))
+            *restored.borrow_and_update()
         };
         mode.send_if_modified(|mode| std::mem::replace(mode, now) != now);
-        if let Err(error) = noted {
-            tracing::warn!("{}: {error}", file.display());
-        }
 
         tokio::select! {
             Ok(()) = refused.changed() => {}

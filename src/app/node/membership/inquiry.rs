@@ -1,21 +1,39 @@
-//! Lets `coracle reset` ask the cluster in the name of a stopped node. Nothing is stored.
+//! Lets `coracle reset` ask the cluster whether it needs this node's volumes, also in the name of a stopped node.
 
 use super::{ClusterConfig, mesh_config};
-use crate::generation::serving_mode;
 use crate::network::overlay;
 use coracle_mesh::identity::NodeIdentity;
 use coracle_mesh::{Mesh, TimeFloor};
 use coracle_volumes::StoredCopy;
 use futures::future::join_all;
 use std::net::Ipv6Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Time to reach a node, also through a relay.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// In the run directory, once the servers have said that they do not need this removed node's volumes.
+const RELEASED_FILE: &str = "released";
 
-/// Clears [`StoredCopy::may_be_last`] where the cluster proves another copy: the node was removed, which has checked
-/// that, or a partner answers.
+pub(crate) async fn note_release(mesh: Mesh, run_dir: PathBuf) {
+    let (mut released, file) = (mesh.released(), run_dir.join(RELEASED_FILE));
+    loop {
+        let noted = if *released.borrow_and_update() {
+            std::fs::write(&file, "")
+        } else {
+            coracle_host::remove_if_present(&file)
+        };
+        if let Err(error) = noted {
+            tracing::warn!("{}: {error}", file.display());
+        }
+        if released.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Clears [`StoredCopy::may_be_last`] where the cluster proves another copy: `node remove` has checked that, or a partner
+/// answers.
 pub async fn find_other_copies(
     data_dir: &Path,
     run_dir: &Path,
@@ -24,22 +42,22 @@ pub async fn find_other_copies(
 ) -> Result<(), anyhow::Error> {
     let is_doubtful = |copy: &&mut StoredCopy| copy.may_be_last && !copy.partners.is_empty();
     let mut doubtful: Vec<_> = copies.iter_mut().filter(is_doubtful).collect();
-    let mut is_removed = serving_mode::is_removed(run_dir);
+    let mut is_released = run_dir.join(RELEASED_FILE).exists();
 
-    if !doubtful.is_empty() && !is_removed && !is_running {
+    if !doubtful.is_empty() && !is_released && !is_running {
         let mesh = connect(data_dir)?;
         let asking = join_all(doubtful.iter_mut().map(|copy| ask(&mesh, data_dir, copy)));
-        let mut refused = mesh.refused_as_removed();
+        let mut released = mesh.released();
         tokio::select! {
             _ = tokio::time::timeout(TIMEOUT, asking) => {}
-            _ = refused.wait_for(|is_removed| *is_removed) => {}
+            _ = released.wait_for(|is_released| *is_released) => {}
         }
-        is_removed = *refused.borrow();
+        is_released = *released.borrow();
         mesh.stop().await;
     }
 
     for copy in doubtful {
-        copy.may_be_last &= !is_removed;
+        copy.may_be_last &= !is_released;
     }
     Ok(())
 }

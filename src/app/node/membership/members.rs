@@ -111,7 +111,12 @@ impl Members {
     }
 
     /// `POST <key>/promote`, `POST <key>/demote` and `DELETE <key>`.
-    pub async fn change(&self, method: &Method, segments: &[&str]) -> Response<Body> {
+    pub async fn change(
+        &self,
+        method: &Method,
+        segments: &[&str],
+        query: Option<&str>,
+    ) -> Response<Body> {
         let key = segments.first().copied().unwrap_or_default();
         let Ok(number) = u64::from_str_radix(key, 16) else {
             let words =
@@ -121,7 +126,11 @@ impl Members {
         let outcome = match (method, segments.get(1).copied()) {
             (&Method::POST, Some("promote")) => self.control.promote(number).await,
             (&Method::POST, Some("demote")) => self.control.demote(number).await,
-            (&Method::DELETE, None) => return self.remove(PeerId(number)).await,
+            (&Method::DELETE, None) => {
+                return self
+                    .remove(PeerId(number), query == Some("released=true"))
+                    .await;
+            }
             _ => return ApiError::method_not_allowed().into_response(),
         };
         match outcome {
@@ -130,10 +139,11 @@ impl Members {
         }
     }
 
-    async fn remove(&self, key: PeerId) -> Response<Body> {
+    async fn remove(&self, key: PeerId, is_released: bool) -> Response<Body> {
         let removal = self.removal.clone();
         // A separate task, so that a disconnected client does not leave it half done.
-        let removing = coracle_containment::spawn(async move { removal.remove(key).await });
+        let removing =
+            coracle_containment::spawn(async move { removal.remove(key, is_released).await });
         match removing.await {
             Ok(Ok(removed)) => {
                 let body = serde_json::json!({

@@ -25,10 +25,12 @@ pub enum CloseCode {
     Slow = 8,
     /// Another running node has the peer's key.
     Clone = 9,
+    /// The peer is no longer a member, and the cluster does not need its volumes.
+    Released = 10,
 }
 
 impl CloseCode {
-    const ALL: [CloseCode; 10] = [
+    const ALL: [CloseCode; 11] = [
         CloseCode::Stopping,
         CloseCode::Superseded,
         CloseCode::Version,
@@ -39,6 +41,7 @@ impl CloseCode {
         CloseCode::Done,
         CloseCode::Slow,
         CloseCode::Clone,
+        CloseCode::Released,
     ];
 
     pub fn code(self) -> VarInt {

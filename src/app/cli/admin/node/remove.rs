@@ -51,7 +51,9 @@ pub async fn run(args: RemoveArgs, session: &Session) -> Outcome {
         },
     };
     let removed = if let Some(key) = key {
-        let path = format!("{MEMBERS_PATH}/{key}");
+        // `coracle reset` on that node trusts the check above, or the decision to do without it.
+        let is_released = args.destroy_volumes || !args.stolen;
+        let path = format!("{MEMBERS_PATH}/{key}?released={is_released}");
         client.send_value(Method::DELETE, &path, None).await?
     } else {
         // A Node object that was created by hand, without a node.

@@ -56,8 +56,12 @@ pub struct NodeRemover {
 }
 
 impl NodeRemover {
-    /// Removes a node permanently: all nodes reject its key from now on.
-    pub async fn remove(&self, key: PeerId) -> Result<RemovalResult, RemovalError> {
+    /// Removes a node permanently: all nodes reject its key from now on. `is_released`: its volumes may be deleted.
+    pub async fn remove(
+        &self,
+        key: PeerId,
+        is_released: bool,
+    ) -> Result<RemovalResult, RemovalError> {
         let (nodes, _) = self
             .client
             .list::<Node>(None, &ListParams::default())
@@ -82,6 +86,9 @@ impl NodeRemover {
             key,
             token_key: self.exposed_token_key(role).await?,
         };
+        if is_released {
+            self.removals.mesh.release(key);
+        }
         self.removals.add(&RemovedNodes::from_iter([node.clone()]));
         self.remove_objects(&[node])
             .await
@@ -202,7 +209,8 @@ impl NodeRemover {
                 self.delete_pods(&name).await?;
             }
         }
-        secret::publish(&self.client, &removed.iter().cloned().collect()).await
+        let nodes = removed.iter().cloned().collect();
+        secret::publish(&self.client, &nodes, &self.removals.mesh).await
     }
 
     /// Servers and witnesses knew all join tokens, an agent only its own.

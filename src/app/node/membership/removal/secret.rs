@@ -4,6 +4,7 @@ use super::{NodeRemover, RemovedNodes};
 use coracle_client::informer::{Event, Scope, informer};
 use coracle_client::{Client, ClientError};
 use coracle_host::ticks;
+use coracle_mesh::{Mesh, PeerId};
 use futures::StreamExt;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -22,6 +23,8 @@ pub(super) const NAME: &str = "coracle-removed-nodes";
 /// It is a Secret, because permission to write ConfigMaps must not be enough to change who is a member.
 pub const TYPE: &str = "coracle.dev/removed-nodes";
 const FIELD: &str = "nodes.json";
+/// The keys of the nodes whose volumes the cluster does not need. Earlier releases drop this field.
+const RELEASED_FIELD: &str = "released.json";
 
 /// Attempts to update the list despite concurrent changes.
 const ATTEMPTS_MAX: usize = 8;
@@ -31,6 +34,16 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The list in a Secret. If it is damaged, it counts as empty and is written again.
 pub(super) fn read(secret: &Secret) -> RemovedNodes {
     let data = secret.data.as_ref().and_then(|data| data.get(FIELD));
+    let list = data.map(|text| serde_json::from_slice(&text.0));
+    list.and_then(Result::ok).unwrap_or_default()
+}
+
+/// Damage releases no node.
+fn read_released(secret: &Secret) -> Vec<PeerId> {
+    let data = secret
+        .data
+        .as_ref()
+        .and_then(|data| data.get(RELEASED_FIELD));
     let list = data.map(|text| serde_json::from_slice(&text.0));
     list.and_then(Result::ok).unwrap_or_default()
 }
@@ -45,7 +58,11 @@ pub async fn get(client: &Client) -> Result<RemovedNodes, ClientError> {
 }
 
 /// Adds nodes to the cluster's list.
-pub async fn publish(client: &Client, nodes: &RemovedNodes) -> Result<(), ClientError> {
+pub async fn publish(
+    client: &Client,
+    nodes: &RemovedNodes,
+    mesh: &Mesh,
+) -> Result<(), ClientError> {
     let mut attempts = 0;
     loop {
         let stored = match client.get::<Secret>(Some(NAMESPACE), NAME).await {
@@ -58,8 +75,12 @@ pub async fn publish(client: &Client, nodes: &RemovedNodes) -> Result<(), Client
             return Ok(());
         }
         let is_new = stored.is_none();
+        let known = stored.as_ref().map(read_released).unwrap_or_default();
+        let is_released = |key: &PeerId| known.contains(key) || mesh.has_released(*key);
+        let released: Vec<PeerId> = all.keys().filter(is_released).collect();
         let secret = write(
             &all,
+            &released,
             stored.and_then(|secret| secret.metadata.resource_version),
         )?;
         let written = if is_new {
@@ -75,8 +96,19 @@ pub async fn publish(client: &Client, nodes: &RemovedNodes) -> Result<(), Client
     }
 }
 
-fn write(nodes: &RemovedNodes, version: Option<String>) -> Result<Secret, ClientError> {
-    let text = serde_json::to_vec(nodes).map_err(|why| ClientError::Request(why.to_string()))?;
+fn write(
+    nodes: &RemovedNodes,
+    released: &[PeerId],
+    version: Option<String>,
+) -> Result<Secret, ClientError> {
+    let field = |name: &str, text: serde_json::Result<Vec<u8>>| match text {
+        Ok(text) => Ok((name.to_owned(), ByteString(text))),
+        Err(why) => Err(ClientError::Request(why.to_string())),
+    };
+    let data = BTreeMap::from([
+        field(FIELD, serde_json::to_vec(nodes))?,
+        field(RELEASED_FIELD, serde_json::to_vec(released))?,
+    ]);
     Ok(Secret {
         metadata: ObjectMeta {
             name: Some(NAME.to_owned()),
@@ -85,7 +117,7 @@ fn write(nodes: &RemovedNodes, version: Option<String>) -> Result<Secret, Client
             ..ObjectMeta::default()
         },
         type_: Some(TYPE.to_owned()),
-        data: Some(BTreeMap::from([(FIELD.to_owned(), ByteString(text))])),
+        data: Some(data),
         ..Secret::default()
     })
 }
@@ -109,12 +141,16 @@ pub async fn follow(removal: NodeRemover, stop: CancellationToken) {
             }
             () = stop.cancelled() => return,
         };
-        stored = match event {
-            Some(Event::Restarted(all)) => Some(all.first().map(read).unwrap_or_default()),
-            Some(Event::Applied(secret)) => Some(read(&secret)),
-            Some(Event::Deleted(_)) => Some(RemovedNodes::default()),
+        let secret = match event {
+            Some(Event::Restarted(mut all)) => all.pop(),
+            Some(Event::Applied(secret)) => Some(secret),
+            Some(Event::Deleted(_)) => None,
             None => return,
         };
+        for key in secret.iter().flat_map(read_released) {
+            removal.removals.mesh.release(key);
+        }
+        stored = Some(secret.as_ref().map(read).unwrap_or_default());
         if let Some(stored) = &stored {
             removal.removals.add(stored);
         }
