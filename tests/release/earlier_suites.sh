@@ -39,7 +39,7 @@ run() {
   # Tests that cannot run fail, so that none is skipped unseen.
   (cd "$STATE/$1" && CORACLE_TESTS_STRICT=1 RUST_LIB_BACKTRACE=0 "./$2-suite" --include-ignored "${@:3}") > "$log" 2>&1 < /dev/null || true
   echo "$1 $2: $(grep -a '^test result' "$log" || echo 'did not finish')"
-  grep -aq '^test result' "$log" || return 1
+  grep -aq '^test result.* [1-9][0-9]* passed' "$log" || return 1
 
   while read -r _ test _; do
     ! grep -Eq "^(all|$1) $2 $test " "$EXCEPTIONS" || continue

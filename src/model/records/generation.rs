@@ -1,7 +1,7 @@
 //! The cluster's generation, as API clients see it. Each restore and each recovery begins a new one.
 //!
 //! The ConfigMap is a copy of what the nodes know. A restored server writes it before any controller starts, and the
-//! leader undoes changes. A cluster that was never restored has none.
+//! leader undoes changes. Only the mode of an unconfirmed restore has no other record. A cluster that was never restored has none.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use std::collections::BTreeMap;

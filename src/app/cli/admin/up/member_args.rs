@@ -64,8 +64,8 @@ impl TokenFlag {
 
 #[derive(Debug, clap::Args)]
 pub struct MemberFlags {
-    /// Name of the node in the cluster. `{serial}` in it stands for the end of the board's serial number, which is also
-    /// added to a stock host name such as raspberrypi [default: its current name, or the host name].
+    /// Name of the node in the cluster. `{serial}` in it stands for the end of the board's serial number. That is also
+    /// added to a stock host name such as raspberrypi, if the name is taken or the card was prepared [default: its current name, or the host name].
     #[arg(long, value_name = "NAME")]
     node_name: Option<String>,
     /// Address at which other nodes reach this one [default: that of the interface with the default route, or
@@ -82,9 +82,10 @@ pub struct MemberFlags {
 }
 
 impl MemberFlags {
+    /// Also returns the name to use if the cluster has a node with the first.
+    ///
     /// # Errors
     /// The name is not valid for a node.
-    /// Also returns the name to use if the cluster has a node with the first.
     pub fn node_name(
         &self,
         config: Option<&ClusterConfig>,
