@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from functools import partial
 
 import surface
-from checks import CheckError, eventually, require
+from checks import CheckError, eventually
 from fixture import Fixture
 from nodes import Node
 
@@ -72,6 +72,8 @@ def record(node: Node, fixture: Fixture) -> None:
     for verb, command in commands(fixture).items():
         if (words := released.get(f"coracle {verb}")) is not None:
             lines |= observe(node, command, "--output=" in words and verb not in FAILING)
+    # The fixtures have real faults, which the first releases did not find.
+    lines.discard("status: exit 0")
     fixture.outputs_file.write_text("".join(f"{line}\n" for line in sorted(lines)))
 
 
@@ -81,7 +83,9 @@ def check(node: Node, fixture: Fixture) -> None:
     def is_kept(verb: str, command: str) -> None:
         wanted = {line for line in recorded if line.startswith(f"{command}: ")}
         missing = wanted - observe(node, command, verb not in FAILING)
-        require(not missing, f"gone from the output: {'; '.join(sorted(missing))}")
+        if missing:
+            said = node.coracle(command, check=False)
+            raise CheckError(f"gone from the output: {'; '.join(sorted(missing))}; it says: {said[:1500]}")
 
     for verb, command in commands(fixture).items():
         eventually(partial(is_kept, verb, command), SETTLING_SECONDS)

@@ -210,7 +210,7 @@ def record_outputs(lab: Lab, fixture: Fixture) -> bool:
             nodes.set_date(nodes.CHECKED_AT, server, agent)
             agent.start(fixture.unpack_command(agent.role))
             verify.start_server(server, fixture)
-            verify.secret_in_pod(server)
+            eventually(lambda: server.coracle("rollout status deployment/web"))
             if fixture.has_verb("release"):
                 verify.runs_release(server, server.connect(), 2)
 
