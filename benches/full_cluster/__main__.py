@@ -15,10 +15,11 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/rig"))
 
+import tasks
+
 import cgroups
 import full_objects
 import images
-import tasks
 from cold_starts import cold_start, cut_power, install
 from contenders import Contender, Coracle, Upstream
 from lab import Lab
@@ -71,7 +72,8 @@ def compare(arguments: argparse.Namespace, lab: Lab) -> bool:
         for board, seconds in results.items():
             median = statistics.median(seconds[task])
             extent = f"{min(seconds[task]):.3f} to {max(seconds[task]):.3f}"
-            print(f"  {board.label}: {median:.3f} ({extent}) s, {median / statistics.median(first):.2f} times the first")
+            ratio = median / statistics.median(first)
+            print(f"  {board.label}: {median:.3f} ({extent}) s, {ratio:.2f} times the first")
     return True
 
 

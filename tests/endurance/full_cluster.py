@@ -35,7 +35,9 @@ LOADS = {
     "snapshot": Load(operation_loads.snapshot),
     "pull": Load(operation_loads.pull),
     "locked-claim": Load(operation_loads.locked_claim),
-    "pause-leader": Load(operation_loads.pause_leader, elections=1, pause_seconds=operation_loads.PAUSE_SECONDS, is_planned=False),
+    "pause-leader": Load(
+        operation_loads.pause_leader, elections=1, pause_seconds=operation_loads.PAUSE_SECONDS, is_planned=False
+    ),
     "restart": Load(operation_loads.restart, elections=1, restarts_leader=True),
     "crash": Load(operation_loads.crash, elections=1, restarts_leader=True, is_planned=False),
 }
