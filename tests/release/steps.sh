@@ -171,6 +171,8 @@ check_earlier_suites() {
   install_kubectl
   install_restic
   install_pebble_and_bind
+  # 0.2.0's suites know only this path.
+  [ -e /bin/busybox ] || install_with_apt busybox-static
   # Some tests need a debug build's crash points.
   cargo build --locked --bins
   tests/release/earlier_suites.sh build
@@ -208,6 +210,12 @@ step backups "$HOST" 'two databases return from their backups on new boards; nee
 check_backups() {
   install_for_applications
   privileged tests/applications/backups.sh "$SHIPPED"
+}
+
+step move "$HOST" 'PostgreSQL keeps its rows through a move of the data directory, with power cuts; needs micromamba'
+check_move() {
+  install_for_applications
+  privileged tests/applications/move.sh "$SHIPPED"
 }
 
 step compose "$HOST" 'a Compose project keeps its data through an update, a reboot, a dead board and a restore'
