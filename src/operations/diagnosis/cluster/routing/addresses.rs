@@ -47,6 +47,34 @@ pub fn problem(facts: &Facts, service: &Service) -> Option<Problem> {
     Some(problem.early_if(facts.is_within(APPLY_SECONDS, service.edited)))
 }
 
+/// The address of `--api-address`, as behind a new router.
+pub fn of_api(facts: &Facts, service: &Service) -> Option<Problem> {
+    let (node, address) = facts
+        .observed()
+        .find_map(|(node, observation)| match observation {
+            Observation::AddressOutsideLan { address }
+                if service.balancer_addresses.contains(address) =>
+            {
+                Some((node, address))
+            }
+            _ => None,
+        })?;
+    let cause = Cause::new(format!(
+        "nobody answers at {address}, the address of the API"
+    ))
+    .because(format!(
+        "node {node} announces it, but has no link in that network"
+    ))
+    .mend("set --api-address to a free address of the nodes' LAN, and print new kubeconfigs");
+    let problem = Problem::new(
+        Code::ServiceAddressUnreachable,
+        Severity::Act,
+        service.name.clone(),
+        cause,
+    );
+    Some(problem.early_if(facts.is_within(APPLY_SECONDS, service.edited)))
+}
+
 pub fn other_balancer(service: &Service) -> Option<Problem> {
     let manager = service.other_balancer.as_ref()?;
     let name = &service.name.name;

@@ -109,7 +109,11 @@ pub async fn routing_problems(client: &Client, namespace: &str) -> Vec<Problem> 
 fn judge(facts: &Facts) -> Vec<Problem> {
     let mut problems = Vec::new();
     for service in facts.routing.services.values() {
-        if service.is_built_in() || service.is_ignored && !facts.is_thorough {
+        if service.is_ignored && !facts.is_thorough {
+            continue;
+        }
+        if service.is_built_in() {
+            problems.extend(addresses::of_api(facts, service));
             continue;
         }
         problems.extend(addresses::problem(facts, service));
