@@ -69,6 +69,12 @@ struct SyncState {
 }
 
 impl SledDatabase {
+    pub(super) fn has_free_bytes(&self, bytes: u64) -> bool {
+        StdDisk
+            .free_bytes(&self.dir)
+            .is_ok_and(|free| free >= bytes)
+    }
+
     /// Opens or creates the database in `dir`.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<SledDatabase, EngineError> {
         wait_until_unlocked(dir)?;
@@ -293,9 +299,7 @@ impl Engine for SledDatabase {
     }
 
     fn has_space(&self) -> bool {
-        StdDisk
-            .free_bytes(&self.dir)
-            .is_ok_and(|free| free >= FREE_BYTES_MIN)
+        self.has_free_bytes(FREE_BYTES_MIN)
     }
 
     fn size_on_disk(&self) -> Result<u64, EngineError> {

@@ -16,6 +16,8 @@ const NEW: &str = "new";
 const OLD: &str = "old";
 /// Size of a batch of the copy.
 const COPY_BYTES: usize = 1024 * 1024;
+/// A rewrite gives up while the log still has the 16 MiB below which it refuses writes.
+const COPY_FREE_BYTES_MIN: u64 = 24 * 1024 * 1024;
 /// How long new readers wait for earlier ones to finish. After that the database stays open.
 const READERS_TIMEOUT: Duration = Duration::from_secs(2);
 const READERS_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -75,7 +77,7 @@ impl SledEngine {
             bytes += key.len() + value.len();
             batch.put(key.into(), value.into());
             if bytes >= COPY_BYTES {
-                if !copy.has_space() {
+                if !copy.has_free_bytes(COPY_FREE_BYTES_MIN) {
                     return Err(EngineError::disk_full());
                 }
                 copy.write(std::mem::take(&mut batch))?;
