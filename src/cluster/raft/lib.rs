@@ -64,7 +64,9 @@ pub use log::disk_stall::FLUSH_TIME_MAX;
 pub use membership::control::MembershipControl;
 pub use membership::member::{LocalMember, Member};
 pub use membership::voter_selection::REPLACE_AFTER;
-pub use offline::{RecoveryResult, abandon, build, export_state, is_retired, lock_store, recover};
+pub use offline::{
+    RecoveryResult, abandon, build, export_state, is_retired, lock_store, read_stopped, recover,
+};
 pub use open::Raft;
 pub use repair::scrub::StoreScrub;
 pub use repair::{mark_for_migration, verify_stopped};

@@ -218,19 +218,39 @@ pub async fn abandon(
 
     let is_discarded = DISCARD.is_set(&*disk, dir).map_err(|e| failed(&e))?;
     if let Some(save) = save.filter(|_| !is_discarded) {
-        match replay(&disk, dir, profile).await {
-            Ok(replayed) if replayed.applier.store().revision() > Revision(0) => {
-                let saved = blocking(&*disk, move || save(replayed.applier.store()));
-                saved.await.map_err(|e| failed(&e))?;
-            }
-            Ok(_) | Err(OpenError::Lost { .. }) => {}
-            Err(error) => return Err(error),
-        }
+        read_locked(&disk, dir, profile, save).await?;
     }
 
     let (on, path) = (Arc::clone(&disk), dir.to_owned());
     let emptied = blocking(&*disk, move || empty(&on, &path));
     emptied.await.map_err(|e| failed(&e))
+}
+
+/// Gives `read` the state in `dir`, with every write of the log. `None`: the state is empty or lost.
+pub async fn read_stopped<T: Send + 'static>(
+    disk: Arc<dyn Disk>,
+    dir: &Path,
+    profile: &StoreProfile,
+    read: impl FnOnce(Store) -> Result<T, EngineError> + Send + 'static,
+) -> Result<Option<T>, OpenError> {
+    let _lock = lock(&*disk, dir)?;
+    read_locked(&disk, dir, profile, read).await
+}
+
+async fn read_locked<T: Send + 'static>(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    profile: &StoreProfile,
+    read: impl FnOnce(Store) -> Result<T, EngineError> + Send + 'static,
+) -> Result<Option<T>, OpenError> {
+    match replay(disk, dir, profile).await {
+        Ok(replayed) if replayed.applier.store().revision() > Revision(0) => {
+            let reading = blocking(&**disk, move || read(replayed.applier.store()));
+            reading.await.map(Some).map_err(|e| open_error(dir)(&e))
+        }
+        Ok(_) | Err(OpenError::Lost { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 fn empty(shared: &Arc<dyn Disk>, dir: &Path) -> Result<(), EngineError> {

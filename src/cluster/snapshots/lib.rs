@@ -24,8 +24,8 @@ pub use cluster_files::fingerprint;
 pub use error::BackupError;
 pub use files::{AtomicFile, Destination, SnapshotEntry, directory, list};
 pub use restore::{
-    Amendments, RESTORE_DIRECTORY, REVISION_BUMP, RestoreResult, inspect, restore, resume_restore,
-    verify, verify_stream,
+    Amendments, REPLACED_PREFIX, RESTORE_DIRECTORY, REVISION_BUMP, RestoreResult, inspect, restore,
+    resume_restore, verify, verify_stream,
 };
 pub use save::{Source, before_restore, copy, to_file};
 pub use schedule::{

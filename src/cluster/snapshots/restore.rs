@@ -22,6 +22,9 @@ pub const REVISION_BUMP: u64 = 1_000_000_000;
 /// The directory in which the store is built before it is moved into place.
 pub const RESTORE_DIRECTORY: &str = "restoring";
 
+/// With the Unix time, the name of the directory that keeps the replaced store and keys.
+pub const REPLACED_PREFIX: &str = "replaced-";
+
 /// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreResult {
@@ -282,7 +285,7 @@ fn is_there(path: &Path) -> Result<bool, BackupError> {
 fn make_aside(data_dir: &Path, now: Timestamp) -> Result<PathBuf, BackupError> {
     let mut second = now.as_second();
     loop {
-        let aside = data_dir.join(format!("replaced-{second}"));
+        let aside = data_dir.join(format!("{REPLACED_PREFIX}{second}"));
         if !is_there(&aside)? {
             make(&aside)?;
             return Ok(aside);

@@ -2,9 +2,8 @@
 //!
 //! Each records its generation before it changes the store. After an interruption, the node's next start completes it.
 
-use super::{FILE, GenerationRecord, config_map};
+use super::{FILE, GenerationRecord, config_map, ending};
 use crate::data_dir::private_file;
-use crate::membership::member_record::forget_members;
 use crate::pki::AUTHORITY;
 use crate::{ClusterConfig, SnapshotAccess};
 use anyhow::Context;
@@ -53,13 +52,21 @@ async fn recover_locked(
     let note = || record.write(data_dir).map_err(std::io::Error::other);
     let recovered =
         coracle_raft::recover(Arc::new(StdDisk), &store, profile, REVISION_BUMP, note).await?;
-    GenerationRecord::set(data_dir, next)?;
+    // It has the objects as they were. A full disk must not prevent the recovery.
+    if let Err(error) = ending::save_store(data_dir, data_dir, profile).await {
+        tracing::warn!("no snapshot was saved: {error:#}");
+    }
+    ending::end(data_dir, next, None)?;
     Ok(recovered)
 }
 
 /// Completes an interrupted restore or recovery. The caller has locked the directory.
 pub(crate) async fn resume(data_dir: &Path, profile: &StoreProfile) -> Result<(), anyhow::Error> {
+    let was_restoring = restored_generation_file(data_dir).try_exists()?;
     resume_restore(data_dir)?;
+    if was_restoring && let Err(error) = ending::save_replaced_store(data_dir, profile).await {
+        tracing::warn!("the previous store was not saved as a snapshot: {error:#}");
+    }
 
     if GenerationRecord::read(data_dir)?.recovering.is_some() {
         tracing::warn!("completing an interrupted recovery");
@@ -87,8 +94,7 @@ fn resume_restore(data_dir: &Path) -> Result<(), anyhow::Error> {
 }
 
 fn end_restore(data_dir: &Path, generation: Generation) -> Result<(), anyhow::Error> {
-    GenerationRecord::set(data_dir, generation)?;
-    forget_members(data_dir)?;
+    ending::end(data_dir, generation, None)?;
 
     coracle_host::remove_if_present(data_dir.join(RESTORE_DIRECTORY))?;
     Ok(std::fs::File::open(data_dir)?.sync_all()?)

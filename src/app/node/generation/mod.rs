@@ -7,12 +7,14 @@
 
 mod begin;
 pub(crate) mod config_map;
+mod ending;
 pub(crate) mod forks;
 pub(crate) mod serving_mode;
 pub(crate) mod transition;
 
 pub(crate) use begin::resume;
 pub use begin::{RestorePlan, RestorePurpose, recover};
+pub use ending::save_store;
 pub use transition::GenerationChanged;
 
 use crate::data_dir::private_file;

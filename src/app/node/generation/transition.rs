@@ -1,15 +1,13 @@
 //! Moves this node to the next generation: one process records the order, and the next one carries it out.
 
-use super::GenerationRecord;
+use super::{GenerationRecord, ending};
 use crate::ClusterConfig;
 use crate::membership::member_record::MemberRecord;
 use anyhow::Context;
 use coracle_mesh::identity::pki_dir;
-use coracle_mesh::join::{MemberAddresses, Role};
+use coracle_mesh::join::Role;
 use coracle_mesh::{Mesh, PeerId};
 use coracle_profile::StoreProfile;
-use coracle_snapshots::Source;
-use coracle_store::engine::EngineError;
 use coracle_store::{StdDisk, Store};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -59,19 +57,25 @@ pub async fn finish(
     };
 
     // A confirmation keeps the ID, and the store.
-    if let Some(server) = next
+    let server = next
         .server
-        .filter(|_| next.generation.id != record.current.id)
-    {
-        if config.role != Role::Agent {
-            give_up_store(data_dir, config, profile).await?;
-            replace_members(data_dir, own, &server)?;
-        }
-        config.contacts.retain(|contact| contact.id != server.id);
-        config.contacts.insert(0, server);
-        config.write(data_dir)?;
+        .filter(|_| next.generation.id != record.current.id);
+    let Some(server) = server else {
+        return GenerationRecord::set(data_dir, next.generation);
+    };
+    let members = MemberRecord {
+        voters: vec![server.id.0],
+        addresses: BTreeMap::from([(own.0, Vec::new()), (server.id.0, server.addresses.clone())]),
+    };
+    config.contacts.retain(|contact| contact.id != server.id);
+    config.contacts.insert(0, server);
+    config.write(data_dir)?;
+
+    if config.role == Role::Agent {
+        return GenerationRecord::set(data_dir, next.generation);
     }
-    GenerationRecord::set(data_dir, next.generation)
+    give_up_store(data_dir, config, profile).await?;
+    ending::end(data_dir, next.generation, Some(members))
 }
 
 async fn give_up_store(
@@ -79,14 +83,9 @@ async fn give_up_store(
     config: &ClusterConfig,
     profile: &StoreProfile,
 ) -> Result<(), anyhow::Error> {
-    let pki = pki_dir(data_dir);
-    let node = config.node_name.clone();
-    let directory = coracle_snapshots::directory(data_dir);
+    let write = ending::snapshot_writer(data_dir, pki_dir(data_dir), config.node_name.clone());
     let save = move |store: Store| {
-        let source = Source { store, pki, node };
-        let saved =
-            coracle_snapshots::before_restore(&source, directory, coracle_object::clock::now());
-        let path = saved.map_err(|error| EngineError(error.to_string()))?;
+        let path = write(store)?;
         tracing::warn!(
             "this server's previous store is saved as {}",
             path.display()
@@ -100,17 +99,4 @@ async fn give_up_store(
         .context(
             "the cluster was restored, and this server follows once it has saved its own store",
         )
-}
-
-/// The old members say nothing about the new generation.
-fn replace_members(
-    data_dir: &Path,
-    own: PeerId,
-    server: &MemberAddresses,
-) -> Result<(), anyhow::Error> {
-    let members = MemberRecord {
-        voters: vec![server.id.0],
-        addresses: BTreeMap::from([(own.0, Vec::new()), (server.id.0, server.addresses.clone())]),
-    };
-    members.write(data_dir)
 }

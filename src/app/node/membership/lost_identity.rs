@@ -47,7 +47,6 @@ pub fn replace_if_lost(data_dir: &Path) -> Result<bool, anyhow::Error> {
     if is_lost {
         set_aside(data_dir, &[])?;
     }
-    member_record::forget_members(data_dir)?;
     Ok(is_lost)
 }
 
@@ -84,8 +83,14 @@ pub fn check_may_create(data_dir: &Path) -> Result<(), anyhow::Error> {
         data_dir.join(cluster_config::FILE).display()
     );
     if has(&data_dir.join("store"))? {
-        Ok(())
-    } else {
-        data_dir::check_never_used(data_dir)
+        return Ok(());
     }
+
+    let restoring = data_dir.join(coracle_snapshots::RESTORE_DIRECTORY);
+    anyhow::ensure!(
+        !has(&restoring)?,
+        "a restore into this data directory has not ended; repeat `coracle snapshot restore`. To create a new, empty cluster instead, delete {}",
+        restoring.display()
+    );
+    data_dir::check_never_used(data_dir)
 }

@@ -2,10 +2,11 @@
 
 use crate::admin::up::{node_args, node_name};
 use coracle_kubectl::Outcome;
-use coracle_node::generation::{RestorePlan, RestorePurpose};
+use coracle_node::generation::{RestorePlan, RestorePurpose, save_store};
 use coracle_node::{Revocations, SnapshotAccess};
 use coracle_records::generation::ServingMode;
 use jiff::Timestamp;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -58,6 +59,7 @@ pub struct RestoreArgs {
 
 pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
     let passphrase = super::passphrase(args.passphrase_file.as_deref())?;
+    let _mark = (!args.check).then(|| StartMark::leave(data_dir));
     let mut access = SnapshotAccess::default();
     let (head, objects) =
         coracle_snapshots::inspect(&args.path, passphrase.as_ref(), |key, json| {
@@ -98,6 +100,12 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         amendments,
     )
     .await?;
+    // Until the commit, the node's next start would repeat this. A store that cannot be read may be the reason for the restore.
+    let _lock = coracle_host::lock_directory(data_dir)?;
+    let undo = match &restored.aside {
+        Some(aside) => save_store(data_dir, aside, &profile.store).await,
+        None => Ok(None),
+    };
     plan.commit()?;
     node_name::reclaim(access.nodes.keys(), data_dir, Path::new("/"))?;
 
@@ -110,6 +118,13 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
     );
     if let Some(aside) = restored.aside {
         println!("The previous store is kept in {}.", aside.display());
+    }
+    match undo {
+        Ok(Some(path)) => println!("To undo this, restore {}.", path.display()),
+        Ok(None) => {}
+        Err(error) => {
+            eprintln!("Warning: the previous store was not saved as a snapshot: {error:#}");
+        }
     }
     for name in &revocations.stolen {
         println!("Node {name} is removed.");
@@ -142,6 +157,35 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         );
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Keeps a node from creating an empty cluster after a restore that was killed while it read the snapshot.
+struct StartMark {
+    /// The directories that did not exist, the innermost first.
+    made: Vec<PathBuf>,
+}
+
+impl StartMark {
+    /// If it cannot be written, the restore fails later with the cause.
+    fn leave(data_dir: &Path) -> StartMark {
+        let mark = data_dir.join(coracle_snapshots::RESTORE_DIRECTORY);
+        let missing = mark.ancestors().take_while(|directory| !directory.exists());
+        let made = missing.map(Path::to_owned).collect();
+        let _ = std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&mark);
+        StartMark { made }
+    }
+}
+
+impl Drop for StartMark {
+    /// Directories with files stay.
+    fn drop(&mut self) {
+        for directory in &self.made {
+            let _ = std::fs::remove_dir(directory);
+        }
+    }
 }
 
 fn print_hub_advice(access: &SnapshotAccess) {
