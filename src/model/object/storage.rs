@@ -33,10 +33,10 @@ pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// - Set by: The leader; editor
 /// - Section: Names that Coracle sets
 pub const RESERVED_FOR_JOB: &str = "coracle.dev/reserved-for-job";
-/// The pod compares a claim with its backups. Like a backup's pod, it is told whether a local claim's directory was
-/// recreated.
+/// The pod lists backups, or compares a claim with them. Like a backup's pod, it gets the node's binary, and is told whether a
+/// local claim's directory was recreated.
 /// - On: Pod
-/// - Set by: `volume restore --all`; editor
+/// - Set by: `volume backups`, `volume restore`; editor
 /// - Section: Names that Coracle sets
 pub const INSPECTS_VOLUME: &str = "coracle.dev/inspects-volume";
 pub const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";

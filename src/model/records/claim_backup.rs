@@ -25,6 +25,12 @@ pub const BACKUP_DAMAGED: &str = "coracle.dev/backup-damaged";
 /// - Set by: `volume restore`; editor
 /// - Section: Names that Coracle sets
 pub const BACKUP_INHERITED_FROM: &str = "coracle.dev/backup-inherited-from";
+/// When the schedule met the cluster's restore or recovery. It makes up for no earlier run, because the claim may still have
+/// the files that the owner is about to replace.
+/// - On: Backup CronJob
+/// - Set by: The backup controller; editor
+/// - Section: Names that Coracle sets
+pub const BACKUP_RESUMED: &str = "coracle.dev/backup-resumed";
 /// The PersistentVolume that was filled for the claim. The claim's backups continue with it.
 /// - On: Claim
 /// - Set by: `volume restore`, `volume replicate`; editor
@@ -55,6 +61,12 @@ pub const BEFORE_HOOK: &str = "coracle.dev/before-backup";
 /// - Set by: Editor
 /// - Section: Names that you set
 pub const AFTER_HOOK: &str = "coracle.dev/after-backup";
+
+/// Where the kubelet mounts its binary in a backup's containers, and the verb that they run. Stored CronJobs have both.
+pub const STEP_PROGRAM: &str = "/.coracle";
+pub const STEP_VERB: &str = "backup-step";
+/// A node that mounts it declares this feature.
+pub const NODE_FEATURE: &str = "CoracleBackupSteps";
 
 /// Exit codes of a backup's containers that another try would not change. restic's own end at 12, apart from 130.
 pub const EXIT_NEW_VOLUME: i32 = 20;

@@ -1,0 +1,202 @@
+//! The steps of a backup, one for each container of its pod. They pass their results on in `/cache`.
+
+mod draft;
+mod prune;
+mod save;
+
+use crate::chain::{self, Chain};
+use crate::forks::{Authority, Origin, Refusal, Source};
+use crate::restic::{self, Errors, Finished};
+use crate::volume_files::has_files;
+use coracle_records::claim_backup::EXIT_DAMAGED;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::Path;
+use std::process::ExitCode;
+
+const DATA: &str = "/data";
+const PROGRESS: &str = "/cache/progress.json";
+
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error("The repository is damaged. Make a new one in another place.")]
+    Damaged,
+    #[error(
+        "Another host has locked the repository. If its restic is dead, the lock ends 30 minutes after it was made."
+    )]
+    Locked,
+    #[error(
+        "The repository is full. Make room, or keep fewer backups with the --keep options of `coracle volume backup`."
+    )]
+    Full,
+    #[error("Some files cannot be read, so this backup does not count.")]
+    Incomplete,
+    #[error("The backup could not be tagged.")]
+    NotTagged,
+    #[error("restic has not named its snapshot.")]
+    NoSnapshot,
+    #[error("restic has failed with exit code {0}.")]
+    Restic(i32),
+    #[error("A list of backups cannot be read: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("This node does not know the step {0:?}. Upgrade it.")]
+    UnknownStep(String),
+}
+
+impl StepError {
+    fn exit_code(&self) -> i32 {
+        match self {
+            StepError::Refused(refusal) => refusal.exit_code(),
+            StepError::Damaged => EXIT_DAMAGED,
+            StepError::Locked => restic::EXIT_LOCKED,
+            StepError::Incomplete => restic::EXIT_INCOMPLETE,
+            StepError::Restic(code) => *code,
+            _ => 1,
+        }
+    }
+}
+
+/// What the steps so far have decided and stored.
+#[derive(Serialize, Deserialize)]
+struct Progress {
+    /// The volume's name in the first pass.
+    volume: String,
+    number: u64,
+    /// All tags but the kind.
+    tags: String,
+    is_on_branch: bool,
+    may_be_empty: bool,
+    /// Another host holds a lock, so nothing can have the repository for itself.
+    is_shared: bool,
+    /// The snapshot of the last pass.
+    snapshot: String,
+    is_empty: bool,
+}
+
+impl Progress {
+    fn read() -> Result<Progress, StepError> {
+        Ok(serde_json::from_slice(&std::fs::read(PROGRESS)?)?)
+    }
+
+    fn write(&self) -> Result<(), StepError> {
+        Ok(std::fs::write(PROGRESS, serde_json::to_vec(self)?)?)
+    }
+
+    /// A branch has other tags, so that the original ignores it in any release.
+    fn final_tags(&self) -> String {
+        let branch = if self.is_on_branch { "branch-" } else { "" };
+        let kind = if self.is_empty { "empty" } else { "consistent" };
+        format!("{branch}{kind},{}", self.tags)
+    }
+
+    fn draft_tag(&self) -> String {
+        match variable("CLUSTER").filter(|_| self.is_on_branch) {
+            Some(cluster) => format!("draft-{cluster}"),
+            None => "draft".to_owned(),
+        }
+    }
+}
+
+/// The controller sets most variables, the kubelet `VOLUME_RECREATED` and `CLUSTER_TIME`, and a person's command `ACCEPT_VOLUME`.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+fn source() -> Source {
+    let volume = variable("VOLUME").unwrap_or_else(|| "unknown".to_owned());
+    let is_set = |name| variable(name).as_deref() == Some("yes");
+    Source {
+        volume: match variable("VOLUME_RECREATED") {
+            Some(token) => format!("{volume}+{token}"),
+            None => volume,
+        },
+        origin: match variable("VOLUME_ORIGIN").as_deref() {
+            Some("filled") => Origin::Filled,
+            Some("backed-up") => Origin::BackedUp,
+            _ => Origin::Unknown,
+        },
+        cluster: variable("CLUSTER"),
+        authority: match (is_set("UNCONFIRMED"), is_set("MAY_BRANCH")) {
+            (false, _) => Authority::Full,
+            (true, true) => Authority::Provisional,
+            (true, false) => Authority::Rehearsal,
+        },
+    }
+}
+
+/// Runs restic, which has to succeed.
+fn restic(arguments: &[&str]) -> Result<Finished, StepError> {
+    let finished = restic::run(arguments, Errors::Shown)?;
+    match finished.code {
+        0 => Ok(finished),
+        code => Err(StepError::Restic(code)),
+    }
+}
+
+fn read_chain() -> Result<Chain, StepError> {
+    let list = restic(&["snapshots", "--no-lock", "--json"])?;
+    let lineage = variable("LINEAGE").unwrap_or_default();
+    Ok(Chain::parse(&list.output, &lineage)?)
+}
+
+/// One pass over the volume. `added` has the options that a person has put into the CronJob.
+fn back_up(options: &[&str], added: &[String]) -> io::Result<Finished> {
+    // A board's own clock may be wrong.
+    let time = variable("CLUSTER_TIME").map(|time| format!("--time={time}"));
+    let mut arguments = vec!["backup", "--host=coracle", "--no-scan"];
+    arguments.extend(time.as_deref());
+    arguments.extend(options);
+    arguments.extend(added.iter().map(String::as_str));
+    arguments.push(DATA);
+
+    let pass = restic::run(&arguments, Errors::Shown)?;
+    print!("{}", pass.output);
+    Ok(pass)
+}
+
+fn snapshot_of(pass: &Finished) -> Result<String, StepError> {
+    let id = pass.word_between("snapshot ", " saved");
+    id.ok_or(StepError::NoSnapshot)
+}
+
+/// Says in its last line whether the volume is the one that was backed up. It writes nothing.
+fn inspect() -> Result<(), StepError> {
+    let verdict = source().verdict(&read_chain()?, has_files(Path::new(DATA))?);
+    println!("{verdict}");
+    Ok(())
+}
+
+/// `arguments` make restic print its list.
+fn list(arguments: &[String]) -> Result<(), StepError> {
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    println!("{}", chain::shorten(&restic(&arguments)?.output)?);
+    Ok(())
+}
+
+/// The arguments are a step's name, and restic's options for it.
+pub fn main(arguments: &[String]) -> ExitCode {
+    let (step, options) = match arguments.split_first() {
+        Some((step, options)) => (step.as_str(), options),
+        None => ("", arguments),
+    };
+    let result = match step {
+        "draft" => draft::run(options),
+        "save" => save::run(options),
+        "prune" => prune::run(options),
+        "inspect" => inspect(),
+        "list" => list(options),
+        _ => Err(StepError::UnknownStep(step.to_owned())),
+    };
+
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1))
+        }
+    }
+}

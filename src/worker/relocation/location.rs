@@ -1,0 +1,148 @@
+//! Records where a data directory is, so that a copy of it knows that it is one, and what it was copied from.
+
+use crate::{at, if_found, notes};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+const FILE: &str = "location.json";
+/// In a directory that the node has left.
+const MOVED_FILE: &str = "moved-to.json";
+/// In the target of `coracle move-data` until the switch. It has the path of the data directory.
+pub const UNFINISHED_FILE: &str = "unfinished-copy";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Location {
+    /// Without symbolic links.
+    pub path: PathBuf,
+    device: u64,
+    inode: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Moved {
+    path: PathBuf,
+    /// The new disk is mounted over this directory, which therefore shows only while that disk is missing.
+    is_hidden: bool,
+}
+
+/// A damaged file counts as absent, because the node must start.
+fn read<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
+    let text = if_found(fs::read(file)).map_err(at(file))?;
+    let parsed = text.map(|text| serde_json::from_slice(&text)).transpose();
+    Ok(parsed.unwrap_or_else(|error| {
+        tracing::warn!("{} is damaged: {error}", file.display());
+        None
+    }))
+}
+
+fn write(file: &Path, value: &impl Serialize) -> io::Result<()> {
+    coracle_host::replace_durably(file, &serde_json::to_vec_pretty(value)?).map_err(at(file))
+}
+
+impl Location {
+    pub fn of(directory: &Path) -> io::Result<Location> {
+        let metadata = directory.metadata().map_err(at(directory))?;
+        Ok(Location {
+            path: directory.canonicalize()?,
+            device: metadata.dev(),
+            inode: metadata.ino(),
+        })
+    }
+
+    /// Where the directory was when a node last used it, if that was another place.
+    pub fn before_move(data_dir: &Path) -> io::Result<Option<Location>> {
+        let here = Location::of(data_dir)?;
+        Ok(read(&data_dir.join(FILE))?.filter(|recorded| *recorded != here))
+    }
+
+    /// Whether that directory is this one, under any name.
+    pub fn is_at(&self, directory: &Path) -> bool {
+        let found = directory.metadata();
+        found.is_ok_and(|found| (found.dev(), found.ino()) == (self.device, self.inode))
+    }
+
+    /// Whether that directory has this record. Unlike [`Location::is_at`] it holds after a reboot that renumbers the disks.
+    pub fn is_recorded_in(&self, directory: &Path) -> bool {
+        let has_inode = directory
+            .metadata()
+            .is_ok_and(|found| found.ino() == self.inode);
+        has_inode
+            && read::<Location>(&directory.join(FILE))
+                .is_ok_and(|found| found.as_ref() == Some(self))
+    }
+}
+
+/// Writes only a change.
+pub fn record(data_dir: &Path) -> io::Result<()> {
+    let (file, here) = (data_dir.join(FILE), Location::of(data_dir)?);
+    if read::<Location>(&file)?.as_ref() == Some(&here) {
+        return Ok(());
+    }
+    coracle_host::remove_if_present(data_dir.join(MOVED_FILE))?;
+    write(&file, &here)
+}
+
+/// Tells the old directory where the node has gone.
+pub fn retire(old: &Path, new: &Path, is_hidden: bool) -> io::Result<()> {
+    let path = new.canonicalize()?;
+    write(&old.join(MOVED_FILE), &Moved { path, is_hidden })
+}
+
+/// Whether the node has left the `old` data directory for another place than `new`, and so has newer data from there.
+pub(crate) fn has_left_for_elsewhere(old: &Path, new: &Path) -> io::Result<bool> {
+    let (moved, here) = (read::<Moved>(&old.join(MOVED_FILE))?, new.canonicalize()?);
+    Ok(moved.is_some_and(|moved| moved.path != here))
+}
+
+/// Refuses a copy that is not whole, and a directory that shows only because its disk is missing.
+pub fn check_usable(data_dir: &Path) -> io::Result<()> {
+    let marker = data_dir.join(UNFINISHED_FILE);
+    if let Some(source) = if_found(fs::read_to_string(&marker))? {
+        if !coracle_host::processes::is_same_file(Path::new(&source), data_dir) {
+            return Err(io::Error::other(format!(
+                "{} is an unfinished copy of {source}; start the node there, and repeat `coracle move-data`",
+                data_dir.display()
+            )));
+        }
+        coracle_host::remove_if_present(&marker)?;
+    }
+
+    let file = data_dir.join(MOVED_FILE);
+    match read::<Moved>(&file)? {
+        Some(moved) if moved.is_hidden && moved.path == data_dir.canonicalize()? => {
+            Err(io::Error::other(format!(
+                "{}: the data directory's disk is missing, and this is the older copy below it. Mount the disk, or delete {} to go on with this copy",
+                data_dir.display(),
+                file.display()
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Call it when a node starts. If it has come back to a directory that it had left, both places say so from now on.
+pub fn note_return(data_dir: &Path) -> io::Result<()> {
+    let file = data_dir.join(MOVED_FILE);
+    let Some(Moved { path: newer, .. }) = read(&file)? else {
+        return Ok(());
+    };
+    let here = data_dir.canonicalize()?;
+    let predicate = |used: &Path, other: &Path| {
+        let (used, other) = (used.display(), other.display());
+        format!("has run in two data directories since a move: it uses {used}, and not {other}")
+    };
+
+    notes::add(data_dir, "return", &predicate(&here, &newer))?;
+    if newer != here
+        && newer.join(FILE).exists()
+        && let Err(error) = notes::add(&newer, "return", &predicate(&newer, &here))
+    {
+        tracing::warn!("cannot leave a note in {}: {error}", newer.display());
+    }
+    fs::remove_file(file)
+}
