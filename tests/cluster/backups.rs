@@ -5,12 +5,18 @@ use crate::common::suite::cannot_run;
 use crate::common::{CommandResult, TestNode, eventually, run, seen, wait_for_output};
 use crate::lab::Lab;
 use crate::services::clients::import_busybox;
+use coracle_backups::chain::Chain;
+use coracle_backups::forks::{Authority, Origin, Source};
+use coracle_backups::retention::{Policy, expired};
+use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 
 tests![
     a_claim_is_saved_restored_and_replicated,
-    the_advice_about_backups_works
+    the_advice_about_backups_works,
+    retention_chooses_as_restic_does,
+    a_full_repository_recovers_and_a_recovery_keeps_its_backups
 ];
 
 const RESTIC: &str = "test.local/restic:1";
@@ -84,6 +90,133 @@ fn write_restic_image(path: &str) {
         RESTIC,
         Path::new(restic.stdout.trim()),
     );
+}
+
+fn retention_chooses_as_restic_does() {
+    const HISTORIES: usize = 12;
+    let files = tempfile::tempdir().unwrap();
+    write_restic_image(&files.path().join("image").to_string_lossy());
+    std::fs::write(files.path().join("file"), "data").unwrap();
+    let restic = |line: &str, more: &[&str]| {
+        let mut command = Command::new("restic");
+        command.args(line.split(' ')).args(more).current_dir(&files);
+        command.args(["--no-cache", "--repo=repository"]);
+        run(command.env("RESTIC_PASSWORD", "sesame").env("TZ", "UTC")).must()
+    };
+    let mut seed = 1_u64;
+    let mut below = |limit: u64| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (seed >> 33) % limit
+    };
+
+    // Each call of restic takes half a second, so the histories share their backups. They cross two ends of a year.
+    restic("init", &[]);
+    let mut time = jiff::civil::date(2020, 11, 20).at(3, 0, 0, 0);
+    for number in 1..=20 {
+        let hours = [5, 24, 24, 48, 170, 700, 2000][below(7) as usize];
+        time += jiff::SignedDuration::from_hours(hours);
+        let histories = (0..HISTORIES).filter(|_| below(4) > 0);
+        let histories: String = histories.map(|history| format!(",h{history}")).collect();
+        let line =
+            format!("backup file --tag=consistent,volume=v,number={number}{histories} --time");
+        restic(&line, &[&time.strftime("%F %T").to_string()]);
+    }
+
+    let source = Source {
+        volume: "v".to_owned(),
+        origin: Origin::Unknown,
+        cluster: None,
+        authority: Authority::Full,
+    };
+    for history in 0..HISTORIES {
+        let counts = [1 + below(3), below(6), below(6), below(12)];
+        let options = ["last", "daily", "weekly", "monthly"]
+            .into_iter()
+            .zip(counts);
+        let options: Vec<String> = options
+            .map(|(name, count)| format!("--keep-{name}={count}"))
+            .collect();
+        let line = format!(
+            "forget --dry-run --json --tag=h{history} {}",
+            options.join(" ")
+        );
+        let groups: Value = serde_json::from_str(&restic(&line, &[]).stdout).unwrap();
+        let [kept, removed] =
+            ["keep", "remove"].map(|part| groups[0][part].as_array().cloned().unwrap_or_default());
+
+        let all = Value::from([kept, removed.clone()].concat());
+        let chain = Chain::parse(&all.to_string(), "").unwrap();
+        let policy = Policy::parse(options.iter().map(String::as_str)).unwrap();
+        let ours = expired(&chain, &source, false, policy);
+        let ours: Vec<&str> = ours.iter().map(|backup| backup.id.as_str()).collect();
+        let theirs: Vec<&str> = removed
+            .iter()
+            .map(|backup| backup["id"].as_str().unwrap())
+            .collect();
+        assert!(!chain.backups().is_empty());
+        assert_eq!(ours, theirs, "{line}");
+    }
+}
+
+/// A small disk, until it is dropped.
+struct Stick(String);
+
+impl Drop for Stick {
+    fn drop(&mut self) {
+        run(Command::new("umount").args(["--lazy", &self.0]));
+    }
+}
+
+fn a_full_repository_recovers_and_a_recovery_keeps_its_backups() {
+    let files = tempfile::tempdir().unwrap();
+    let path = |name: &str| files.path().join(name).to_string_lossy().into_owned();
+    write_restic_image(&path("image"));
+    std::fs::write(path("password"), "sesame").unwrap();
+    std::fs::create_dir(path("stick")).unwrap();
+    let stick = Stick(path("stick"));
+    run(Command::new("mount").args(["-t", "tmpfs", "-o", "size=10m", "stick", &stick.0])).must();
+
+    let mut lab = Lab::cluster(1, 0);
+    let coracle =
+        |lab: &Lab, line: &str| lab.nodes[0].coracle(&line.split_whitespace().collect::<Vec<_>>());
+    let night = |lab: &Lab, options: &str| {
+        let write = [
+            "exec",
+            "notes-0",
+            "--",
+            "sh",
+            "-c",
+            "head -c 4000000 /dev/urandom > /v/db",
+        ];
+        assert!(eventually(|| lab.nodes[0].kubectl(&write).ok));
+        coracle(lab, &format!("volume backup notes {options}"))
+    };
+    let keep = |count: u32| {
+        let periods = "--keep-daily=0 --keep-weekly=0 --keep-monthly=0 --read-back=0";
+        let (place, password) = (path("stick"), path("password"));
+        format!(
+            "--repository={place} --password-file={password} --image={RESTIC} --keep-last={count} {periods}"
+        )
+    };
+    coracle(&lab, &format!("image import {}", path("image"))).must();
+    lab.nodes[0].apply(NOTES);
+
+    night(&lab, &keep(9)).must();
+    night(&lab, "").must();
+    night(&lab, "").must_fail_with("The repository is full");
+    coracle(&lab, "volume backups notes").must_say("2 snapshots");
+
+    // The backups of the earlier generation are this volume's, so the lowered retention makes room.
+    lab.nodes[0].stop();
+    let data_dir = lab.nodes[0].data_dir();
+    coracle(
+        &lab,
+        &format!("recover --yes --data-dir={}", data_dir.display()),
+    )
+    .must();
+    lab.nodes[0].up_unready();
+    night(&lab, &keep(1)).must();
+    coracle(&lab, "volume backups notes").must_say("1 snapshots");
 }
 
 fn the_advice_about_backups_works() {

@@ -129,6 +129,11 @@ impl Runtime {
         self.shim(pod_uid).is_ok()
     }
 
+    /// This node's binary.
+    pub fn executable(&self) -> &std::path::Path {
+        &self.config.executable
+    }
+
     pub fn usage_reader(&self) -> CgroupReader {
         CgroupReader::new(self.layout.clone())
     }

@@ -1,7 +1,7 @@
 //! How a cluster signs its backups, so that it can tell them from those of a copy of itself.
 
 use super::jobs::variable;
-use super::schedule::{CLUSTER, UNCONFIRMED};
+use super::schedule::{CLUSTER, MAY_BRANCH, UNCONFIRMED};
 use crate::cluster_state::ClusterState;
 use coracle_records::generation::{self, ServingMode};
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -9,7 +9,6 @@ use serde_json::Value;
 
 /// As long as restic's short IDs.
 const ID_CHARS: usize = 8;
-pub const ON_BRANCH: &str = "branch";
 
 pub struct Identity {
     /// The cluster's ID. After a restore, a dot and the generation's ID follow.
@@ -28,13 +27,8 @@ impl Identity {
             .generations
             .get(&(namespace, generation::NAME.to_owned()));
 
-        let cluster = system.metadata.uid.as_deref()?;
-        let tag = match record.and_then(|record| generation::id(record)) {
-            Some(generation) => format!("{cluster:.ID_CHARS$}.{generation:.ID_CHARS$}"),
-            None => format!("{cluster:.ID_CHARS$}"),
-        };
         Some(Identity {
-            tag,
+            tag: cluster_tag(system.metadata.uid.as_deref()?, record.map(AsRef::as_ref)),
             mode: record
                 .map(|record| ServingMode::of(record))
                 .unwrap_or_default(),
@@ -48,6 +42,14 @@ impl Identity {
     }
 }
 
+/// `uid` is that of the system namespace.
+pub fn cluster_tag(uid: &str, record: Option<&ConfigMap>) -> String {
+    match record.and_then(generation::id) {
+        Some(generation) => format!("{uid:.ID_CHARS$}.{generation:.ID_CHARS$}"),
+        None => format!("{uid:.ID_CHARS$}"),
+    }
+}
+
 /// The generations whose branches this one continues, by their IDs as in tags.
 pub fn lineage(record: &ConfigMap) -> String {
     let ids = generation::lineage(record).into_iter();
@@ -55,13 +57,14 @@ pub fn lineage(record: &ConfigMap) -> String {
     ids.join(" ")
 }
 
-/// The value of [`UNCONFIRMED`]: what a backup does in another cluster's repository.
-pub fn unconfirmed(mode: ServingMode) -> &'static str {
-    match mode {
-        ServingMode::Full => "no",
-        ServingMode::Provisional | ServingMode::Pending => ON_BRANCH,
-        ServingMode::Rehearsal | ServingMode::Removed => "yes",
-    }
+/// What a backup may do in another cluster's repository. A script of 0.3.0, which a person may have edited, knows only the first.
+pub fn mode_variables(mode: ServingMode) -> [(&'static str, &'static str); 2] {
+    let may_branch = matches!(mode, ServingMode::Provisional | ServingMode::Pending);
+    [
+        (UNCONFIRMED, !mode.is_authoritative()),
+        (MAY_BRANCH, may_branch),
+    ]
+    .map(|(name, is_set)| (name, if is_set { "yes" } else { "no" }))
 }
 
 /// Whether the leader has yet to tell a backup's template of this generation, or of its confirmation.
@@ -69,6 +72,9 @@ pub fn lags_behind(job_spec: &Value, record: &ConfigMap) -> bool {
     let id = generation::id(record).unwrap_or_default();
     let suffix = format!(".{id:.ID_CHARS$}");
     let has_id = variable(job_spec, CLUSTER).is_some_and(|tag| tag.ends_with(&suffix));
-    let told = variable(job_spec, UNCONFIRMED).unwrap_or("no");
-    !has_id || told != unconfirmed(ServingMode::of(record))
+    let is_told = |(name, value)| variable(job_spec, name).unwrap_or("no") == value;
+    !has_id
+        || !mode_variables(ServingMode::of(record))
+            .into_iter()
+            .all(is_told)
 }

@@ -9,22 +9,14 @@ use serde_json::{Value, json};
 
 const COMMON: &str = include_str!("scripts/common.sh");
 const REPOSITORY: &str = include_str!("scripts/repository.sh");
-const VOLUME: &str = include_str!("scripts/volume.sh");
-const CHAIN: &str = include_str!("scripts/chain.sh");
-const RETENTION: &str = include_str!("scripts/retention.sh");
-const TABLE: &str = include_str!("scripts/table.sh");
-const DRAFT: [&str; 4] = [REPOSITORY, CHAIN, VOLUME, include_str!("scripts/draft.sh")];
-const SAVE: [&str; 2] = [VOLUME, include_str!("scripts/save.sh")];
-const PRUNE: [&str; 4] = [CHAIN, RETENTION, TABLE, include_str!("scripts/prune.sh")];
-const RESTORE: [&str; 3] = [REPOSITORY, CHAIN, include_str!("scripts/restore.sh")];
-const INSPECT: [&str; 4] = [
-    REPOSITORY,
-    CHAIN,
-    VOLUME,
-    include_str!("scripts/inspect.sh"),
-];
-const CREATE: [&str; 2] = [REPOSITORY, "MAY_CREATE=yes\nopen_repository"];
-const LIST: [&str; 4] = [REPOSITORY, CHAIN, TABLE, include_str!("scripts/list.sh")];
+const DRAFT: [&str; 3] = [REPOSITORY, "open_repository", r#"run_step draft "$@""#];
+const SAVE: [&str; 1] = [r#"run_step save "$@""#];
+const PRUNE: [&str; 1] = [r#"run_step prune "$@""#];
+const INSPECT: [&str; 3] = [REPOSITORY, "open_repository", "run_step inspect"];
+// These need no binary, so they also run on nodes of earlier releases.
+const CREATE: [&str; 3] = [REPOSITORY, "MAY_CREATE=yes", "open_repository"];
+const LIST: [&str; 2] = [REPOSITORY, include_str!("scripts/list.sh")];
+const RESTORE: [&str; 2] = [REPOSITORY, include_str!("scripts/restore.sh")];
 /// A backup's containers: where each is in the Job's `spec`, and its script.
 const STEPS: [(&str, &[&str]); 3] = [
     ("/template/spec/initContainers/0", &DRAFT),
@@ -95,7 +87,7 @@ impl Repository {
         tolerate_cordon(spec)
     }
 
-    /// The `spec` of a Job that fills a claim. `snapshot`: an ID, or `latest` for the newest good backup.
+    /// The `spec` of a Job that fills a claim. `snapshot`: a backup's ID.
     pub fn restore_job(&self, secret: &str, snapshot: &str, claim: &str) -> Value {
         let container = self.container("restore", &RESTORE, &[snapshot.to_owned()], secret);
         let mut spec = self.job(vec![container], Some(claim_volume("data", claim, false)));
@@ -108,9 +100,11 @@ impl Repository {
         tolerate_cordon(self.job(vec![self.container("open", &CREATE, &[], secret)], None))
     }
 
-    /// The `spec` of a Job that prints the backups, and then a line about the newest.
+    /// The `spec` of a Job that prints restic's list of snapshots, as one line of JSON.
     pub fn list_job(&self, secret: &str) -> Value {
-        tolerate_cordon(self.job(vec![self.container("list", &LIST, &[], secret)], None))
+        let mut spec = self.job(vec![self.container("list", &LIST, &[], secret)], None);
+        spec.set(["template", "metadata", "annotations", INSPECTS_VOLUME], "");
+        tolerate_cordon(spec)
     }
 
     fn container(&self, name: &str, parts: &[&str], arguments: &[String], secret: &str) -> Value {

@@ -2,26 +2,24 @@
 //!
 //! The controller keeps their templates up to date, notes why they wait, and ends backups that are in the way.
 //!
-//! Invariants: each backup is tagged with its volume, and a Job refuses a volume that does not continue the earlier backups. A snapshot
-//! gets the tag `consistent` only when it is complete and has files. A backup's pod never keeps a claim from moving or being deleted.
-//! Backups are ordered by their numbers and Jobs by their revisions, never by a clock. A Job never removes the backup that it has made,
-//! and does not continue a fork unless a person says so. In another cluster's repository, an unconfirmed restore
-//! writes only to a branch, and a rehearsal not at all.
+//! Invariants: each Job is told its volume and cluster, by which `coracle_backups` decides in its pod. A backup's pod never keeps a
+//! claim from moving or being deleted. Jobs are ordered by their revisions, never by a clock. A new generation waits for the next
+//! scheduled time.
 
 mod identity;
 mod jobs;
 mod schedule;
-#[cfg(test)]
-mod script_tests;
 mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use identity::{lags_behind, lineage};
+pub use identity::{cluster_tag, lags_behind, lineage};
 pub use jobs::{
     Repository, claim_volume, container, inspection_job, job_spec, set_variable, variable,
 };
-pub use schedule::{CLUSTER, LINEAGE, VOLUME, annotation, current_job_spec, nodes_with_data};
+pub use schedule::{
+    CLUSTER, LINEAGE, VOLUME, annotation, current_job_spec, nodes_with_data, runs_backup_steps,
+};
 pub(crate) use schedule::{exit_code, revision};
 pub use settings::Settings;
 
@@ -34,7 +32,8 @@ use crate::storage::uses_claim;
 use coracle_client::recorder::Kind;
 use coracle_object::json_fields::FieldsMut;
 use coracle_records::claim_backup::{
-    BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, EXIT_DAMAGED, PAUSING_CONTAINER, Wait, schedule_name,
+    BACKUP_DAMAGED, BACKUP_OF, BACKUP_RESUMED, BACKUP_WAITS, EXIT_DAMAGED, PAUSING_CONTAINER, Wait,
+    schedule_name,
 };
 use coracle_replication::Record;
 use jiff::Timestamp;
@@ -98,7 +97,7 @@ impl Controller for BackupSchedules {
         keys
     }
 
-    fn reconcile(&self, state: &ClusterState, key: &Key, _: Timestamp) -> Plan {
+    fn reconcile(&self, state: &ClusterState, key: &Key, now: Timestamp) -> Plan {
         let Some(cron_job) = state.cron_jobs.get(key) else {
             return Plan::default();
         };
@@ -108,13 +107,18 @@ impl Controller for BackupSchedules {
 
         let mut actions = end_pods(state, &key.0, &schedule);
         actions.extend(delete_obsolete_jobs(&schedule));
-        actions.extend(update(cron_job, &schedule));
+        actions.extend(update(cron_job, &schedule, now));
         Plan::of(actions)
     }
 }
 
 pub(crate) fn is_schedule(cron_job: &CronJob) -> bool {
     annotation(&cron_job.metadata, BACKUP_OF).is_some()
+}
+
+/// The time before which a schedule makes up for no run.
+pub(crate) fn resumed(cron_job: &CronJob) -> Option<Timestamp> {
+    annotation(&cron_job.metadata, BACKUP_RESUMED)?.parse().ok()
 }
 
 /// Whether a CronJob must not start a Job now. A run that is held starts as soon as it may.
@@ -150,10 +154,16 @@ fn claims_of(pod: &PodView) -> impl Iterator<Item = Key> {
 }
 
 /// Writes the template and the annotations, if they have changed.
-fn update(cron_job: &CronJob, schedule: &Schedule<'_>) -> Option<Action> {
+fn update(cron_job: &CronJob, schedule: &Schedule<'_>, now: Timestamp) -> Option<Action> {
     let mut patch = Value::Null;
     if let Some(spec) = schedule.newer_job_spec() {
         patch.set(["spec", "jobTemplate", "spec"], spec);
+        if schedule.is_of_earlier_generation() {
+            patch.set(
+                ["metadata", "annotations", BACKUP_RESUMED],
+                format!("{now:.0}"),
+            );
+        }
     }
 
     let wait = schedule.wait().map(Wait::name);

@@ -1,19 +1,20 @@
 //! A CronJob that backs up a claim: the template that it should have, and why it waits.
 
-use super::identity::{Identity, ON_BRANCH, unconfirmed};
+use super::identity::{Identity, mode_variables};
 use super::jobs::{set_variable, update_scripts, variable};
 use super::settings::Settings;
 use crate::cluster_state::{ClusterState, key};
 use crate::job::end_condition;
 use crate::node::readiness;
+use coracle_object::json_fields::list;
 use coracle_records::claim_backup::{
     BACKUP_INHERITED_FROM, BACKUP_OF, EXIT_DAMAGED, EXIT_EMPTY_VOLUME, EXIT_FORKED,
-    EXIT_NEW_VOLUME, FILLED_VOLUME, PAUSING_CONTAINER, Wait, final_exit_code,
+    EXIT_NEW_VOLUME, FILLED_VOLUME, NODE_FEATURE, PAUSING_CONTAINER, Wait, final_exit_code,
 };
 use coracle_replication::Record;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
@@ -24,6 +25,7 @@ pub const CLUSTER: &str = "CLUSTER";
 /// The variable that names the generations whose branches count.
 pub const LINEAGE: &str = "LINEAGE";
 pub const UNCONFIRMED: &str = "UNCONFIRMED";
+pub const MAY_BRANCH: &str = "MAY_BRANCH";
 const VOLUME_ORIGIN: &str = "VOLUME_ORIGIN";
 const BACKED_UP: &str = "backed-up";
 const HOST_LABEL: &str = "kubernetes.io/hostname";
@@ -64,15 +66,37 @@ impl<'a> Schedule<'a> {
 
     /// The `spec` that the template should have. `None`: it has that one.
     pub fn newer_job_spec(&self) -> Option<Value> {
-        let mut wanted = current_job_spec(self.cron_job, self.claim?);
+        let mut wanted = current_job_spec(self.cron_job, self.claim?, self.nodes_run_steps());
         if let Some(identity) = &self.identity {
             set_variable(&mut wanted, CLUSTER, &identity.tag);
-            set_variable(&mut wanted, UNCONFIRMED, unconfirmed(identity.mode));
+            for (name, value) in mode_variables(identity.mode) {
+                set_variable(&mut wanted, name, value);
+            }
             if !identity.lineage.is_empty() {
                 set_variable(&mut wanted, LINEAGE, &identity.lineage);
             }
         }
         (wanted != json!(self.cron_job.spec.job_template.spec)).then_some(wanted)
+    }
+
+    /// Whether each node on which a backup may run can run this release's scripts.
+    fn nodes_run_steps(&self) -> bool {
+        let holders = self.volume.and_then(nodes_with_data);
+        let may_run = |node: &&Node| {
+            let name = node.metadata.name.clone().unwrap_or_default();
+            holders.as_ref().is_none_or(|all| all.contains(&name))
+        };
+        let nodes = self.state.nodes.iter().map(AsRef::as_ref);
+        let mut nodes = nodes.filter(may_run).peekable();
+        nodes.peek().is_some() && nodes.all(runs_backup_steps)
+    }
+
+    /// Whether the template is still that of the cluster before its restore or recovery.
+    pub fn is_of_earlier_generation(&self) -> bool {
+        let spec = json!(self.cron_job.spec.job_template.spec);
+        self.identity.as_ref().is_some_and(|identity| {
+            identity.tag.contains('.') && variable(&spec, CLUSTER) != Some(&identity.tag)
+        })
     }
 
     pub fn jobs(&self) -> impl Iterator<Item = &'a Job> {
@@ -102,7 +126,7 @@ impl<'a> Schedule<'a> {
         let is_proof = |job: &Job| {
             has_succeeded(job)
                 && self.is_of_this_generation(job)
-                && variable_of(job, UNCONFIRMED) != Some(ON_BRANCH)
+                && variable_of(job, MAY_BRANCH) != Some("yes")
         };
         if !identity.mode.serves() && !self.jobs().any(is_proof) {
             return Some(Wait::Unconfirmed);
@@ -161,10 +185,31 @@ impl<'a> Schedule<'a> {
     }
 }
 
-/// The `spec` for a Job of this schedule that starts now.
-pub fn current_job_spec(cron_job: &CronJob, claim: &PersistentVolumeClaim) -> Value {
+pub fn runs_backup_steps(node: &Node) -> bool {
+    let features = node
+        .status
+        .iter()
+        .flat_map(|status| &status.declared_features);
+    features.flatten().any(|feature| feature == NODE_FEATURE)
+}
+
+/// The `spec` for a Job of this schedule that starts now. It keeps an earlier release's scripts until the nodes are upgraded.
+pub fn current_job_spec(
+    cron_job: &CronJob,
+    claim: &PersistentVolumeClaim,
+    nodes_run_steps: bool,
+) -> Value {
     let mut spec = json!(cron_job.spec.job_template.spec);
-    update_scripts(&mut spec);
+    if nodes_run_steps {
+        update_scripts(&mut spec);
+    }
+    // Only the last step has these arguments.
+    let options = list(&spec, "/template/spec/containers/0/args").iter();
+    let retention = options
+        .filter_map(Value::as_str)
+        .collect::<Vec<_>>()
+        .join(" ");
+    set_variable(&mut spec, "RETENTION", &retention);
     set_variable(&mut spec, "SETTINGS", &Settings::of(&json!(cron_job)).tag());
     let Some(volume) = bound_volume(claim) else {
         return spec;

@@ -5,7 +5,7 @@ use super::*;
 use crate::cron_job::CronJobs;
 use crate::storage::ReplicatedVolumes;
 use coracle_object::json_fields::{list, text};
-use coracle_records::claim_backup::{BACKUP_INHERITED_FROM, FILLED_VOLUME};
+use coracle_records::claim_backup::{BACKUP_INHERITED_FROM, FILLED_VOLUME, NODE_FEATURE};
 use coracle_records::generation;
 use coracle_replication::{ANNOTATION, CopyState, DRIVER};
 
@@ -26,7 +26,7 @@ struct Site {
 
 fn node(name: &str, ready: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name},
-        "status": {"conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": NOW}]}})
+        "status": {"declaredFeatures": [NODE_FEATURE], "conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": NOW}]}})
 }
 
 fn pod(name: &str, node: &str) -> Value {
@@ -189,6 +189,10 @@ fn earlier_scripts_are_replaced_before_a_job_starts_and_edited_ones_stay() {
         set_script(&mut site, step, script);
     }
     site.template()["podFailurePolicy"] = Value::Null;
+    site.nodes[1]["status"]["declaredFeatures"] = Value::Null;
+    assert!(site.starts_a_job(), "an earlier node needs them");
+
+    site.nodes[1] = node("b", "True");
     assert!(!site.starts_a_job());
     site.settle();
     assert_eq!(*site.template(), current);
@@ -218,6 +222,9 @@ fn a_rehearsal_makes_no_backup_until_it_is_confirmed() {
     site.others[0]["data"][generation::UNCONFIRMED] = json!("false");
     site.settle();
     assert_eq!(variable(site.template(), CLUSTER), Some("site.second"));
+    // The run that the restored CronJob seems to have missed is left out.
+    assert!(!site.starts_a_job());
+    site.cron_job["metadata"]["annotations"][BACKUP_RESUMED] = json!(LATE);
     assert!(site.starts_a_job());
 }
 

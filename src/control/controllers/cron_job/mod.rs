@@ -162,7 +162,9 @@ impl RunContext<'_> {
         let Some(since) = last.or(meta.creation_timestamp.as_ref()) else {
             return;
         };
-        let since = since.0;
+        let resumed = crate::backups::resumed(self.cron_job);
+        let resumed = resumed.filter(|at| !clock::is_ahead(*at, self.now));
+        let since = resumed.map_or(since.0, |at| at.max(since.0));
         match schedule::next(self.cron, since, self.now) {
             Some(next) => clock::requeue_at(plan, next, self.now),
             None if self.is_recent() => {

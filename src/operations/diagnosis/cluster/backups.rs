@@ -8,7 +8,8 @@ use coracle_object::cron::{Cron, local_time_zone};
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, text};
 use coracle_object::time::{age, unix_seconds};
 use coracle_records::claim_backup::{
-    BACKUP_DAMAGED, BACKUP_OF, BACKUP_WAITS, FINAL_EXIT_CODES, Wait, final_exit_code,
+    BACKUP_DAMAGED, BACKUP_OF, BACKUP_RESUMED, BACKUP_WAITS, FINAL_EXIT_CODES, Wait,
+    final_exit_code,
 };
 use coracle_records::generation::CONFIRM_COMMAND;
 use serde_json::Value;
@@ -131,9 +132,13 @@ impl<'a> Facts<'a> {
         unix_seconds(self.since()).map_or(0, |since| since - self.now)
     }
 
-    /// The first scheduled time after the last good backup.
+    /// The first scheduled time after the last good backup, and after a restore of the cluster.
     fn due(&self) -> Option<i64> {
-        let since = self.since().parse().ok()?;
+        let mut since: jiff::Timestamp = self.since().parse().ok()?;
+        let resumed = annotation(self.schedule, BACKUP_RESUMED).and_then(|at| at.parse().ok());
+        if let Some(resumed) = resumed.filter(|at: &jiff::Timestamp| at.as_second() <= self.now) {
+            since = since.max(resumed);
+        }
         let cron = Cron::parse_with_default_zone(
             text(self.schedule, "/spec/schedule"),
             self.schedule.field(["spec", "timeZone"]).as_str(),

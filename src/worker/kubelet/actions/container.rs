@@ -288,6 +288,10 @@ impl Worker {
                 .map_err(|e| create(e.to_string()))?,
         );
         mounts.extend(devices.mounts);
+        mounts.extend(volumes::claim_pause::program_mount(
+            &pod,
+            ctx.runtime.executable(),
+        ));
         let log_path = ctx.dirs.log(&self.uid, &container.name, attempt);
         self.prepare_log_dir(&container.name, attempt)
             .and_then(|()| self.keep_log_in_memory(&log_path, &container.name, attempt))

@@ -30,7 +30,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Sorted. kube-scheduler and autoscalers avoid a node that does not declare a feature that a pod uses.
-const DECLARED_FEATURES: [&str; 5] = [
+const DECLARED_FEATURES: [&str; 6] = [
+    coracle_records::claim_backup::NODE_FEATURE,
     coracle_records::compose::NODE_FEATURE,
     // For the controller of replicated volumes: this node records a new size before it grows a file system.
     "CoracleVolumeResizeRollback",

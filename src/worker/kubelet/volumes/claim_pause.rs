@@ -438,13 +438,27 @@ pub fn is_backup(pod: &Pod) -> bool {
     annotation(pod, PAUSING_CONTAINER).is_some()
 }
 
+fn runs_backup_steps(pod: &Pod) -> bool {
+    is_backup(pod) || annotation(pod, coracle_object::storage::INSPECTS_VOLUME).is_some()
+}
+
+/// Gives a backup's container this node's binary, which is static and so runs in any image.
+pub fn program_mount(pod: &Pod, executable: &std::path::Path) -> Option<coracle_runtime::Mount> {
+    runs_backup_steps(pod).then(|| coracle_runtime::Mount {
+        source: executable.to_owned(),
+        target: coracle_records::claim_backup::STEP_PROGRAM.into(),
+        read_only: true,
+        ..coracle_runtime::Mount::default()
+    })
+}
+
 /// Tells a backup's container the cluster time, and whether its claim's data was lost or is outdated.
 pub fn variables(
     replicated: Option<&coracle_volumes::Volumes>,
     pod: &Pod,
     places: &BTreeMap<String, VolumePath>,
 ) -> io::Result<Vec<String>> {
-    if !is_backup(pod) && annotation(pod, coracle_object::storage::INSPECTS_VOLUME).is_none() {
+    if !runs_backup_steps(pod) {
         return Ok(Vec::new());
     }
 

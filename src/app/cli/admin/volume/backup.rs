@@ -1,4 +1,4 @@
-//! `coracle volume backup` and `backups`. The Jobs themselves are in `controllers/backups/`.
+//! `coracle volume backup` and `backups`. The Jobs are in `controllers/backups/`, and their steps in `backups`.
 
 use super::job::{CLAIM, IMAGE, JOB, Objects, SECRET, owned_by};
 use super::rest_server;
@@ -6,6 +6,7 @@ use super::schedule::{self, schedule_of};
 use super::search::{self, Extent, Miss, ReadyNodes};
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
+use coracle_backups::chain::Backup;
 use coracle_client::ClientError;
 use coracle_controllers::backups::{self, Settings, current_job_spec, set_variable};
 use coracle_kubectl::print::table_args::{OutputArgs, print_json};
@@ -291,14 +292,14 @@ pub async fn back_up(objects: Objects<'_>, args: &BackupArgs) -> Result<(), anyh
     }
 
     // Just after a snapshot was restored, the leader may update the schedule late, and then deletes the outdated Job.
-    let mut result = run_backup(objects, args, &claim).await;
+    let mut result = run_backup(objects, args, &claim, &nodes).await;
     if let Err(error) = &result
         && error
             .downcast_ref::<ClientError>()
             .is_some_and(ClientError::is_not_found)
     {
         let claim = objects.get(CLAIM, name).await?;
-        result = run_backup(objects, args, &claim).await;
+        result = run_backup(objects, args, &claim, &nodes).await;
     }
     let miss = match result {
         Err(error) if error.is::<Miss>() => error,
@@ -314,7 +315,7 @@ pub async fn back_up(objects: Objects<'_>, args: &BackupArgs) -> Result<(), anyh
         return Err(miss);
     };
     let result = if schedule::prefer_node(objects, name, node).await? {
-        run_backup(objects, args, &claim).await
+        run_backup(objects, args, &claim, &nodes).await
     } else {
         Err(miss)
     };
@@ -330,6 +331,7 @@ async fn run_backup(
     objects: Objects<'_>,
     args: &BackupArgs,
     claim: &Value,
+    nodes: &ReadyNodes,
 ) -> Result<(), anyhow::Error> {
     let name = &args.claim;
     let schedule = schedule::when_current(objects, claim).await?;
@@ -343,6 +345,7 @@ async fn run_backup(
     let mut spec = current_job_spec(
         &coracle_client::codecs::from_value(&schedule)?,
         &coracle_client::codecs::from_value(claim)?,
+        nodes.run_steps(),
     );
     spec.set("backoffLimit", 0);
     spec.set("activeDeadlineSeconds", Value::Null);
@@ -382,10 +385,32 @@ pub async fn list_backups(
     if let Some(node) = found.nodes.first() {
         eprintln!("The repository is on node {node}.");
     }
+    if let Some(head) = found.chain.foreign_head() {
+        eprintln!(
+            "A restored cluster that nobody has confirmed has made the newer backup {}.",
+            head.short_id()
+        );
+    }
+
+    let backups = found.chain.backups();
     if output.is_json() {
-        print_json(&json!({"items": found.listing.backups}));
+        let items: Vec<Value> = backups.iter().map(as_json).collect();
+        print_json(&json!({"items": items}));
     } else {
-        print!("{}", found.listing.table);
+        print!("{}", coracle_backups::table::table(backups));
     }
     Ok(())
+}
+
+fn as_json(backup: &Backup) -> Value {
+    json!({
+        "id": backup.short_id(),
+        "number": backup.number,
+        "time": format!("{:.0}", backup.time),
+        "kind": backup.kind_name(),
+        "bytes": backup.summary.map(|summary| summary.bytes),
+        "volume": backup.volume,
+        "cluster": backup.cluster,
+        "isOnBranch": backup.is_on_branch,
+    })
 }

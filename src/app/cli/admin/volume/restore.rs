@@ -7,9 +7,11 @@ use super::replace::{NewClaim, Order, Start, await_end, start};
 use super::schedule::{self, JOB_SPEC};
 use super::search::{self, Extent, Found, ReadyNodes};
 use anyhow::{Context, bail, ensure};
+use coracle_backups::chain::{Chain, Summary};
+use coracle_backups::forks;
 use coracle_client::object_path;
 use coracle_controllers::backups::{
-    CLUSTER, LINEAGE, current_job_spec, inspection_job, nodes_with_data, set_variable, variable,
+    CLUSTER, current_job_spec, inspection_job, nodes_with_data, set_variable, variable,
 };
 use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::connect::Session;
@@ -21,6 +23,7 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use std::time::Duration;
 
+const LATEST: &str = "latest";
 /// For a pod to pull the image, mount the claim and read the repository.
 const INSPECTION_TIMEOUT: Duration = Duration::from_mins(5);
 const NODE_POLL: Duration = Duration::from_secs(2);
@@ -41,7 +44,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "CLAIM")]
     of: Option<String>,
     /// An ID from `coracle volume backups`.
-    #[arg(long, default_value = "latest")]
+    #[arg(long, default_value = LATEST)]
     snapshot: String,
     /// Replace the claim if it exists. Its workloads are stopped for a moment, and its old volume is kept.
     #[arg(long)]
@@ -53,11 +56,9 @@ pub struct RestoreArgs {
 /// Where a claim's backups are.
 struct Origin {
     repository: Repository,
-    /// `None`: no search was needed.
+    /// `None`: the backups cannot be listed, and the user has named one.
     found: Option<Found>,
-    /// The tag of this cluster's backups, if the claim has a schedule.
-    cluster: Option<String>,
-    lineage: String,
+    snapshot: String,
     /// The claim has lost its schedule, and these are its own backups.
     resumes_schedule: bool,
 }
@@ -75,38 +76,43 @@ impl RestoreArgs {
         let of = self.of.as_deref().unwrap_or(claim);
         let is_own = of.strip_prefix(&own_prefix).unwrap_or(of) == claim;
         let schedule = objects.find(CRON_JOB, &schedule_name(claim)).await?;
-        let cluster = schedule
-            .as_ref()
-            .and_then(|schedule| variable(schedule.field(JOB_SPEC), CLUSTER));
         let resumes_schedule = is_own && schedule.is_none();
 
         let old = objects.find(CLAIM, claim).await?.unwrap_or_default();
         let nodes = ReadyNodes::of(objects, &old).await?.all();
-        let found = if resumes_schedule || repository.location.directory.is_some() {
-            Some(
-                repository
-                    .search(objects, claim, &nodes, Extent::AllNodes)
-                    .await?,
-            )
-        } else {
-            None
+        let needs_search = resumes_schedule || repository.location.directory.is_some();
+        let found = match repository
+            .search(objects, claim, &nodes, Extent::AllNodes)
+            .await
+        {
+            Err(_) if !needs_search && self.snapshot != LATEST => None,
+            found => Some(found?),
+        };
+
+        let snapshot = match found.as_ref().filter(|_| self.snapshot == LATEST) {
+            Some(found) => latest(objects, &found.chain, schedule.as_ref()).await?,
+            None => self.snapshot.clone(),
         };
         Ok(Origin {
             repository,
             found,
-            cluster: cluster.map(str::to_owned),
-            lineage: super::schedule::lineage(objects, claim).await?,
+            snapshot,
             resumes_schedule,
         })
     }
 
     fn order<'a>(&'a self, claim: &'a str, origin: &'a Origin) -> Order<'a> {
         let name = temporary_name(claim);
-        let mut job = origin.repository.restore_job(&name, &self.snapshot, &name);
+        let mut job = origin
+            .repository
+            .restore_job(&name, &origin.snapshot, &name);
         set_variable(&mut job, "RESTIC_PROGRESS_FPS", "0.1");
-        set_variable(&mut job, LINEAGE, &origin.lineage);
-        if let Some(cluster) = &origin.cluster {
-            set_variable(&mut job, CLUSTER, cluster);
+        let backup = origin
+            .found
+            .as_ref()
+            .and_then(|found| found.chain.find(&origin.snapshot));
+        if let Some(summary) = backup.and_then(|backup| backup.summary) {
+            set_variable(&mut job, "NEEDED_SIZE", &needed_size(summary));
         }
 
         Order {
@@ -129,6 +135,32 @@ impl RestoreArgs {
     }
 }
 
+async fn latest(
+    objects: Objects<'_>,
+    chain: &Chain,
+    schedule: Option<&Value>,
+) -> Result<String, anyhow::Error> {
+    let scheduled = schedule.and_then(|schedule| variable(schedule.field(JOB_SPEC), CLUSTER));
+    let cluster = match scheduled {
+        Some(tag) => Some(tag.to_owned()),
+        None => schedule::cluster_tag(objects).await?,
+    };
+
+    let backup = forks::latest(chain, cluster.as_deref(), scheduled.is_some())?;
+    if chain.newest() != Some(backup) {
+        println!("The newest backup is empty, so an earlier one is restored.");
+    }
+    Ok(backup.short_id().to_owned())
+}
+
+/// restic fills a part of each hole in a sparse file, so only the files' full length is sure to fit. ext4 needs some more.
+fn needed_size(Summary { files, bytes }: Summary) -> String {
+    let needed = bytes
+        .saturating_add(bytes / 8)
+        .saturating_add(files.saturating_mul(16 * 1024));
+    format!("{}Mi", (needed >> 20) + 16)
+}
+
 pub async fn restore(objects: Objects<'_>, args: &RestoreArgs) -> Result<(), anyhow::Error> {
     let Some(claim) = args.claim.as_ref().filter(|_| !args.all) else {
         return restore_all(objects.0, args).await;
@@ -137,7 +169,7 @@ pub async fn restore(objects: Objects<'_>, args: &RestoreArgs) -> Result<(), any
     let is_id =
         !args.snapshot.is_empty() && args.snapshot.bytes().all(|byte| byte.is_ascii_hexdigit());
     ensure!(
-        is_id || args.snapshot == "latest",
+        is_id || args.snapshot == LATEST,
         "--snapshot must be an ID from `coracle volume backups`"
     );
     let origin = args.origin(objects, claim).await?;
@@ -369,6 +401,7 @@ impl Scheduled {
         let backup = current_job_spec(
             &coracle_client::codecs::from_value(&self.cron_job)?,
             &coracle_client::codecs::from_value(claim)?,
+            false,
         );
         let mut spec = inspection_job(&backup);
         // In case this command is cut off.

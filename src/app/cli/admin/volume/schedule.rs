@@ -11,7 +11,7 @@ use coracle_records::claim_backup::{
     BACKUP_INHERITED_FROM, BACKUP_OF, BACKUP_WAITS, Wait, object_name, schedule_name,
 };
 use coracle_records::generation;
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -79,6 +79,24 @@ async fn generation_record(objects: Objects<'_>) -> Result<Option<ConfigMap>, an
     }
 }
 
+/// The tag of this cluster's backups. `None`: this user may not know.
+pub async fn cluster_tag(objects: Objects<'_>) -> Result<Option<String>, anyhow::Error> {
+    let system = match objects
+        .0
+        .client
+        .get::<Namespace>(None, generation::NAMESPACE)
+        .await
+    {
+        Err(error) if error.code() == Some(403) => return Ok(None),
+        system => system?,
+    };
+    let record = generation_record(objects).await?;
+    Ok(system
+        .metadata
+        .uid
+        .map(|uid| backups::cluster_tag(&uid, record.as_ref())))
+}
+
 /// The generations whose branches this cluster continues.
 pub async fn lineage(objects: Objects<'_>, claim: &str) -> Result<String, anyhow::Error> {
     if let Some(record) = generation_record(objects).await? {
@@ -98,6 +116,11 @@ pub async fn set(
     repository: &Repository,
     nodes: &ReadyNodes,
 ) -> Result<(), anyhow::Error> {
+    ensure!(
+        nodes.outdated.is_empty() || nodes.is_cluster_outdated,
+        "the schedule was not changed, because {} cannot run this release's backups; upgrade first, or use that release's command",
+        nodes.outdated.join(" and ")
+    );
     let old = find_own(objects, claim).await?;
     let opened = open_or_create(objects, claim, repository, nodes, old.as_ref()).await;
     let preferred = opened.context("the schedule was not changed")?;
@@ -179,14 +202,18 @@ pub async fn resume(
         return Ok(());
     }
 
-    let settings = found.listing.settings.clone().unwrap_or_else(|| {
+    let backups = found.chain.backups();
+    let numbered = backups.iter().rfind(|backup| backup.has_number);
+    let settings = numbered.and_then(|backup| Settings::from_tag(backup.settings.as_ref()?));
+    let settings = settings.unwrap_or_else(|| {
         eprintln!(
             "These backups do not record their schedule and retention, so the defaults apply."
         );
         default_settings()
     });
     let mut cron_job = settings.cron_job(claim, &repository.location);
-    let origin = found.listing.cluster.as_deref().unwrap_or("unknown");
+    let origin = backups.last().and_then(|backup| backup.cluster.as_deref());
+    let origin = origin.unwrap_or("unknown");
     cron_job.set(["metadata", "annotations", BACKUP_INHERITED_FROM], origin);
     store(objects, cron_job, repository, &found.nodes).await
 }

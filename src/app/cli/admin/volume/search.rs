@@ -4,8 +4,9 @@
 use super::backup::Repository;
 use super::job::{JOB, Objects, POD, VOLUME, if_present};
 use anyhow::{Context, bail};
+use coracle_backups::chain::Chain;
 use coracle_client::{ClientError, ListParams};
-use coracle_controllers::backups::{LINEAGE, Settings, nodes_with_data, set_variable};
+use coracle_controllers::backups::{nodes_with_data, runs_backup_steps};
 use coracle_diagnosis::gather::{events, fetch};
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{FieldsMut, list, text};
@@ -31,75 +32,22 @@ pub enum Miss {
     Silent(String),
 }
 
-/// What a pod has read in the repository.
-pub struct Listing {
-    pub table: String,
-    /// The oldest first, as in the table.
-    pub backups: Vec<Backup>,
-    /// The ID of the newest backup. It is empty if there is none.
-    newest: String,
-    /// The cluster that has made that backup. Earlier releases name none.
-    pub cluster: Option<String>,
-    pub settings: Option<Settings>,
+/// Finds restic's list among its warnings.
+fn read_chain(output: &str, lineage: &str) -> Result<Chain, anyhow::Error> {
+    let mut lines = output.lines().rev();
+    let list = lines.find(|line| line.starts_with('[') || *line == "null");
+    let list = list.context(
+        "restic has printed no list, or one that is longer than a log file of this node",
+    )?;
+    Ok(Chain::parse(list, lineage)?)
 }
 
-#[derive(serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Backup {
-    id: String,
-    number: u64,
-    time: String,
-    /// `consistent` or `empty`.
-    kind: String,
-    /// Unknown with older versions of restic.
-    bytes: Option<u64>,
-    volume: String,
-    cluster: String,
-    is_on_branch: bool,
-}
-
-impl Backup {
-    /// Reads a record of `chain.sh`.
-    fn parse(record: &str) -> Option<Backup> {
-        let fields: Vec<&str> = record.split(',').collect();
-        let [number, id, kind, volume, cluster, time, bytes, branch] = fields[..] else {
-            return None;
-        };
-        Some(Backup {
-            id: id.to_owned(),
-            number: number.parse().ok()?,
-            time: format!("{time}Z"),
-            kind: kind.to_owned(),
-            bytes: bytes
-                .parse()
-                .ok()
-                .filter(|bytes| *bytes > 0 || kind == "empty"),
-            volume: volume.to_owned(),
-            cluster: cluster.to_owned(),
-            is_on_branch: !branch.is_empty(),
-        })
-    }
-}
-
-impl Listing {
-    fn parse(output: &str) -> Option<Listing> {
-        let (table, head) = output.rsplit_once("head,")?;
-        let mut fields = head.lines().next()?.split(',');
-        Some(Listing {
-            table: table.to_owned(),
-            backups: head.lines().rev().filter_map(Backup::parse).collect(),
-            newest: fields.next()?.to_owned(),
-            cluster: fields
-                .next()
-                .filter(|tag| !tag.is_empty())
-                .map(str::to_owned),
-            settings: Settings::from_tag(fields.next()?),
-        })
-    }
+fn newest_id(chain: &Chain) -> Option<&str> {
+    chain.newest().map(|backup| backup.id.as_str())
 }
 
 pub struct Found {
-    pub listing: Listing,
+    pub chain: Chain,
     /// The nodes that see these backups. It is empty if the node does not matter.
     pub nodes: Vec<String>,
 }
@@ -120,11 +68,10 @@ impl Repository {
         extent: Extent,
     ) -> Result<Found, anyhow::Error> {
         let name = object_name("list-backups", claim);
-        let mut spec = self.location.list_job(&name);
+        let spec = self.location.list_job(&name);
         let lineage = super::schedule::lineage(objects, claim).await?;
-        set_variable(&mut spec, LINEAGE, &lineage);
         let parse = |output: String| {
-            Listing::parse(&output).with_context(|| format!("job {name} says: {output}"))
+            read_chain(&output, &lineage).with_context(|| format!("job {name} says: {output:.300}"))
         };
         let Some(directory) = self
             .location
@@ -132,9 +79,9 @@ impl Repository {
             .as_ref()
             .filter(|_| !nodes.is_empty())
         else {
-            let listing = parse(self.run(objects, &name, &spec, None).await?)?;
+            let chain = parse(self.run(objects, &name, &spec, None).await?)?;
             return Ok(Found {
-                listing,
+                chain,
                 nodes: Vec::new(),
             });
         };
@@ -142,7 +89,7 @@ impl Repository {
         let mut best: Option<Found> = None;
         let mut failures = Vec::new();
         for node in nodes {
-            let listing = match self.run(objects, &name, &spec, Some(node)).await {
+            let chain = match self.run(objects, &name, &spec, Some(node)).await {
                 Ok(output) => parse(output)?,
                 Err(error) if error.is::<ClientError>() => return Err(error),
                 Err(error) => {
@@ -151,19 +98,19 @@ impl Repository {
                 }
             };
 
-            let has_backups = !listing.newest.is_empty();
+            let has_backups = chain.newest().is_some();
             match &mut best {
-                Some(best) if best.listing.newest == listing.newest => {
+                Some(best) if newest_id(&best.chain) == newest_id(&chain) => {
                     best.nodes.push(node.clone());
                 }
-                Some(best) if !best.listing.newest.is_empty() => {
+                Some(best) if best.chain.newest().is_some() => {
                     eprintln!(
                         "Warning: {directory} on {node} has another repository of this claim, which is not used."
                     );
                 }
                 _ => {
                     best = Some(Found {
-                        listing,
+                        chain,
                         nodes: vec![node.clone()],
                     });
                 }
@@ -313,12 +260,21 @@ pub struct ReadyNodes {
     pub others: Vec<String>,
     /// The claim's data is tied to nodes, and none of them is ready.
     pub is_data_away: bool,
+    /// The nodes of earlier releases on which a backup may run.
+    pub outdated: Vec<String>,
+    /// No ready node has this release, so the leader gives each schedule its own scripts.
+    pub is_cluster_outdated: bool,
 }
 
 impl ReadyNodes {
     /// The claim's own nodes come first.
     pub fn all(&self) -> Vec<String> {
         [self.with_data.as_slice(), &self.others].concat()
+    }
+
+    /// Whether it is known that they can run this release's scripts.
+    pub fn run_steps(&self) -> bool {
+        self.outdated.is_empty() && !self.all().is_empty()
     }
 
     pub async fn of(objects: Objects<'_>, claim: &Value) -> Result<ReadyNodes, anyhow::Error> {
@@ -337,8 +293,9 @@ impl ReadyNodes {
         };
 
         let is_ready = |node: &Node| text(condition(&json!(node), "Ready"), "/status") == "True";
-        let ready = nodes.into_iter().filter(is_ready);
-        let mut others: Vec<String> = ready.filter_map(|node| node.metadata.name).collect();
+        let ready = || nodes.iter().filter(|node| is_ready(node));
+        let name = |node: &Node| node.metadata.name.clone();
+        let mut others: Vec<String> = ready().filter_map(name).collect();
         let holders = match volume {
             Some(volume) => nodes_with_data(&coracle_client::codecs::from_value(&volume)?),
             None => Some(Vec::new()),
@@ -348,7 +305,14 @@ impl ReadyNodes {
         let mut with_data = holders.unwrap_or_default();
         with_data.retain(|node| others.contains(node));
         others.retain(|node| !with_data.contains(node));
+        let outdated = ready()
+            .filter(|node| !runs_backup_steps(node))
+            .filter_map(name);
         Ok(ReadyNodes {
+            outdated: outdated
+                .filter(|node| !is_tied || with_data.contains(node))
+                .collect(),
+            is_cluster_outdated: !ready().any(runs_backup_steps),
             is_data_away: is_tied && with_data.is_empty(),
             with_data,
             others,

@@ -1,13 +1,7 @@
-# shellcheck shell=sh disable=SC2034
+# shellcheck shell=sh disable=SC2034,SC2154
 # The start of each script. They run with `sh -e` in dash or busybox, and may call only restic, timeout and sync.
-# Containers pass their results on in /cache.
 printf %s "$CERTIFICATES" > /cache/ca.pem
 [ ! -s /cache/repository ] || read -r RESTIC_REPOSITORY < /cache/repository
-
-# A cluster that is restored but not confirmed backs up to a branch. Its tags differ, so the original ignores it.
-branch='' draft=draft
-use_branch() { branch=branch- draft=draft-$CLUSTER; }
-[ ! -e /cache/branch ] || use_branch
 
 fail() {
   echo "$2" >&2
@@ -16,4 +10,10 @@ fail() {
 
 show() {
   while IFS= read -r line; do printf '%s\n' "$line"; done < "$1"
+}
+
+# The kubelet mounts its binary, which decides everything.
+run_step() {
+  [ -x /.coracle ] || fail 1 "Node $NODE runs a release before 0.4.0, which cannot do this. Upgrade it."
+  exec /.coracle backup-step "$@"
 }
