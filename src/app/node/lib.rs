@@ -236,6 +236,8 @@ pub struct Node {
     /// The start in steady time.
     started_ms: i64,
     _lock: std::sync::Arc<coracle_host::DirectoryLock>,
+    /// Tells a node in a copy of the data directory that the pods are not its own.
+    _run_lock: Option<coracle_host::DirectoryLock>,
 }
 
 /// A server on the LAN answers in milliseconds.
@@ -306,6 +308,7 @@ impl Node {
             clock: clock::ClockSync::start(&membership.mesh),
             started_ms: coracle_object::clock::steady_ms(),
             _lock: membership.lock.clone(),
+            _run_lock: coracle_host::lock_directory(&config.run_dir).ok(),
         };
 
         // A server may wait for a quorum that has moved to another generation.

@@ -58,6 +58,9 @@ impl PodRuntime {
         let record = config.host_record(ranges);
         // Only after locking the directory: a second node must not overwrite the first one's record.
         record.write(&config.data_dir)?;
+        if let Err(error) = coracle_relocation::location::record(&config.data_dir) {
+            tracing::warn!("a move of the data directory may go unnoticed: {error}");
+        }
         let (runtime, events) =
             Runtime::open(record.runtime(&config.data_dir, executable.clone())).await?;
         let network = Network::open(record.network.clone()).await?;

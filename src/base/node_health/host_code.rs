@@ -54,6 +54,11 @@ crate::codes! {
     /// - Fix: Run `coracle snapshot confirm` on the side to keep, or end the rehearsal. Upgrade servers of older releases.
     /// - Section: Cluster
     ClusterForked,
+    /// After a move of the data directory, a claim still uses the old place, both places have newer data, or older copies are kept.
+    /// - Severity: act; watch for older copies
+    /// - Fix: Keep the old disk until you have done what the message says.
+    /// - Section: Volumes
+    DataInTwoPlaces,
     /// The host has lost its default route, or its gateway is silent.
     /// - Severity: act; watch on a metered link
     /// - Fix: Check the router and DHCP. If it is intended, restart Coracle on that node.

@@ -169,6 +169,7 @@ struct Context {
     pauses: volumes::claim_pause::Pauses,
     exclusive_claims: volumes::exclusive::ExclusiveClaims,
     local_volumes: health::local_volumes::LocalVolumes,
+    claim_locator: volumes::location::Locator,
     /// Volumes of storage drivers.
     csi: Arc<csi::Csi>,
     resource_claims: Arc<resource_claims::ResourceClaims>,
@@ -298,6 +299,7 @@ impl Kubelet {
             node_metrics: parts.node_metrics,
             exclusive_claims: volumes::exclusive::ExclusiveClaims::default(),
             local_volumes: health::local_volumes::LocalVolumes::default(),
+            claim_locator: volumes::location::Locator::new(dirs.pods.with_file_name("storage")),
             pauses: volumes::claim_pause::Pauses::new(parts.runtime.limiter(), &dirs.run),
             node_name: config.node_name.clone(),
             client: parts.client.clone(),

@@ -30,6 +30,7 @@ pub fn prepare(data_dir: &Path) -> Result<(), anyhow::Error> {
         return Ok(());
     }
     let _lock = lock_directory(data_dir)?;
+    coracle_relocation::location::check_usable(data_dir)?;
     check_and_migrate(data_dir)?;
     small_files::repair(data_dir);
     Ok(())

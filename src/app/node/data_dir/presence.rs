@@ -49,8 +49,21 @@ pub fn check_never_used(data_dir: &Path) -> Result<(), anyhow::Error> {
     Ok(())
 }
 
-/// Refuses an empty directory below a mount point of `/etc/fstab` that is not mounted.
+/// Refuses an empty directory below a mount point of `/etc/fstab` that is not mounted, and a link that leads nowhere.
 pub(super) fn check_mounted(data_dir: &Path) -> Result<(), anyhow::Error> {
+    check_fstab(data_dir)?;
+    if let Ok(target) = data_dir.read_link() {
+        anyhow::ensure!(
+            data_dir.try_exists()?,
+            "{}: its disk is missing: the link leads to {}, which does not exist. Mount the disk",
+            data_dir.display(),
+            target.display()
+        );
+    }
+    Ok(())
+}
+
+fn check_fstab(data_dir: &Path) -> Result<(), anyhow::Error> {
     let Ok(fstab) = std::fs::read(FSTAB) else {
         return Ok(());
     };

@@ -121,6 +121,12 @@ impl Worker {
             let found =
                 volumes::resolve_claims(&ctx.client, pod, &ctx.node_name, &allowance.outputs);
             claims = found.await.map_err(Failure::of_all)?;
+            for (name, volume) in &mut claims {
+                if let Ok(volume) = volume {
+                    let located = Box::pin(ctx.claim_locator.apply(volume)).await;
+                    located.map_err(|error| Failure::new(name, error))?;
+                }
+            }
             if !self.has_sandbox() {
                 let acquired = ctx.exclusive_claims.acquire(&ctx, pod, &claims).await;
                 acquired.map_err(|volume| Failure::new(volume, volumes::exclusive::IN_USE))?;

@@ -1,7 +1,8 @@
 //! Checks that the directories of this node's local volumes are still there, also while no pod uses them.
 
-use super::orphans;
+use super::{moves, orphans};
 use crate::Context;
+use crate::volumes::location::recorded_path;
 use crate::volumes::provisioner::host_of;
 use crate::volumes::recreation::{loss_note, note_release, released_by};
 use coracle_client::informer::Event;
@@ -24,6 +25,8 @@ struct LocalVolume {
     path: PathBuf,
     /// Its claim is gone, and its data is retained.
     is_kept: bool,
+    /// Our provisioner has made it, so it follows the data directory.
+    may_move: bool,
 }
 
 impl LocalVolume {
@@ -54,6 +57,7 @@ impl LocalVolume {
             claim_uid: claim.uid.clone()?,
             path: path.into(),
             is_kept,
+            may_move: recorded_path(volume).is_some(),
         })
     }
 
@@ -202,10 +206,10 @@ impl LocalVolumes {
     }
 
     pub(super) fn has(&self, path: &Path) -> bool {
-        self.by_name
-            .lock()
-            .values()
-            .any(|volume| !volume.is_kept && volume.path == path)
+        self.by_name.lock().values().any(|volume| {
+            let has_moved_there = volume.may_move && volume.path.file_name() == path.file_name();
+            !volume.is_kept && (volume.path == path || has_moved_there)
+        })
     }
 }
 
@@ -215,7 +219,11 @@ pub(super) struct Checker(BTreeMap<String, Mounts>);
 
 impl Checker {
     pub async fn check(&mut self, ctx: &Context) -> io::Result<()> {
-        let all = ctx.local_volumes.by_name.lock().clone();
+        let mut all = ctx.local_volumes.by_name.lock().clone();
+        let movable = all.values_mut().filter(|volume| volume.may_move);
+        let paths = movable.map(|volume| (volume.subject(), &mut volume.path));
+        let followed = moves::follow(ctx, paths.collect()).await;
+
         let (kept, volumes): (Vec<_>, Vec<_>) =
             all.into_values().partition(|volume| volume.is_kept);
         let subjects: BTreeSet<String> = volumes.iter().map(LocalVolume::subject).collect();
@@ -228,11 +236,11 @@ impl Checker {
 
         let storage = ctx.dirs.pods.with_file_name("storage");
         let Some(owned) = ctx.local_volumes.paths.lock().clone() else {
-            return Ok(());
+            return followed;
         };
         if volumes.is_empty() && !storage.try_exists()? {
             host_problems::clear(HostCode::LocalVolumeOrphaned);
-            return Ok(());
+            return followed;
         }
 
         let views = ctx.pods.views();
@@ -265,7 +273,7 @@ impl Checker {
             io::Result::Ok(mounts)
         });
         self.0 = checking.await??;
-        Ok(())
+        followed
     }
 }
 
@@ -284,6 +292,7 @@ mod tests {
             claim_uid: "1".into(),
             path: path.clone(),
             is_kept: false,
+            may_move: true,
         };
         let mut mounts = Mounts::new();
         let mut check = |pod: &str| {

@@ -6,6 +6,7 @@ mod findings;
 mod host_losses;
 mod kernel_tables;
 pub mod local_volumes;
+mod moves;
 mod orphans;
 mod pods;
 mod room;

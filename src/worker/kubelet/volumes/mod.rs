@@ -17,6 +17,7 @@ mod empty_dir;
 pub mod exclusive;
 mod helper;
 pub mod host_path;
+pub mod location;
 pub mod mount_points;
 mod mount_table;
 mod nfs;

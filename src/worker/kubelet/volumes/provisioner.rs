@@ -299,6 +299,16 @@ async fn delete(ctx: &Context, root: &Path, volume: &PersistentVolume) -> Result
         .and_then(|s| s.host_path.as_ref())
         .map(|h| PathBuf::from(&h.path))
         .unwrap_or_default();
+    // What a previous data directory has of it stays.
+    let moved = super::location::recorded_path(volume);
+    let path = match moved {
+        Some(recorded) => ctx
+            .claim_locator
+            .locate(recorded)
+            .await
+            .map_err(|e| e.to_string())?,
+        None => path,
+    };
     if !is_own(root, &path, &name) {
         let message = format!(
             "{} is not a volume directory created by this node",
@@ -315,7 +325,8 @@ async fn delete(ctx: &Context, root: &Path, volume: &PersistentVolume) -> Result
         if let Some(note) = super::recreation::loss_note(&path) {
             coracle_host::remove_if_present(&note).map_err(super::disk("remove", &note))?;
         }
-        super::remove_tree(&path)
+        super::remove_tree(&path)?;
+        coracle_relocation::claims::forget_choice(&path).map_err(super::disk("forget", &path))
     });
     removed
         .await
