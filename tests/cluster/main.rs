@@ -19,6 +19,7 @@ mod cluster_upgrades;
 mod compose;
 mod console;
 mod containment;
+mod data_moves;
 mod failures;
 mod health;
 mod hostile;
@@ -92,6 +93,7 @@ fn main() -> std::process::ExitCode {
         cluster_upgrades,
         partitions,
         moves,
+        data_moves,
         operators,
         tls,
         tokens,

@@ -21,8 +21,8 @@ use admin::up::status_file::StatusFile;
 use admin::up::{self, config_file};
 use admin::{
     alerts, audit, certs, compose, configure, console, demo, doctor, encryption, hello, image,
-    kubeconfig, net, node, profile, ps, recover, release, report, reset, secrets_key, site,
-    snapshot, status, tls, token, ui, upgrade, volume, why, witness,
+    kubeconfig, move_data, net, node, profile, ps, recover, release, report, reset, secrets_key,
+    site, snapshot, status, tls, token, ui, upgrade, volume, why, witness,
 };
 use clap::{Parser, Subcommand};
 use coracle_kubectl::print::object_format::FormatError;
@@ -177,6 +177,8 @@ enum Verb {
     Encryption(encryption::EncryptionArgs),
     /// Replace the binary of the node on this host, or of all nodes one by one; containers keep running.
     Upgrade(upgrade::UpgradeVerbArgs),
+    /// Move the data directory to another disk, such as an SSD. The node and its pods stop meanwhile.
+    MoveData(move_data::MoveDataArgs),
     /// Remove everything Coracle put on this host.
     Reset(reset::ResetArgs),
     /// Check whether this host can run a node.
@@ -235,6 +237,7 @@ pub fn main(source: Source) -> ExitCode {
     let internal: Option<fn(&[String]) -> ExitCode> =
         match verb.as_deref().and_then(|verb| verb.to_str()) {
             Some("shim") => Some(coracle_runtime::shim_main),
+            Some(coracle_records::claim_backup::STEP_VERB) => Some(coracle_backups::main),
             Some(coracle_kubelet::HELPER_VERB) => Some(coracle_kubelet::helper_main),
             Some(coracle_volumes::PROCESS_VERB) => Some(coracle_volumes::process_main),
             Some(coracle_volumes::HELPER_VERB) => Some(coracle_volumes::helper_main),
@@ -322,6 +325,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
             | Verb::Drain(_)
             | Verb::Upgrade(_)
             | Verb::Recover(_)
+            | Verb::MoveData(_)
             | Verb::Reset(_)
     ) || matches!(&verb, Verb::Compose(args) if args.changes_project());
     if !goes_on {
@@ -387,6 +391,7 @@ fn dispatch(verb: Verb, client: connect::ClientArgs) -> Outcome {
         Verb::Alerts(args) => client_verb(alerts::run(args, client)),
         Verb::Encryption(args) => client_verb(encryption::run(args, client)),
         Verb::Upgrade(args) => client_verb(upgrade::run_verb(args, client.data_dir)),
+        Verb::MoveData(args) => client_verb(move_data::run(args, &client.data_dir)),
         Verb::Reset(args) => client_verb(reset::run(args, client.data_dir)),
         Verb::Doctor(args) if args.verify => doctor::verify::run(&client.data_dir),
         Verb::Doctor(args) => Ok(doctor::run(args.fix, args.output, &client.data_dir)),

@@ -14,6 +14,7 @@ pub mod hello;
 pub mod host;
 pub mod image;
 pub mod kubeconfig;
+pub mod move_data;
 pub mod net;
 pub mod node;
 pub mod profile;

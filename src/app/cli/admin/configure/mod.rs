@@ -1,7 +1,7 @@
 //! `coracle configure`: changes the flags of this host's service, and restarts it.
 
 mod flags;
-mod service;
+pub(super) mod service;
 
 use super::host;
 use super::service_file::{self, FILE};

@@ -54,6 +54,39 @@ async fn is_up(data_dir: &Path) -> bool {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum StartFailure {
+    #[error("no process of the node stays")]
+    NoProcess,
+    #[error("{}", ServiceError::Slow)]
+    Slow,
+}
+
+/// Waits until a process other than `previous` is up.
+pub async fn await_node(data_dir: &Path, previous: Option<i32>) -> Result<(), StartFailure> {
+    let began = Instant::now();
+    let mut down_time = Duration::ZERO;
+    while began.elapsed() < START_TIMEOUT {
+        match node_process(data_dir) {
+            Err(UpgradeError::NotRunning(_)) => down_time += POLL_INTERVAL,
+            Ok(process) if Some(process) == previous => down_time += POLL_INTERVAL,
+            Ok(process) if is_up(data_dir).await => {
+                sleep(STABLE_TIME).await;
+                if node_process(data_dir).ok() == Some(process) {
+                    return Ok(());
+                }
+                down_time += STABLE_TIME;
+            }
+            _ => {}
+        }
+        if down_time >= DOWN_TIME_MAX {
+            return Err(StartFailure::NoProcess);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Err(StartFailure::Slow)
+}
+
 impl ServiceManager {
     pub fn detect() -> Result<ServiceManager, ServiceError> {
         if Path::new("/run/systemd/system").exists() {
@@ -74,28 +107,11 @@ impl ServiceManager {
         };
         restarted.map_err(ServiceError::Restart)?;
 
-        let began = Instant::now();
-        let mut down_time = Duration::ZERO;
-        while began.elapsed() < START_TIMEOUT {
-            match node_process(data_dir) {
-                Err(UpgradeError::NotRunning(_)) => down_time += POLL_INTERVAL,
-                Ok(process) if Some(process) == previous => down_time += POLL_INTERVAL,
-                Ok(process) if is_up(data_dir).await => {
-                    sleep(STABLE_TIME).await;
-                    if node_process(data_dir).ok() == Some(process) {
-                        return Ok(());
-                    }
-                    down_time += STABLE_TIME;
-                }
-                _ => {}
-            }
-
-            if down_time >= DOWN_TIME_MAX {
-                return Err(ServiceError::Exits(self.last_error()));
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        Err(ServiceError::Slow)
+        let started = await_node(data_dir, previous).await;
+        started.map_err(|failure| match failure {
+            StartFailure::NoProcess => ServiceError::Exits(self.last_error()),
+            StartFailure::Slow => ServiceError::Slow,
+        })
     }
 
     fn last_error(self) -> String {

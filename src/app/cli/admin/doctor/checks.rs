@@ -35,6 +35,10 @@ const UNSUPPORTED_BY_OVERLAYFS: [&str; 9] = [
     "overlay", "nfs", "nfs4", "vfat", "msdos", "exfat", "cifs", "9p", "squashfs",
 ];
 
+pub fn cannot_hold_containers(file_system: &str) -> bool {
+    UNSUPPORTED_BY_OVERLAYFS.contains(&file_system) || file_system.starts_with("fuse")
+}
+
 /// All checks, in the order in which to fix them.
 pub fn check(facts: &Facts) -> Vec<Check> {
     let mut checks = vec![root(facts), kernel(facts), namespaces(facts)];
@@ -298,14 +302,12 @@ fn filesystem(facts: &Facts) -> Check {
             "unknown",
             "use ext4, xfs, btrfs or f2fs for the data directory",
         ),
-        Some(kind) if UNSUPPORTED_BY_OVERLAYFS.contains(&kind) || kind.starts_with("fuse") => {
-            Check::new(
-                Level::Fail,
-                subject,
-                format!("{kind} cannot hold the writable layers of containers"),
-                "put the data directory on ext4, xfs, btrfs or f2fs (--data-dir)",
-            )
-        }
+        Some(kind) if cannot_hold_containers(kind) => Check::new(
+            Level::Fail,
+            subject,
+            format!("{kind} cannot hold the writable layers of containers"),
+            "put the data directory on ext4, xfs, btrfs or f2fs (--data-dir)",
+        ),
         Some(kind) => Check::ok(subject, kind),
     }
 }

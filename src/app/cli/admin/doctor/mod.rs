@@ -26,6 +26,8 @@ pub mod verify;
 #[cfg(test)]
 mod board_tests;
 
+pub(super) use checks::cannot_hold_containers;
+
 use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use network::FirewallTrial;
 use serde_json::json;

@@ -166,7 +166,29 @@ pub async fn clear_host(data_dir: &Path, record: &HostRecord) -> Outcome {
     report.finish()
 }
 
+/// Removes what a reboot would: processes, mounts, network and the run directory.
+pub async fn clear_as_by_reboot(data_dir: &Path, record: &HostRecord) -> Outcome {
+    let mut report = Report::quiet();
+    clear_volatile(data_dir, record, &mut report).await;
+    mounts::remove_below(&record.kubelet_dir(data_dir), &mut report);
+    report.finish()
+}
+
 async fn clear(data_dir: &Path, record: &HostRecord, report: &mut Report) {
+    clear_volatile(data_dir, record, report).await;
+    plugins::remove(&record.kubelet_dir(data_dir), report);
+    directory::remove(data_dir, report);
+    remove_mark(data_dir, report);
+    if report.has_failures() {
+        // With the record, a second reset finds the rest.
+        let kept = std::fs::create_dir_all(data_dir).map_err(anyhow::Error::from);
+        if let Err(cause) = kept.and_then(|()| record.write(data_dir)) {
+            report.note(&format!("a second reset will not find the rest: {cause:#}"));
+        }
+    }
+}
+
+async fn clear_volatile(data_dir: &Path, record: &HostRecord, report: &mut Report) {
     // Without the node process, a pod that waits for its volume could not end.
     for process in coracle_host::processes::children(coracle_volumes::PROCESS_VERB, &record.run_dir)
     {
@@ -185,7 +207,6 @@ async fn clear(data_dir: &Path, record: &HostRecord, report: &mut Report) {
     }
     mounts::remove_below(&data_dir.join("pods"), report);
     mounts::remove_below(&record.run_dir, report);
-    plugins::remove(&record.kubelet_dir(data_dir), report);
     remove_collected_logs(&record.cgroup_root, report);
     let network = Network::remove_all(&record.network).await;
     // The run directory has the records of the network, which a second reset needs after a failure.
@@ -200,15 +221,6 @@ async fn clear(data_dir: &Path, record: &HostRecord, report: &mut Report) {
     }
     if !keeps_run_dir {
         directory::remove(&record.run_dir, report);
-    }
-    directory::remove(data_dir, report);
-    remove_mark(data_dir, report);
-    if report.has_failures() {
-        // With the record, a second reset finds the rest.
-        let kept = std::fs::create_dir_all(data_dir).map_err(anyhow::Error::from);
-        if let Err(cause) = kept.and_then(|()| record.write(data_dir)) {
-            report.note(&format!("a second reset will not find the rest: {cause:#}"));
-        }
     }
 }
 

@@ -146,6 +146,7 @@ fn start(
     log_to_stderr("info");
     let full_disk = FullDiskStart::begin(&data_dir);
     coracle_node::data_dir::prepare(&data_dir)?;
+    super::move_data::by_hand::complete(&data_dir, args.run_dir.as_deref())?;
     let cluster = ClusterConfig::read(&data_dir)?;
     let (node_name, fallback_name) =
         args.member

@@ -9,6 +9,8 @@ use std::{fs, io};
 
 /// In the run directory: the boot's ID and the uptime at the signal.
 const FILE: &str = "power-failure";
+/// In the run directory: the next signal comes from `coracle move-data`. If that command is killed, the node must return at once.
+pub const NO_HOLD_FILE: &str = "no-power-hold";
 /// A UPS signals when it has some minutes left.
 const HOLD_TIME: Duration = Duration::from_mins(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,6 +58,9 @@ impl PowerHold {
     }
 
     pub fn begin(&self) {
+        if fs::remove_file(self.file.with_file_name(NO_HOLD_FILE)).is_ok() {
+            return;
+        }
         if let Err(error) = BootTime::now_as_text().and_then(|now| fs::write(&self.file, now)) {
             tracing::warn!(%error, "cannot record the power failure, so the next start runs the pods at once");
         }
