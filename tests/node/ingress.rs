@@ -282,6 +282,13 @@ fn a_restart_refuses_no_connection() {
     let visit = || ask("http", http, HOST, "/", &["--max-time", "60"]);
     assert!(eventually(|| visit().stdout.contains("front")));
 
+    // The API and the ingress answer before the start has ended, and until then a stop holds no port.
+    let await_start = |node: &TestNode, starts: usize| {
+        let has_ended = || node.log().matches("the node is up").count() == starts;
+        assert!(eventually(has_ended));
+    };
+    await_start(&node, 1);
+
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let visitor = || {
@@ -292,9 +299,10 @@ fn a_restart_refuses_no_connection() {
         scope.spawn(visitor);
         scope.spawn(visitor);
         let restarts = scope.spawn(|| {
-            for _ in 0..3 {
+            for starts in 2..=4 {
                 node.stop();
                 node.up();
+                await_start(&node, starts);
             }
         });
         let restarted = restarts.join();

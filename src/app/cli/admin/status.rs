@@ -289,8 +289,8 @@ mod tests {
         }))
         .unwrap();
         let expected = "Somebody must act:\n\n\
-            1. deployment/web in namespace shop: The image cannot be pulled. No route.\n   $ coracle why web\n\n\
-            Worth watching:\n\n2. Node pi is hot: 81 °C.\n   $ coracle why\n\n\
+            1. deployment/web in namespace shop: The image cannot be pulled. No route. [deployment/web in namespace shop]\n   $ coracle why web\n\n\
+            Worth watching:\n\n2. Node pi is hot: 81 °C. [node/pi]\n   $ coracle why\n\n\
             NODE     ROLE     STATE       MEMORY\npi       leader   ready       25%\ndrawer   agent    not ready   -\n\n\
             Pods: 3 running, 1 pending\nLast snapshot: 24h ago\nNot judged: a, b, c and 1 more, which `-o json` lists\n";
         assert_eq!(report(&status, true), expected);
