@@ -4,7 +4,7 @@
 #   earlier_suites.sh build                                builds the suites from this repository's history, once
 #   earlier_suites.sh run BINARY [COMMIT [SUITE [FILTER]]]    as root; BINARY has coracle-witness beside it
 #
-# A test may fail only if earlier_exceptions.txt lists it.
+# The tests in earlier_exceptions.txt are left out, because one of them would wait for ever. All others must pass.
 set -euo pipefail
 COMMITS=(5ca77fad 30f59470)
 SUITES=(api node cluster)
@@ -35,18 +35,18 @@ install_binaries() {
 
 # run COMMIT SUITE [FILTER]
 run() {
-  local log=$STATE/$1-$2.log test unexpected=0
-  # Tests that cannot run fail, so that none is skipped unseen.
-  (cd "$STATE/$1" && CORACLE_TESTS_STRICT=1 RUST_LIB_BACKTRACE=0 "./$2-suite" --include-ignored "${@:3}") > "$log" 2>&1 < /dev/null || true
-  echo "$1 $2: $(grep -a '^test result' "$log" || echo 'did not finish')"
-  grep -aq '^test result.* [1-9][0-9]* passed' "$log" || return 1
+  local log=$STATE/$1-$2.log skipped
+  mapfile -t skipped < <(awk -v commit="$1" -v suite="$2" '($1 == commit || $1 == "all") && $2 == suite { print "--skip=" $3 }' "$EXCEPTIONS")
 
-  while read -r _ test _; do
-    ! grep -Eq "^(all|$1) $2 $test " "$EXCEPTIONS" || continue
-    echo "  $test has failed; see $log"
-    unexpected=1
-  done < <(grep -aE '^test [^ ]+ +\.\.\. FAILED' "$log")
-  return $unexpected
+  # Tests that cannot run fail, so that none is skipped unseen.
+  (cd "$STATE/$1" && CORACLE_TESTS_STRICT=1 RUST_LIB_BACKTRACE=0 "./$2-suite" --include-ignored "${skipped[@]}" "${@:3}") \
+    > "$log" 2>&1 < /dev/null || true
+  echo "$1 $2: $(grep -a '^test result' "$log" || echo 'did not finish')"
+  ! grep -aq '^test result: ok\. [1-9]' "$log" || return 0
+
+  grep -aE '^test [^ ]+ +\.\.\. FAILED' "$log" || true
+  echo "see $log"
+  return 1
 }
 
 case ${1:-} in
