@@ -31,14 +31,11 @@ pub struct PsArgs {
     #[arg(long, group = "output")]
     services: bool,
     /// With `json`, each line is one container.
-    #[arg(
-        short = 'o',
-        long,
-        visible_alias = "output",
-        default_value = "table",
-        group = "output"
-    )]
+    #[arg(long, default_value = "table", group = "output")]
     format: Format,
+    /// The same as --format.
+    #[arg(short = 'o', long = "output", value_name = "FORMAT", group = "output")]
+    output_format: Option<Format>,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -82,7 +79,7 @@ pub async fn run(args: &PsArgs, context: &Context) -> Outcome {
         states => states.iter().any(|state| state == row.state),
     });
 
-    match args.format {
+    match args.output_format.unwrap_or(args.format) {
         _ if args.quiet => print_names(rows.map(|row| row.pod).collect()),
         _ if args.services => print_names(rows.map(|row| row.service).collect()),
         Format::Json => {
