@@ -38,8 +38,10 @@ LOADS = {
     "pause-leader": Load(
         operation_loads.pause_leader, elections=1, pause_seconds=operation_loads.PAUSE_SECONDS, is_planned=False
     ),
-    "restart": Load(operation_loads.restart, elections=1, restarts_leader=True),
-    "crash": Load(operation_loads.crash, elections=1, restarts_leader=True, is_planned=False),
+    "restart": Load(operation_loads.restart, elections=1, restarts=lambda context: [context.leader]),
+    "crash": Load(operation_loads.crash, elections=1, restarts=lambda context: [context.leader], is_planned=False),
+    # Each server may be the leader when its turn comes.
+    "upgrade": Load(operation_loads.upgrade, elections=3, restarts=lambda context: context.cluster.servers),
 }
 
 
@@ -76,8 +78,8 @@ def measure(name: str, action: Action, context: Context, observers: Observers) -
     )
 
     # A restarted server has no history to resume watches from, like kube-apiserver.
-    restarted = context.leader if load.restarts_leader else None
-    operators = [operator for operator in observers.operators if operator.server is not restarted]
+    restarted = load.restarts(context) if load.restarts else []
+    operators = [operator for operator in observers.operators if operator.server not in restarted]
     counts = {
         "needless elections": elections - load.elections,
         "failed visits": sum(meter.failures for meter in observers.visitors) if load.is_planned else 0,

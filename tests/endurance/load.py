@@ -26,5 +26,5 @@ class Load:
     prepare: Callable[[Context], Action]  # Runs at full speed, before the measurement.
     elections: int = 0
     pause_seconds: int = 0  # A paused server answers nobody, so the budgets of waits grow by this.
-    restarts_leader: bool = False
+    restarts: Callable[[Context], list[Board]] | None = None  # The servers whose process it replaces.
     is_planned: bool = True  # Then no visit to an ingress may fail.

@@ -28,7 +28,7 @@ def beside(value: float, budget: float, decimals: int = 0) -> str:
 
 def print_row(name: str, load: Load, observers: Observers, elections: int, evidence: str) -> None:
     restart_budget = RESTART_BUDGET_SECONDS if load.is_planned else CRASH_BUDGET_SECONDS
-    traffic_budget = restart_budget if load.restarts_leader else TRAFFIC_BUDGET_SECONDS + load.pause_seconds
+    traffic_budget = restart_budget if load.restarts else TRAFFIC_BUDGET_SECONDS + load.pause_seconds
     cells = [
         beside(elections, load.elections),
         beside(max(meter.longest() for meter in observers.renewals), LEASE_BUDGET_SECONDS + load.pause_seconds, 2),

@@ -3,14 +3,16 @@
 import fcntl
 import json
 import os
+import shutil
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 import images
 import slow_boards
 from api import CORE, is_ready
 from board import Board
-from checks import eventually, require
+from checks import eventually, require, shell
 from full_objects import collection, helm_release, namespace
 from load import Action, Context
 from manifests import IDLE, container, pod
@@ -26,6 +28,9 @@ IMAGE_MEGABYTES = 100
 # More than the node has blocking threads.
 COMPOSE_SERVICES = 10
 PAUSE_SECONDS = 2
+STAMP = Path(__file__).resolve().parents[2] / "cross/stamp.py"
+LATER_BUILD = "99990101000000"
+UPGRADE_SECONDS = 600
 
 
 def idle(_context: Context) -> Action:
@@ -167,6 +172,22 @@ def restart(context: Context) -> Action:
 
 def crash(context: Context) -> Action:
     return replace_process(context, lambda: context.leader.signal_node("KILL"))
+
+
+def upgrade(context: Context) -> Action:
+    """Upgrades all servers to the same code with a later stamp."""
+    cluster = context.cluster
+    binary = Path(shutil.copy(cluster.lab.binary, cluster.lab.work / "later"))
+    context.cleanup.callback(binary.unlink)
+    shell(f"CORACLE_BUILD={LATER_BUILD} {STAMP} {binary}")
+
+    def action() -> str:
+        cluster.admin.run(f"{cluster.lab.binary} upgrade --cluster --binary {binary}", timeout=UPGRADE_SECONDS)
+        for server in cluster.servers:
+            require(LATER_BUILD in server.run(f"{server.binary} version --client"), f"{server.name} has the old binary")
+        return f"{len(cluster.servers)} servers upgraded"
+
+    return action
 
 
 def replace_process(context: Context, end: Callable[[], None]) -> Action:

@@ -32,6 +32,11 @@ class Board:
         self.log = lab.logs / f"{self.name}.log"
         self.card = Card(lab.work / f"card{number}", self.cgroup, cleanup)
         self.clock = Clock(lab.work / f"clock{number}")
+        # An upgrade replaces it.
+        self.binary = lab.work / f"bin{number}" / "coracle"
+        self.binary.parent.mkdir(exist_ok=True)
+        self.binary.unlink(missing_ok=True)
+        self.binary.hardlink_to(lab.binary)
         self.profile = "pi-4"
         self.options = ""
         self.wrapper = ""  # A program that runs the node, with its options.
@@ -67,8 +72,8 @@ class Board:
                     return int(pid)
         raise CheckError(f"the node of {self.name} does not run")
 
-    def run(self, command: str, *, check: bool = True) -> str:
-        return shell(f"nsenter --target {self._init_pid} --mount --net --pid {command}", check=check)
+    def run(self, command: str, *, check: bool = True, timeout: int = TIMEOUT_SECONDS) -> str:
+        return shell(f"nsenter --target {self._init_pid} --mount --net --pid {command}", check=check, timeout=timeout)
 
     def coracle(self, arguments: str, *, check: bool = True) -> str:
         return self.run(f"{self.lab.binary} {arguments}", check=check)
@@ -93,7 +98,7 @@ class Board:
         network.set_address(self.network_namespace, self.address)
 
     def node_command(self) -> str:
-        return f"""{self.lab.binary} up --node-name {self.name} --cgroup-root {self.cgroup} --profile {self.profile}
+        return f"""{self.binary} up --node-name {self.name} --cgroup-root {self.cgroup} --profile {self.profile}
             --image-dir {self.lab.work}/images --eviction-pressure-transition-period 10s {self.options}"""
 
     def switch_on(self, before_start: Callable[[], object] = lambda: None) -> None:

@@ -38,10 +38,10 @@ def eventually(attempt: Callable[[], T], seconds: float = TIMEOUT_SECONDS, pause
     return attempt()
 
 
-def shell(script: str, *, check: bool = True) -> str:
+def shell(script: str, *, check: bool = True, timeout: int = TIMEOUT_SECONDS) -> str:
     """Runs a script and returns its output."""
     done = subprocess.run(
-        ["timeout", "--signal=KILL", str(TIMEOUT_SECONDS), "sh", "-ec", script],
+        ["timeout", "--signal=KILL", str(timeout), "sh", "-ec", script],
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,

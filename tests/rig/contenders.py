@@ -55,7 +55,7 @@ class Coracle(Contender):
         self.programs = {"coracle": binary}
 
     def node_command(self) -> str:
-        return super().node_command().replace(str(self.lab.binary), "/var/lib/bin/coracle")
+        return super().node_command().replace(str(self.binary), "/var/lib/bin/coracle")
 
 
 class Upstream(Contender):
