@@ -22,7 +22,8 @@ q() {
 # other ARGUMENT…: `compose` for the second project, whose file is other/compose.yaml.
 other() { compose -p "${PWD##*/}-other" -f other/compose.yaml "$@"; }
 
-remove_project() { compose --profile '*' down --volumes --timeout 1 --remove-orphans >&2; }
+# The volumes go with the board's card.
+remove_project() { compose --profile '*' down --timeout 1 --remove-orphans >&2; }
 
 # lan COMMAND…: runs on the other machine.
 lan() { nsenter --net="$LAN" "$@"; }
