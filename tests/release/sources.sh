@@ -7,7 +7,7 @@ MANUAL=(docs 'src/*/README.md' ARCHITECTURE.md CONTRIBUTING.md README.md SECURIT
 # These count only for the steps that declare them, or whose code names them.
 SEPARATE_TESTS=(
   .ci .github benches fuzz cross/{board,system} tests/{lint,run}.sh tests/reference tests/release/{debian,packages.sh,test.sh}
-  tests/{api,applications,cluster,common,compatibility,containerd,costs,endurance,fleet,hil,image,install,layout}
+  tests/{api,applications,cluster,common,compatibility,compose,containerd,costs,endurance,fleet,hil,image,install,layout}
   tests/{links,network,node,rig,runtime,simulation,store}
 )
 NOT_BUILT=("${MANUAL[@]}" "${SEPARATE_TESTS[@]}" tests/release)

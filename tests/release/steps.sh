@@ -80,6 +80,12 @@ install_valgrind() {
   PATH=$valgrind/bin:$PATH
 }
 
+install_docker_compose() {
+  local compose=$TOOLS/docker-compose
+  [ -x "$compose/bin/docker-compose" ] || micromamba create --quiet --yes --prefix "$compose" --channel conda-forge docker-compose
+  PATH=$compose/bin:$PATH
+}
+
 # Only unpacked: the package would start a service, and conflicts with Docker's.
 unpack_containerd() {
   local containerd=$TOOLS/containerd
@@ -225,6 +231,22 @@ check_compose() {
   install_kubectl
   install_restic
   privileged tests/applications/compose.sh "$SHIPPED"
+}
+
+step docker-answers '' "a real Docker engine still gives the recorded answers to the Compose scenarios; needs micromamba"
+check_docker_answers() {
+  local engine
+  install_packages "${ENDURANCE_PACKAGES[@]}" "${COMPOSE_PACKAGES[@]}" mmdebstrap
+  install_docker_compose
+  engine=$(privileged "CORACLE_DEBIAN_ROOTS=${CORACLE_DEBIAN_ROOTS:-}" tests/compose/install_engine.sh)
+  privileged python3 -B tests/compose verify "$(command -v docker-compose)" --engine "$engine" \
+    --logs "$(mktemp -d "$STATE/compose-verify-XXX")"
+}
+
+step compose-scenarios "$HOST" "the Compose scenarios, compared with Docker's recorded answers"
+check_compose_scenarios() {
+  install_packages "${COMPOSE_PACKAGES[@]}"
+  in_lab tests/compose check
 }
 
 step releases "$HOST last-release" 'sites of this and the last release follow a channel; needs micromamba'
