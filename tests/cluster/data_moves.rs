@@ -175,6 +175,8 @@ fn claims_follow_a_copy_that_was_made_while_their_pods_ran() {
 
     // Only the service is stopped, and a link takes the directory's place.
     board.node().stop();
+    // Earlier releases have no such record.
+    coracle_host::mirror::remove(&card.join("location.json")).unwrap();
     copy(&card, &first);
     board.await_rows(&["local"]);
     std::fs::rename(&card, card.with_extension("old")).unwrap();

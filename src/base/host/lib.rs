@@ -23,6 +23,6 @@ pub use directory_watch::{DirectoryWatch, WatchState};
 pub use io_priority::UrgentIo;
 pub use memory::{memory_available, memory_limit};
 pub use page_cache::drop_cached_pages;
-pub use remove::{remove_dir_all, remove_if_present};
+pub use remove::{if_found, remove_dir_all, remove_if_present};
 pub use replace::{replace, replace_durably, replace_private};
 pub use rotating_file::RotatingFile;

@@ -10,6 +10,10 @@ pub const TABLE: &str = "/proc/self/mountinfo";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mount {
     pub id: u32,
+    /// As `MAJOR:MINOR`.
+    pub device: String,
+    /// The directory of the file system that shows at `point`.
+    pub root: PathBuf,
     pub point: PathBuf,
     /// The type of the file system, such as `tmpfs`.
     pub kind: String,
@@ -40,7 +44,8 @@ fn parse_line(line: &[u8]) -> Option<Mount> {
     let path = |field| PathBuf::from(OsString::from_vec(unescape(field)));
     let mut fields = line.split(|byte| *byte == b' ');
     let id = std::str::from_utf8(fields.next()?).ok()?.parse().ok()?;
-    let point = path(fields.nth(3)?);
+    let device = String::from_utf8_lossy(fields.nth(1)?).into_owned();
+    let (root, point) = (path(fields.next()?), path(fields.next()?));
     let (mut is_shared, mut is_slave) = (false, false);
     for optional in fields.by_ref().take_while(|field| *field != b"-") {
         is_shared |= optional.starts_with(b"shared:");
@@ -53,6 +58,8 @@ fn parse_line(line: &[u8]) -> Option<Mount> {
         .map(path);
     Some(Mount {
         id,
+        device,
+        root,
         point,
         kind,
         is_shared,

@@ -150,7 +150,8 @@ fn open_files(process: i32) -> impl Iterator<Item = PathBuf> {
     descriptors(process).filter_map(|link| link.read_link().ok())
 }
 
-fn descriptors(process: i32) -> impl Iterator<Item = PathBuf> {
+/// The links of a process's open files.
+pub fn descriptors(process: i32) -> impl Iterator<Item = PathBuf> {
     std::fs::read_dir(format!("/proc/{process}/fd"))
         .into_iter()
         .flatten()

@@ -2,8 +2,10 @@
 
 use crate::tree::{self, Progress};
 use crate::{at, exchange, if_found, location, notes};
+use coracle_host::mounts::{self, Mount};
 use coracle_host::processes::is_same_file;
 use serde::{Deserialize, Serialize};
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -31,16 +33,39 @@ pub fn list(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(claims)
 }
 
+/// The mounts of all processes that show a directory of one of these names, or a part of it. Each comes with its process's root.
+fn mounts_of(names: &[&OsStr]) -> io::Result<Vec<(PathBuf, Mount)>> {
+    let mut found = Vec::new();
+    for process in fs::read_dir("/proc")?.flatten() {
+        let table = fs::read(process.path().join("mountinfo")).unwrap_or_default();
+        for mount in mounts::parse(&table) {
+            if mount.root.iter().any(|part| names.contains(&part)) {
+                found.push((process.path().join("root"), mount));
+            }
+        }
+    }
+    Ok(found)
+}
+
 /// Whether any container of this host has mounted a directory of this name, or a part of it.
 pub fn is_mounted(directory: &Path) -> io::Result<bool> {
-    let name = directory.file_name().unwrap_or_default().to_string_lossy();
-    let has_it = |process: fs::DirEntry| {
-        let table = fs::read(process.path().join("mountinfo")).unwrap_or_default();
-        let table = String::from_utf8_lossy(&table);
-        let mut roots = table.lines().filter_map(|line| line.split(' ').nth(3));
-        roots.any(|root| root.split('/').any(|part| part == name))
+    Ok(!mounts_of(directory.file_name().as_slice())?.is_empty())
+}
+
+/// For each mount of a claim that `data_dir` has: the present path of its source, and a path that surely leads to that source.
+pub(crate) fn mounted_sources(data_dir: &Path) -> io::Result<Vec<(PathBuf, PathBuf)>> {
+    let (claims, ours) = (list(data_dir)?, mounts::read()?);
+    let names: Vec<&OsStr> = claims
+        .iter()
+        .filter_map(|claim| claim.file_name())
+        .collect();
+    let source = |(root, mount): (PathBuf, Mount)| {
+        let mut disks = ours.iter().filter(|disk| disk.device == mount.device);
+        let path = disks
+            .find_map(|disk| Some(disk.point.join(mount.root.strip_prefix(&disk.root).ok()?)))?;
+        Some((path, root.join(mount.point.strip_prefix("/").ok()?)))
     };
-    Ok(fs::read_dir("/proc")?.flatten().any(has_it))
+    Ok(mounts_of(&names)?.into_iter().filter_map(source).collect())
 }
 
 /// Replaces `new` by a copy of `old`, and keeps what it has replaced. Nothing may use either.
@@ -184,7 +209,7 @@ impl Places<'_> {
         let old_written = tree::last_write(old)?;
         let old_data_dir = old.ancestors().nth(2).unwrap_or(old);
         let is_outdated = location::has_left_for_elsewhere(old_data_dir, self.data_dir)?;
-        if !new.try_exists()? || !is_outdated && tree::is_ahead(old, new)? {
+        if !new.try_exists()? || !is_outdated && tree::is_ahead(old, new, &mut |_| {})? {
             let new_written = tree::last_write(new)?;
             if is_old_recreated && new_written.is_some() {
                 self.note_conflict(old)?;

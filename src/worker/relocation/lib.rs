@@ -13,6 +13,7 @@ pub mod notes;
 mod tests;
 pub mod tree;
 
+use coracle_host::if_found;
 use std::io;
 use std::path::Path;
 
@@ -21,14 +22,6 @@ fn at<E: Into<io::Error>>(path: &Path) -> impl Fn(E) -> io::Error {
     move |error| {
         let error: io::Error = error.into();
         io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-    }
-}
-
-/// `None` if the file does not exist. Other errors say nothing about that.
-fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
     }
 }
 

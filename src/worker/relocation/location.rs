@@ -1,6 +1,7 @@
 //! Records where a data directory is, so that a copy of it knows that it is one, and what it was copied from.
 
-use crate::{at, if_found, notes};
+use crate::{at, claims, if_found, notes};
+use coracle_host::{mirror, processes};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -20,6 +21,9 @@ pub struct Location {
     pub path: PathBuf,
     device: u64,
     inode: u64,
+    /// `device` and `inode` are those of this file in the directory.
+    #[serde(skip)]
+    file: Option<PathBuf>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -30,18 +34,14 @@ struct Moved {
     is_hidden: bool,
 }
 
-/// A damaged file counts as absent, because the node must start.
+/// If both copies are damaged, the file counts as absent, because the node must start.
 fn read<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
-    let text = if_found(fs::read(file)).map_err(at(file))?;
+    let text = if_found(mirror::read(file)).map_err(at(file))?;
     let parsed = text.map(|text| serde_json::from_slice(&text)).transpose();
     Ok(parsed.unwrap_or_else(|error| {
         tracing::warn!("{} is damaged: {error}", file.display());
         None
     }))
-}
-
-fn write(file: &Path, value: &impl Serialize) -> io::Result<()> {
-    coracle_host::replace_durably(file, &serde_json::to_vec_pretty(value)?).map_err(at(file))
 }
 
 impl Location {
@@ -51,7 +51,36 @@ impl Location {
             path: directory.canonicalize()?,
             device: metadata.dev(),
             inode: metadata.ino(),
+            file: None,
         })
+    }
+
+    /// The directory in which running pods have their claims, if it is not `data_dir`. Releases before 0.4.0 leave no other record.
+    /// `processes` are those of replicated volumes.
+    pub fn of_running_pods(data_dir: &Path, processes: &[i32]) -> io::Result<Option<Location>> {
+        let locate = |(file, handle): (PathBuf, PathBuf)| {
+            let path = file
+                .ancestors()
+                .find(|above| above.join("host.json").exists())?;
+            let metadata = handle.metadata().ok().filter(|found| found.nlink() > 0)?;
+            Some(Location {
+                path: path.to_owned(),
+                device: metadata.dev(),
+                inode: metadata.ino(),
+                file: Some(file.strip_prefix(path).ok()?.to_owned()),
+            })
+        };
+
+        let descriptors = processes.iter().copied().flat_map(processes::descriptors);
+        let open = descriptors.filter_map(|link| Some((link.read_link().ok()?, link)));
+        let in_use = open.chain(claims::mounted_sources(data_dir)?);
+        Ok(in_use
+            .filter_map(locate)
+            .find(|location| !location.is_at(data_dir)))
+    }
+
+    pub fn is_recorded(data_dir: &Path) -> io::Result<bool> {
+        Ok(read::<Location>(&data_dir.join(FILE))?.is_some())
     }
 
     /// Where the directory was when a node last used it, if that was another place.
@@ -62,12 +91,17 @@ impl Location {
 
     /// Whether that directory is this one, under any name.
     pub fn is_at(&self, directory: &Path) -> bool {
-        let found = directory.metadata();
+        let found = directory
+            .join(self.file.clone().unwrap_or_default())
+            .metadata();
         found.is_ok_and(|found| (found.dev(), found.ino()) == (self.device, self.inode))
     }
 
     /// Whether that directory has this record. Unlike [`Location::is_at`] it holds after a reboot that renumbers the disks.
     pub fn is_recorded_in(&self, directory: &Path) -> bool {
+        if self.file.is_some() {
+            return self.is_at(directory);
+        }
         let has_inode = directory
             .metadata()
             .is_ok_and(|found| found.ino() == self.inode);
@@ -84,13 +118,18 @@ pub fn record(data_dir: &Path) -> io::Result<()> {
         return Ok(());
     }
     coracle_host::remove_if_present(data_dir.join(MOVED_FILE))?;
-    write(&file, &here)
+    mirror::write(&file, &serde_json::to_vec_pretty(&here)?).map_err(at(&file))
 }
 
 /// Tells the old directory where the node has gone.
 pub fn retire(old: &Path, new: &Path, is_hidden: bool) -> io::Result<()> {
     let path = new.canonicalize()?;
-    write(&old.join(MOVED_FILE), &Moved { path, is_hidden })
+    // It has no second copy, because a person may delete it.
+    let (file, text) = (
+        old.join(MOVED_FILE),
+        serde_json::to_vec_pretty(&Moved { path, is_hidden })?,
+    );
+    coracle_host::replace_durably(&file, &text).map_err(at(&file))
 }
 
 /// Whether the node has left the `old` data directory for another place than `new`, and so has newer data from there.
@@ -103,7 +142,7 @@ pub(crate) fn has_left_for_elsewhere(old: &Path, new: &Path) -> io::Result<bool>
 pub fn check_usable(data_dir: &Path) -> io::Result<()> {
     let marker = data_dir.join(UNFINISHED_FILE);
     if let Some(source) = if_found(fs::read_to_string(&marker))? {
-        if !coracle_host::processes::is_same_file(Path::new(&source), data_dir) {
+        if !processes::is_same_file(Path::new(&source), data_dir) {
             return Err(io::Error::other(format!(
                 "{} is an unfinished copy of {source}; start the node there, and repeat `coracle move-data`",
                 data_dir.display()

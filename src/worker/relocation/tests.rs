@@ -36,7 +36,7 @@ fn a_copy_has_every_kind_of_file_and_any_difference_is_found() {
 
     tree::copy(&from, &to, &mut |_| {}).unwrap();
     tree::verify(&from, &to, &mut |_| {}).unwrap();
-    assert!(!tree::is_ahead(&from, &to).unwrap());
+    assert!(!tree::is_ahead(&from, &to, &mut |_| {}).unwrap());
     let stat = |name: &str| to.join(name).symlink_metadata().unwrap();
     assert_eq!(
         (
@@ -113,6 +113,8 @@ fn a_claim_has_its_newest_data_after_a_move() {
         // A copy without times, and one that was cut off.
         (Some(("same", 1)), Some(("same", 2)), false, ("same", false, false)),
         (Some(("whole", 1)), Some(("wh", 2)), false, ("whole", true, true)),
+        // The clock went back at a reboot.
+        (Some(("late", 1)), Some(("copy", 2)), false, ("late", true, true)),
         (Some(("fresh", 2)), Some(("real", 1)), true, ("real", true, false)),
     ];
     for (old, new, is_recreated, (text, has_conflict, has_outdated)) in table {
@@ -159,6 +161,7 @@ fn a_node_starts_in_no_unfinished_copy_and_below_no_missing_disk() {
     fs::create_dir(&card).unwrap();
     location::record(&card).unwrap();
     tree::copy(&card, &ssd, &mut |_| {}).unwrap();
+    fs::write(ssd.join("location.json"), "damaged").unwrap();
     assert_eq!(Location::before_move(&card).unwrap(), None);
     assert!(
         Location::before_move(&ssd)

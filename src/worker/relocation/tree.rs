@@ -238,7 +238,7 @@ pub fn verify(original: &Path, copy: &Path, progress: Progress<'_>) -> io::Resul
 
 fn verify_entry(
     entry: &Entry,
-    [ours, theirs]: &mut [Vec<u8>; 2],
+    buffers: &mut [Vec<u8>; 2],
     progress: Progress<'_>,
 ) -> io::Result<()> {
     let ensure = |is_same: bool| {
@@ -257,44 +257,60 @@ fn verify_entry(
         return Ok(());
     }
 
+    ensure(has_same_contents(entry, buffers, progress)?)
+}
+
+/// The files must have one length.
+fn has_same_contents(
+    entry: &Entry,
+    [ours, theirs]: &mut [Vec<u8>; 2],
+    progress: Progress<'_>,
+) -> io::Result<bool> {
     let (original, copy) = (File::open(&entry.path)?, File::open(&entry.twin)?);
     coracle_host::drop_cached_pages(&original);
     coracle_host::drop_cached_pages(&copy);
+
+    let mut is_same = true;
     for_each_chunk(&original, entry.metadata.len(), ours, |chunk, offset| {
         let (stored, _) = theirs.split_at_mut(chunk.len());
         copy.read_exact_at(stored, offset)?;
         progress(chunk.len() as u64);
-        ensure(stored == chunk)
-    })
+        is_same &= stored == chunk;
+        Ok(())
+    })?;
+    Ok(is_same)
 }
 
-/// Whether `one` has a file that `other` lacks, or has in an older state.
-pub fn is_ahead(one: &Path, other: &Path) -> io::Result<bool> {
+/// Whether `one` has a file that its copy `other` lacks, or has with another content.
+pub fn is_ahead(one: &Path, other: &Path, progress: Progress<'_>) -> io::Result<bool> {
     if !one.try_exists()? {
         return Ok(false);
     }
+    let mut buffers = [vec![0; CHUNK_BYTES], vec![0; CHUNK_BYTES]];
     for entry in entries(one, other) {
         let entry = entry?;
-        if entry.metadata.is_file() {
-            let twin = entry.twin.symlink_metadata().ok();
-            if twin.is_none_or(|twin| is_newer(&entry.metadata, &twin)) {
-                return Ok(true);
-            }
+        if entry.metadata.is_file() && has_changed(&entry, &mut buffers, progress)? {
+            return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Some programs copy only the seconds of a time. A copy that was cut off is shorter, and has the time of its making.
-fn is_newer(one: &Metadata, other: &Metadata) -> bool {
-    let fraction = |file: &Metadata| {
-        if other.mtime_nsec() == 0 {
-            0
-        } else {
-            file.mtime_nsec()
-        }
+/// Times do not say which file is newer: a board has no clock chip, and a copy may have the time of its making.
+fn has_changed(
+    entry: &Entry,
+    buffers: &mut [Vec<u8>; 2],
+    progress: Progress<'_>,
+) -> io::Result<bool> {
+    let twin = entry.twin.symlink_metadata().ok();
+    let Some(twin) = twin.filter(|twin| twin.is_file() && twin.len() == entry.metadata.len())
+    else {
+        return Ok(true);
     };
-    one.len() != other.len() || (one.mtime(), fraction(one)) > (other.mtime(), fraction(other))
+    if twin.modified()? == entry.metadata.modified()? {
+        return Ok(false);
+    }
+    Ok(!has_same_contents(entry, buffers, progress)?)
 }
 
 /// When its newest file was written, in seconds. `None`: it has no files.

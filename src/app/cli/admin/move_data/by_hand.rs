@@ -23,11 +23,19 @@ pub fn complete(data_dir: &Path, run_dir: Option<&Path>) -> Result<(), anyhow::E
         return Ok(());
     }
     let _lock = lock_directory(data_dir)?;
-    let Some(before) = Location::before_move(data_dir)? else {
+    let record = HostRecord::read(data_dir).unwrap_or_default();
+    let before = match &record {
+        Some(record) if !Location::is_recorded(data_dir)? => {
+            let volumes =
+                coracle_host::processes::children(coracle_volumes::PROCESS_VERB, &record.run_dir);
+            Location::of_running_pods(data_dir, &volumes.collect::<Vec<_>>())?
+        }
+        _ => Location::before_move(data_dir)?,
+    };
+    let Some(before) = before else {
         return Ok(location::note_return(data_dir)?);
     };
     // With another run directory, or beside a node that runs, this is a second node from a cloned disk.
-    let record = HostRecord::read(data_dir).unwrap_or_default();
     let Some(record) = record.filter(|record| run_dir.is_none_or(|given| given == record.run_dir))
     else {
         return Ok(());
@@ -134,13 +142,6 @@ impl OldDirectory {
 
     /// Returns `false` and changes nothing if the node itself has run here since the copy: its owner may want to go back.
     fn bring_claims(&self, data_dir: &Path, in_use: &[PathBuf]) -> io::Result<bool> {
-        let is_ahead = |part: &Path| tree::is_ahead(&self.path.join(part), &data_dir.join(part));
-        for part in NODE_STATE {
-            if is_ahead(Path::new(part))? {
-                return Ok(false);
-            }
-        }
-
         let mut fed = Instant::now();
         let mut feed_watchdog = |_| {
             if fed.elapsed() > WATCHDOG_INTERVAL {
@@ -148,12 +149,25 @@ impl OldDirectory {
                 let _ = notify::notify("WATCHDOG=1");
             }
         };
+        for part in NODE_STATE {
+            if tree::is_ahead(
+                &self.path.join(part),
+                &data_dir.join(part),
+                &mut feed_watchdog,
+            )? {
+                return Ok(false);
+            }
+        }
+
         // One claim that does not fit must not leave the others behind.
         let mut result = Ok(true);
         for claim in claims::list(&self.path)? {
             let (old, new) = (self.path.join(&claim), data_dir.join(&claim));
             let is_shared = coracle_host::processes::is_same_file(&old, &new);
-            if !is_shared && (in_use.contains(&claim) || is_ahead(&claim).unwrap_or(true)) {
+            if !is_shared
+                && (in_use.contains(&claim)
+                    || tree::is_ahead(&old, &new, &mut feed_watchdog).unwrap_or(true))
+            {
                 let copied = claims::catch_up(&old, &new, data_dir, &mut feed_watchdog);
                 result = result.and(copied.map(|()| true));
             }
