@@ -30,12 +30,15 @@ pub struct RemoveArgs {
 pub async fn run(args: RemoveArgs, session: &Session) -> Outcome {
     let (client, typed) = (&session.client, args.node.as_str());
     let member = find(session, typed).await;
+    // `coracle reset` on that node trusts a complete check, or the decision to do without it.
+    let mut is_released = args.destroy_volumes;
     // A stolen board must lose its access at once.
     if !args.destroy_volumes && !args.stolen {
         let name = member
             .as_ref()
             .map_or_else(|_| typed.to_owned(), |member| text(member, "name"));
-        crate::admin::volume::check_removal(&client.clone().with_cached_reads(), &name).await?;
+        let client = client.clone().with_cached_reads();
+        is_released = crate::admin::volume::check_removal(&client, &name).await?;
     }
     let key = match member {
         Ok(member) => Some(text(&member, "key")),
@@ -51,8 +54,6 @@ pub async fn run(args: RemoveArgs, session: &Session) -> Outcome {
         },
     };
     let removed = if let Some(key) = key {
-        // `coracle reset` on that node trusts the check above, or the decision to do without it.
-        let is_released = args.destroy_volumes || !args.stolen;
         let path = format!("{MEMBERS_PATH}/{key}?released={is_released}");
         client.send_value(Method::DELETE, &path, None).await?
     } else {
