@@ -1,6 +1,7 @@
 //! The targets by name.
 
 mod apply;
+mod backup_list;
 mod bodies;
 mod cel;
 mod channel;
@@ -52,6 +53,7 @@ pub const TARGETS: &[(&str, Prepare)] = &[
     ("pods", objects::pods),
     ("workloads", objects::workloads),
     ("custom_objects", custom_objects::prepare),
+    ("backup_list", || Box::new(backup_list::run)),
     ("bodies", bodies::prepare),
     ("apply", || Box::new(apply::run)),
     ("cel", || Box::new(cel::run)),
