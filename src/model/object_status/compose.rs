@@ -4,6 +4,7 @@ use crate::ages::age;
 use crate::{Assessment, STEP_SECONDS};
 use coracle_object::json_fields::{Fields, integer, list, present, text};
 use coracle_records::compose::{POD_OPTIONS, PodOptions, Restart};
+use coracle_records::compose_control::{ONE_OFF, STOP};
 use coracle_records::compose_state::Wait;
 use serde_json::Value;
 
@@ -43,6 +44,12 @@ fn statuses(pod: &Value) -> impl Iterator<Item = &Value> {
 
 fn exit_code(status: &Value) -> i64 {
     integer(status, "/state/terminated/exitCode")
+}
+
+/// Whether a person has stopped the pod, or has run it as a command whose result that person sees.
+pub fn ends_on_request(pod: &Value) -> bool {
+    pod.field(["metadata", "annotations", STOP]).is_string()
+        || pod.field(["metadata", "labels", ONE_OFF]).is_string()
 }
 
 /// `None` if the general rule decides.

@@ -74,6 +74,7 @@ pub fn assess(pod: &Value, _: &Context<'_>, now: i64) -> Assessment {
 
     match text(pod, "/status/phase") {
         "Succeeded" => return Assessment::current(),
+        "Failed" if crate::compose::ends_on_request(pod) => return Assessment::current(),
         "Failed" => return Assessment::failed_for_good("it has failed"),
         _ => {}
     }

@@ -123,7 +123,7 @@ pub struct ContainerOptions {
     /// Without a readiness probe, the image's `HEALTHCHECK` is one, with these changes.
     #[serde(skip_serializing_if = "is_default")]
     pub image_health_check: Option<HealthCheckTiming>,
-    /// For this long after the start, `coracle compose` does not count failed health checks.
+    /// For this long after the start, health checks are more frequent, and their failures do not count.
     #[serde(skip_serializing_if = "is_default")]
     pub start_period_seconds: u32,
     /// By Docker's name, such as `nofile`.
@@ -232,6 +232,12 @@ pub enum Condition {
     Healthy,
     /// With exit code 0.
     Completed,
+}
+
+/// Any name in `USER[:GROUP]` may mean root in the image.
+pub fn may_be_root(user: &str) -> bool {
+    let (name, _) = user.split_once(':').unwrap_or((user, ""));
+    !matches!(name.parse::<i32>(), Ok(1..))
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

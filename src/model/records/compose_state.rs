@@ -15,6 +15,9 @@ pub const RECORD: &str = "coracle.dev/compose-record";
 /// - Set by: The leader; editor
 /// - Section: Names that Coracle sets
 pub const WAIT: &str = "coracle.dev/compose-wait";
+/// The type of a pod's condition, which is false while a Compose service is unhealthy. Its message has `CONTAINER=HEALTH` for each
+/// one whose check runs, with Docker's words.
+pub const HEALTH_CONDITION: &str = "ComposeServicesHealthy";
 
 /// Half of what an object's annotations may hold: about 600 images.
 const RECORD_BYTES_MAX: usize = 128 << 10;

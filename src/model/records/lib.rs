@@ -3,6 +3,9 @@
 pub mod annotations;
 pub mod claim_backup;
 pub mod compose;
+pub mod compose_binds;
+pub mod compose_control;
+pub mod compose_network;
 pub mod compose_state;
 pub mod contention;
 pub mod generation;

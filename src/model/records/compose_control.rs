@@ -1,0 +1,58 @@
+//! How `coracle compose` stops, restarts and enters containers, and runs commands once.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::{Deserialize, Serialize};
+
+/// A person has stopped the pod, as JSON. It stays as a finished pod, with its log and its files.
+/// - On: Pod
+/// - Set by: `coracle compose`; editor
+/// - Section: Names that Coracle sets
+pub const STOP: &str = "coracle.dev/compose-stop";
+/// The service whose settings the command of `coracle compose run` has.
+/// - On: Any object (label)
+/// - Set by: `coracle compose`; anybody who may change the object
+/// - Section: Names that Coracle sets
+pub const ONE_OFF: &str = "coracle.dev/compose-one-off";
+/// The command of `coracle compose run` starts only when a client has attached, so that no output is lost.
+/// - On: Pod
+/// - Set by: `coracle compose`; editor
+/// - Section: Names that Coracle sets
+pub const AWAITS_ATTACH: &str = "coracle.dev/compose-awaits-attach";
+/// The `start_interval` of each container in seconds, as JSON. New pods get it from their Deployment.
+/// - On: Deployment, Pod
+/// - Set by: `coracle compose`, the leader; editor
+/// - Section: Names that Coracle sets
+pub const START_INTERVALS: &str = "coracle.dev/compose-start-intervals";
+
+/// Parameters of `pods/exec` for Compose services. With the first two it runs no command, so older nodes refuse them.
+pub mod exec {
+    /// Restarts the container. The value is its grace period in seconds.
+    pub const RESTART: &str = "coracleRestart";
+    /// Sends the signal with this number. 0 only checks that the node knows these parameters.
+    pub const SIGNAL: &str = "coracleSignal";
+    /// Runs the command as `USER[:GROUP]`.
+    pub const USER: &str = "coracleUser";
+}
+
+/// With this parameter, `pods/log` begins with the earlier runs of a Compose service.
+pub const ALL_RUNS: &str = "coracleAllRuns";
+
+/// The value of [`STOP`]. The pod's `activeDeadlineSeconds` ends it, which older nodes know too.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Stop {
+    /// Counts the stops of the service.
+    pub number: i64,
+    /// While the Deployment has this generation, it gets no new pod. `None`: a new pod follows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generation: Option<i64>,
+    /// With 0, the containers get SIGKILL and nothing else.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grace_seconds: Option<u32>,
+}
+
+impl Stop {
+    pub fn of(pod: &ObjectMeta) -> Option<Stop> {
+        serde_json::from_str(pod.annotations.as_ref()?.get(STOP)?).ok()
+    }
+}
