@@ -13,6 +13,8 @@ pub struct HealthCheck {
     pub interval: Option<Duration>,
     pub timeout: Option<Duration>,
     pub retries: Option<u64>,
+    pub start_period: Option<Duration>,
+    pub start_interval: Option<Duration>,
 }
 
 #[derive(Deserialize)]
@@ -35,6 +37,8 @@ struct HealthConfig {
     interval: Option<u64>,
     timeout: Option<u64>,
     retries: Option<u64>,
+    start_period: Option<u64>,
+    start_interval: Option<u64>,
 }
 
 impl Images {
@@ -80,6 +84,8 @@ fn parse(text: &str, what: &str) -> Result<Option<HealthCheck>, ImageError> {
         interval: stated(check.interval).map(Duration::from_nanos),
         timeout: stated(check.timeout).map(Duration::from_nanos),
         retries: stated(check.retries),
+        start_period: stated(check.start_period).map(Duration::from_nanos),
+        start_interval: stated(check.start_interval).map(Duration::from_nanos),
     }))
 }
 

@@ -69,6 +69,7 @@ pub use hello::built_in_image_id;
 pub use inventory::ImageUsage;
 pub use pull::{PullOrigin, PulledImage, WithoutRegistry};
 pub use reference::Reference;
+pub use rootfs::upper_directory;
 pub use sources::{ConfigFiles, Credentials, Keyring};
 pub use types::{Image, ImageConfig, Progress, RootFs};
 pub use verify::LayerScrub;

@@ -12,6 +12,11 @@ use std::path::Path;
 const OPTION_BYTES_MAX: usize = 4096;
 const OTHER_OPTION_BYTES: usize = 64;
 
+/// The writable layer of the root file system in `dir`.
+pub fn upper_directory(dir: &Path) -> std::path::PathBuf {
+    dir.join("upper")
+}
+
 /// Creates `upper`, `work` and `merged` in `dir` and stacks the image's layers.
 pub(super) fn prepare(layers: &Layers, image: &Image, dir: &Path) -> Result<RootFs, ImageError> {
     let diff_ids: Vec<Digest> = image
@@ -48,7 +53,7 @@ pub(super) fn prepare(layers: &Layers, image: &Image, dir: &Path) -> Result<Root
     }
     let rootfs = RootFs {
         lower,
-        upper: dir.join("upper"),
+        upper: upper_directory(dir),
         work: dir.join("work"),
         merged: dir.join("merged"),
     };

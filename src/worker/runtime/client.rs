@@ -347,14 +347,31 @@ impl Runtime {
         container: &str,
         spec: &ExecSpec,
     ) -> Result<ExecSession, RuntimeError> {
-        self.start_exec(pod_uid, container, spec, false).await
+        self.exec_as(pod_uid, container, spec, None).await
+    }
+
+    /// `user` is `USER[:GROUP]`, or else the container's own.
+    pub async fn exec_as(
+        &self,
+        pod_uid: &str,
+        container: &str,
+        spec: &ExecSpec,
+        user: Option<String>,
+    ) -> Result<ExecSession, RuntimeError> {
+        let has_user = user.is_some();
+        match self.start_exec(pod_uid, container, (spec, user), false).await {
+            Err(RuntimeError::HungUp) if has_user => Err(RuntimeError::Other(
+                "a pod that was started before Coracle 0.4.0 knows no other user; replace it with `coracle compose up -d --force-recreate`".to_owned(),
+            )),
+            started => started,
+        }
     }
 
     async fn start_exec(
         &self,
         pod_uid: &str,
         container: &str,
-        spec: &ExecSpec,
+        (spec, user): (&ExecSpec, Option<String>),
         tethered: bool,
     ) -> Result<ExecSession, RuntimeError> {
         let socket = self.socket_path(pod_uid)?;
@@ -363,7 +380,8 @@ impl Runtime {
         // Before the start, because a timeout may cancel it; and afterwards, because it may outlast the first sweep.
         let directory = self.config.run_dir.join(pod_uid);
         self.sweeper.schedule(&directory);
-        let session = ExecSession::start(&socket, pod_uid, container, spec, (pid, tethered)).await;
+        let session =
+            ExecSession::start(&socket, pod_uid, container, (spec, user), (pid, tethered)).await;
         self.sweeper.schedule(&directory);
         session
     }
@@ -398,7 +416,8 @@ impl Runtime {
         container: &str,
         spec: &ExecSpec,
     ) -> Result<ExecSession, RuntimeError> {
-        self.start_exec(pod_uid, container, spec, true).await
+        self.start_exec(pod_uid, container, (spec, None), true)
+            .await
     }
 
     /// Attaches to the running container's latest run.

@@ -46,14 +46,22 @@ impl ExecSession {
         socket: &Path,
         pod_uid: &str,
         container: &str,
-        spec: &ExecSpec,
+        (spec, user): (&ExecSpec, Option<String>),
         (pid, tethered): (Option<i32>, bool),
     ) -> Result<ExecSession, RuntimeError> {
         let (ours, theirs) = create_streams(spec, pid)
             .map_err(|e| RuntimeError::Other(format!("exec: creating streams: {e}")))?;
-        let request = Request::Exec {
-            container: container.to_owned(),
-            spec: spec.clone(),
+        let (name, spec) = (container.to_owned(), spec.clone());
+        let request = match user {
+            Some(user) => Request::ExecAs {
+                container: name,
+                spec,
+                user,
+            },
+            None => Request::Exec {
+                container: name,
+                spec,
+            },
         };
         let before = tethered.then_some(Request::Tether);
         let requests = before.into_iter().chain([request]);

@@ -61,6 +61,12 @@ pub enum Request {
         columns: u16,
         rows: u16,
     },
+    /// `Exec` as `USER[:GROUP]`. Shims before 0.4.0 hang up.
+    ExecAs {
+        container: String,
+        spec: ExecSpec,
+        user: String,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]

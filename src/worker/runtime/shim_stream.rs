@@ -108,9 +108,7 @@ impl ShimSession {
                 return Ok(message);
             }
             if !matches!(self.socket.read_buf(&mut self.buffer).await, Ok(1..)) {
-                return Err(RuntimeError::Other(
-                    "the pod was stopped during this session".to_owned(),
-                ));
+                return Err(RuntimeError::HungUp);
             }
         }
     }

@@ -285,6 +285,9 @@ pub enum RuntimeError {
     /// The container could not be started; the message has the failed step and the cause.
     #[error("{0}")]
     Start(String),
+    /// The shim has closed a session's connection.
+    #[error("the pod was stopped during this session")]
+    HungUp,
     #[error("{0}")]
     Other(String),
 }

@@ -2,8 +2,10 @@
 
 use super::types::Security;
 use nix::errno::Errno;
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use std::fs;
 use std::io::Read;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 
 /// Maximum bytes read from `/etc/passwd` or `/etc/group`.
@@ -20,18 +22,37 @@ pub struct User {
 /// Reads the file at `path` in a container with the root file system `root`, with links resolved inside it. Empty if
 /// missing.
 pub fn read_in_container(root: &Path, path: &str) -> Result<String, String> {
+    let text = safe_path::scoped_join(root, path).and_then(|path| read_regular_file(&path));
+    unless_absent(text, path)
+}
+
+/// Like [`read_in_container`], for the files that process `pid` sees. It may change them meanwhile, so the kernel resolves the path.
+pub(crate) fn read_in_running_container(pid: i32, path: &str) -> Result<String, String> {
     let read = || -> std::io::Result<String> {
-        let path = safe_path::scoped_join(root, path)?;
-        if !fs::metadata(&path)?.is_file() {
-            return Ok(String::new());
-        }
-        let mut bytes = Vec::new();
-        fs::File::open(path)?
-            .take(FILE_BYTES_MAX)
-            .read_to_end(&mut bytes)?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        let root = fs::File::open(format!("/proc/{pid}/root"))?;
+        let how = OpenHow::new()
+            .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
+            .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
+        // The launching process ends soon, and closes it.
+        let found = format!("/proc/self/fd/{}", openat2(root.as_raw_fd(), path, how)?);
+        read_regular_file(Path::new(&found))
     };
-    match read() {
+    unless_absent(read(), path)
+}
+
+fn read_regular_file(path: &Path) -> std::io::Result<String> {
+    if !fs::metadata(path)?.is_file() {
+        return Ok(String::new());
+    }
+    let mut bytes = Vec::new();
+    fs::File::open(path)?
+        .take(FILE_BYTES_MAX)
+        .read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn unless_absent(text: std::io::Result<String>, path: &str) -> Result<String, String> {
+    match text {
         Err(error) if is_absent(&error) => Ok(String::new()),
         text => text.map_err(|error| format!("cannot read {path} of the image: {error}")),
     }

@@ -29,6 +29,8 @@ pub struct LogOptions {
     pub timestamps: bool,
     /// Only `stdout` or `stderr`.
     pub stream: Option<String>,
+    /// The logs of earlier runs, oldest first. They come before the log itself, if they exist.
+    pub earlier: Vec<PathBuf>,
 }
 
 /// Whether the log at `path` or one of its rotated files exists.
@@ -155,7 +157,13 @@ impl Reader {
         };
         let newest = current.as_ref().map(File::metadata).transpose()?;
         let mut files = Vec::new();
-        for file in open_existing(rotated_files(&self.path)?) {
+        let mut older = Vec::new();
+        for log in &self.options.earlier {
+            older.extend(rotated_files(log)?);
+            older.push(log.clone());
+        }
+        older.extend(rotated_files(&self.path)?);
+        for file in open_existing(older) {
             let file = file?;
             let data = file.metadata()?;
             let is_newest = newest

@@ -299,12 +299,23 @@ pub fn start_container(
     })
 }
 
+/// Looks `USER[:GROUP]` up in the files that the container of process `pid` has now.
+pub fn find_user(user: &str, pid: Option<i32>) -> Result<users::User, String> {
+    let pid = pid.ok_or("the container has not started yet")?;
+    let security = crate::Security {
+        user: user.to_owned(),
+        ..crate::Security::default()
+    };
+    let read = |file| users::read_in_running_container(pid, file);
+    users::resolve(&security, &read("/etc/passwd")?, &read("/etc/group")?)
+}
+
 /// Runs one more process in a container; returns it. `program` is the host's OCI runtime, if one runs the container.
 pub fn start_exec(
     context: &LaunchContext<'_>,
     id: &str,
     program: Option<&Path>,
-    spec: &ExecSpec,
+    (spec, user): (&ExecSpec, Option<users::User>),
     streams: Streams,
 ) -> Result<StartedProcess, String> {
     let bundle = context.bundle(id);
@@ -327,6 +338,18 @@ pub fn start_exec(
             .any(|e| e.as_str().is_some_and(|e| e.starts_with("TERM=")))
     {
         env.push("TERM=xterm".into());
+    }
+    if let Some(user) = user {
+        let ids = serde_json::json!({"uid": user.uid, "gid": user.gid, "additionalGids": user.additional_gids});
+        process.set("user", ids);
+        if let Some(env) = process.field_mut("env").as_array_mut() {
+            env.retain(|entry| {
+                !entry
+                    .as_str()
+                    .is_some_and(|entry| entry.starts_with("HOME="))
+            });
+            env.push(format!("HOME={}", user.home).into());
+        }
     }
     let user = coracle_object::json_fields::integer(&process, "/user/uid");
     change_stream_owner(&streams, user as u32)?;

@@ -165,11 +165,18 @@ impl Server {
         .map_err(|e| format!("fork: {e}"))
     }
 
-    pub(super) fn exec(&mut self, client: u64, message: u64, name: &str, spec: &ExecSpec) {
+    pub(super) fn exec(
+        &mut self,
+        client: u64,
+        message: u64,
+        name: &str,
+        spec: &ExecSpec,
+        user: Option<&str>,
+    ) {
         let descriptors = self.take_descriptors(client);
         let running = self.running_container(name);
-        let running = running.map(|c| (c.status.id.clone(), c.oci_runtime.clone()));
-        let Some((id, oci_runtime)) = running else {
+        let running = running.map(|c| (c.status.id.clone(), c.oci_runtime.clone(), c.pid));
+        let Some((id, oci_runtime, pid)) = running else {
             return self.reply(client, message, Response::NotRunning);
         };
         let Ok(streams): Result<[OwnedFd; STREAMS], _> = descriptors.try_into() else {
@@ -178,7 +185,11 @@ impl Server {
         };
         let context = self.launch_context();
         let program = oci_runtime.as_deref();
-        match launch::fork_launch(|| launch::start_exec(&context, &id, program, spec, streams)) {
+        let launching = || {
+            let user = user.map(|user| launch::find_user(user, pid)).transpose()?;
+            launch::start_exec(&context, &id, program, (spec, user), streams)
+        };
+        match launch::fork_launch(launching) {
             Ok(child) => self.add_launch(child, client, Purpose::Exec { message }, now_ms()),
             Err(error) => self.reply(client, message, Response::Failed(format!("fork: {error}"))),
         }

@@ -215,7 +215,14 @@ impl Server {
                 }
                 Request::Start { id, spec } => self.start(number, message.id, id, *spec),
                 Request::Exec { container, spec } => {
-                    self.exec(number, message.id, &container, &spec);
+                    self.exec(number, message.id, &container, &spec, None);
+                }
+                Request::ExecAs {
+                    container,
+                    spec,
+                    user,
+                } => {
+                    self.exec(number, message.id, &container, &spec, Some(&user));
                 }
                 Request::Attach { container, streams } => {
                     self.attach(number, message.id, &container, streams);
