@@ -37,10 +37,10 @@ static SERVER: LazyLock<Server> = LazyLock::new(|| {
 });
 
 pub fn run(bytes: &[u8]) {
-    if let Step::Answer(answer) = SERVER.begin(bytes, Transport::Udp) {
+    if let Step::Answer(answer) = SERVER.begin(bytes, Transport::Udp, None) {
         assert!(answer.len() <= UDP_BYTES_MAX);
     }
-    let _ = SERVER.begin(bytes, Transport::Tcp);
+    let _ = SERVER.begin(bytes, Transport::Tcp, None);
     // Read the same bytes as an answer to the question in them.
     let mut question = bytes.to_vec();
     let Some([_, _, flags, _, _, _, record_counts @ ..]) = question.first_chunk_mut::<12>() else {

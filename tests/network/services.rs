@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 fn proxy_config() -> ProxyConfig {
     let range = |text: &str| text.parse().unwrap();
     ProxyConfig {
+        host_loopback_ports: std::collections::BTreeSet::new(),
         dns_address: [10, 43, 0, 10].into(),
         node: "here".to_owned(),
         zone: None,

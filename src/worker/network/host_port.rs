@@ -70,6 +70,8 @@ pub fn chains(config: &NetworkConfig) -> [Chain; 5] {
         "port-arriving",
         "type nat hook prerouting priority dstnat + 10",
     )
+    // A neighbour can send packets for a loopback address, whose ports are for the node alone.
+    .rule("ip daddr 127.0.0.0/8 return")
     .rule("fib daddr type local jump port-maps");
     let own = Chain::base("port-own", "type nat hook output priority -90")
         .rule("fib daddr type local jump port-maps");

@@ -2,6 +2,7 @@
 //!
 //! The files are on tmpfs, so they survive the node process and, like the links, disappear at a reboot.
 
+use super::dns::Asker;
 use super::host_port::HostPort;
 use super::{NetworkError, PodCidr};
 use std::collections::BTreeMap;
@@ -10,21 +11,31 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-/// Content of a lease file: the UID in the first line, one host port in each further line.
+/// Content of a lease file: the UID in the first line, one host port in each further line, and last a Compose service's
+/// name. Earlier releases skip that line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
     pub uid: String,
     pub ports: Vec<HostPort>,
+    pub asker: Option<Asker>,
 }
 
 impl Lease {
     fn read(text: &str) -> Option<Lease> {
         let (uid, ports) = text.split_once('\n').unwrap_or((text, ""));
+        let asker = ports
+            .lines()
+            .find_map(|line| line.strip_prefix("service ")?.split_once('/'));
+        let asker = asker.map(|(namespace, service)| Asker {
+            namespace: namespace.to_owned(),
+            service: service.to_owned(),
+        });
         // A damaged line closes its port until the pod is attached again.
         let ports = ports.lines().filter_map(|line| line.parse().ok());
         (!uid.is_empty()).then(|| Lease {
             uid: uid.to_owned(),
             ports: ports.collect(),
+            asker,
         })
     }
 
@@ -33,6 +44,9 @@ impl Lease {
         for port in &self.ports {
             // Writing to a string cannot fail.
             let _ = write!(text, "\n{port}");
+        }
+        if let Some(Asker { namespace, service }) = &self.asker {
+            let _ = write!(text, "\nservice {namespace}/{service}");
         }
         text
     }
@@ -127,7 +141,27 @@ impl Leases {
         let lease = Lease {
             uid: uid.to_owned(),
             ports: ports.to_owned(),
+            asker: None,
         };
+        self.write(address, lease)
+    }
+
+    pub fn set_asker(&mut self, uid: &str, asker: Asker) -> Result<(), NetworkError> {
+        let Some((address, lease)) = self.get(uid) else {
+            return Ok(());
+        };
+        let lease = Lease {
+            asker: Some(asker),
+            ..lease.clone()
+        };
+        self.write(address, lease)
+    }
+
+    pub fn asker(&self, address: Ipv4Addr) -> Option<Asker> {
+        self.held.get(&address)?.asker.clone()
+    }
+
+    fn write(&mut self, address: Ipv4Addr, lease: Lease) -> Result<(), NetworkError> {
         // A reader must never see a lease without a UID.
         let path = self.dir.join(address.to_string());
         coracle_host::replace(&path, lease.text().as_bytes())

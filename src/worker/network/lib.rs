@@ -20,6 +20,7 @@ mod cluster_cidr;
 mod conntrack;
 mod desired_state;
 pub mod dns;
+mod docker_resolver;
 mod duties;
 mod family;
 mod fields;
@@ -61,7 +62,7 @@ use netlink::Netlink;
 use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest, Sha256};
 use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -359,6 +360,29 @@ impl Network {
         self.asked().links.insert(pod_uid.to_owned(), link);
         self.update_host_ports(&changed).await?;
         Ok(address)
+    }
+
+    /// Makes an attached pod a Compose service: DNS answers it by its networks, and the node's loopback can reach its ports.
+    pub async fn attach_service(
+        &self,
+        pod_uid: &str,
+        asker: dns::Asker,
+        resolver: IpAddr,
+    ) -> Result<(), NetworkError> {
+        self.leases().set_asker(pod_uid, asker)?;
+        let link = self
+            .asked()
+            .links
+            .get_mut(pod_uid)
+            .map(|(veth, namespace)| {
+                veth.has_ports = true;
+                (veth.host_link.clone(), namespace.clone())
+            });
+        let (Some((host_link, namespace)), IpAddr::V4(resolver)) = (link, resolver) else {
+            return Ok(());
+        };
+        sysctl::allow_loopback_routing(&host_link)?;
+        docker_resolver::ensure(namespace, resolver).await
     }
 
     async fn connect(&self, veth: &Veth, namespace: Arc<File>) -> Result<(), NetworkError> {

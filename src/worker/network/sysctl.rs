@@ -82,6 +82,10 @@ pub fn allow_loopback_routing(link: &str) -> Result<(), NetworkError> {
     write(&path(&format!("net/ipv4/conf/{link}/route_localnet")), "1")
 }
 
+pub fn allows_loopback_routing(link: &str) -> Result<bool, NetworkError> {
+    Ok(read(&format!("net/ipv4/conf/{link}/route_localnet"))? == "1")
+}
+
 pub fn read(key: &str) -> Result<String, NetworkError> {
     read_file(&path(key))
 }

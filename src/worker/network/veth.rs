@@ -19,7 +19,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// Name of the pod's end.
-const POD_LINK: &str = "eth0";
+pub const POD_LINK: &str = "eth0";
 
 /// Desired state of one pod's link.
 #[derive(Debug, Clone)]
@@ -47,6 +47,31 @@ pub fn namespace_of(pid: i32) -> Result<Arc<File>, NetworkError> {
     File::open(&path)
         .map(Arc::new)
         .map_err(|cause| NetworkError::Namespace { path, cause })
+}
+
+/// Runs `work` in the network namespace behind `link`. It gets its own thread, because entering a namespace changes the
+/// calling thread for good, which must never be one of the runtime's.
+pub async fn in_namespace<T: Send + 'static>(
+    namespace: Arc<File>,
+    link: String,
+    work: impl FnOnce() -> Result<T, NetworkError> + Send + 'static,
+) -> Result<T, NetworkError> {
+    let (answer, result) = oneshot::channel();
+    std::thread::Builder::new()
+        .name("pod-network".to_owned())
+        .spawn(move || {
+            let entered = setns(&*namespace, CloneFlags::CLONE_NEWNET);
+            let entered = entered.map_err(|errno| NetworkError::Enter {
+                link,
+                cause: errno.into(),
+            });
+            // If the receiver is gone, the caller was cancelled.
+            drop(answer.send(entered.and_then(|()| work())));
+        })
+        .map_err(NetworkError::Thread)?;
+    result
+        .await
+        .map_err(|_| NetworkError::Thread(std::io::Error::other("it ended without a result")))?
 }
 
 impl Veth {
@@ -122,29 +147,15 @@ impl Veth {
     }
 
     /// Configures the pod's end; returns `false` if there is no `eth0` in that namespace.
-    ///
-    /// Uses its own thread, because entering a namespace changes the calling thread for good, which must never be one
-    /// of the runtime's.
     async fn configure_pod(&self, namespace: Arc<File>) -> Result<bool, NetworkError> {
-        let (answer, result) = oneshot::channel();
         let veth = self.clone();
-        std::thread::Builder::new()
-            .name("pod-network".to_owned())
-            .spawn(move || {
-                // If the receiver is gone, the caller was cancelled.
-                drop(answer.send(veth.configure_inside(&namespace)));
-            })
-            .map_err(NetworkError::Thread)?;
-        result
-            .await
-            .map_err(|_| NetworkError::Thread(std::io::Error::other("it ended without a result")))?
+        in_namespace(namespace, self.host_link.clone(), move || {
+            veth.configure_inside()
+        })
+        .await
     }
 
-    fn configure_inside(&self, namespace: &File) -> Result<bool, NetworkError> {
-        setns(namespace, CloneFlags::CLONE_NEWNET).map_err(|errno| NetworkError::Enter {
-            link: self.host_link.clone(),
-            cause: errno.into(),
-        })?;
+    fn configure_inside(&self) -> Result<bool, NetworkError> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()
             .build()

@@ -79,6 +79,7 @@ impl Node {
             pods.extend(cluster.to_string().parse::<IpNet>());
         }
         let proxy_config = ProxyConfig {
+            host_loopback_ports: std::collections::BTreeSet::new(),
             node: node.to_owned(),
             zone: None,
             table: node_network.table,

@@ -1,6 +1,7 @@
 //! The fields of a Service that a node uses.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/service-v1/>
 
+use coracle_records::compose_network::Memberships;
 use ipnet::IpNet;
 use serde::Deserialize;
 use std::net::IpAddr;
@@ -20,6 +21,12 @@ pub struct Service {
     pub name: Box<str>,
     /// Further DNS names in its namespace, in lower case.
     pub aliases: Box<[Box<str>]>,
+    /// Only for the headless Service of a Compose service.
+    pub memberships: Option<Box<Memberships>>,
+    /// It has the published ports of a Compose service.
+    pub is_published: bool,
+    /// Those also answer on `127.0.0.1`.
+    pub has_loopback: bool,
     pub kind: Kind,
     /// Empty for headless Services and `ExternalName`. The first is of the Service's primary family.
     pub cluster_ips: Box<[IpAddr]>,
@@ -127,6 +134,7 @@ mod raw {
     use super::{AFFINITY_DEFAULT_S, ALIASES_MAX, Kind, OTHER_PROXY, Port, Protocol};
     use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS, ingress};
     use coracle_records::compose::ALIASES;
+    use coracle_records::compose_network::{NETWORKS, PUBLISHED, WITHOUT_LOOPBACK};
     use serde::Deserialize;
     use std::collections::BTreeMap;
     use std::net::IpAddr;
@@ -300,6 +308,13 @@ mod raw {
                     .chain(standbys.map(Into::into))
                     .collect(),
                 announced_by,
+                memberships: annotations
+                    .get(NETWORKS)
+                    .and_then(|text| serde_json::from_str(text).ok()),
+                is_published: annotations.contains_key(PUBLISHED),
+                has_loopback: annotations
+                    .get(PUBLISHED)
+                    .is_some_and(|value| value != WITHOUT_LOOPBACK),
                 is_api_address: spec.load_balancer_class.as_deref() == Some(API_ADDRESS_CLASS),
                 is_ingress,
                 external_ips: addresses(spec.external_ips.iter().flatten()),

@@ -92,16 +92,16 @@ impl View {
         self.services.get(found.ok()?)
     }
 
+    pub fn in_namespace(
+        &self,
+        namespace: &str,
+    ) -> impl Iterator<Item = &ServiceEndpoints> + use<'_> {
+        of_namespace(&self.services, namespace)
+    }
+
     /// The Services of the namespace that have aliases.
     pub fn with_aliases(&self, namespace: &str) -> impl Iterator<Item = &ServiceEndpoints> {
-        let first = self
-            .aliased
-            .partition_point(|service| &*service.namespace < namespace);
-        self.aliased
-            .iter()
-            .skip(first)
-            .take_while(move |service| &*service.namespace == namespace)
-            .map(Arc::as_ref)
+        of_namespace(&self.aliased, namespace)
     }
 
     /// The Service of the built-in ingress.
@@ -122,4 +122,13 @@ impl View {
 
 fn key(service: &ServiceEndpoints) -> (&str, &str) {
     (&service.namespace, &service.name)
+}
+
+fn of_namespace<'a>(
+    sorted: &'a [Arc<ServiceEndpoints>],
+    namespace: &str,
+) -> impl Iterator<Item = &'a ServiceEndpoints> + use<'a> {
+    let first = sorted.partition_point(|service| &*service.namespace < namespace);
+    let end = sorted.partition_point(|service| &*service.namespace <= namespace);
+    sorted.iter().take(end).skip(first).map(Arc::as_ref)
 }

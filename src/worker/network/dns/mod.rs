@@ -8,7 +8,7 @@
 //! limited, in total and per client, and so is the cache. No input can crash the process: a fuzz target feeds arbitrary
 //! bytes to the parsers.
 //!
-//! This module does not know pods, only endpoints' names and addresses.
+//! This module does not know pods, only endpoints' names and addresses, and which Compose service has an address.
 
 mod answer;
 mod cache;
@@ -29,6 +29,7 @@ mod stored_answer;
 mod wire;
 
 pub use answer::Zone;
+pub use answer::compose::Asker;
 pub use cache::CachedAnswer;
 pub use forward::Forwarder;
 pub use lan::LanNames;
@@ -91,7 +92,9 @@ pub async fn open(
             .into(),
     };
     let forwarder = Forwarder::new(resolvers, config.cache_bytes);
-    let names = Server::new(catalog.clone(), zone, forwarder.clone()).with_lan(config.lan.clone());
+    let names = Server::new(catalog.clone(), zone, forwarder.clone())
+        .with_lan(config.lan.clone())
+        .with_leases(network.leases.clone());
     let serving = async move {
         let listed = tokio::time::timeout(CATALOG_TIMEOUT, catalog.wait_complete());
         stop.run_until_cancelled(listed).await;

@@ -56,7 +56,7 @@ async fn datagrams(
         let Some(packet) = packet.get(..length) else {
             continue;
         };
-        let begun = work.run(|| names.begin(packet, Transport::Udp));
+        let begun = work.run(|| names.begin(packet, Transport::Udp, Some(asker.ip())));
         match begun.unwrap_or(Step::Ignore) {
             Step::Ignore => {}
             // If the send buffer is full, the answer is lost and the client asks again.
@@ -96,7 +96,7 @@ async fn connection(names: &Server, mut stream: Socket, asker: IpAddr) -> io::Re
     loop {
         let packet = tokio::time::timeout(IDLE, read(&mut stream)).await??;
         stream.connection().record_request();
-        let answer = match names.begin(&packet, Transport::Tcp) {
+        let answer = match names.begin(&packet, Transport::Tcp, Some(asker)) {
             Step::Ignore => return Ok(()),
             Step::Answer(answer) => answer,
             Step::Resolve(pending) => {

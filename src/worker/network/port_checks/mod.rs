@@ -4,6 +4,7 @@
 //! trial. A pod that listens gets no packet. Servers also try endpoints outside the cluster, but only when asked.
 
 pub(crate) mod exposed;
+pub mod host_listeners;
 mod outside;
 mod pods;
 pub mod sock_diag;

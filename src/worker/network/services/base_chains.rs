@@ -36,7 +36,9 @@ pub fn sets() -> String {
 
 pub fn chains(config: &ProxyConfig) -> Vec<Chain> {
     // Runs before the Services' chains: a Service may restrict the clients of its load balancer address.
-    let mut before = Chain::base("svc-in", "type nat hook prerouting priority -100");
+    let mut before = Chain::base("svc-in", "type nat hook prerouting priority -100")
+        // A neighbour can send packets for a loopback address, whose ports are for the node alone.
+        .rule("ip daddr 127.0.0.0/8 return");
     let mut dispatch = Chain::regular("svc-ways");
     let mut on_node = Vec::new();
     let mut back = Chain::base("svc-back", "type nat hook postrouting priority 99");

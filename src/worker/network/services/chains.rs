@@ -55,7 +55,7 @@ impl Chains {
         if everywhere.is_empty() {
             return;
         }
-        let here = if service.internal_local || service.external_local {
+        let here = if service.internal_local || service.external_local || service.is_published {
             targets(service, port, family, Scope::Node(config))
         } else {
             Vec::new()
@@ -89,7 +89,7 @@ impl Chains {
             choose(service_port, &here, &mut rules);
             self.chains.insert(service_port.local_chain(), rules);
         }
-        if service.external_local {
+        if service.external_local || service.is_published && !here.is_empty() {
             let all = service_port.cluster_chain();
             let mut rules = vec![format!("fib saddr type local goto {all}")];
             for pods in config.pods(family) {

@@ -3,7 +3,7 @@
 
 use super::names::ServicePort;
 use super::targets::{Scope, targets};
-use super::{ProxyConfig, is_proxied};
+use super::{ProxyConfig, is_proxied, loopback};
 use crate::catalog::View;
 use crate::family::FamilySyntax;
 use coracle_object::ip_family::IpFamily;
@@ -50,7 +50,9 @@ fn add_port(elements: &mut Elements, service_port: ServicePort, config: &ProxyCo
         }
         (true, true) => "drop".to_owned(),
     };
-    let outside = match (is_served, service.external_local) {
+    // Another node's address still leads to a Compose service, but hides the client.
+    let is_published_here = service.is_published && has_any(Scope::Node(config));
+    let outside = match (is_served, service.external_local || is_published_here) {
         (false, _) => REJECT.to_owned(),
         (true, false) => format!("goto {}", service_port.cluster_chain()),
         (true, true) => format!("goto {}", service_port.external_chain()),
@@ -65,8 +67,25 @@ fn add_port(elements: &mut Elements, service_port: ServicePort, config: &ProxyCo
         at(address, &inside);
     }
     let external = service.external_ips.iter();
-    for address in external.chain(&service.load_balancer_ips).filter(is_of) {
-        at(address, &outside);
+    // A stopped Compose service leaves its port on the nodes' own addresses to their hosts.
+    if is_served || !service.is_published || !service.announcers.is_empty() {
+        for address in external.chain(&service.load_balancer_ips).filter(is_of) {
+            at(address, &outside);
+        }
+    }
+    if let Some(published) =
+        loopback::number(service, port).filter(|_| is_published_here && family == IpFamily::V4)
+        && !config
+            .host_loopback_ports
+            .contains(&(port.protocol, published))
+    {
+        let place = (
+            format!("svc-ways{digit}"),
+            format!("{} . {protocol} . {published}", loopback::ADDRESS),
+        );
+        elements
+            .entry(place)
+            .or_insert_with(|| format!("goto {}", service_port.local_chain()));
     }
     // A node port exists for each family of the Service.
     let has_family = service.cluster_ips.iter().any(|ip| is_of(&ip));

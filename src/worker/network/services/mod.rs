@@ -15,6 +15,7 @@ mod chains;
 mod conflicts;
 mod health;
 mod lan_links;
+mod loopback;
 mod map_elements;
 mod names;
 mod ndp;
@@ -64,6 +65,8 @@ pub struct ProxyConfig {
     pub services: Vec<IpNet>,
     /// The cluster's DNS address, which is on every node's bridge.
     pub dns_address: Ipv4Addr,
+    /// The published ports of Compose services on which a program of the host answers at `127.0.0.1`. The proxy updates it.
+    pub host_loopback_ports: loopback::Ports,
 }
 
 impl ProxyConfig {

@@ -1,5 +1,6 @@
 //! Follows the catalog and applies changes to the kernel's rules.
 
+use super::loopback;
 use super::pacing::Pacing;
 use super::rivals;
 use super::script::{ExistingChains, replace_all, update};
@@ -113,9 +114,14 @@ impl Proxy {
             };
             views.mark_unchanged();
             let zone = zones.borrow_and_update().clone();
-            if zone != config.zone {
+            let host_loopback_ports = host_loopback_ports(&view, &config).await;
+            if zone != config.zone || host_loopback_ports != config.host_loopback_ports {
                 let there = ProxyConfig::clone(&config);
-                config = Arc::new(ProxyConfig { zone, ..there });
+                config = Arc::new(ProxyConfig {
+                    zone,
+                    host_loopback_ports,
+                    ..there
+                });
                 applied = None;
             }
             let began = Instant::now();
@@ -143,7 +149,7 @@ impl Proxy {
             }
             duties::SERVICES.succeeded();
             self.held.send_replace(addresses);
-            applied = Some(view);
+            applied = Some(view.clone());
             back_off.reset();
             self.is_ready.store(true, Ordering::Relaxed);
             if let Some(asked) = request.take() {
@@ -156,6 +162,7 @@ impl Proxy {
                 },
                 Ok(()) = zones.changed() => {}
                 Ok(()) = usable.changed() => {}
+                () = host_changes_its_ports(&view, &config) => {}
                 Some(restored) = losses.recv() => {
                     request = Some(restored);
                     applied = None;
@@ -163,6 +170,26 @@ impl Proxy {
             }
         }
     }
+}
+
+async fn host_loopback_ports(view: &Arc<View>, config: &ProxyConfig) -> loopback::Ports {
+    if !loopback::is_used(view) {
+        return loopback::Ports::new();
+    }
+    let view = view.clone();
+    let taken = blocking(move || loopback::taken(&view)).await;
+    taken.unwrap_or_else(|_| config.host_loopback_ports.clone())
+}
+
+/// The kernel announces no new listener.
+async fn host_changes_its_ports(view: &Arc<View>, config: &ProxyConfig) {
+    while loopback::is_used(view) {
+        tokio::time::sleep(loopback::CHECK_INTERVAL).await;
+        if host_loopback_ports(view, config).await != config.host_loopback_ports {
+            return;
+        }
+    }
+    std::future::pending::<()>().await;
 }
 
 /// Changes the host's rules from `old` to `new`. `old` is `None` if the current rules are unknown.

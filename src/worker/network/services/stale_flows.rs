@@ -4,8 +4,8 @@
 //! with it the old endpoint.
 //! <https://github.com/kubernetes/kubernetes/tree/master/pkg/proxy/conntrack>
 
-use super::is_proxied;
 use super::targets::Target;
+use super::{is_proxied, loopback};
 use crate::catalog::{Protocol, View};
 use crate::conntrack::{Flow, UDP};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,12 @@ impl UdpTargets {
                     .chain(&service.load_balancer_ips);
                 let addresses = service.cluster_ips.iter().chain(external);
                 let keys = addresses.map(|address| (Some(*address), port.port));
-                for key in keys.chain(port.node_port.map(|number| (None, number))) {
+                let local =
+                    loopback::number(service, port).map(|number| (Some(loopback::ADDRESS), number));
+                for key in keys
+                    .chain(local)
+                    .chain(port.node_port.map(|number| (None, number)))
+                {
                     targets.entry(key).or_default().extend(&endpoints);
                 }
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 pub fn config() -> ProxyConfig {
     ProxyConfig {
+        host_loopback_ports: std::collections::BTreeSet::new(),
         dns_address: [10, 43, 0, 10].into(),
         node: "here".to_owned(),
         zone: None,
@@ -149,4 +150,41 @@ fn updates_only_differences() {
         "delete element inet t svc-ways4 { 10.43.0.9 . tcp . 80 : goto svc-all4-n/web/80/tcp }\n\
          flush chain inet t svc-all4-n/web/80/tcp\ndelete chain inet t svc-all4-n/web/80/tcp\n"
     );
+}
+
+#[test]
+fn a_published_port_keeps_its_client_and_leaves_the_hosts_loopback_ports_alone() {
+    let script = |node: &str, port: u16, taken: &[u16]| {
+        let spec =
+            json!({"type": "LoadBalancer", "clusterIP": "10.43.0.9", "ports": [{"port": port}]});
+        let mut published = ServiceEndpoints::clone(&service(spec, &[("10.42.0.5", node, "rs")]));
+        let settings = Arc::make_mut(&mut published.service);
+        (settings.is_published, settings.has_loopback) = (true, true);
+        let config = ProxyConfig {
+            host_loopback_ports: taken
+                .iter()
+                .map(|port| (crate::catalog::Protocol::Tcp, *port))
+                .collect(),
+            ..config()
+        };
+        update(&View::default(), &View::new([Arc::new(published)]), &config).unwrap()
+    };
+
+    let here = script("here", 80, &[]);
+    assert!(
+        here.contains("192.168.7.7 . tcp . 80 : goto svc-outside"),
+        "{here}"
+    );
+    assert!(
+        here.contains("127.0.0.1 . tcp . 80 : goto svc-local"),
+        "{here}"
+    );
+    assert!(script("there", 80, &[]).contains("192.168.7.7 . tcp . 80 : goto svc-all"));
+    for script in [
+        script("there", 80, &[]),
+        script("here", 80, &[80]),
+        script("here", 6443, &[]),
+    ] {
+        assert!(!script.contains("127.0.0.1"), "{script}");
+    }
 }

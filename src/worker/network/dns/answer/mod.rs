@@ -2,6 +2,7 @@
 //! <https://github.com/kubernetes/dns/blob/master/docs/specification.md>
 
 mod aliases;
+pub mod compose;
 
 use super::names::{ClusterName, DOMAIN, NAME_SERVER, ServiceName, label, parse};
 use super::reply::Reply;
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// Time to live of answers and of negative answers: CoreDNS' default.
-const TTL_S: u32 = 5;
+pub const TTL_S: u32 = 5;
 /// Version of the DNS specification that we implement.
 const VERSION: &str = "1.0.1";
 /// Most records in an answer. Clients read no more of a headless Service with hundreds of endpoints.

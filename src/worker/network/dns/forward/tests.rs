@@ -201,7 +201,8 @@ async fn tcp_clients_never_get_truncated_answers() {
         (Transport::Udp, ResponseCode::NoError, true),
         (Transport::Tcp, ResponseCode::ServFail, false),
     ] {
-        let Step::Resolve(pending) = names.begin(&question.to_vec().unwrap(), transport) else {
+        let Step::Resolve(pending) = names.begin(&question.to_vec().unwrap(), transport, None)
+        else {
             panic!("it has to be asked");
         };
         let answer = Message::from_vec(&names.resolve(*pending).await).unwrap();
@@ -224,7 +225,7 @@ async fn a_dead_domain_has_its_own_outage_and_limit() {
     let begin = |name: &str| {
         let mut message = Message::query();
         message.add_query(request(name).question);
-        match server.begin(&message.to_vec().unwrap(), Transport::Udp) {
+        match server.begin(&message.to_vec().unwrap(), Transport::Udp, None) {
             Step::Resolve(pending) => *pending,
             other => panic!("{name}: {other:?}"),
         }

@@ -10,8 +10,11 @@ use super::query_limit::QueryLimit;
 use super::reply::{Reply, failure};
 use super::request::{Rejection, Request};
 use crate::catalog::Catalog;
+use crate::lease::Leases;
 use hickory_proto::op::{Message, Query};
+use parking_lot::Mutex;
 use route::Route;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
@@ -59,6 +62,8 @@ pub struct Server {
     zone: Zone,
     forwarder: Arc<Forwarder>,
     lan: LanNames,
+    /// They say which pods are Compose services.
+    leases: Option<Arc<Mutex<Leases>>>,
     /// For questions whose forwarder is not known yet.
     limit: QueryLimit,
     /// Rotates the addresses in answers.
@@ -72,6 +77,7 @@ impl Server {
             zone,
             forwarder,
             lan: LanNames::default(),
+            leases: None,
             limit: QueryLimit::default(),
             turn: AtomicUsize::new(0),
         }
@@ -81,14 +87,23 @@ impl Server {
         Server { lan, ..self }
     }
 
-    pub fn begin(&self, packet: &[u8], transport: Transport) -> Step {
+    pub(super) fn with_leases(self, leases: Arc<Mutex<Leases>>) -> Server {
+        Server {
+            leases: Some(leases),
+            ..self
+        }
+    }
+
+    pub fn begin(&self, packet: &[u8], transport: Transport, client: Option<IpAddr>) -> Step {
         let request = match Request::read(packet) {
             Ok(request) => request,
             Err(Rejection::Ignore) => return Step::Ignore,
             Err(Rejection::Reply(bytes)) => return Step::Answer(bytes),
         };
         let bytes_max = transport.bytes_max(&request);
-        let Some(route) = self.route(&request.question) else {
+        let for_service =
+            client.and_then(|client| self.route_for_service(&request.question, client));
+        let Some(route) = for_service.or_else(|| self.route(&request.question)) else {
             return Step::Answer(failure(&request));
         };
 

@@ -1,7 +1,7 @@
 //! Finds out who answers a question: the cluster, a rule of the LAN, or a resolver.
 
 use super::Server;
-use crate::dns::answer::{Lookup, RECORDS_MAX, answer};
+use crate::dns::answer::{Lookup, RECORDS_MAX, TTL_S, answer, compose};
 use crate::dns::cache::{CachedAnswer, Key};
 use crate::dns::forward::Forwarder;
 use crate::dns::reply::Reply;
@@ -10,6 +10,7 @@ use coracle_dns_rules::{Action, Question, QuestionType};
 use hickory_proto::op::{Query, ResponseCode};
 use hickory_proto::rr::rdata::PTR;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -43,6 +44,27 @@ impl Forwarding {
 }
 
 impl Server {
+    /// `None`: the client is no Compose service, or the usual rules apply.
+    pub(super) fn route_for_service(&self, question: &Query, client: IpAddr) -> Option<Route> {
+        let (IpAddr::V4(client), QuestionType::Ipv4 | QuestionType::Ipv6) =
+            (client, type_of(question))
+        else {
+            return None;
+        };
+        let asker = self.leases.as_ref()?.lock().asker(client)?;
+        let name = question.name().to_ascii().to_ascii_lowercase();
+        let addresses =
+            compose::addresses(name.trim_end_matches('.'), &asker, &self.catalog.view())?;
+        if addresses.is_empty() {
+            return Some(Route::Reply(Reply::code(ResponseCode::NXDomain)));
+        }
+
+        let mut reply = fixed_reply(question, addresses.into_iter().map(RData::from), TTL_S);
+        let first = self.turn.fetch_add(1, Ordering::Relaxed) % reply.answers.len().max(1);
+        reply.answers.rotate_left(first);
+        Some(Route::Reply(reply))
+    }
+
     /// `None`: the question fails.
     pub(super) fn route(&self, question: &Query) -> Option<Route> {
         let domains = self.lan.domains.borrow().clone();

@@ -40,11 +40,11 @@ fn said(step: Step) -> Message {
 async fn answers_cluster_names_without_resolvers() {
     let names = names(Some(View::new([])));
     let own = question("ns.dns.cluster.local.").to_vec().unwrap();
-    let answer = said(names.begin(&own, Transport::Udp));
+    let answer = said(names.begin(&own, Transport::Udp, None));
     assert_eq!(answer.answers[0].data, RData::A(A::new(10, 43, 0, 10)));
     assert!(answer.authoritative && answer.recursion_available);
     let other = question("example.com.").to_vec().unwrap();
-    let Step::Resolve(pending) = names.begin(&other, Transport::Udp) else {
+    let Step::Resolve(pending) = names.begin(&other, Transport::Udp, None) else {
         panic!("it has to be asked");
     };
     let answer = Message::from_vec(&names.resolve(*pending).await).unwrap();
@@ -55,9 +55,9 @@ async fn answers_cluster_names_without_resolvers() {
 #[test]
 fn no_negative_answers_before_the_first_sync() {
     let bytes = question("web.shop.svc.cluster.local.").to_vec().unwrap();
-    let answer = said(names(None).begin(&bytes, Transport::Udp));
+    let answer = said(names(None).begin(&bytes, Transport::Udp, None));
     assert_eq!(answer.response_code, ResponseCode::ServFail);
-    let answer = said(names(Some(View::new([]))).begin(&bytes, Transport::Udp));
+    let answer = said(names(Some(View::new([]))).begin(&bytes, Transport::Udp, None));
     assert_eq!(answer.response_code, ResponseCode::NXDomain);
 }
 
