@@ -4,6 +4,7 @@
 //! the users' own [`webhooks`], it only reads the store.
 
 mod authorizer;
+mod compose_services;
 mod connection;
 mod default_class;
 mod ineffective;
@@ -12,7 +13,7 @@ mod limit_range;
 mod mirror;
 mod namespace_defaults;
 mod node_restriction;
-mod pod_security;
+pub(crate) mod pod_security;
 mod policies;
 mod priority;
 mod protected_state;
@@ -65,7 +66,10 @@ impl Api {
             (sites::GROUP, sites::PLURAL) => {
                 self.check_site_approval(call.user, &Value::Null, object)
             }
-            ("", "services") => Ok(check_balancer_class(&Value::Null, object)),
+            ("", "services") => {
+                compose_services::limit_loopback(&self.inner.store, object)?;
+                Ok(check_balancer_class(&Value::Null, object))
+            }
             ("certificates.k8s.io", "certificatesigningrequests") => {
                 Ok(certificate_requests::set_requester(call.user, object))
             }
@@ -102,6 +106,11 @@ impl Api {
             let verdict = self.check_limits(kind, object)?;
             verdict.map_err(|why| forbidden(kind, object, &why))?;
         }
+        // A project's Services are tried before its namespace exists, or has its label.
+        if (kind.group, kind.plural) == ("", "services") && !call.query.dry_run()? {
+            let verdict = compose_services::check(&self.inner.store, &Value::Null, object)?;
+            verdict.map_err(|why| forbidden(kind, object, &why))?;
+        }
         pod_security::admit(&self.inner.store, call, object)
     }
 
@@ -122,7 +131,12 @@ impl Api {
             (sites::GROUP, sites::PLURAL, None) => {
                 self.check_site_approval(call.user, before, object)
             }
-            ("", "services", None) => Ok(check_balancer_class(before, object)),
+            // A status update can change annotations too.
+            ("", "services", _) => {
+                compose_services::limit_loopback(&self.inner.store, object)?;
+                let verdict = compose_services::check(&self.inner.store, before, object)?;
+                Ok(verdict.and(check_balancer_class(before, object)))
+            }
             ("", "pods", Some(Subresource::Resize)) => self.check_limits(kind, object),
             ("", "persistentvolumeclaims", None) => {
                 match volume_expansion::admit(&self.inner.store, before, object)?

@@ -1,6 +1,7 @@
 //! Forwards `pods/log`, `pods/exec`, `pods/attach` and `pods/portforward` to the node's kubelet. The whole request is
 //! forwarded, because its body may be a stream and its connection may be upgraded.
 
+use crate::admission::pod_security::admit_exec_user;
 use crate::kinds::{Kind, Subresource};
 use crate::request::ResourcePath;
 use crate::request::query::Query;
@@ -9,6 +10,7 @@ use crate::status::{ApiError, ApiResult};
 use crate::{Api, decode_stored, key};
 use axum::body::Body;
 use coracle_object::json_fields::{list, map, text};
+use coracle_records::compose_control::exec::USER;
 use http::{Method, Request, Response, StatusCode, Uri};
 use serde_json::Value;
 use std::fmt::Write;
@@ -75,8 +77,16 @@ impl Api {
         // Names of stored objects are DNS names, which need no escaping.
         let mut target = format!("/{endpoint}/{}/{name}", namespace.unwrap_or_default());
         if part != Subresource::PortForward {
-            target.push('/');
-            target += &select_container(&pod, name, query.text("container"), part)?;
+            let container = select_container(&pod, name, query.text("container"), part)?;
+            if part == Subresource::Exec {
+                // The kubelet must not find another value than the one that is checked.
+                let pairs =
+                    form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
+                for (_, user) in pairs.filter(|(key, _)| key == USER) {
+                    admit_exec_user(&self.inner.store, kind, &pod, &container, &user)?;
+                }
+            }
+            target = format!("{target}/{container}");
         }
         let node = node_of(&pod);
         if node.is_empty() && is_log {

@@ -12,14 +12,15 @@ mod policy;
 mod tests;
 
 use super::forbidden;
-use crate::kinds::{FieldError, Kind, Subresource};
+use crate::kinds::{FieldError, Kind, Subresource, compose};
 use crate::status::{ApiError, ApiResult};
 use crate::{Call, decode_stored};
 use checks::Violations;
-use coracle_object::json_fields::{list, present, text};
+use coracle_object::json_fields::{FieldsMut, list, present, text};
+use coracle_records::compose::POD_OPTIONS;
 use coracle_store::{Key, Store};
 use policy::{LABEL_PREFIX, LevelVersion, Policy};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Ends the errors of fields that this version does not support yet.
 const UNSUPPORTED: &str = "not supported by this version of Coracle";
@@ -95,6 +96,44 @@ pub fn admit_change(
     call.warnings
         .add(verdict.map_err(|why| forbidden(kind, object, &why))?);
     Ok(())
+}
+
+/// Checks a command that runs in `container` as `USER[:GROUP]`, like a pod with that user.
+pub fn admit_exec_user(
+    store: &Store,
+    kind: &Kind,
+    pod: &Value,
+    container: &str,
+    user: &str,
+) -> ApiResult<()> {
+    let Some(namespace) = labelled_namespace(store, pod)? else {
+        return Ok(());
+    };
+    let mut options = compose::options(pod)
+        .and_then(Result::ok)
+        .unwrap_or_default();
+    options
+        .containers
+        .entry(container.to_owned())
+        .or_default()
+        .user = Some(user.to_owned());
+    let mut as_user = pod.clone();
+    as_user.set(
+        ["metadata", "annotations", POD_OPTIONS],
+        json!(options).to_string(),
+    );
+
+    let (policy, _) = namespaces::policy(&namespace);
+    let verdict = check(policy, kind, Some(&as_user));
+    verdict
+        .map(drop)
+        .map_err(|why| forbidden(kind, pod, &format!("user {user:?} {why}")))
+}
+
+/// Whether pods in the namespace of `object` may use the host's network.
+pub fn allows_host_network(store: &Store, object: &Value) -> ApiResult<bool> {
+    let namespace = labelled_namespace(store, object)?.unwrap_or_default();
+    Ok(namespaces::policy(&namespace).0.enforce.level == policy::Level::Privileged)
 }
 
 fn is_namespace(kind: &Kind) -> bool {

@@ -2,7 +2,7 @@
 
 use super::checked_pod::{CheckedPod, Violation, named};
 use crate::kinds::compose;
-use coracle_records::compose::{ContainerOptions, POD_OPTIONS, ULIMITS};
+use coracle_records::compose::{ContainerOptions, POD_OPTIONS, ULIMITS, may_be_root};
 
 /// Validation refuses an annotation that cannot be parsed.
 fn forbid(
@@ -45,7 +45,6 @@ pub fn ulimits(pod: &CheckedPod<'_>) -> Option<Violation> {
     })
 }
 
-/// Any name may mean root in the image.
 pub fn user(pod: &CheckedPod<'_>) -> Option<Violation> {
     if pod.is_exempt_by_user_namespace() {
         return None;
@@ -54,12 +53,6 @@ pub fn user(pod: &CheckedPod<'_>) -> Option<Violation> {
         pod,
         "user may be root",
         "set user to a name or 0",
-        |options| {
-            let user = options
-                .user
-                .as_deref()
-                .and_then(|user| user.split(':').next());
-            user.is_some_and(|user| !matches!(user.parse::<i32>(), Ok(1..)))
-        },
+        |options| options.user.as_deref().is_some_and(may_be_root),
     )
 }
