@@ -27,7 +27,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Refused, "models", "run the model's server as a service"),
     ]),
     ("x-coracle", &[
-        (Done, "replicated node claim_paths host_paths without", ""),
+        (Done, "binds replicated node claim_paths host_paths without", ""),
     ]),
     ("services.*", &[
         (Done, "image command entrypoint environment env_file working_dir stdin_open tty extends profiles", ""),
@@ -35,7 +35,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Done, "user group_add privileged read_only cap_add cap_drop ulimits init", ""),
         (Done, "depends_on healthcheck restart stop_signal stop_grace_period scale deploy mem_limit cpus cpu_quota cpu_period", ""),
         (Done, "container_name hostname links",
-            "the names resolve in the whole project, and host names are in lower case"),
+            "host names are in lower case"),
         (Done, "network_mode", "`host`, `none`, `bridge`, or a service or container of the project"),
         (Done, "dns", "only if the service needs no other service's name; otherwise a warning"),
         (Done, "devices", "by path; CDI names are refused"),
@@ -72,7 +72,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
         (Refused, "gpus", "list the GPU under `devices`, or write a manifest for its device plugin"),
         (Refused, "device_cgroup_rules", "list the devices under `devices`"),
         (Refused, "mac_address", "remove it, or use `network_mode: host`"),
-        (Refused, "external_links", "join an external network, and use the name SERVICE.PROJECT"),
+        (Refused, "external_links", "join an external network, and use the service's name"),
         (Refused, "use_api_socket", "Coracle has no Docker socket, so leave the service out with `--without`"),
         (Refused, "pre_start", "make it a service, and wait for it with `service_completed_successfully`"),
         (Refused, "models provider", "run the program as a service with an `image`"),
@@ -80,11 +80,10 @@ pub const TABLE: &[(&str, &[Row])] = &[
     ("services.*.depends_on.*", &[
         (Done, "condition", ""),
         (Done, "required", "an optional dependency is awaited only until it has started"),
-        (Warned, "restart", "restart the service yourself after its dependency has changed"),
+        (Done, "restart", "for `up` and `restart`; not in the manifests folder or a release"),
     ]),
     ("services.*.healthcheck", &[
-        (Done, "test interval timeout retries start_period disable", "times are rounded up to seconds"),
-        (Harmless, "start_interval", "checks are more frequent at first anyway"),
+        (Done, "test interval timeout retries start_period start_interval disable", "times are rounded up to seconds"),
     ]),
     ("services.*.post_start services.*.pre_stop", &[
         (Done, "command", ""),

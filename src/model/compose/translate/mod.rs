@@ -19,8 +19,8 @@ mod setting;
 mod tests;
 mod volumes;
 
-pub use mounts::{Storage, StorageSource};
-pub use options::TranslateOptions;
+pub use mounts::{RelativeBind, Storage, StorageSource, is_portable, relative_to};
+pub use options::{BindMode, TranslateOptions};
 
 use crate::{Error, Files, Project, names};
 use coracle_object::json_fields::{Fields, FieldsMut};
@@ -95,7 +95,6 @@ pub fn translate(
     }
 
     let groups = groups::of(&services);
-    networks::refuse_ambiguous_names(&groups);
     let mounts = mounts::of(&services, &options);
     mounts::warn_of_separated_binds(&mounts);
     mounts::warn_of_unused_paths(&root.get(options::EXTENSION), &mounts);
@@ -150,11 +149,39 @@ pub fn translate(
 /// The mounts that have a place in the claim. Reads no files.
 pub fn storage(project: &Project, options: &TranslateOptions) -> Result<Vec<Storage>, Refusals> {
     let report = Report::new(project);
-    let root = report.root();
-    let options = read_options(&root, options);
-    let mounts = mounts::of(&services(&root, &options), &options);
+    let storage = read_mounts(&report.root(), options)
+        .iter()
+        .filter_map(Mount::storage)
+        .collect();
     report.finish()?;
-    Ok(mounts.iter().filter_map(Mount::storage).collect())
+    Ok(storage)
+}
+
+/// The binds that `options.binds` applies to, each outer one before those inside it. Reads no files, and refuses nothing.
+pub fn relative_binds(project: &Project, options: &TranslateOptions) -> Vec<RelativeBind> {
+    let report = Report::new(project);
+    let mounts = read_mounts(&report.root(), options);
+    let binds: BTreeSet<RelativeBind> = mounts.iter().filter_map(Mount::relative_bind).collect();
+    binds.into_iter().collect()
+}
+
+/// The sources of the binds that have data in the claim. A copy that no service can change has none.
+pub fn claim_binds(project: &Project, options: &TranslateOptions) -> BTreeSet<std::path::PathBuf> {
+    let report = Report::new(project);
+    let mounts = read_mounts(&report.root(), options);
+    let has_data = |mount: &&Mount| {
+        mount.claim_path().is_some() && (!mount.read_only || mount.relative_bind().is_none())
+    };
+    mounts
+        .iter()
+        .filter(has_data)
+        .filter_map(|mount| Some(mount.bind_path()?.to_owned()))
+        .collect()
+}
+
+fn read_mounts<'a>(root: &Setting<'a>, flags: &TranslateOptions) -> Vec<Mount<'a>> {
+    let options = read_options(root, flags);
+    mounts::of(&services(root, &options), &options)
 }
 
 fn read_options(root: &Setting, flags: &TranslateOptions) -> TranslateOptions {

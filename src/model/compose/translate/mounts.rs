@@ -2,7 +2,7 @@
 
 use super::groups::referenced;
 use super::keys;
-use super::options::{Placement, TranslateOptions};
+use super::options::{BindMode, Placement, TranslateOptions};
 use super::setting::Setting;
 use crate::files::clean;
 use crate::load::parse_bytes;
@@ -40,6 +40,14 @@ pub enum StorageSource {
     Anonymous,
 }
 
+/// A bind that the project's [`BindMode`] applies to.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RelativeBind {
+    pub source: PathBuf,
+    pub claim_path: String,
+    pub is_writable: bool,
+}
+
 #[derive(Clone)]
 pub struct Mount<'a> {
     pub entry: Setting<'a>,
@@ -58,6 +66,11 @@ pub enum Source<'a> {
     },
     /// A relative bind, whose files travel with the project.
     Project {
+        claim_path: String,
+        path: PathBuf,
+    },
+    /// A relative bind that is mounted from the board.
+    Direct {
         claim_path: String,
         path: PathBuf,
     },
@@ -94,6 +107,8 @@ impl<'a> Mount<'a> {
 
     pub fn pin(&self) -> Option<String> {
         match &self.source {
+            // All pods have this text, and a change of one service's binds must not replace the others.
+            Source::Direct { .. } => Some(self.entry.project().directory.display().to_string()),
             Source::Host(path) | Source::Device(path) if !is_portable(path) => {
                 Some(path.display().to_string())
             }
@@ -118,9 +133,23 @@ impl<'a> Mount<'a> {
                 ..
             }
             | Source::Project { path, .. }
+            | Source::Direct { path, .. }
             | Source::Host(path) => Some(path),
             _ => None,
         }
+    }
+
+    pub fn relative_bind(&self) -> Option<RelativeBind> {
+        let (Source::Direct { claim_path, path } | Source::Project { claim_path, path }) =
+            &self.source
+        else {
+            return None;
+        };
+        Some(RelativeBind {
+            source: path.clone(),
+            claim_path: claim_path.clone(),
+            is_writable: !self.read_only,
+        })
     }
 
     pub fn storage(&self) -> Option<Storage> {
@@ -242,6 +271,9 @@ fn bind<'a>(
             claim_path,
             origin: StorageSource::Bind(path),
         },
+        None if is_relative && options.binds == Some(BindMode::Direct) => {
+            Source::Direct { claim_path, path }
+        }
         None if is_relative => Source::Project { claim_path, path },
         placement => {
             let home = project
@@ -485,7 +517,8 @@ pub fn warn_of_unused_paths(extension: &Setting, mounts: &[Mount]) {
     }
 }
 
-fn is_portable(path: &Path) -> bool {
+/// Whether the path holds no data, and serves the same purpose on every board.
+pub fn is_portable(path: &Path) -> bool {
     PORTABLE_PATHS
         .split(' ')
         .any(|prefix| path.starts_with(prefix))

@@ -9,8 +9,9 @@ use coracle_object::json_fields::FieldsMut;
 use coracle_object::names::{check_label, check_subdomain};
 use coracle_records::annotations::ingress;
 use coracle_records::compose::{ALIASES, PROJECT, PodOptions};
+use coracle_records::compose_network::{Membership, Memberships, NETWORKS};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// The DNS server's limit for one Service.
@@ -45,13 +46,6 @@ impl Network {
             );
         }
         let external = definition.get("external");
-        if external.is_set() {
-            external.warn(
-                "services of other projects are named SERVICE.PROJECT, and their files must \
-                 also declare the network as external or give it a `name` of its own",
-            );
-        }
-
         let name = definition.get("name").text();
         let default_name = format!("{}_{}", definition.project().name, definition.key());
         Network {
@@ -130,6 +124,10 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
 
     let mut service = group.object("v1", "Service", &group.name);
     service.set("spec", json!({"clusterIP": "None", "publishNotReadyAddresses": true, "selector": group.selector()}));
+    service.set(
+        ["metadata", "annotations", NETWORKS],
+        json!(memberships(context, group)).to_string(),
+    );
     let aliases = aliases(context, group);
     if !aliases.is_empty() {
         service.set(["metadata", "annotations", ALIASES], aliases.join(","));
@@ -143,52 +141,45 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
 }
 
 /// Those for whom Docker resolves a name.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Scope {
+    AllNetworks,
     /// The members of the network with this label.
     Network(String),
     /// The service that has the link.
-    Client(String),
+    Link,
 }
 
 struct Name<'a> {
     text: String,
     origin: Setting<'a>,
-    scopes: Vec<Scope>,
+    scope: Scope,
 }
 
 /// All names that lead to `group`.
 fn names<'a>(group: &Group<'a>, groups: &[Group<'a>]) -> Vec<Name<'a>> {
     let mut names = Vec::new();
-    let mut insert = |origin: &Setting<'a>, text: &str, scopes: &[Scope]| {
+    let mut insert = |origin: &Setting<'a>, text: &str, scope: Scope| {
         names.push(Name {
             text: text.trim_end_matches('.').to_lowercase(),
             origin: origin.clone(),
-            scopes: scopes.to_vec(),
+            scope,
         });
     };
 
     for service in &group.services {
-        // With a `network_mode`, Docker resolves only links to the service.
-        let mut scopes = Vec::new();
-        if !service.get("network_mode").is_set() {
-            scopes.extend(labels(group).into_iter().map(Scope::Network));
-        }
-
-        insert(service, service.key(), &scopes);
+        insert(service, service.key(), Scope::AllNetworks);
         let container_name = service.get("container_name");
         if !container_name.is_set() {
             let name = format!("{}-{}-1", service.project().name, service.key());
-            insert(service, &name, &scopes);
+            insert(service, &name, Scope::AllNetworks);
         }
         for name in [container_name, service.get("hostname")] {
-            insert(&name, name.text(), &scopes);
+            insert(&name, name.text(), Scope::AllNetworks);
         }
         for entry in service.get("networks").children() {
             let network = Network::defined_by(&entry.definition("networks", entry.key()));
-            let scopes = [Scope::Network(network.label)];
             for alias in entry.get("aliases").children() {
-                insert(&alias, alias.text(), &scopes);
+                insert(&alias, alias.text(), Scope::Network(network.label.clone()));
             }
         }
     }
@@ -200,7 +191,7 @@ fn names<'a>(group: &Group<'a>, groups: &[Group<'a>]) -> Vec<Name<'a>> {
                 .split_once(':')
                 .unwrap_or((link.text(), link.text()));
             if group.has(target) {
-                insert(&link, alias, &[Scope::Client(client.key().to_owned())]);
+                insert(&link, alias, Scope::Link);
             }
         }
     }
@@ -209,45 +200,44 @@ fn names<'a>(group: &Group<'a>, groups: &[Group<'a>]) -> Vec<Name<'a>> {
     names
 }
 
-/// The cluster's DNS gives the whole project one answer, which must be Docker's answer in each [`Scope`].
-pub fn refuse_ambiguous_names(groups: &[Group]) {
-    let mut uses_by_name: BTreeMap<String, Vec<(&str, Name)>> = BTreeMap::new();
-    for group in groups {
-        for name in names(group, groups) {
-            let uses = uses_by_name.entry(name.text.clone()).or_default();
-            uses.push((group.owner.key(), name));
+/// What the DNS server needs to answer each service by its own networks.
+fn memberships(context: &Context, group: &Group) -> Memberships {
+    let mut memberships = Memberships::default();
+    for client in &group.services {
+        for link in client.get("links").children() {
+            let (target, alias) = link
+                .text()
+                .split_once(':')
+                .unwrap_or((link.text(), link.text()));
+            if let Some(other) = context.groups.iter().find(|other| other.has(target)) {
+                memberships
+                    .links
+                    .insert(alias.to_lowercase(), other.name.clone());
+            }
         }
     }
+    // Docker has no names on its default bridge, so any answer will do.
+    if group.owner.get("network_mode").is_set() {
+        return memberships;
+    }
 
-    let listed = |services: &BTreeSet<&str>| Vec::from_iter(services.clone()).join(" and ");
-    for (text, uses) in &uses_by_name {
-        // A Service's own name wins over aliases.
-        let here: BTreeSet<&str> = match groups.iter().find(|group| group.name == *text) {
-            Some(group) => [group.owner.key()].into(),
-            None => uses.iter().map(|(service, _)| *service).collect(),
+    let names = names(group, context.groups);
+    for network in networks(group) {
+        let own = names.iter().filter(|name| match &name.scope {
+            Scope::AllNetworks => true,
+            Scope::Network(label) => *label == network.label,
+            Scope::Link => false,
+        });
+        let membership = Membership {
+            is_shared: network.is_shared,
+            names: own
+                .map(|name| name.text.clone())
+                .chain([group.name.clone()])
+                .collect(),
         };
-        let mut docker: BTreeMap<&Scope, BTreeSet<&str>> = BTreeMap::new();
-        for (service, name) in uses {
-            for scope in &name.scopes {
-                docker.entry(scope).or_default().insert(service);
-            }
-        }
-
-        for (service, name) in uses
-            .iter()
-            .filter(|(service, _)| object_name(service) != *text)
-        {
-            let mut answers = name.scopes.iter().filter_map(|scope| docker.get(scope));
-            if let Some(answer) = answers.find(|answer| **answer != here) {
-                name.origin.refuse(format!(
-                    "{text} would lead to {} in the whole project, but under Docker to {}; \
-                     give {service} a name that no other service has, and use that in its clients",
-                    listed(&here),
-                    listed(answer)
-                ));
-            }
-        }
+        memberships.networks.insert(network.label, membership);
     }
+    memberships
 }
 
 fn aliases(context: &Context, group: &Group) -> Vec<String> {

@@ -24,10 +24,34 @@ pub struct TranslateOptions {
     pub claim_paths: Vec<String>,
     /// Binds at or below these paths stay on the board.
     pub host_paths: Vec<String>,
+    /// `None`: the caller cannot mount the project's directory, so relative binds are copied.
+    pub binds: Option<BindMode>,
     /// Services to leave out.
     pub without: Vec<String>,
     /// The project's directory must not be mounted from the board, as in a release.
     pub forbids_host_paths: bool,
+}
+
+/// What becomes of a relative bind that no path option names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum BindMode {
+    /// It is mounted from the board, as under Docker.
+    Direct,
+    /// Its files go to the claim, so that they can move.
+    Copied,
+}
+
+impl std::str::FromStr for BindMode {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<BindMode, &'static str> {
+        match text {
+            "direct" => Ok(BindMode::Direct),
+            "copied" => Ok(BindMode::Copied),
+            _ => Err("must be direct or copied"),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,6 +118,15 @@ impl TranslateOptions {
             extension
                 .get("node")
                 .refuse(format!("{node:?} is not the name of a node"));
+        }
+
+        let binds = extension.get("binds");
+        match binds.text().parse() {
+            Err(rule) if binds.is_set() => binds.refuse(rule),
+            Ok(BindMode::Direct) if self.binds.is_none() => binds.warn(
+                "binds are copied, because only `coracle compose up` on a board can mount them",
+            ),
+            _ => {}
         }
 
         let project = extension.project();

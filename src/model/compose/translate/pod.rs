@@ -12,6 +12,7 @@ use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_records::compose::{
     CLAIM, Condition, GATE, HAS_PROFILE, POD_OPTIONS, PROJECT, PodOptions, RUNS_COMPOSE,
 };
+use coracle_records::compose_control::START_INTERVALS;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -133,6 +134,17 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
     let has_profile = |service: &Setting| service.get("profiles").is_set();
     if group.services.iter().all(has_profile) {
         deployment.set(["metadata", "annotations", HAS_PROFILE], "true");
+    }
+    let interval = |service: &Setting| {
+        let seconds = service.get("healthcheck").get("start_interval").seconds()?;
+        Some((names::object_name(service.key()), seconds))
+    };
+    let intervals: BTreeMap<String, i32> = group.services.iter().filter_map(interval).collect();
+    if !intervals.is_empty() {
+        deployment.set(
+            ["metadata", "annotations", START_INTERVALS],
+            json!(intervals).to_string(),
+        );
     }
     pod.secrets.into_values().chain([deployment]).collect()
 }

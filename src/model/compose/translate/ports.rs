@@ -4,6 +4,7 @@ use super::groups::Group;
 use super::setting::Setting;
 use super::{Context, add, networks};
 use coracle_object::json_fields::FieldsMut;
+use coracle_records::compose_network::PUBLISHED;
 use serde_json::{Value, json};
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -174,12 +175,13 @@ fn service(group: &Group, suffix: &str, service_type: &str, ports: &[&Port]) -> 
     });
 
     let mut service = group.object("v1", "Service", &format!("{}-{suffix}", group.name));
+    service.set(["metadata", "annotations", PUBLISHED], "true");
     service.set("spec", spec);
     service
 }
 
 pub fn set_host_ports(context: &Context, group: &Group, ports: &[Port], container: &mut Value) {
-    // Under Docker, a service in the host's network finds the others' ports on localhost.
+    // Only nodes of 0.3.0 need this for localhost. Without it, an upgrade would replace the pods of a folder's or a release's project.
     let needs_loopback = group.replicas == 1 && context.groups.iter().any(Group::uses_host_network);
     let loopback = needs_loopback.then_some(IpAddr::V4(Ipv4Addr::LOCALHOST));
 

@@ -4,6 +4,7 @@ use super::keys::{Support, TABLE};
 use super::*;
 use crate::{LoadOptions, Memory, Metadata};
 use coracle_records::compose::{ALIASES, POD_OPTIONS};
+use coracle_records::compose_network::{Memberships, NETWORKS};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -407,23 +408,16 @@ fn each_mount_of_inline_content_counts_against_the_limit() {
 
 #[test]
 #[rustfmt::skip]
-fn a_name_must_lead_to_the_same_services_as_under_docker() {
-    let aliased = |network| format!(
-        "networks: {{n1: {{aliases: [db]}}}}\n  b: {{image: x, networks: {{{network}: {{aliases: [DB]}}}}}}\nnetworks: {{n1: {{}}, n2: {{}}}}"
-    );
-    let linked = |link| format!("links: ['a:db']\n  a: {{image: x}}\n  b: {{image: x}}\n  c: {{image: x, links: ['{link}']}}");
-    for text in [aliased("n1"), linked("a:db")] {
-        attempt(&text).expect(&text);
-    }
+fn names_are_those_of_each_network() {
+    let text = "links: ['b:old'], networks: {n1: {aliases: [DB]}, n2: }\n  b: {image: x, networks: {n2: {aliases: [db]}}}\nnetworks: {n1: {}, n2: {external: true}}";
+    let objects = attempt(text).unwrap().objects;
+    let web = objects.iter().find(|object| object["kind"] == "Service" && object["metadata"]["name"] == "web").unwrap();
+    let memberships: Memberships = serde_json::from_str(web["metadata"]["annotations"][NETWORKS].as_str().unwrap()).unwrap();
 
-    for (text, expected) in [
-        (aliased("n2"), "compose.yaml:2: services.web.networks.n1.aliases.0: db would lead to b and web in"),
-        (linked("b:db"), "compose.yaml:2: services.web.links.0: db would lead to a and b in"),
-        (linked("a:b"), "compose.yaml:5: services.c.links.0: b would lead to b in"),
-    ] {
-        let refusals = attempt(&text).unwrap_err().to_string();
-        assert!(refusals.contains(expected), "{refusals}");
-    }
+    let mut networks: Vec<_> = memberships.networks.values().map(|network| (network.is_shared, network.names.contains("db"))).collect();
+    networks.sort_unstable();
+    assert_eq!(networks, [(false, true), (true, false)]);
+    assert_eq!(json!(memberships.links), json!({"old": "b"}));
 }
 
 #[test]
@@ -433,7 +427,7 @@ fn only_written_keys_get_a_warning() {
         ("network_mode: 'service:b'", 0),
         (
             "depends_on: {b: {condition: service_started, restart: true}}",
-            1,
+            0,
         ),
         ("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1}}]", 1),
     ] {

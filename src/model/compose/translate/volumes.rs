@@ -55,7 +55,7 @@ pub fn attach(context: &Context, mount: &Mount, pod: &mut Pod, container: &mut C
     let is_privileged = container.spec.field(["securityContext", "privileged"]) == true;
     match propagation.text() {
         "" | "private" | "rprivate" => {}
-        _ if !matches!(mount.source, Source::Host(_)) => {
+        _ if !matches!(mount.source, Source::Host(_) | Source::Direct { .. }) => {
             propagation.refuse("needs a path of the board; use an absolute path or --host-path");
         }
         "slave" | "rslave" => spec.set("mountPropagation", "HostToContainer"),
@@ -105,6 +105,10 @@ fn provide(
         Source::Device(path) => {
             container.options.devices.push(device(mount, path, pod));
             return None;
+        }
+        Source::Direct { path, .. } => {
+            let source = direct_bind(context, mount, path);
+            pod.add_volume("hostPath", "", source)
         }
         Source::Host(path) => pod.add_volume("hostPath", "", host_path(mount, path)),
         Source::Nfs { server, path } => {
@@ -162,6 +166,25 @@ fn host_path(mount: &Mount, path: &Path) -> Value {
     source
 }
 
+/// It has no type, so that the template is the same before and after the directory is created.
+fn direct_bind(context: &Context, mount: &Mount, path: &Path) -> Value {
+    if matches!(context.files.metadata(path), Ok(None)) {
+        check_missing(mount, &relative_to(&context.project.directory, path));
+    }
+    json!({"path": path.to_string_lossy()})
+}
+
+fn check_missing(mount: &Mount, written: &Path) {
+    let name = written.display();
+    if must_exist(mount) {
+        mount
+            .entry
+            .refuse(format!("{name} does not exist; create it"));
+    } else if looks_like_file(written) {
+        mount.entry.warn(format!("{name} does not exist, so it becomes a directory; if it should be a file, create it first"));
+    }
+}
+
 fn must_exist(mount: &Mount) -> bool {
     mount.entry.get("bind").get("create_host_path").is_false()
 }
@@ -175,13 +198,10 @@ fn looks_like_file(path: &Path) -> bool {
 }
 
 fn read_bind(context: &Context, mount: &Mount, path: &Path) -> Option<FileTree> {
-    let written = relative_to(&context.project.directory, path);
-    let written = written.display();
+    let relative = relative_to(&context.project.directory, path);
+    let written = relative.display();
     match FileTree::read(context, path) {
-        Ok(None) if must_exist(mount) => mount.entry.refuse(format!("{written} does not exist; create it")),
-        Ok(None) if looks_like_file(path) => mount.entry.warn(format!(
-            "{written} does not exist, so it becomes a directory; if it should be a file, create it first"
-        )),
+        Ok(None) => check_missing(mount, &relative),
         Ok(tree) => return tree,
         Err(error) if context.options.forbids_host_paths => mount.entry.refuse(format!(
             "cannot send {written}: {error}; put the files into an image, or list the path in \
@@ -189,7 +209,7 @@ fn read_bind(context: &Context, mount: &Mount, path: &Path) -> Option<FileTree> 
         )),
         Err(error) => mount.entry.refuse(format!(
             "cannot send {written}: {error}; copy it once with `coracle compose import {written} {written} \
-             --claim-path {written}` and give `up` that flag too, or leave it on the board with --host-path {written}"
+             --claim-path {written}` and give `up` that flag too, or leave it on the board with `--binds direct` or --host-path {written}"
         )),
     }
     None
