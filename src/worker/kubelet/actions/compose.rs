@@ -4,7 +4,7 @@ use crate::events::Kind;
 use crate::spec::ConfigError;
 use crate::spec::budget::{Budget, ENTRY_BYTES};
 use crate::spec::build::PROBE_COPIES;
-use crate::spec::compose::readiness_probe;
+use crate::spec::compose::{readiness_probe, start_period};
 use crate::worker::Worker;
 use coracle_image::Image;
 use coracle_records::compose::ContainerOptions;
@@ -25,7 +25,7 @@ impl Worker {
         image: &Image,
         budget: &Budget,
     ) -> Result<(), ConfigError> {
-        let mut probe = None;
+        let (mut probe, mut of_image) = (None, None);
         if let (Some(timing), None) = (&options.image_health_check, &container.readiness_probe) {
             match self.ctx.puller.images().health_check(image) {
                 Ok(Some(check)) => {
@@ -36,6 +36,7 @@ impl Worker {
                         .sum();
                     budget.charge(bytes * PROBE_COPIES)?;
                     probe = Some(Box::new(readiness_probe(&check, timing)));
+                    of_image = Some(check);
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -53,6 +54,8 @@ impl Worker {
             return Ok(());
         };
         service.saved.image_probe = probe;
+        service.saved.start_period =
+            start_period(&self.pod, &container.name, options, of_image.as_ref());
 
         let directory = self.ctx.dirs.volumes_in_memory(&self.uid);
         let file = state_file(&directory, &container.name);

@@ -16,6 +16,7 @@ impl Worker {
     /// Copies seeds and the image's files, and adds the image's volumes to the draft's mounts.
     pub(super) async fn prepare_claim(
         &mut self,
+        container: &str,
         options: &ContainerOptions,
         image: &Image,
         scratch: &Path,
@@ -33,7 +34,7 @@ impl Worker {
 
         // A failed start may have left the directory.
         self.remove_dirs(vec![scratch.to_owned()]).await;
-        let request = self.claim_request(options, image, scratch, draft)?;
+        let request = self.claim_request(container, options, image, scratch, draft)?;
         let _writing = self.ctx.pauses.begin_writing(&self.pod).await;
         let added = volumes::prepare_claim(&request).await;
         let added = added.map_err(|error| error.to_string())?;
@@ -54,6 +55,7 @@ impl Worker {
 
     fn claim_request(
         &self,
+        container: &str,
         options: &ContainerOptions,
         image: &Image,
         scratch: &Path,
@@ -86,6 +88,7 @@ impl Worker {
             declared: image.config.volumes.clone(),
             image_volumes: options.image_volumes.clone(),
             seeds: seeds.collect::<Result<_, _>>()?,
+            service: container.to_owned(),
         })
     }
 

@@ -4,11 +4,10 @@ use super::hooks::Stage;
 use super::{CONFIG_RETRY_MS, TOO_LARGE_RETRY_MS, sources};
 use crate::admit::pod_memory::{Allowance, Part};
 use crate::admit::security::load_profile;
-use crate::containers::runtime_class;
+use crate::containers::{await_attach, runtime_class};
 use crate::events::Kind;
 use crate::logs::termination_message::remove_old_files;
 use crate::now_ms;
-use crate::pod::backoff::Backoff;
 use crate::pod::ephemeral;
 use crate::pod::record::{Blocked, ImageState};
 use crate::pod::state::Sandbox;
@@ -18,6 +17,7 @@ use crate::spec::volumes::referenced_by_container;
 use crate::volumes::{self, VolumeError};
 use crate::worker::Worker;
 use coracle_image::{Image, ImageConfig};
+use coracle_records::compose_control::AWAITS_ATTACH;
 use coracle_runtime::{Mount, RunId, RuntimeError, logs};
 use k8s_openapi::api::core::v1::Container;
 use std::borrow::Cow;
@@ -114,8 +114,10 @@ impl Worker {
             return;
         };
         if record.is_redefined() {
-            record.crash_backoff = Backoff::default();
-        } else if let Some(ended_ms) = record.ended().map(|e| e.exit.finished_at_ms) {
+            record.crash_backoff.reset();
+        } else if let Some(ended_ms) = record.ended().map(|e| e.exit.finished_at_ms)
+            && !record.restarts_promptly()
+        {
             record.crash_backoff.next_restart(ended_ms, now_ms);
         }
         match started {
@@ -204,6 +206,7 @@ impl Worker {
         if let Err(error) = self.ctx.runtime.remove_container(&self.uid, &run).await {
             tracing::debug!(pod = %self.name(), container = name, %error, "leftovers of a failed start not removed; there may be none");
         }
+        self.keep_files(name, attempt);
         self.remove_dirs(vec![self.ctx.dirs.writable(&self.uid, name, attempt)])
             .await;
     }
@@ -227,6 +230,7 @@ impl Worker {
         let pod = self.pod.clone();
         let ctx = self.ctx.clone();
         let options = compose::options(&pod, &container.name).map_err(|e| config(e.0))?;
+        let is_service = options.is_some();
         let options = options.unwrap_or_default();
         self.prepare_service(container, &options, image, &allowance.outputs)
             .map_err(|e| config(e.0))?;
@@ -252,7 +256,16 @@ impl Worker {
         .map_err(|e| config(format!("cannot identify the claim's directory: {e}")))?;
         devices.env.extend(for_backup);
         let services = ctx.services.variables(&pod, &allowance.inputs).await;
-        let services = services.map_err(|e| config(e.0))?;
+        let mut services = services.map_err(|e| config(e.0))?;
+        // Programs take KUBERNETES_SERVICE_HOST for a sign that they can use the API.
+        let has_token = pod
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.automount_service_account_token)
+            != Some(false);
+        if is_service && !has_token {
+            services.retain(|(name, _)| !name.starts_with("KUBERNETES_"));
+        }
         let inputs = ContainerInputs {
             pod: &pod,
             container,
@@ -270,8 +283,12 @@ impl Worker {
         }
         let loading = Box::pin(load_profile(&ctx.policy, &mut draft.security.apparmor));
         loading.await.map_err(|e| create(e.to_string()))?;
+        if is_service && attempt > 0 {
+            self.empty_tmpfs(&draft.mounts).await;
+        }
         let writable = ctx.dirs.writable(&self.uid, &container.name, attempt);
-        let preparing = Box::pin(self.prepare_claim(&options, image, &writable, &mut draft));
+        let preparing =
+            Box::pin(self.prepare_claim(&container.name, &options, image, &writable, &mut draft));
         preparing.await.map_err(config)?;
         let bytes = volumes::mount_bytes(&draft.mounts, &self.volume_updates.places);
         allowance.outputs.charge(bytes).map_err(|e| config(e.0))?;
@@ -323,6 +340,16 @@ impl Worker {
         spec.device_edits.nodes.extend(block_devices);
         compose::extend_spec(&mut spec, &pod, &options).map_err(|e| config(e.0))?;
         spec.oci_runtime = runtime_class::stored(&ctx.dirs, &pod);
+        let annotations = pod.metadata.annotations.as_ref();
+        if is_service && annotations.is_some_and(|all| all.contains_key(AWAITS_ATTACH)) {
+            await_attach::wrap(&mut spec, &ctx.dirs, &self.uid, ctx.runtime.executable())
+                .map_err(|e| create(e.to_string()))?;
+        }
+        // Last, because a failure of this function deletes the writable layer.
+        if is_service {
+            self.take_kept_files(&container.name, &spec.root_fs.upper)
+                .map_err(|e| create(format!("cannot take over the container's own files: {e}")))?;
+        }
         Ok(spec)
     }
 
@@ -383,14 +410,18 @@ impl Worker {
         self.ctx.dirs.create_pod_logs(&self.uid)?;
         let dir = self.ctx.dirs.container_logs(&self.uid, container);
         std::fs::create_dir_all(&dir)?;
-        for entry in std::fs::read_dir(&dir)?.flatten() {
-            if crate::dirs::log_attempt(&entry.path())
-                .is_some_and(|a| a.saturating_add(1) < attempt)
-            {
-                logs::memory::remove(&entry.path())?;
-            }
-        }
-        Ok(())
+        let files = crate::logs::runs::list(&dir)?;
+        let is_service = self
+            .state
+            .record(container)
+            .is_some_and(|record| record.service.is_some());
+        let first = if is_service {
+            crate::logs::runs::first_to_keep(&files, attempt, self.ctx.logs.file_bytes_max)
+        } else {
+            attempt.saturating_sub(1)
+        };
+        let mut old = files.iter().filter(|file| file.attempt < first);
+        old.try_for_each(|file| logs::memory::remove(&file.path))
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod compose;
 mod compose_claim;
+mod compose_files;
 mod container;
 mod devices;
 mod env_files;

@@ -12,7 +12,7 @@ use crate::spec::hostname;
 use crate::spec::resolv_conf::resolv_conf;
 use crate::worker::Worker;
 use coracle_containment::planted;
-use coracle_network::dns::resolvers;
+use coracle_network::dns::{Asker, resolvers};
 use coracle_runtime::SandboxStatus;
 
 impl Worker {
@@ -104,8 +104,12 @@ impl Worker {
         }
 
         // After a reboot, Services lead to the former address until a server has taken the new status.
-        let status = self.pod.status.as_ref();
-        if let Some(former) = status.and_then(|status| status.pod_ip.as_ref()?.parse().ok()) {
+        // A proxy may also remember the address of a Compose service that was stopped.
+        let stopped = self.stopped_predecessors();
+        let mut pods = [&self.pod].into_iter().chain(&stopped);
+        if let Some(former) =
+            pods.find_map(|pod| pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok())
+        {
             let requested = self.ctx.network.request_address(&self.uid, former);
             requested.map_err(|e| e.to_string())?;
         }
@@ -119,8 +123,27 @@ impl Worker {
         let addresses: Vec<_> = ip.iter().collect();
         let admitted = self.ctx.policies.admit(&self.pod, &addresses).await;
         admitted.map_err(|e| e.to_string())?;
+        self.serve_service_names().await;
         // The other addresses are derived from the first one.
         Ok(ip.v4.to_string())
+    }
+
+    /// Without it, a Compose service still finds the others through its search list.
+    async fn serve_service_names(&self) {
+        let labels = self.pod.metadata.labels.as_ref();
+        let Some(service) = labels.and_then(|labels| labels.get(coracle_records::compose::SERVICE))
+        else {
+            return;
+        };
+        let (network, resolver) = (&self.ctx.network, self.ctx.resolver.cluster_dns);
+        let asker = Asker {
+            namespace: self.namespace().to_owned(),
+            service: service.clone(),
+        };
+        if let Err(error) = network.attach_service(&self.uid, asker, resolver).await {
+            let message = format!("Docker's resolver at 127.0.0.11 is missing: {error}");
+            self.event(None, Kind::Warning, "DNSConfigForming", message);
+        }
     }
 
     async fn write_hosts(&self, ip: &str) -> Result<(), String> {

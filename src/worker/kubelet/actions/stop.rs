@@ -118,6 +118,7 @@ impl Worker {
                 if let Some(record) = self.state.containers.get_mut(name) {
                     record.removed_from_runtime = true;
                 }
+                self.keep_files(name, attempt);
                 let dir = self.ctx.dirs.writable(&self.uid, name, attempt);
                 self.remove_dirs(vec![dir]).await;
             }
@@ -171,6 +172,7 @@ impl Worker {
         self.ctx.policies.remove(&self.uid).await;
         self.state.sandbox_lost(now_ms());
         self.ctx.cgroups.release(&self.pod).await;
+        self.keep_files_of_stopped_pod();
         let dir = self.ctx.dirs.containers(&self.uid);
         self.remove_dirs(vec![dir]).await;
     }

@@ -1,5 +1,6 @@
 //! What containers need from the node: cgroups, images, user IDs, a runtime, variables and hooks.
 
+pub(crate) mod await_attach;
 pub(crate) mod cgroups;
 pub(crate) mod exec_output;
 pub(crate) mod hooks;

@@ -1,9 +1,10 @@
-//! `/pods`, `/runningpods/` and `/configz`.
+//! `/pods`, `/runningpods/`, `/configz` and `/network/listeners`.
 
-use super::Server;
+use super::{HttpError, Server};
 use ::http::{HeaderValue, Response, header};
 use axum::body::Body;
 use axum::extract::State;
+use coracle_network::port_checks::host_listeners;
 use serde_json::{Value, json};
 
 /// Lists this node's pods.
@@ -49,4 +50,13 @@ fn answer(value: &Value) -> Response<Body> {
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
     response
+}
+
+/// The sockets on which programs of the host listen.
+pub async fn listeners() -> Result<Response<Body>, HttpError> {
+    let listeners = coracle_containment::spawn_blocking(host_listeners::read).await;
+    let listeners = listeners.map_err(std::io::Error::other).flatten();
+    let listeners = listeners
+        .map_err(|error| HttpError::internal(format!("cannot list the node's sockets: {error}")))?;
+    Ok(answer(&json!(listeners)))
 }

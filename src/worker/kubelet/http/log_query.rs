@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 #[derive(Debug, Clone, Default)]
 pub struct LogQuery {
     pub previous: bool,
+    pub has_all_runs: bool,
     pub options: LogOptions,
 }
 
@@ -62,6 +63,7 @@ impl LogQuery {
         }
         Ok(LogQuery {
             previous: flag(query, "previous"),
+            has_all_runs: flag(query, coracle_records::compose_control::ALL_RUNS),
             options: LogOptions {
                 follow: flag(query, "follow"),
                 timestamps: flag(query, "timestamps"),
@@ -69,6 +71,7 @@ impl LogQuery {
                 limit_bytes: number("limitBytes", 1)?.map(i64::unsigned_abs),
                 since: since_time.or(since_seconds),
                 stream,
+                earlier: Vec::new(),
             },
         })
     }

@@ -13,6 +13,7 @@ mod ping;
 mod port_forward;
 mod remote;
 mod run;
+mod service_control;
 mod stats;
 
 use super::Context;
@@ -57,6 +58,7 @@ pub fn router(ctx: Arc<Context>, pods: Arc<Pods>, stats: Arc<Stats>) -> Router {
         .route("/images/pull", post(images::pull))
         .route("/images/import", post(images::import))
         .route("/network/ping", get(ping::echo))
+        .route("/network/listeners", get(info::listeners))
         .route("/pods", get(info::pods))
         .route("/runningpods", get(info::running_pods))
         .route("/runningpods/", get(info::running_pods))

@@ -2,4 +2,5 @@
 
 pub mod collected;
 pub(crate) mod links;
+pub(crate) mod runs;
 pub(crate) mod termination_message;

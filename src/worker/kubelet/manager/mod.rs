@@ -53,6 +53,15 @@ pub struct DesiredState {
     pub host_changes: u32,
     /// The host shuts down, and the pod must have stopped by this time.
     pub shutdown_deadline_ms: Option<i64>,
+    /// The last one for each container.
+    pub restarts: Vec<RestartRequest>,
+}
+
+/// Restarts a Compose service, unless a later run has begun.
+#[derive(Debug, Clone)]
+pub struct RestartRequest {
+    pub run: coracle_runtime::RunId,
+    pub grace_seconds: i64,
 }
 
 impl DesiredState {
@@ -269,6 +278,17 @@ impl Pods {
         }
     }
 
+    pub fn restart(&self, uid: &str, request: RestartRequest) {
+        if let Some(handle) = self.lock().get(uid) {
+            handle.desired.send_modify(|desired| {
+                desired
+                    .restarts
+                    .retain(|old| old.run.container != request.run.container);
+                desired.restarts.push(request);
+            });
+        }
+    }
+
     pub fn begin_shutdown(&self) {
         self.is_shutting_down.store(true, Ordering::SeqCst);
     }
@@ -441,6 +461,7 @@ impl Manager {
             reclaim_requests: 0,
             host_changes: 0,
             shutdown_deadline_ms: None,
+            restarts: Vec::new(),
         }))
         .await;
     }

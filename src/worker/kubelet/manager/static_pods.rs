@@ -45,6 +45,7 @@ impl Manager {
             };
             tracing::info!(pod = %format!("{}/{}", name.0, name.1), "starting a static pod");
             self.start(DesiredState {
+                restarts: Vec::new(),
                 pod,
                 deleted: false,
                 mirror: Some(mirror),

@@ -3,6 +3,8 @@
 
 /// First delay, milliseconds (upstream's `backOffPeriod`).
 const DELAY_MS_FIRST: i64 = 10_000;
+/// The first delay of a Compose service is Docker's.
+const SERVICE_DELAY_MS_FIRST: i64 = 100;
 /// Longest delay, milliseconds (upstream's `MaxContainerBackOff`).
 const DELAY_MS_MAX: i64 = 300_000;
 /// The delay of a container that fails again after the longest one. A restart writes about 500 KB to the cards, and the
@@ -18,9 +20,21 @@ pub struct Backoff {
     /// 0: no failure yet.
     delay_ms: i64,
     updated_ms: i64,
+    is_service: bool,
 }
 
 impl Backoff {
+    pub fn of_service() -> Backoff {
+        Backoff {
+            is_service: true,
+            ..Backoff::default()
+        }
+    }
+
+    pub fn reset(&mut self) {
+        self.delay_ms = 0;
+    }
+
     /// Earliest time of the next try after a failure at `ended_ms`. `None`: immediately.
     pub fn wait_until(&self, ended_ms: i64) -> Option<i64> {
         (self.delay_ms > 0 && ended_ms.saturating_sub(self.updated_ms) <= FORGET_MS)
@@ -30,10 +44,10 @@ impl Backoff {
     /// Increases the delay for a new try at `now_ms` after a failure at `ended_ms`.
     pub fn next(&mut self, ended_ms: i64, now_ms: i64) {
         let forgotten = ended_ms.saturating_sub(self.updated_ms) > FORGET_MS;
-        self.delay_ms = if self.delay_ms == 0 || forgotten {
-            DELAY_MS_FIRST
-        } else {
-            (self.delay_ms * 2).min(DELAY_MS_MAX)
+        self.delay_ms = match self.delay_ms {
+            last @ 1.. if !forgotten => (last * 2).min(DELAY_MS_MAX),
+            _ if self.is_service => SERVICE_DELAY_MS_FIRST,
+            _ => DELAY_MS_FIRST,
         };
         self.updated_ms = now_ms;
     }

@@ -4,11 +4,22 @@
 //! The status shows such a container as `terminated` only when it has ended for good. That is how the decision outlives a
 //! reboot.
 
+use super::backoff::Backoff;
 use super::record::{ContainerRecord, StopProgress};
 use super::state::PodState;
+use coracle_client::token_bucket::{Rate, TokenBucket};
 use coracle_records::compose::{PodOptions, Restart};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, Probe};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Docker restarts a container at once after a run of this length.
+const LONG_RUN_MS: i64 = 10_000;
+/// How often we do that too. With the back-off's restarts, it stays within 200 a day, which is the budget for wear.
+const PROMPT_RESTARTS: Rate = Rate {
+    burst: 15,
+    interval: Duration::from_hours(2),
+};
 
 /// The state of a container that is a Compose service.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -19,6 +30,9 @@ pub struct ServiceState {
     judged: Option<u32>,
     /// The attempt that no other follows.
     last_attempt: Option<u32>,
+    /// The attempt that is followed without a back-off.
+    prompt_attempt: Option<u32>,
+    prompt_restarts: TokenBucket,
     pub saved: SavedState,
 }
 
@@ -30,6 +44,15 @@ pub struct SavedState {
     failures: u32,
     /// The `HEALTHCHECK` of the run's image.
     pub image_probe: Option<Box<Probe>>,
+    pub start_period: StartPeriod,
+}
+
+/// The beginning of a run, in which Docker checks its health more often.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StartPeriod {
+    pub length_ms: i64,
+    pub interval_ms: i64,
 }
 
 impl ContainerRecord {
@@ -49,6 +72,27 @@ impl ContainerRecord {
             && self
                 .ended()
                 .is_some_and(|ended| Some(ended.attempt) == last_attempt)
+    }
+
+    pub fn restarts_promptly(&self) -> bool {
+        let prompt = self
+            .service
+            .as_ref()
+            .and_then(|service| service.prompt_attempt);
+        prompt.is_some() && prompt == self.attempt()
+    }
+
+    /// Starts it again for `coracle compose restart`, whatever its restart policy.
+    pub fn restart_service(&mut self, name: &str, grace_seconds: i64, now_ms: i64) {
+        if let Some(service) = &mut self.service {
+            service.saved.failures = 0;
+            self.must_restart = true;
+            self.request_stop(
+                format!("Restarting container {name}"),
+                grace_seconds,
+                now_ms,
+            );
+        }
     }
 
     pub fn image_probe(&self) -> Option<&Probe> {
@@ -80,6 +124,7 @@ pub fn restore<'a>(
             continue;
         };
         let is_final = options.restart != Restart::Always && terminated.contains(&name);
+        record.crash_backoff = Backoff::of_service();
         record.service = Some(Box::new(ServiceState {
             restart: options.restart,
             restarts_max: options.restarts_max,
@@ -89,14 +134,17 @@ pub fn restore<'a>(
     }
 }
 
-/// Decides for each new exit whether it is the container's last.
-pub fn judge_exits(state: &mut PodState) {
+/// Decides for each new exit whether it is the container's last, and whether a back-off follows.
+pub fn judge_exits(state: &mut PodState, now_ms: i64) {
     for record in state.containers.values_mut() {
-        if !record.may_stay_ended() || !has_ended_by_itself(record) {
+        if !has_ended_by_itself(record) {
             continue;
         }
         let attempt = record.attempt();
         let has_succeeded = record.succeeded();
+        let run_ms = record.ended().map_or(0, |ended| {
+            ended.exit.finished_at_ms - ended.exit.started_at_ms
+        });
         let Some(service) = record
             .service
             .as_mut()
@@ -106,6 +154,14 @@ pub fn judge_exits(state: &mut PodState) {
         };
 
         service.judged = attempt;
+        let now = Duration::from_millis(now_ms.unsigned_abs());
+        if run_ms >= LONG_RUN_MS && service.prompt_restarts.take(PROMPT_RESTARTS, now) {
+            service.prompt_attempt = attempt;
+        }
+        if service.restart == Restart::Always {
+            continue;
+        }
+
         let is_exhausted = service
             .restarts_max
             .is_some_and(|max| service.saved.failures >= max);

@@ -1,12 +1,13 @@
 //! Pod conditions.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-conditions>
 
-use super::health::{is_ready, is_started};
+use super::health::{self, is_ready, is_started};
 use super::phase::Phase;
 use super::resize::ResizeProblem;
 use super::restart::{could_restart_all, restarts_all};
 use super::state::{PodState, Sandbox, containers};
 use coracle_object::pod::ContainerSpec;
+use coracle_records::compose_state::HEALTH_CONDITION;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -49,6 +50,10 @@ pub fn conditions(pod: &Pod, state: &PodState, phase: Phase, now: &Time) -> Vec<
         set(&mut list, "DisruptionTarget", verdict, generation, now);
     }
     resizing(&mut list, state, generation, now);
+    match services_healthy(pod, state) {
+        Some(verdict) => set(&mut list, HEALTH_CONDITION, verdict, generation, now),
+        None => list.retain(|condition| condition.type_ != HEALTH_CONDITION),
+    }
     if could_restart_all(pod) {
         let restarting = all_restarting(pod, state, phase);
         set(
@@ -60,6 +65,18 @@ pub fn conditions(pod: &Pod, state: &PodState, phase: Phase, now: &Time) -> Vec<
         );
     }
     list
+}
+
+/// Readiness alone does not tell a Compose service that starts from one that is unhealthy.
+fn services_healthy(pod: &Pod, state: &PodState) -> Option<ConditionStatus> {
+    let entries: Vec<String> = containers(pod)
+        .filter_map(|(_, container)| {
+            let word = health::of_service(container, state.record(&container.name)?)?;
+            Some(format!("{}={word}", container.name))
+        })
+        .collect();
+    let is_true = !entries.iter().any(|entry| entry.ends_with("=unhealthy"));
+    (!entries.is_empty()).then(|| ConditionStatus::of(is_true, "", entries.join(" ")))
 }
 
 /// The resize conditions, present only while a resize is pending or in progress.

@@ -9,6 +9,7 @@ use super::status::{END_SHOWN_MS, FAILURE_SHOWN_MS, PULL_ERROR_SHOWN_MS};
 use super::{compose, ephemeral, stop};
 use coracle_object::pod::ContainerSpec;
 use coracle_records::compose::POD_OPTIONS;
+use coracle_records::compose_control::Stop;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 /// One action of the worker. It runs them in order and records the results in the state.
@@ -184,19 +185,28 @@ pub fn advance(pod: &Pod, state: &mut PodState, now_ms: i64) {
         && !is_complete(pod, state)
         && deadline_ms(pod, state).is_some_and(|at| at <= now_ms)
     {
+        let (reason, message) = match Stop::of(&pod.metadata) {
+            Some(_) => ("Stopped", "The Compose service was stopped"),
+            None => (
+                "DeadlineExceeded",
+                "Pod was active on the node longer than the specified deadline",
+            ),
+        };
         state.failure = Some(PodFailure {
-            reason: "DeadlineExceeded".to_string(),
-            message: "Pod was active on the node longer than the specified deadline".to_string(),
+            reason: reason.to_string(),
+            message: message.to_string(),
         });
     }
     if state.failure.is_some() || is_complete(pod, state) {
-        let grace_ms = grace_s(pod).max(GRACE_S_MIN).saturating_mul(1000);
+        let of_stop = Stop::of(&pod.metadata).and_then(|stop| stop.grace_seconds);
+        let grace_s = of_stop.map_or(grace_s(pod).max(GRACE_S_MIN), i64::from);
+        let grace_ms = grace_s.saturating_mul(1000);
         state
             .finish_deadline_ms
             .get_or_insert(now_ms.saturating_add(grace_ms));
         return;
     }
-    compose::judge_exits(state);
+    compose::judge_exits(state, now_ms);
     restart_changed(pod, state, now_ms);
 }
 
@@ -241,6 +251,9 @@ fn restart_changed(pod: &Pod, state: &mut PodState, now_ms: i64) {
 /// The time at which `activeDeadlineSeconds` ends the pod.
 pub fn deadline_ms(pod: &Pod, state: &PodState) -> Option<i64> {
     let seconds = pod.spec.as_ref()?.active_deadline_seconds?;
+    if Stop::of(&pod.metadata).is_some() {
+        return Some(i64::MIN);
+    }
     Some(
         state
             .started_ms?
@@ -388,7 +401,9 @@ fn status_change_times(record: &ContainerRecord) -> [i64; 2] {
 
 /// End of a crashed container's back-off (CrashLoopBackOff). A container restarted for a changed image has not crashed.
 pub fn crash_back_off_end(record: &ContainerRecord, now_ms: i64) -> Option<i64> {
-    let ended = record.ended().filter(|_| !record.is_redefined())?;
+    let ended = record
+        .ended()
+        .filter(|_| !record.is_redefined() && !record.restarts_promptly())?;
     record
         .crash_backoff
         .wait_until(ended.exit.finished_at_ms)

@@ -11,6 +11,7 @@ use super::health;
 use super::record::{ContainerRecord, Run, StopProgress};
 use super::state::{PodState, Sandbox, containers};
 use coracle_object::pod::ContainerSpec;
+use coracle_records::compose_control::Stop;
 use k8s_openapi::api::core::v1::Pod;
 
 /// If a container still runs this long after SIGKILL, the signal was not sent or its exit was missed.
@@ -153,7 +154,9 @@ fn next_step(
     let container = name.to_string();
     let over = now_ms >= deadline_ms;
     let least_ms = GRACE_S_MIN * 1000;
+    let is_kill = Stop::of(&pod.metadata).is_some_and(|stop| stop.grace_seconds == Some(0));
     match record.stop {
+        StopProgress::None if is_kill => decision.act(Action::Kill { container, attempt }),
         StopProgress::None => {
             let hook = has_pre_stop(pod, name) && !over;
             decision.act(Action::BeginStop {

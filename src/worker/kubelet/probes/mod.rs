@@ -100,7 +100,10 @@ impl Probes {
                     attempt,
                     age_ms: now_ms.saturating_sub(*started_ms).max(0),
                     reported: reported(pod, container, id),
-                    is_service: record.service.is_some(),
+                    start_period: record
+                        .service
+                        .as_ref()
+                        .map(|service| service.saved.start_period),
                 };
                 let health = Health::new(&checks, from, |_| rand::random::<f64>());
                 let (sender, receiver) = watch::channel(health.status());

@@ -1,17 +1,22 @@
 //! Converts the options of a Compose service to parts of a container's specification.
 
 use super::ConfigError;
+use crate::pod::compose::StartPeriod;
 use coracle_image::{HealthCheck, ImageConfig};
 use coracle_records::compose::{
     ContainerOptions, Device, HealthCheckTiming, POD_OPTIONS, PodOptions,
 };
+use coracle_records::compose_control::START_INTERVALS;
 use coracle_runtime::{ContainerSpec, MappedDevice, Rlimit};
 use k8s_openapi::api::core::v1::{ExecAction, Pod, Probe};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Docker's default for both the interval and the timeout of a health check.
 const HEALTH_CHECK_TIME: Duration = Duration::from_secs(30);
+/// Docker's default.
+const START_INTERVAL: Duration = Duration::from_secs(5);
 
 /// `None`: the container is no Compose service.
 pub fn options(pod: &Pod, container: &str) -> Result<Option<ContainerOptions>, ConfigError> {
@@ -74,6 +79,37 @@ fn mapped_device(pod: &Pod, device: &Device) -> Result<MappedDevice, ConfigError
     })
 }
 
+/// The file's times override those of the image's `check`.
+pub fn start_period(
+    pod: &Pod,
+    container: &str,
+    options: &ContainerOptions,
+    check: Option<&HealthCheck>,
+) -> StartPeriod {
+    let annotation = pod
+        .metadata
+        .annotations
+        .as_ref()
+        .and_then(|all| all.get(START_INTERVALS));
+    let intervals: Option<BTreeMap<String, u32>> =
+        annotation.and_then(|text| serde_json::from_str(text).ok());
+    let of_file = |seconds: u32| (seconds > 0).then(|| Duration::from_secs(seconds.into()));
+    let milliseconds = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+
+    let length =
+        of_file(options.start_period_seconds).or(check.and_then(|check| check.start_period));
+    let interval = intervals.and_then(|all| of_file(*all.get(container)?));
+    let interval = interval.or(check.and_then(|check| check.start_interval));
+    StartPeriod {
+        length_ms: length.map_or(0, milliseconds),
+        interval_ms: milliseconds(
+            interval
+                .unwrap_or(START_INTERVAL)
+                .max(Duration::from_secs(1)),
+        ),
+    }
+}
+
 pub fn readiness_probe(check: &HealthCheck, timing: &HealthCheckTiming) -> Probe {
     let seconds = |time: Option<Duration>| {
         let seconds = time.unwrap_or(HEALTH_CHECK_TIME).as_millis().div_ceil(1000);
@@ -107,7 +143,7 @@ mod tests {
             command: vec!["$(A)".to_owned()],
             timeout: Some(Duration::from_millis(1500)),
             retries: Some(5),
-            interval: None,
+            ..HealthCheck::default()
         };
         let timing = HealthCheckTiming {
             failure_threshold: Some(7),

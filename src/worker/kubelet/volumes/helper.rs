@@ -4,6 +4,7 @@
 use super::Ownership;
 use super::compose::{self, ClaimMount, Request, down, import};
 use super::nfs::program as nfs;
+use crate::containers::await_attach;
 use coracle_host::back_off;
 use coracle_runtime::subpath;
 use nix::mount::{MntFlags, umount2};
@@ -71,6 +72,14 @@ pub fn main(arguments: &[String]) -> ExitCode {
         [SUB_PATH, root, path] => subpath::open_or_create(Path::new(root), Path::new(path))
             .map(drop)
             .map_err(|error| error.to_string()),
+        [await_attach::STEP, program, arguments @ ..] => {
+            return await_attach::main(program, arguments);
+        }
+        [import::SEND, root, path] => {
+            let output = io::BufWriter::new(io::stdout().lock());
+            import::send(Path::new(root), Path::new(path), output)
+                .map_err(|error| error.to_string())
+        }
         [PREPARE_CLAIM] => answer_claim_request().map_err(|error| error.to_string()),
         [down::DELETE_VOLUMES, root, paths @ ..] => down::delete_volumes(Path::new(root), paths)
             .map(|remainder| print!("{}", serde_json::json!(remainder)))

@@ -42,6 +42,7 @@ pub use updates::{REFRESH_RETRY_MS, SourceVersions, VolumeUpdates};
 
 use super::spec::build::DraftMount;
 use super::spec::volumes::Plan;
+pub use coracle_host::if_found;
 use coracle_runtime::{MappedDevice, Mount, subpath};
 use k8s_openapi::api::core::v1::VolumeDevice;
 use std::collections::BTreeMap;
@@ -93,14 +94,6 @@ fn disk(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> VolumeEr
         what: action,
         path,
         cause,
-    }
-}
-
-/// `None` if the file does not exist. Other errors say nothing about that, and stay errors.
-pub fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
     }
 }
 

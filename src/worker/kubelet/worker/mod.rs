@@ -8,7 +8,7 @@ use super::Context;
 use super::actions::hooks;
 use super::containers::images::PullResult;
 use super::events::{Kind, RecordEvents};
-use super::manager::{DesiredState, PodView};
+use super::manager::{DesiredState, PodView, RestartRequest};
 use super::pod::decide::{Action, advance, decide};
 use super::pod::ephemeral;
 use super::pod::report_delay::{awaits_readiness_until, delayed_until};
@@ -21,6 +21,7 @@ use super::volumes::{self, VolumeUpdates};
 use coracle_client::back_off::BackOff;
 use coracle_containment::planted;
 use coracle_image::Image;
+use coracle_records::compose_control::Stop;
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -236,7 +237,9 @@ impl Worker {
             let now_ms = super::now_ms();
             let refused = self.state.failure.is_some();
             advance(&self.pod, &mut self.state, now_ms);
-            if let Some(verdict) = self.state.failure.as_ref().filter(|_| !refused) {
+            if let Some(verdict) = self.state.failure.as_ref().filter(|_| !refused)
+                && Stop::of(&self.pod.metadata).is_none()
+            {
                 let message = verdict.message.clone();
                 self.event(None, Kind::Normal, "DeadlineExceeded", message);
             }
@@ -309,6 +312,13 @@ impl Worker {
         self.state.deleted |= desired.deleted;
         let (eviction, reclaims) = (desired.eviction.clone(), desired.reclaim_requests);
         let shutdown_deadline_ms = desired.shutdown_deadline_ms;
+        for RestartRequest { run, grace_seconds } in &desired.restarts {
+            if let Some(record) = self.state.containers.get_mut(&run.container)
+                && record.attempt() == Some(run.attempt)
+            {
+                record.restart_service(&run.container, *grace_seconds, super::now_ms());
+            }
+        }
         drop(desired);
         if let Some(pod) = newer {
             self.take_newer(pod);

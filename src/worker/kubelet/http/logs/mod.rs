@@ -17,7 +17,7 @@ pub async fn container_logs(
     Path((namespace, pod, container)): Path<(String, String, String)>,
     request: Request<Body>,
 ) -> Result<Response<Body>, HttpError> {
-    let query = LogQuery::parse(&query(request.uri()), jiff::Timestamp::now())?;
+    let mut query = LogQuery::parse(&query(request.uri()), jiff::Timestamp::now())?;
     let view = server.pod(&namespace, &pod).await?;
     let (uid, attempt) = {
         let now = view.borrow();
@@ -44,6 +44,12 @@ pub async fn container_logs(
             let what = NoLog::of_missing(&state, query.previous);
             return Err(HttpError::bad_request(what.message(&container, &pod)));
         }
+    }
+    if query.has_all_runs {
+        let earlier = crate::logs::runs::oldest(attempt)..attempt;
+        query.options.earlier = earlier
+            .map(|run| server.ctx.dirs.log(&uid, &container, run))
+            .collect();
     }
     let stream = logs::read(path, query.options, ended(view, container, attempt));
     if request.headers().contains_key(header::UPGRADE) {

@@ -15,7 +15,8 @@ pub use closing::{DRAIN_TIMEOUT, wait_for_close};
 pub use spdy::{is_spdy_upgrade as is_spdy, protocols as spdy_protocols, upgrade as spdy_upgrade};
 pub use websocket::{Subprotocol, upgrade as websocket_upgrade};
 
-use super::{HttpError, Server, flag, query};
+use super::{HttpError, Server, flag, query, service_control};
+use crate::containers::await_attach;
 use ::http::{Request, Response};
 use axum::body::Body;
 use axum::extract::{Path, State};
@@ -89,6 +90,12 @@ pub async fn exec(
     request: Request<Body>,
 ) -> Result<Response<Body>, HttpError> {
     let query = query(request.uri());
+    let view = server.pod(&namespace, &pod).await?.borrow().clone();
+    if service_control::run(&server, &view, &container, &query).await? {
+        return Ok(Response::new(Body::empty()));
+    }
+    let user = service_control::user(&view, &container, &query)?;
+
     let args: Vec<String> = query
         .iter()
         .filter(|(k, _)| k == "command")
@@ -107,7 +114,11 @@ pub async fn exec(
         stdin: requested.stdin,
     };
     let starting = Box::pin(async move {
-        let session = server.ctx.runtime.exec(&uid, &container, &spec).await?;
+        let session = server
+            .ctx
+            .runtime
+            .exec_as(&uid, &container, &spec, user)
+            .await?;
         Ok(Process::Exec(session))
     });
     upgrade(request, requested, starting).await
@@ -127,6 +138,8 @@ pub async fn attach(
     };
     let starting = Box::pin(async move {
         let session = server.ctx.runtime.attach(&uid, &container, spec).await?;
+        await_attach::release(&server.ctx.dirs, &uid)
+            .map_err(|error| RuntimeError::Other(error.to_string()))?;
         Ok(Process::Attach(session))
     });
     upgrade(request, requested, starting).await

@@ -4,6 +4,7 @@
 //! All times are milliseconds since the container's start on a monotonic clock: a board without a battery may set its
 //! wall clock by years while a container runs.
 
+use super::compose::StartPeriod;
 use super::decide::{GRACE_S_MIN, grace_s};
 use super::record::ContainerRecord;
 use coracle_client::token_bucket::{Rate, TokenBucket};
@@ -21,11 +22,6 @@ const STEADY_MS: i64 = 60_000;
 const EXTRA_PAUSE_MS_MIN: i64 = 20;
 /// They end at this pause, or at the probe's period. That allows about 30 attempts in the first minute.
 const EXTRA_PAUSE_MS_MAX: i64 = 10_000;
-/// The first pause for the command of a Compose service, which Docker runs only every 30 s by default.
-const COMMAND_PAUSE_MS_MIN: i64 = 1000;
-/// Such an extra attempt must succeed again after this time, because the images of databases run a temporary server
-/// while they initialise their data.
-const CONFIRMATION_MS: i64 = 2000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
@@ -95,17 +91,10 @@ impl Check {
 
     /// The first extra attempt of a new run. A higher success threshold asks for a slow start, so it gets none.
     fn first_extra(&self, from: RunInfo) -> Option<ExtraAttempt> {
-        let applies = (self.is_network || from.is_service)
-            && self.kind != Kind::Liveness
-            && self.success_threshold == 1;
+        let applies = self.is_network && self.kind != Kind::Liveness && self.success_threshold == 1;
         applies.then_some(ExtraAttempt {
             due_ms: self.initial_delay_ms.max(from.age_ms),
-            pause_ms: if self.is_network {
-                EXTRA_PAUSE_MS_MIN
-            } else {
-                COMMAND_PAUSE_MS_MIN
-            },
-            is_confirmation: false,
+            pause_ms: EXTRA_PAUSE_MS_MIN,
         })
     }
 }
@@ -117,7 +106,6 @@ struct ExtraAttempt {
     due_ms: i64,
     /// The pause after it.
     pause_ms: i64,
-    is_confirmation: bool,
 }
 
 impl ExtraAttempt {
@@ -125,7 +113,6 @@ impl ExtraAttempt {
         (self.pause_ms < period_ms.min(EXTRA_PAUSE_MS_MAX)).then_some(ExtraAttempt {
             due_ms: now_ms + self.pause_ms,
             pause_ms: self.pause_ms + self.pause_ms / 4,
-            is_confirmation: false,
         })
     }
 }
@@ -155,6 +142,8 @@ pub struct HealthStatus {
     pub ready: bool,
     /// The failed probe that restarts the container.
     pub failed: Option<Kind>,
+    /// The readiness probe has reached its failure threshold in this run.
+    pub has_been_unready: bool,
 }
 
 /// A run that is being stopped because a probe failed.
@@ -197,6 +186,17 @@ pub struct Health {
     checks: Vec<Progress>,
     status: HealthStatus,
     recoveries: TokenBucket,
+    /// That of a Compose service. It ends with the first success.
+    start_period: Option<StartPeriod>,
+}
+
+/// Docker waits before each check, also before the first one: the image of a database runs a temporary server at first.
+fn service_pause_ms(start: StartPeriod, period_ms: i64, now_ms: i64) -> i64 {
+    if now_ms < start.length_ms {
+        start.interval_ms
+    } else {
+        period_ms
+    }
 }
 
 /// The run's state when probing starts.
@@ -207,8 +207,8 @@ pub struct RunInfo {
     pub age_ms: i64,
     /// An earlier kubelet process's report for this run (started, ready); valid until a probe says otherwise.
     pub reported: Option<(bool, bool)>,
-    /// The container is a Compose service.
-    pub is_service: bool,
+    /// Only for a Compose service, whose checks have Docker's times.
+    pub start_period: Option<StartPeriod>,
 }
 
 impl Health {
@@ -218,10 +218,21 @@ impl Health {
     pub fn new(checks: &[Check], from: RunInfo, mut phase: impl FnMut(Kind) -> f64) -> Health {
         let has = |kind: Kind| checks.iter().any(|c| c.kind == kind);
         let (started, ready) = from.reported.unwrap_or_default();
+        let readiness = checks.iter().find(|check| check.kind == Kind::Readiness);
         let mut list = Vec::with_capacity(checks.len());
         for check in checks {
+            let mut check = *check;
+            // The startup probe of a service is its health check, for the other services of its pod.
+            if let (Some(_), Kind::Startup, Some(readiness)) =
+                (from.start_period, check.kind, readiness)
+            {
+                check.period_ms = readiness.period_ms;
+            }
+
             let shift_ms = (phase(check.kind).clamp(0.0, 1.0) * check.period_ms as f64) as i64;
-            let due_ms = if check.kind == Kind::Readiness && from.reported.is_none() {
+            let due_ms = if let Some(start) = from.start_period.filter(|_| !ready) {
+                service_pause_ms(start, check.period_ms, 0).max(from.age_ms)
+            } else if check.kind == Kind::Readiness && from.reported.is_none() {
                 check.initial_delay_ms.max(from.age_ms)
             } else {
                 first_tick(
@@ -231,7 +242,7 @@ impl Health {
                 )
             };
             list.push(Progress {
-                check: *check,
+                check,
                 due_ms,
                 extra: check.first_extra(from).filter(|_| from.reported.is_none()),
                 is_extra: false,
@@ -244,11 +255,13 @@ impl Health {
         Health {
             checks: list,
             recoveries: TokenBucket::default(),
+            start_period: from.start_period,
             status: HealthStatus {
                 attempt: from.attempt,
                 started: started || !has(Kind::Startup),
                 ready,
                 failed: None,
+                has_been_unready: false,
             },
         }
         .settled()
@@ -317,28 +330,27 @@ impl Health {
             return;
         };
         progress.is_running = false;
-        if let Some(extra) = &mut progress.extra
-            && progress.is_extra
-            && answer == ProbeResult::Healthy
-            && !(progress.check.is_network || extra.is_confirmation)
-        {
-            extra.is_confirmation = true;
-            extra.due_ms = now_ms + CONFIRMATION_MS;
-            return;
-        }
-
         progress.extra = progress
             .extra
             .filter(|_| answer == ProbeResult::Unhealthy)
             .and_then(|extra| extra.after_failure(progress.check.period_ms, now_ms));
-        if !progress.is_extra {
+        if let Some(start) = &mut self.start_period {
+            if answer == ProbeResult::Healthy {
+                start.length_ms = 0;
+            }
+            progress.due_ms = now_ms + service_pause_ms(*start, progress.check.period_ms, now_ms);
+        } else if !progress.is_extra {
             // Like a Go ticker, which keeps one tick: if an attempt took longer than the period, the next follows
             // immediately.
             progress.due_ms = (progress.due_ms + progress.check.period_ms).max(now_ms);
         }
 
         let healthy = answer == ProbeResult::Healthy;
-        if progress.is_done || answer == ProbeResult::Unknown || (progress.is_extra && !healthy) {
+        let is_starting = self
+            .start_period
+            .is_some_and(|start| now_ms < start.length_ms);
+        let is_forgiven = progress.is_extra || is_starting && kind == Kind::Readiness;
+        if progress.is_done || answer == ProbeResult::Unknown || (is_forgiven && !healthy) {
             return;
         }
         progress.streak = if progress.last == Some(answer) {
@@ -355,7 +367,11 @@ impl Health {
             return;
         }
         match (kind, healthy) {
-            (Kind::Readiness, false) => self.status.ready = false,
+            (Kind::Readiness, false) => {
+                self.status.ready = false;
+                // Only a service's status shows it.
+                self.status.has_been_unready = self.start_period.is_some();
+            }
             (Kind::Readiness, true) => {
                 let is_steady = i64::from(progress.streak).saturating_mul(progress.check.period_ms)
                     >= STEADY_MS;
@@ -428,6 +444,19 @@ pub fn is_started(container: &Container, record: &ContainerRecord) -> bool {
 pub fn is_ready(container: &Container, record: &ContainerRecord) -> bool {
     let has_probe = container.readiness_probe.is_some() || record.image_probe().is_some();
     is_started(container, record) && (!has_probe || current_status(record).is_some_and(|s| s.ready))
+}
+
+/// Docker's word for the health of a Compose service. `None`: its check does not run.
+pub fn of_service(container: &Container, record: &ContainerRecord) -> Option<&'static str> {
+    let has_probe = container.readiness_probe.is_some() || record.image_probe().is_some();
+    if record.service.is_none() || !has_probe || !is_started(container, record) {
+        return None;
+    }
+    Some(match current_status(record) {
+        Some(status) if status.ready => "healthy",
+        Some(status) if status.has_been_unready => "unhealthy",
+        _ => "starting",
+    })
 }
 
 /// The failed probe because of which the current run is being stopped.

@@ -164,7 +164,7 @@ fn startup_holds_the_others_back() {
             attempt: 0,
             started: true,
             ready: true,
-            failed: None
+            ..HealthStatus::default()
         }
     );
 }
@@ -204,7 +204,7 @@ fn delays_and_phases() {
         attempt: 2,
         age_ms: 100_000,
         reported: Some((true, true)),
-        is_service: false,
+        start_period: None,
     };
     let mut adopted = Health::new(&list, adopted, |_| 0.5);
     assert!(adopted.status().ready);
@@ -221,7 +221,7 @@ fn an_adopted_run_skips_its_startup_probe() {
         attempt: 0,
         age_ms: 5_000,
         reported,
-        is_service: false,
+        start_period: None,
     };
     let health = Health::new(&list, from(Some((true, false))), |_| 0.0);
     assert!(health.status().started && !health.status().ready);
@@ -295,7 +295,7 @@ fn only_the_current_runs_status_counts() {
             attempt,
             started,
             ready,
-            failed: None,
+            ..HealthStatus::default()
         });
         assert_eq!(
             (is_started(&both, &record), is_ready(&both, &record)),
@@ -355,6 +355,7 @@ fn standing_of(simulation: &mut Simulation, container: &str, started: bool, fail
         started,
         ready: started,
         failed,
+        has_been_unready: false,
     });
 }
 
@@ -452,16 +453,32 @@ fn flapping_readiness_is_damped_until_it_is_steady() {
 }
 
 #[test]
-fn a_service_is_healthy_before_its_interval_after_two_successes_in_a_row() {
-    let probes = json!({"readinessProbe": {"exec": {}, "periodSeconds": 30}});
-    let from = RunInfo {
-        is_service: true,
-        ..RunInfo::default()
+fn a_service_is_checked_at_dockers_times() {
+    let health = |length_ms| {
+        let probes = json!({"readinessProbe": {"exec": {}, "periodSeconds": 30}});
+        let from = RunInfo {
+            start_period: Some(StartPeriod {
+                length_ms,
+                interval_ms: 5000,
+            }),
+            ..RunInfo::default()
+        };
+        Health::new(&checks(&container(probes)), from, |_| 0.0)
     };
-    let mut health = Health::new(&checks(&container(probes)), from, |_| 0.0);
-    assert_eq!(play(&mut health, 5000, "R- R+ R- R+"), "R0 R1 R3 R4");
-    assert!(!health.status().ready);
-    assert_eq!(play(&mut health, 29_000, "R+"), "R6");
-    assert!(health.status().ready);
-    assert_eq!(health.next_ms(), Some(30_000));
+    assert_eq!(play(&mut health(0), 61_000, "R- R+"), "R30 R60");
+    assert_eq!(
+        play(&mut health(12_000), 46_000, "R- R- R- R-"),
+        "R5 R10 R15 R45"
+    );
+    assert_eq!(play(&mut health(60_000), 41_000, "R- R+ R+"), "R5 R10 R40");
+
+    // Three failures make it unhealthy, and those of the start period do not count.
+    for (until_ms, answers, expected) in [
+        (46_000, "R- R- R- R-", false),
+        (76_000, "R- R- R- R- R-", true),
+    ] {
+        let mut health = health(12_000);
+        play(&mut health, until_ms, answers);
+        assert_eq!(health.status().has_been_unready, expected);
+    }
 }

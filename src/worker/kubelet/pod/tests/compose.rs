@@ -85,7 +85,7 @@ fn a_service_that_the_shutdown_stopped_starts_again() {
     simulation.settle();
     simulation.exit_container("a", 0);
     // The power may go before the sandbox is removed.
-    crate::pod::compose::judge_exits(&mut simulation.state);
+    crate::pod::compose::judge_exits(&mut simulation.state, simulation.now_ms);
     reboot(&mut simulation);
     assert!(simulation.state.any_running());
 }
@@ -107,4 +107,22 @@ fn an_ended_sidecar_does_not_hold_up_the_others() {
     simulation.settle();
     reboot(&mut simulation);
     assert_eq!(simulation.take_actions(), "sandbox, start b.1");
+}
+
+#[test]
+fn a_service_restarts_quickly_at_first_and_within_the_budget_for_wear() {
+    const DAY_MS: i64 = 86_400_000;
+    for run_ms in [0, 11_000, 120_000] {
+        let mut simulation = service(&json!({"restart": "always"}));
+        let began = simulation.now_ms;
+        let mut starts = Vec::new();
+        while simulation.now_ms < began + DAY_MS {
+            simulation.now_ms += run_ms;
+            simulation.exit_container("a", 1);
+            wait_for_back_off(&mut simulation);
+            starts.push(simulation.now_ms - began);
+        }
+        assert!(starts[4] <= 5 * run_ms + 1500, "{run_ms}: {starts:?}");
+        assert!(starts.len() <= 200, "{run_ms}: {}", starts.len());
+    }
 }

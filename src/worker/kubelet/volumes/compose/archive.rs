@@ -1,4 +1,4 @@
-//! The stream of `coracle compose import`: a tar archive with numeric owners, whose last entry says that it is complete.
+//! The stream of `coracle compose import` and `export`: a tar archive with numeric owners, whose last entry says that it is complete.
 
 use super::Error;
 use super::claim::{CONTENT, Permissions};
@@ -118,10 +118,15 @@ fn is_skipped(file: &Metadata) -> bool {
     kind.is_socket() || kind.is_block_device() || kind.is_char_device()
 }
 
-/// Creates [`CONTENT`] in `directory`. Returns whether the archive was complete.
-pub(super) fn unpack(input: impl Read, directory: &Path) -> io::Result<bool> {
+/// Where [`unpack`] puts the tree.
+pub fn unpacked(directory: &Path) -> PathBuf {
+    directory.join(CONTENT)
+}
+
+/// Returns whether the archive was complete. Only root can keep the files' owners.
+pub fn unpack(input: impl Read, directory: &Path) -> io::Result<bool> {
     let mut archive = tar::Archive::new(input);
-    archive.set_preserve_ownerships(true);
+    archive.set_preserve_ownerships(nix::unistd::geteuid().is_root());
     archive.set_preserve_permissions(true);
     for entry in archive.entries()? {
         let mut entry = entry?;

@@ -1,9 +1,9 @@
-//! The receiving side of `coracle compose import`. It runs in a pod with the built-in image, which mounts the whole claim.
+//! The claim's side of `coracle compose import` and `export`. It runs in a pod with the built-in image, which mounts the whole claim.
 
 use super::claim::{Claim, is_empty, rename};
 use super::{Error, archive, metadata};
 use crate::volumes::disk;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,6 +12,9 @@ pub const WAIT: &str = "wait-for-import";
 /// The step that reads the archive from standard input; after it come the claim's directory, the path in it, and whether
 /// to replace data. It prints where replaced data is kept.
 pub const RECEIVE: &str = "import";
+/// The step that writes an archive to standard output; after it come the claim's directory and the path in it. It writes
+/// nothing if the path has no data.
+pub const SEND: &str = "export";
 /// The claim's directory for replaced data.
 const REPLACED: &str = "replaced";
 /// For the client to begin the transfer, and to get its result.
@@ -66,6 +69,21 @@ pub(crate) fn receive(
     moved.map_err(disk("move the files to", path))?;
     claim.sync()?;
     Ok(kept)
+}
+
+pub(crate) fn send(root: &Path, path: &Path, output: impl Write) -> Result<(), Error> {
+    let claim = Claim::lock(root)?;
+    let source = claim.locate(path)?;
+    // A backup leaves empty mount points, and a link could lead out of the claim.
+    let has_data = match metadata(&source)? {
+        Some(found) if found.is_dir() => !is_empty(&source)?,
+        Some(found) => found.is_file() && found.len() > 0,
+        None => false,
+    };
+    if has_data {
+        archive::Tree::scan(&source)?.pack(output)?;
+    }
+    Ok(())
 }
 
 fn unused_name(claim: &Claim) -> Result<PathBuf, Error> {

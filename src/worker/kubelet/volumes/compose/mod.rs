@@ -40,6 +40,8 @@ pub(crate) struct Request {
     /// Their directory in the claim.
     pub image_volumes: Option<String>,
     pub seeds: Vec<SeedSource>,
+    /// The container's name.
+    pub service: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +111,7 @@ pub(super) fn prepare(request: &Request) -> Result<Vec<ClaimMount>, Error> {
 
     jail.enter()?;
     let claim = Claim::lock(Path::new(jail::CLAIM))?;
-    seeds::copy(&claim, &sources, user)?;
+    seeds::copy(&claim, &request.service, &sources, user)?;
     for mount in &filled {
         let source = image_files::below(Path::new(jail::IMAGE), &mount.target);
         image_files::fill(&claim, Path::new(&mount.sub_path), &source, user)?;

@@ -1,7 +1,7 @@
 //! Copies files of the project's directory into the claim when their source changes.
 //!
 //! The claim records the version of each source that it has got. That tells a changed source from a file that a container
-//! has changed. All files are compared before any is written.
+//! has changed. All files are compared before any is written. An unchanged copy whose source is gone moves to [`DELETED`].
 
 use super::claim::{Claim, Permissions, is_empty};
 use super::{Error, SeedSource, metadata};
@@ -11,7 +11,7 @@ use coracle_records::compose::Owner;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -20,6 +20,8 @@ use std::path::{Path, PathBuf};
 /// Messages name the files in this directory of the claim as the Compose file does.
 const PROJECT_DIRECTORY: &str = "project";
 const RECORDS: &str = "seeds.json";
+/// Keeps the last copy of each deleted source, in case that was the application's data.
+const DELETED: &str = "deleted";
 /// Enough for 30,000 files.
 const RECORDS_BYTES_MAX: u64 = 8 << 20;
 /// Twice the limit of a project's files. Seeds can repeat a volume, and no pod's memory limit covers this process.
@@ -58,6 +60,10 @@ pub struct Records {
     copied: BTreeMap<PathBuf, Version>,
     /// After a power cut, each of these may or may not have arrived.
     copying: BTreeMap<PathBuf, Version>,
+    /// The files that each service last had. Only they follow a deletion: another service may have newer sources, and before
+    /// 0.4.0 a source may have been deleted on purpose.
+    #[serde(default)]
+    following: BTreeMap<String, BTreeSet<PathBuf>>,
 }
 
 struct Change<'a> {
@@ -110,7 +116,7 @@ pub fn read(seeds: &[SeedSource]) -> Result<Sources, Error> {
     Ok(sources)
 }
 
-pub fn copy(claim: &Claim, sources: &Sources, user: Owner) -> Result<(), Error> {
+pub fn copy(claim: &Claim, service: &str, sources: &Sources, user: Owner) -> Result<(), Error> {
     if sources.is_empty() {
         return Ok(());
     }
@@ -118,7 +124,8 @@ pub fn copy(claim: &Claim, sources: &Sources, user: Owner) -> Result<(), Error> 
     let was_interrupted = !records.copying.is_empty();
     records.settle(claim)?;
     let changes = plan(claim, sources, &mut records)?;
-    if changes.is_empty() && !was_interrupted {
+    let has_followed = follow_deletions(claim, service, sources, &mut records)?;
+    if changes.is_empty() && !was_interrupted && !has_followed {
         return Ok(());
     }
 
@@ -129,6 +136,40 @@ pub fn copy(claim: &Claim, sources: &Sources, user: Owner) -> Result<(), Error> 
     claim.sync()?;
     records.copied.append(&mut records.copying);
     records.save(claim)
+}
+
+/// Returns whether the records have changed.
+fn follow_deletions(
+    claim: &Claim,
+    service: &str,
+    sources: &Sources,
+    records: &mut Records,
+) -> Result<bool, Error> {
+    let is_directory = |path: &Path| {
+        sources
+            .get(path)
+            .is_some_and(|source| source.bytes.is_none())
+    };
+    // If the whole bind is gone, its data stays.
+    let is_gone =
+        |path: &&PathBuf| !sources.contains_key(*path) && path.ancestors().any(is_directory);
+    let before = records.following.remove(service).unwrap_or_default();
+
+    for path in before.iter().filter(is_gone) {
+        if records.is_unchanged_copy(claim, path)? {
+            let kept = Claim::state_file(DELETED)
+                .join(HEXLOWER.encode(&Sha256::digest(path.as_os_str().as_encoded_bytes())));
+            let kept = claim.create_parents(&kept.join(path.file_name().unwrap_or_default()))?;
+            fs::rename(claim.locate(path)?, kept).map_err(disk("remove", path))?;
+            records.copied.remove(path);
+        }
+    }
+
+    let files = sources.iter().filter(|(_, source)| source.bytes.is_some());
+    let files: BTreeSet<PathBuf> = files.map(|(path, _)| path.clone()).collect();
+    let has_changed = files != before;
+    records.following.insert(service.to_owned(), files);
+    Ok(has_changed)
 }
 
 /// Adds the changes to `records.copying`.

@@ -61,7 +61,7 @@ fn seed(root: &TempDir, files: &[(&str, &str)]) -> Result<(), Error> {
             source(Some(text.as_bytes().to_vec())),
         );
     }
-    seeds::copy(&Claim::lock(root.path())?, &sources, user())
+    seeds::copy(&Claim::lock(root.path())?, "web", &sources, user())
 }
 
 fn pack(source: &Path) -> Vec<u8> {
@@ -343,7 +343,82 @@ fn a_file_does_not_get_the_mode_of_the_directory_that_it_replaced() {
             permissions,
         },
     )]);
-    seeds::copy(&Claim::lock(root.path()).unwrap(), &sources, user()).unwrap();
+    seeds::copy(&Claim::lock(root.path()).unwrap(), "web", &sources, user()).unwrap();
 
     assert_eq!(stat(&root, "project").unwrap().mode(), before);
+}
+
+#[test]
+fn a_copy_follows_the_deletion_of_its_source_unless_a_service_has_changed_it() {
+    let root = directory(&[("project/written", "service")]);
+    seed(&root, &[("site", "1"), ("changed", "1"), ("stays", "1")]).unwrap();
+    write(&root, "project/changed", "service");
+
+    seed(&root, &[("stays", "1")]).unwrap();
+    assert!(stat(&root, "project/site").is_none());
+    assert_eq!(
+        ["changed", "written", "stays"].map(|name| read(&root, &format!("project/{name}"))),
+        ["service", "service", "1"]
+    );
+    assert_eq!(
+        root.path()
+            .join(".coracle/deleted")
+            .read_dir()
+            .unwrap()
+            .count(),
+        1
+    );
+
+    seed(&root, &[("site", "1"), ("stays", "1")]).unwrap();
+    assert_eq!(read(&root, "project/site"), "1");
+}
+
+#[test]
+fn a_source_that_was_deleted_under_an_earlier_release_keeps_its_copy() {
+    let root = directory(&[]);
+    seed(&root, &[("data", "1")]).unwrap();
+    let mut records: serde_json::Value =
+        serde_json::from_str(&read(&root, ".coracle/seeds.json")).unwrap();
+    records
+        .as_object_mut()
+        .unwrap()
+        .remove("following")
+        .unwrap();
+    write(&root, ".coracle/seeds.json", &records.to_string());
+
+    seed(&root, &[]).unwrap();
+    assert_eq!(read(&root, "project/data"), "1");
+}
+
+#[test]
+fn a_service_with_older_sources_leaves_a_new_file_alone() {
+    let root = directory(&[]);
+    seed(&root, &[("old", "1"), ("new", "1")]).unwrap();
+    let records = read(&root, ".coracle/seeds.json");
+    write(
+        &root,
+        ".coracle/seeds.json",
+        &records.replace("\"web\"", "\"worker\""),
+    );
+
+    seed(&root, &[("old", "1")]).unwrap();
+    assert_eq!(read(&root, "project/new"), "1");
+}
+
+#[test]
+fn an_export_has_data_or_is_empty() {
+    let root = directory(&[("volumes/v/deep/f", "1"), ("project/mount-point", "")]);
+    symlink("/etc", root.path().join("project/link")).unwrap();
+    let export = |path: &str| {
+        let mut stream = Vec::new();
+        import::send(root.path(), Path::new(path), &mut stream).map(|()| stream)
+    };
+    for path in ["project/mount-point", "project/link", "project/missing"] {
+        assert!(export(path).unwrap().is_empty(), "{path}");
+    }
+    export("project/link/passwd").unwrap_err();
+
+    let target = directory(&[]);
+    assert!(archive::unpack(export(VOLUME).unwrap().as_slice(), target.path()).unwrap());
+    assert_eq!(read(&target, "content/deep/f"), "1");
 }

@@ -1,0 +1,130 @@
+//! Keeps the files that a Compose service has written outside its volumes: through restarts, and from a stopped pod to its successor.
+//!
+//! The files of a container that runs are not kept through a reboot, because a power cut may have torn them.
+
+use crate::spec::build::DraftMount;
+use crate::worker::Worker;
+use coracle_host::if_found;
+use coracle_records::compose_control::Stop;
+use k8s_openapi::api::core::v1::Pod;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+fn owner(pod: &Pod) -> Option<&str> {
+    let owners = pod.metadata.owner_references.as_ref()?;
+    Some(&owners.first()?.uid)
+}
+
+impl Worker {
+    /// The files fit only the image that they were written over.
+    fn kept_files(&self, pod_uid: &str, container: &str) -> Option<PathBuf> {
+        let record = self
+            .state
+            .record(container)
+            .filter(|record| record.service.is_some())?;
+        let (_, digest) = record.image_id.rsplit_once(':')?;
+        Some(
+            self.ctx
+                .dirs
+                .pod(pod_uid)
+                .join("kept")
+                .join(format!("{container}-{digest}")),
+        )
+    }
+
+    /// Call it when a run has ended and its root is unmounted.
+    pub(super) fn keep_files(&self, container: &str, attempt: u32) {
+        let Some(kept) = self.kept_files(&self.uid, container) else {
+            return;
+        };
+        let upper =
+            coracle_image::upper_directory(&self.ctx.dirs.writable(&self.uid, container, attempt));
+        let moved =
+            fs::create_dir_all(kept.with_file_name("")).and_then(|()| fs::rename(upper, kept));
+        if let Err(error) = if_found(moved) {
+            tracing::warn!(pod = %self.name(), container, %error, "the container's own files are not kept");
+        }
+    }
+
+    pub(super) fn keep_files_of_stopped_pod(&self) {
+        if Stop::of(&self.pod.metadata).is_none() || self.state.termination.is_some() {
+            return;
+        }
+        for (name, record) in &self.state.containers {
+            if let Some(ended) = record.ended() {
+                self.keep_files(name, ended.attempt);
+            }
+        }
+    }
+
+    /// Replaces the empty writable layer of a new run by the kept files.
+    pub(super) fn take_kept_files(&self, container: &str, upper: &Path) -> io::Result<()> {
+        let stopped = self.stopped_predecessors();
+        let stopped = stopped.iter().filter_map(|pod| pod.metadata.uid.as_deref());
+        for uid in [self.uid.as_str()].into_iter().chain(stopped) {
+            if let Some(kept) = self.kept_files(uid, container)
+                && if_found(fs::rename(kept, upper))?.is_some()
+            {
+                break;
+            }
+        }
+
+        // Some programs keep their data in their volume only if they find this file. A link of that name is not followed.
+        match fs::File::create_new(upper.join(".dockerenv")) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Under Docker each run gets a new tmpfs, so a program finds no stale PID file or socket there.
+    pub(super) async fn empty_tmpfs(&mut self, mounts: &[DraftMount]) {
+        let volumes = self
+            .pod
+            .spec
+            .iter()
+            .flat_map(|spec| &spec.volumes)
+            .flatten();
+        let entries = volumes
+            .filter(|volume| {
+                let medium = volume
+                    .empty_dir
+                    .as_ref()
+                    .and_then(|source| source.medium.as_deref());
+                medium == Some("Memory") && mounts.iter().any(|mount| mount.volume == volume.name)
+            })
+            .filter_map(|volume| self.volume_updates.places.get(&volume.name))
+            .flat_map(|place| fs::read_dir(&place.path).into_iter().flatten().flatten())
+            .map(|entry| entry.path())
+            .collect();
+        self.remove_dirs(entries).await;
+    }
+
+    /// The stopped pods of the same template on this node, the last one first.
+    pub(super) fn stopped_predecessors(&self) -> Vec<Arc<Pod>> {
+        if self
+            .state
+            .containers
+            .values()
+            .all(|record| record.service.is_none())
+        {
+            return Vec::new();
+        }
+        let mut pods: Vec<Arc<Pod>> = self
+            .ctx
+            .pods
+            .views()
+            .into_iter()
+            .map(|view| view.pod)
+            .collect();
+        pods.retain(|pod| {
+            Stop::of(&pod.metadata).is_some()
+                && pod.metadata.deletion_timestamp.is_none()
+                && pod.metadata.namespace == self.pod.metadata.namespace
+                && owner(pod).is_some()
+                && owner(pod) == owner(&self.pod)
+        });
+        pods.sort_by_key(|pod| std::cmp::Reverse(Stop::of(&pod.metadata).map(|stop| stop.number)));
+        pods
+    }
+}
