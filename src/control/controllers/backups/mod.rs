@@ -6,6 +6,7 @@
 //! claim from moving or being deleted. Jobs are ordered by their revisions, never by a clock. A new generation waits for the next
 //! scheduled time.
 
+mod binds;
 mod identity;
 mod jobs;
 mod schedule;

@@ -203,6 +203,7 @@ pub fn current_job_spec(
     if nodes_run_steps {
         update_scripts(&mut spec);
     }
+    super::binds::mount(&mut spec, claim);
     // Only the last step has these arguments.
     let options = list(&spec, "/template/spec/containers/0/args").iter();
     let retention = options

@@ -1,11 +1,12 @@
 //! Decides what a gated pod still waits for.
 
-use super::replica_set;
+use super::{replica_set, stops};
 use crate::cluster_state::{ClusterState, PackedDeployment, PodView, controller, key};
 use crate::deployment::has_template;
 use crate::endpoints::SERVICE_NAME;
 use crate::node::readiness;
 use coracle_records::compose::{Condition, Dependency, SERVICE};
+use coracle_records::compose_control::Stop;
 use coracle_records::compose_state::Wait;
 
 pub fn first_wait(
@@ -28,7 +29,9 @@ fn previous_pod(state: &ClusterState, namespace: &str, pod: &PodView) -> Option<
         .pods
         .with_labels(namespace, [(SERVICE, service.as_str())]);
     siblings
-        .filter(|other| other.is_terminating() && !other.is_finished())
+        .map(AsRef::as_ref)
+        .filter(|other: &&PodView| other.is_terminating() && !other.is_finished())
+        .chain(stops::in_progress(state, pod))
         .find_map(|other| {
             Some(Wait::PreviousPod {
                 pod: key(&other.metadata).1,
@@ -84,6 +87,7 @@ fn current_pods<'a>(
     let service = packed.identity.name.as_deref().unwrap_or_default();
     let pods = state.pods.with_labels(namespace, [(SERVICE, service)]);
     pods.filter(|pod| pod.is_active() && has_ready_node(pod) && is_up_to_date(pod))
+        .filter(|pod| Stop::of(&pod.metadata).is_none())
         .map(AsRef::as_ref)
         .collect()
 }

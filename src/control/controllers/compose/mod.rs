@@ -6,6 +6,7 @@
 mod dependencies;
 mod one_shots;
 mod pins;
+mod stops;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use crate::node::readiness_changed;
 use crate::runner::Controller;
 use coracle_object::json_fields::FieldsMut;
 use coracle_records::compose::{GATE, POD_OPTIONS, PROJECT, PodOptions};
+use coracle_records::compose_control::START_INTERVALS;
 use coracle_records::compose_state::{ProjectRecord, RECORD, WAIT, Wait};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;
@@ -48,7 +50,7 @@ impl Controller for ComposeProjects {
                     || diff
                         .new
                         .as_ref()
-                        .is_some_and(|node| one_shots::is_cordoned(node)) =>
+                        .is_some_and(|node| one_shots::may_evict(node)) =>
             {
                 let projects = state.namespaces.iter().filter(|found| is_project(found));
                 return projects.map(|project| key(&project.metadata)).collect();
@@ -80,16 +82,19 @@ impl Controller for ComposeProjects {
         };
 
         // No gate is lifted beside these, because it may be that of a successor.
-        let stops = pods
-            .iter()
-            .filter_map(|pod| one_shots::stop_before_move(state, pod));
+        let stops = pods.iter().filter_map(|pod| {
+            stops::scale_down(state, pod).or_else(|| one_shots::stop_before_move(state, pod))
+        });
         let stops: Vec<Action> = stops.collect();
         if !stops.is_empty() {
             return Plan::of(stops);
         }
 
         let record = pins::learn(state, stored.clone(), &pods);
-        let mut actions = Vec::new();
+        let mut actions: Vec<Action> = pods
+            .iter()
+            .filter_map(|pod| stops::remove_outdated(state, pod))
+            .collect();
         if record != stored {
             actions.push(Action::Patch {
                 target: Target::of::<Namespace>(&namespace.metadata),
@@ -100,7 +105,7 @@ impl Controller for ComposeProjects {
         }
 
         actions.extend(gated.filter_map(|pod| match check(state, pod) {
-            Ok(options) => Some(lift_gate(pod, &options, &record)),
+            Ok(options) => Some(lift_gate(state, pod, &options, &record)),
             Err(wait) => explain(pod, &wait),
         }));
         Plan::of(actions)
@@ -135,16 +140,27 @@ fn check(state: &ClusterState, pod: &PodView) -> Result<PodOptions, Wait> {
     dependencies::first_wait(state, pod, &options.depends_on).map_or(Ok(options), Err)
 }
 
-fn lift_gate(pod: &PodView, options: &PodOptions, record: &ProjectRecord) -> Action {
+fn lift_gate(
+    state: &ClusterState,
+    pod: &PodView,
+    options: &PodOptions,
+    record: &ProjectRecord,
+) -> Action {
     let mut spec = pins::spec_patch(pod, options, record);
     spec.set(
         "schedulingGates",
         json!([{"name": GATE, "$patch": "delete"}]),
     );
-    patch(
-        pod,
-        json!({"metadata": {"annotations": {WAIT: null}}, "spec": spec}),
-    )
+    let mut change = json!({"metadata": {"annotations": {WAIT: null}}, "spec": spec});
+    // In the template it would replace the pods of projects from 0.3.0.
+    let deployment = stops::deployment(state, pod).and_then(|packed| packed.unpack().ok());
+    if let Some(intervals) = deployment
+        .as_ref()
+        .and_then(|found| annotation(&found.metadata, START_INTERVALS))
+    {
+        change.set(["metadata", "annotations", START_INTERVALS], intervals);
+    }
+    patch(pod, change)
 }
 
 /// `None`: the pod already has this reason.

@@ -4,13 +4,18 @@ use super::replica_set;
 use crate::action::{Action, Target};
 use crate::backups::annotation;
 use crate::cluster_state::{ClusterState, PodView, controller, key};
-use crate::node::readiness;
+use crate::node::{evict_at, no_execute_taints, readiness};
 use coracle_records::compose::{HAS_PROFILE, PodOptions, Restart, STOPPED_REPLICAS};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 
-pub fn is_cordoned(node: &Node) -> bool {
+/// Whether the node is being drained, or has a taint that evicts pods.
+pub fn may_evict(node: &Node) -> bool {
+    is_cordoned(node) || no_execute_taints(node).next().is_some()
+}
+
+fn is_cordoned(node: &Node) -> bool {
     node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
 }
 
@@ -22,7 +27,8 @@ pub fn stop_before_move(state: &ClusterState, pod: &PodView) -> Option<Action> {
     // The status on a silent node is from before any eviction. A drain ends containers itself.
     let is_moving = match node {
         Some(node) if readiness(node) != "Unknown" => {
-            (is_cordoned(node) || readiness(node) == "False") && !ended_by_deletion(pod)
+            let is_evicted = is_cordoned(node) || evict_at(state, pod, node).is_some();
+            (is_evicted || readiness(node) == "False") && !ended_by_deletion(pod)
         }
         _ => true,
     };

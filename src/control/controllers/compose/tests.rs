@@ -100,6 +100,7 @@ fn an_ended_service_of_a_profile_is_stopped_before_it_moves() {
     use coracle_records::compose::HAS_PROFILE;
     let silent = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
     let cordoned = json!({"spec": {"unschedulable": true}});
+    let tainted = json!({"spec": {"taints": [{"key": "repair", "effect": "NoExecute"}]}});
     let (ended, running) = (
         json!({"terminated": {"exitCode": 0}}),
         json!({"running": {}}),
@@ -112,6 +113,7 @@ fn an_ended_service_of_a_profile_is_stopped_before_it_moves() {
         (&cordoned, &ended, Some("true"), true),
         (&cordoned, &before_eviction, Some("true"), true),
         (&cordoned, &by_eviction, Some("true"), false),
+        (&tainted, &before_eviction, Some("true"), true),
         (&json!({}), &ended, Some("true"), false),
         (&silent, &running, Some("true"), false),
         (&silent, &ended, None, false),
@@ -271,4 +273,52 @@ fn a_pinned_project_keeps_its_node_unless_another_is_named() {
         written_record(&json!({"pod": pinned, "shop": stored}))["node"],
         "pi"
     );
+}
+
+#[test]
+fn a_stopped_service_is_scaled_down_before_it_gets_another_pod() {
+    use coracle_records::compose_control::STOP;
+    // The Deployment has generation 2.
+    for (generation, phase, expected) in [
+        (json!(2), "Running", "waits"),
+        (json!(2), "Failed", "scales down"),
+        (json!(1), "Failed", "starts"),
+        (json!(null), "Running", "waits"),
+        (json!(null), "Failed", "starts"),
+    ] {
+        let mut pod = annotated(STOP, &json!({"number": 1, "generation": generation}));
+        pod["status"] = json!({"phase": phase});
+        let successor = json!({"metadata": {"labels": {SERVICE: "db"}}});
+        let db = json!({"metadata": {"generation": 2}, "spec": {"replicas": 1}});
+
+        let outcome = match reconcile(&json!({"pod": pod, "web": successor, "db": db})).pop() {
+            Some(Action::PatchKeepingManagers { patch, .. }) if patch["spec"]["replicas"] == 0 => {
+                "scales down"
+            }
+            Some(Action::StrategicPatch { patch, .. }) if patch["spec"].is_null() => "waits",
+            Some(Action::StrategicPatch { .. }) => "starts",
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(outcome, expected, "{generation} {phase}");
+    }
+}
+
+#[test]
+fn a_stopped_pod_goes_when_its_service_changes() {
+    let mut pod = annotated(
+        coracle_records::compose_control::STOP,
+        &json!({"number": 1}),
+    );
+    pod["status"] = json!({"phase": "Failed"});
+    for (image, is_deleted) in [("db:16", false), ("db:17", true)] {
+        let actions =
+            reconcile(&json!({"pod": pod, "db": {"spec": {"template": running("db", image)}}}));
+        assert_eq!(
+            actions
+                .iter()
+                .any(|action| matches!(action, Action::Delete { .. })),
+            is_deleted,
+            "{image}"
+        );
+    }
 }

@@ -3,6 +3,7 @@
 use crate::cluster_state::{ClusterState, key};
 use crate::endpoints::SERVICE_NAME;
 use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS};
+use coracle_records::compose_network::PUBLISHED;
 use k8s_openapi::api::core::v1::{Node, Service};
 use sha2::{Digest, Sha256};
 use std::cmp::Reverse;
@@ -34,14 +35,35 @@ pub fn choose(state: &ClusterState, service: &Service, addresses: &[IpAddr]) -> 
             .map(|node| key(&node.metadata).1)
             .collect()
     };
+    let with_project = project_nodes(state, service);
     names.sort_by_cached_key(|name| {
         Reverse((
+            with_project.contains(name),
             Some(name) == present,
             Sha256::digest(format!("{:?}/{name}", addresses.first())),
         ))
     });
     names.truncate(1 + STANDBYS_MAX);
     names
+}
+
+pub fn is_published(service: &Service) -> bool {
+    super::annotation(service, PUBLISHED).is_some()
+}
+
+/// Only the node of a Compose project can keep its clients' addresses. The project's Services share their address.
+fn project_nodes(state: &ClusterState, service: &Service) -> BTreeSet<String> {
+    if !is_published(service) {
+        return BTreeSet::new();
+    }
+    let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
+    let published = state
+        .services
+        .in_namespace(namespace)
+        .filter(|other| is_published(other));
+    published
+        .flat_map(|other| with_endpoints(state, other))
+        .collect()
 }
 
 /// The address that a server was started with.

@@ -69,7 +69,13 @@ impl Controller for LoadBalancers {
                     Some((namespace, labels.get(SERVICE_NAME)?.clone()))
                 });
                 let named = names.filter(|key| state.services.get(key).is_some_and(|s| is_ours(s)));
-                named.collect()
+                let named: Vec<Key> = named.collect();
+                // Another Service of a Compose project may decide about the announcer.
+                let mut services = named.iter().filter_map(|key| state.services.get(key));
+                if services.any(|service| announcer::is_published(service)) {
+                    return all_services(state).collect();
+                }
+                named
             }
             _ => Vec::new(),
         }
