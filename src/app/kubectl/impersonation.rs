@@ -13,7 +13,9 @@ const GROUP: HeaderName = HeaderName::from_static("impersonate-group");
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ImpersonationArgs {
     /// Act as this user, for example `system:serviceaccount:default:web`; requires the permission to impersonate it.
+    // A global option also takes the value of any verb's option with the same ID.
     #[arg(
+        id = "as",
         long = "as",
         global = true,
         help_heading = "Server",

@@ -3,6 +3,7 @@
 //! Archives from a container are untrusted: nothing is written outside the destination, and links and special files are
 //! skipped (as in kubectl since CVE-2019-11251).
 
+use super::Destination;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -23,14 +24,17 @@ pub fn pack(source: &Path, name: &str, output: impl Write) -> io::Result<()> {
     archive.into_inner()?.flush()
 }
 
-/// Unpacks `source` to `destination`. If that is an existing directory, the copy is created in it under the source's
-/// name.
-pub fn unpack(input: impl Read, source: &str, destination: &Path) -> io::Result<()> {
+/// The path that the copy of `source` gets.
+pub fn place(source: &str, destination: Destination<&Path>) -> PathBuf {
+    match (destination, normalize(source).file_name()) {
+        (Destination::AtOrIn(path), Some(name)) if path.is_dir() => path.join(name),
+        (Destination::At(path) | Destination::AtOrIn(path), _) => path.to_owned(),
+    }
+}
+
+/// Unpacks `source` to `base`.
+pub fn unpack(input: impl Read, source: &str, base: &Path) -> io::Result<()> {
     let prefix = normalize(source);
-    let base = match prefix.file_name() {
-        Some(name) if destination.is_dir() => destination.join(name),
-        _ => destination.to_owned(),
-    };
     let limit = coracle_host::tar_entries::HeaderLimit::default();
     let mut archive = tar::Archive::new(limit.reader(input));
     let mut found = false;
@@ -47,7 +51,7 @@ pub fn unpack(input: impl Read, source: &str, destination: &Path) -> io::Result<
         };
         found = true;
         let at = if relative.as_os_str().is_empty() {
-            base.clone()
+            base.to_owned()
         } else {
             base.join(relative)
         };
@@ -124,7 +128,12 @@ mod tests {
         assert!(out.join("deep/empty").is_dir());
         assert!(out.join("deep/link").symlink_metadata().is_err());
         // An existing directory gets the copy under the source's name.
-        unpack(bytes.as_slice(), "/srv/tree", &out).unwrap();
+        unpack(
+            bytes.as_slice(),
+            "/srv/tree",
+            &place("/srv/tree", Destination::AtOrIn(&out)),
+        )
+        .unwrap();
         assert!(out.join("tree/deep/file").exists());
     }
 

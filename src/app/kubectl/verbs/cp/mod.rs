@@ -5,9 +5,10 @@ mod copy_path;
 
 use super::exec::query;
 use crate::Outcome;
-use crate::connect::{ClientArgs, Session};
+use crate::connect::ClientArgs;
 use crate::remote::{SessionResult, Target, copy_streams, open};
 use copy_path::CopyPath;
+use coracle_client::Client;
 use coracle_streaming::channel::V5;
 use std::path::Path;
 use std::process::ExitCode;
@@ -57,13 +58,16 @@ pub async fn run(args: CpArgs, client: ClientArgs) -> Outcome {
             );
             let container = Container::find(&args, &remote, client).await?;
             container
-                .upload(&source, &remote.path, args.no_preserve)
+                .upload(&source, Destination::AtOrIn(&remote.path), args.no_preserve)
                 .await?;
         }
         (CopyPath::Remote(remote), CopyPath::Local(destination)) => {
             let container = Container::find(&args, &remote, client).await?;
             let mut attempts = 0;
-            while let Err(error) = container.download(&remote.path, &destination).await {
+            while let Err(error) = container
+                .download(&remote.path, Destination::AtOrIn(&destination))
+                .await
+            {
                 if args.retries >= 0 && attempts >= args.retries {
                     return Err(error);
                 }
@@ -78,13 +82,46 @@ pub async fn run(args: CpArgs, client: ClientArgs) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-struct Container {
-    session: Session,
-    target: Target,
+#[derive(Clone, Copy)]
+pub enum Destination<P> {
+    /// The copy gets this path. Two directories are merged.
+    At(P),
+    /// If this is a directory, the copy goes into it under the source's name.
+    AtOrIn(P),
+}
+
+/// A container whose image has `tar`.
+pub struct Container {
+    client: Client,
+    exec_path: String,
     name: String,
+    /// More parameters for each `exec`.
+    pub query: Vec<(&'static str, String)>,
 }
 
 impl Container {
+    pub fn new(client: &Client, exec_path: String, name: String) -> Container {
+        Container {
+            client: client.clone(),
+            exec_path,
+            name,
+            query: Vec::new(),
+        }
+    }
+
+    pub async fn can_run_tar(&self) -> bool {
+        let nothing = None::<tokio::io::Empty>;
+        let ran = self
+            .exec(
+                &["tar", "--help"],
+                nothing,
+                tokio::io::sink(),
+                tokio::io::sink(),
+            )
+            .await;
+        matches!(ran, Ok(SessionResult::Success | SessionResult::Exit(_)))
+    }
+
     async fn find(
         args: &CpArgs,
         remote: &copy_path::ContainerPath,
@@ -96,11 +133,7 @@ impl Container {
         }
         let target = Target::find(&session, &remote.pod, RUNNING_TIMEOUT_SECONDS).await?;
         let name = target.container(args.container.as_deref(), false)?;
-        Ok(Container {
-            session,
-            target,
-            name,
-        })
+        Ok(Container::new(&session.client, target.path("exec"), name))
     }
 
     /// Runs `command` in the container with these streams.
@@ -115,24 +148,26 @@ impl Container {
             .iter()
             .map(|&argument| argument.to_owned())
             .collect();
-        let query = query(&command, &self.name, input.is_some(), false);
-        let path = self.target.path("exec");
-        let socket = open(&self.session.client, &path, &query, V5).await?;
+        let mut query = query(&command, &self.name, input.is_some(), false);
+        query.extend(self.query.iter().cloned());
+        let socket = open(&self.client, &self.exec_path, &query, V5).await?;
         copy_streams(socket, input, false, output, errors).await
     }
 
-    async fn upload(
+    pub async fn upload(
         &self,
         source: &Path,
-        destination: &str,
+        place: Destination<&str>,
         no_preserve: bool,
     ) -> Result<(), anyhow::Error> {
         let nothing = None::<tokio::io::Empty>;
+        let (Destination::At(destination) | Destination::AtOrIn(destination)) = place;
         let check = ["test", "-d", destination];
-        let is_directory = self
-            .exec(&check, nothing, tokio::io::sink(), tokio::io::sink())
-            .await?
-            == SessionResult::Success;
+        let is_directory = matches!(place, Destination::AtOrIn(_))
+            && self
+                .exec(&check, nothing, tokio::io::sink(), tokio::io::sink())
+                .await?
+                == SessionResult::Success;
         let (directory, name) = copy_path::unpack_target(source, destination, is_directory)?;
         let mut command = vec!["tar"];
         if no_preserve {
@@ -156,9 +191,13 @@ impl Container {
         packed.map_err(Into::into)
     }
 
-    async fn download(&self, source: &str, destination: &Path) -> Result<(), anyhow::Error> {
+    pub async fn download(
+        &self,
+        source: &str,
+        destination: Destination<&Path>,
+    ) -> Result<(), anyhow::Error> {
         let (reading, writing) = tokio::io::duplex(PIPE_BYTES);
-        let (source_path, destination) = (source.to_owned(), destination.to_owned());
+        let (source_path, destination) = (source.to_owned(), archive::place(source, destination));
         let bridge = SyncIoBridge::new(reading);
         let unpacking = tokio::task::spawn_blocking(move || {
             archive::unpack(bridge, &source_path, &destination)
