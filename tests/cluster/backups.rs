@@ -19,7 +19,7 @@ tests![
     a_full_repository_recovers_and_a_recovery_keeps_its_backups
 ];
 
-const RESTIC: &str = "test.local/restic:1";
+pub const RESTIC: &str = "test.local/restic:1";
 
 /// `a` and `z` never differ by more than one, and restic needs long for what lies between them.
 const COUNTER: &str = r#"
@@ -77,7 +77,7 @@ spec:
         command: [sh, -c, "test -e /v/db || echo fresh > /v/db; exec sleep 9999"]
 "#;
 
-fn write_restic_image(path: &str) {
+pub fn write_restic_image(path: &str) {
     let restic = run(Command::new("sh").args([
         "-c",
         "restic forget --help | grep -q unsafe-allow && command -v restic",

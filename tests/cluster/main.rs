@@ -17,6 +17,7 @@ mod claim_restores;
 mod clocks;
 mod cluster_upgrades;
 mod compose;
+mod compose_binds;
 mod console;
 mod containment;
 mod data_moves;
@@ -77,6 +78,7 @@ fn main() -> std::process::ExitCode {
         volume_recovery,
         volume_sizes,
         compose,
+        compose_binds,
         access,
         agents,
         alerts,

@@ -21,6 +21,7 @@ mod cli_objects;
 mod cli_verbs;
 mod compose_data;
 mod compose_options;
+mod compose_rights;
 mod compose_selection;
 mod compose_verbs;
 mod crashes;
@@ -190,6 +191,7 @@ fn main() -> ExitCode {
         pod_certificates,
         pod_fields,
         compose_options,
+        compose_rights,
         compose_selection,
         compose_verbs,
         sign_in,

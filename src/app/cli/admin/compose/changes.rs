@@ -8,6 +8,7 @@ use coracle_compose::Project;
 use coracle_compose::translate::Translation;
 use coracle_object::json_fields::{FieldsMut, text};
 use coracle_records::compose::SERVICE;
+use coracle_records::compose_control::ONE_OFF;
 use serde_json::Value;
 
 pub struct Changes<'a> {
@@ -131,7 +132,7 @@ impl<'a> Changes<'a> {
         let is_in_scope = is_whole || self.names.contains(&label(live, SERVICE));
         let is_same =
             |object: &Value| text(object, "/kind") == kind && name_of(object) == name_of(live);
-        is_in_scope && !self.objects.iter().any(is_same)
+        is_in_scope && label(live, ONE_OFF).is_empty() && !self.objects.iter().any(is_same)
     }
 }
 

@@ -52,7 +52,7 @@ enum Format {
 pub fn run(args: &ConfigArgs, context: &Context) -> Outcome {
     anyhow::ensure!(
         args.objects || args.translate == TranslateArgs::default(),
-        "--replicated, --node, --claim-path, --host-path and --without need --objects"
+        "--replicated, --node, --claim-path, --host-path, --binds and --without need --objects"
     );
 
     let project = context.load(&args.selected)?;
@@ -94,7 +94,8 @@ fn names(args: &ConfigArgs, project: &Project) -> Option<Vec<String>> {
 }
 
 fn objects(args: &ConfigArgs, project: &Project) -> Result<String, anyhow::Error> {
-    let flags = Remembered::default().with(&args.translate, project);
+    let mut flags = Remembered::default().with(&args.translate, project);
+    flags.binds = args.translate.binds.or(super::bind_mode::answer(project)?);
     let translation = translate(project, &flags.options(&args.translate), &Disk)?;
     warn(&translation.warnings);
 

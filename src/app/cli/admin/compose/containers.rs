@@ -5,16 +5,24 @@ use crate::admin::volume::job::is_terminating;
 use anyhow::Context;
 use coracle_client::object_path;
 use coracle_client::status_texts::PULL_ADVANCES;
-use coracle_object::conditions::has_condition;
+use coracle_object::conditions::{condition, has_condition};
 use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object::time::unix_seconds;
 use coracle_records::compose::{HealthCheckTiming, POD_OPTIONS, PodOptions, Restart, SERVICE};
-use coracle_records::compose_state::Wait;
-use serde_json::Value;
+use coracle_records::compose_control::{ONE_OFF, STOP, Stop};
+use coracle_records::compose_state::{HEALTH_CONDITION, Wait};
+use serde_json::{Value, json};
 
+/// `coracle compose create` has made the service, and it has not been started since.
+/// - On: Deployment
+/// - Set by: `coracle compose`; editor
+/// - Section: Names that Coracle sets
+pub const CREATED: &str = "coracle.dev/compose-created";
 /// Docker's defaults stand in for the `HEALTHCHECK` of an image, which only the node knows.
 const HEALTH_INTERVAL_SECONDS: i32 = 30;
 const HEALTH_RETRIES: i32 = 3;
+/// For the last check itself, and for its result to arrive.
+const CHECK_SECONDS: i64 = 2;
 /// Docker's default is 0, but images of slow programs set minutes.
 const IMAGE_START_PERIOD_SECONDS: i64 = 600;
 
@@ -25,6 +33,20 @@ pub struct Workload {
     /// Oldest first, with those that are terminating.
     pub pods: Vec<Value>,
     pub containers: Vec<Container>,
+    /// The pods that a person has stopped, oldest first. They have ended, and keep their logs.
+    pub stopped: Vec<Value>,
+}
+
+pub fn stop_of(pod: &Value) -> Option<Stop> {
+    serde_json::from_str(annotation(pod, STOP)?).ok()
+}
+
+fn is_finished(pod: &Value) -> bool {
+    matches!(text(pod, "/status/phase"), "Failed" | "Succeeded")
+}
+
+fn is_stopping(pod: &Value) -> bool {
+    is_terminating(pod) || stop_of(pod).is_some() && !is_finished(pod)
 }
 
 impl Workload {
@@ -36,31 +58,78 @@ impl Workload {
             .with_context(|| format!("cannot read {POD_OPTIONS} of Deployment {name}"))?;
 
         // Evicted pods stay for a while beside their successors.
-        let is_own = |pod: &&Value| {
-            label(pod, SERVICE) == name
-                && !matches!(text(pod, "/status/phase"), "Failed" | "Succeeded")
-        };
-        let mut pods: Vec<Value> = pods.iter().filter(is_own).cloned().collect();
+        let own = pods
+            .iter()
+            .filter(|pod| label(pod, SERVICE) == name)
+            .cloned();
+        let (mut stopped, mut pods): (Vec<Value>, Vec<Value>) = own.partition(is_finished);
         pods.sort_by_key(|pod| unix_seconds(text(pod, "/metadata/creationTimestamp")));
+        stopped.retain(|pod| stop_of(pod).is_some() && !is_terminating(pod));
+        stopped.sort_by_key(|pod| stop_of(pod).map(|stop| stop.number));
 
         let mut workload = Workload {
             deployment,
             options,
             pods,
             containers: Vec::new(),
+            stopped,
         };
         workload.containers = workload.read_containers();
         Ok(workload)
     }
 
-    /// Without pods, the template stands for one.
-    fn read_containers(&self) -> Vec<Container> {
-        let template = self.deployment.field(["spec", "template"]);
-        let stand_in = self.pods.is_empty().then_some(template);
-        let is_stopped = self.pods.is_empty() && self.replicas() == 0;
+    /// The pod of `coracle compose run` stands for its own Deployment.
+    pub fn of_one_off(pod: Value) -> Result<Workload, anyhow::Error> {
+        let deployment =
+            json!({"metadata": {"name": name_of(&pod)}, "spec": {"replicas": 1, "template": pod}});
+        let mut workload = Workload::new(deployment, &[])?;
+        workload.containers = workload.containers_of(std::slice::from_ref(&pod), None);
+        workload.pods = vec![pod];
+        Ok(workload)
+    }
 
+    /// The stopped pods, by stop.
+    fn stops(&self) -> impl DoubleEndedIterator<Item = &[Value]> {
+        let number = |pod: &Value| stop_of(pod).map(|stop| stop.number);
+        self.stopped
+            .chunk_by(move |one, other| number(one) == number(other))
+    }
+
+    /// The stopped containers that are not among [`Workload::containers`], oldest first.
+    pub fn earlier_containers(&self) -> Vec<Container> {
+        let all = self
+            .stops()
+            .flat_map(|pods| self.containers_of(pods, Some(State::Stopped)));
+        all.filter(|earlier| {
+            self.containers
+                .iter()
+                .all(|container| name_of(&container.pod) != name_of(&earlier.pod))
+        })
+        .collect()
+    }
+
+    /// Without pods, those of the last stop stand in, or else the template.
+    fn read_containers(&self) -> Vec<Container> {
+        let template = std::slice::from_ref(self.deployment.field(["spec", "template"]));
+        match (
+            self.pods.as_slice(),
+            self.replicas(),
+            self.stops().next_back(),
+        ) {
+            ([], 0, Some(pods)) => self.containers_of(pods, Some(State::Stopped)),
+            ([], 0, None) if annotation(&self.deployment, CREATED).is_some() => {
+                self.containers_of(template, Some(State::Created))
+            }
+            ([], 0, None) => self.containers_of(template, Some(State::Stopped)),
+            ([], ..) => self.containers_of(template, None),
+            (pods, ..) => self.containers_of(pods, None),
+        }
+    }
+
+    fn containers_of(&self, pods: &[Value], state: Option<State>) -> Vec<Container> {
+        let template = self.deployment.field(["spec", "template"]);
         let mut containers = Vec::new();
-        for (index, pod) in (1..).zip(self.pods.iter().chain(stand_in)) {
+        for (index, pod) in (1..).zip(pods) {
             for (name, options) in &self.options.containers {
                 let find = |pod: &Value, lists: [&str; 2]| {
                     let mut all = lists.into_iter().flat_map(|pointer| list(pod, pointer));
@@ -78,11 +147,7 @@ impl Workload {
                     name: name.clone(),
                     pod: pod.clone(),
                     spec: find(template, ["/spec/containers", "/spec/initContainers"]),
-                    state: if is_stopped {
-                        State::Stopped
-                    } else {
-                        State::of(pod, &status, options.restart)
-                    },
+                    state: state.unwrap_or_else(|| State::of(pod, &status, options.restart)),
                     status,
                     image_health_check: options.image_health_check.clone().unwrap_or_default(),
                     start_period_seconds: options.start_period_seconds.into(),
@@ -124,7 +189,7 @@ impl Workload {
         self.is_observed()
             && counts == [self.replicas(); 2]
             && self.pods.len() as i64 == self.replicas()
-            && !self.pods.iter().any(is_terminating)
+            && !self.pods.iter().any(is_stopping)
     }
 
     /// The names of the Deployments that it waits for.
@@ -160,6 +225,8 @@ pub fn dependants_first<'a>(
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
+    /// `coracle compose create` has made it, and it has no pod yet.
+    Created,
     /// Its pod still has the scheduling gate.
     Waiting,
     Starting,
@@ -182,7 +249,7 @@ impl State {
         let is_lost = has_condition(pod, "ContainersReady") && !has_condition(pod, "Ready");
 
         match text(status, "/state/waiting/reason") {
-            _ if is_terminating(pod) => State::Stopping,
+            _ if is_stopping(pod) => State::Stopping,
             _ if !list(pod, "/spec/schedulingGates").is_empty() => State::Waiting,
             _ if present(status, "/state/running") && is_lost => State::Unknown,
             _ if present(status, "/state/running") => State::Running,
@@ -216,7 +283,7 @@ impl State {
     }
 
     pub fn has_ended(self) -> bool {
-        matches!(self, State::Exited(_) | State::Stopped)
+        matches!(self, State::Exited(_) | State::Stopped | State::Created)
     }
 }
 
@@ -246,7 +313,10 @@ pub struct Container {
 impl Container {
     /// Such as `web-1`.
     pub fn title(&self) -> String {
-        format!("{}-{}", self.service, self.index)
+        match label(&self.pod, ONE_OFF) {
+            "" => format!("{}-{}", self.service, self.index),
+            _ => name_of(&self.pod).to_owned(),
+        }
     }
 
     pub fn pod_path(&self, subresource: &str) -> String {
@@ -280,6 +350,15 @@ impl Container {
         if self.state != State::Running {
             return None;
         }
+        let entries = text(condition(&self.pod, HEALTH_CONDITION), "/message").split(' ');
+        let mut entries = entries.filter_map(|entry| entry.split_once('='));
+        match entries.find(|(name, _)| *name == self.name) {
+            Some((_, "healthy")) => return Some(Health::Healthy),
+            Some((_, "unhealthy")) => return Some(Health::Unhealthy),
+            Some(_) => return Some(Health::Starting),
+            // Nodes before 0.4.0 report none, and none is known until a startup probe has passed.
+            None => {}
+        }
         if self.is_ready() {
             return probe.is_object().then_some(Health::Healthy);
         }
@@ -299,7 +378,8 @@ impl Container {
             0 if probe.is_null() => IMAGE_START_PERIOD_SECONDS,
             seconds => seconds,
         };
-        let is_overdue = self.running_seconds(now) > start_period + interval * (retries + 1);
+        let is_overdue =
+            self.running_seconds(now) > start_period + interval * retries + CHECK_SECONDS;
         Some(if is_overdue {
             Health::Unhealthy
         } else {
@@ -330,6 +410,7 @@ impl Container {
             (State::Exited(code), _) => format!("Exited ({code})"),
             (State::Unknown, _) => "Unknown (its node is not ready)".to_owned(),
             (State::Stopping, _) => "Stopping".to_owned(),
+            (State::Created, _) => "Created".to_owned(),
             (State::Stopped, _) => "Stopped".to_owned(),
         }
     }
@@ -338,7 +419,6 @@ impl Container {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn the_check_of_an_image_gets_time_for_a_slow_start() {
@@ -358,5 +438,9 @@ mod tests {
 
         container.spec = json!({"readinessProbe": {}});
         assert_eq!(container.health(300), Some(Health::Unhealthy));
+
+        let reported = json!({"type": HEALTH_CONDITION, "message": "db=unhealthy app=starting"});
+        container.pod = json!({"status": {"conditions": [reported]}});
+        assert_eq!(container.health(300), Some(Health::Starting));
     }
 }

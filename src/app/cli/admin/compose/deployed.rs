@@ -16,6 +16,7 @@ use coracle_manifests::manifest::RELEASE;
 use coracle_manifests::objects::ORIGIN;
 use coracle_object::json_fields::{Fields, list, text};
 use coracle_records::compose::{CLAIM, PROJECT};
+use coracle_records::compose_control::ONE_OFF;
 use coracle_records::compose_state::{ProjectRecord, RECORD};
 use http::Method;
 use serde_json::{Value, json};
@@ -23,7 +24,7 @@ use std::time::{Duration, Instant};
 
 pub const SERVICES: Kind = Kind("", "services");
 /// The kinds of a project besides its Namespace, claim and Deployments.
-const SUPPORTING_KINDS: [(&str, Kind); 3] = [
+pub const SUPPORTING_KINDS: [(&str, Kind); 3] = [
     ("Service", SERVICES),
     ("Secret", SECRET),
     (
@@ -57,6 +58,10 @@ impl Deployed {
             namespace: names::namespace(name),
             ..client.connect()?
         };
+        Deployed::in_session(session, name).await
+    }
+
+    pub async fn in_session(session: Session, name: &str) -> Result<Deployed, anyhow::Error> {
         let mut deployed = Deployed {
             name: name.to_owned(),
             session,
@@ -69,6 +74,18 @@ impl Deployed {
 
     pub fn objects(&self) -> Objects<'_> {
         Objects(&self.session)
+    }
+
+    pub async fn has_claim(&self) -> Result<bool, ClientError> {
+        Ok(self.objects().find(job::CLAIM, CLAIM).await?.is_some())
+    }
+
+    /// The containers of `coracle compose run`.
+    pub async fn one_offs(&self) -> Result<Vec<Workload>, anyhow::Error> {
+        let pods = self.list(POD).await?.into_iter();
+        pods.filter(|pod| !label(pod, ONE_OFF).is_empty())
+            .map(Workload::of_one_off)
+            .collect()
     }
 
     pub fn owns(&self, object: &Value) -> bool {

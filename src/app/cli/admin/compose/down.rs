@@ -1,9 +1,11 @@
 //! `coracle compose down`: removes services, and with `--volumes` the project's volumes.
 
+use super::claim_job::{self, Transfer};
 use super::containers::Workload;
 use super::context::{Context, is_declared, is_enabled, names_in};
 use super::deployed::{Deployed, name_of};
-use super::{import, lifecycle};
+use super::lifecycle;
+use super::nodes::if_allowed;
 use crate::admin::volume::job::{CLAIM, POLL, VOLUME, is_terminating};
 use crate::admin::volume::search::ReadyNodes;
 use crate::admin::why::collections;
@@ -92,6 +94,9 @@ pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
         );
     }
 
+    if args.services.is_empty() {
+        lifecycle::remove_one_offs(&deployed, args.timeout).await?;
+    }
     lifecycle::remove(&deployed, &removed, args.timeout).await?;
     if deployed.workloads().await?.is_empty() {
         deployed.prune(|_, _| true).await?;
@@ -161,9 +166,9 @@ async fn delete_volumes(
         Some(project) => volume_paths(project, removed),
         None => ALL_VOLUMES.map(str::to_owned).into(),
     };
-    let mut step = vec![DELETE_VOLUMES, import::MOUNT_PATH];
+    let mut step = vec![DELETE_VOLUMES, claim_job::MOUNT_PATH];
     step.extend(paths.iter().map(String::as_str));
-    let answer = import::run_step(deployed, None, &step, None).await;
+    let answer = claim_job::run_step(deployed, None, &step, Transfer::None).await;
     let remainder = answer
         .and_then(|answer| Ok(serde_json::from_str::<Remainder>(&answer)?))
         .with_context(|| format!("cannot delete only the volumes ({DELETE_ALL})"))?;
@@ -224,7 +229,10 @@ async fn delete_claim(deployed: &Deployed) -> Result<(), anyhow::Error> {
 
 /// `up --replicated` and `volume restore --replace` keep the claim's earlier volumes.
 async fn print_kept_volumes(deployed: &Deployed) -> Result<(), anyhow::Error> {
-    for volume in deployed.objects().list(VOLUME, "").await? {
+    for volume in if_allowed(deployed.objects().list(VOLUME, "").await)?
+        .into_iter()
+        .flatten()
+    {
         if text(&volume, "/spec/claimRef/namespace") == deployed.session.namespace
             && text(&volume, "/spec/claimRef/name") == compose::CLAIM
             && text(&volume, "/spec/persistentVolumeReclaimPolicy") == "Retain"
@@ -244,6 +252,12 @@ async fn delete_namespace(deployed: &Deployed) -> Result<(), anyhow::Error> {
     if let Some(node) = deployed.pinned_node()? {
         println!(
             "The host paths on node {node} stay. So does namespace {name}, which remembers that node."
+        );
+        return Ok(());
+    }
+    if super::nodes::all(&deployed.session).await?.is_none() {
+        println!(
+            "Namespace {name} stays, because only an administrator of the cluster can create it again."
         );
         return Ok(());
     }

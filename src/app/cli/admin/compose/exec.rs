@@ -1,12 +1,15 @@
 //! `coracle compose exec`: runs a command in the container of a service.
 
-use super::containers::State;
+use super::containers::{Container, State};
 use super::context::Context;
-use anyhow::{Context as _, ensure};
+use super::deployed::Deployed;
+use super::restart::control;
+use anyhow::{Context as _, bail, ensure};
 use clap::ArgAction;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::remote::{SessionResult, attach_stdio, exit, open};
 use coracle_kubectl::verbs::exec::query;
+use coracle_records::compose_control::exec::{SIGNAL, USER};
 use coracle_streaming::channel::V5;
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -32,52 +35,61 @@ pub struct ExecArgs {
     /// Run the command in this directory. The image must have `sh`.
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
-    #[arg(short, long, hide = true)]
+    /// Let the command run in the background. The image must have `sh`.
+    #[arg(short, long)]
+    detach: bool,
+    /// Run the command as this user, if Pod Security would allow a pod of that user.
+    #[arg(short, long, value_name = "USER[:GROUP]")]
     user: Option<String>,
     /// The service, the command and its arguments.
     #[arg(value_names = ["SERVICE", "COMMAND"], required = true, num_args = 2.., trailing_var_arg = true)]
     words: Vec<String>,
 }
 
-pub async fn run(args: &ExecArgs, context: &Context) -> Outcome {
-    ensure!(
-        args.user.is_none(),
-        "--user is not supported, because Kubernetes runs commands as the container's user: \
-         if that is root, run `su USER -s /bin/sh -c COMMAND`"
-    );
-    let (service, words) = args.words.split_first().context("name a service")?;
+/// All of them, or the one with this index. There is at least one.
+pub async fn running_containers(
+    deployed: &Deployed,
+    service: &str,
+    index: Option<usize>,
+) -> Result<Vec<Container>, anyhow::Error> {
+    let mut containers = deployed.containers(&[service.to_owned()]).await?;
+    containers.retain(|container| {
+        container.state == State::Running && index.is_none_or(|index| index == container.index)
+    });
+    match index {
+        _ if !containers.is_empty() => Ok(containers),
+        None => bail!("service {service} is not running"),
+        Some(index) => bail!("service {service} has no running container {index}"),
+    }
+}
 
+pub async fn run(args: &ExecArgs, context: &Context) -> Outcome {
+    let (service, words) = args.words.split_first().context("name a service")?;
     let deployed = context.connect().await?;
-    let containers = deployed.containers(std::slice::from_ref(service)).await?;
-    let mut running = containers
-        .iter()
-        .filter(|container| container.state == State::Running);
-    let container = match args.index {
-        None => running
-            .next()
-            .with_context(|| format!("service {service} is not running"))?,
-        Some(index) => running
-            .find(|container| container.index == index)
-            .with_context(|| format!("service {service} has no running container {index}"))?,
-    };
+    let containers = running_containers(&deployed, service, args.index).await?;
+    let container = containers.first().context("no container runs")?;
 
     let session = &deployed.session;
     let path = container.pod_path("exec");
+    let has_input = args.interactive && !args.detach;
     let wants_tty = args.tty || (!args.no_tty && std::io::stdout().is_terminal());
-    let tty = wants_tty && args.interactive && std::io::stdin().is_terminal();
+    let tty = wants_tty && has_input && std::io::stdin().is_terminal();
     ensure!(
         tty || !args.tty,
         "standard input is not a terminal: leave out -t"
     );
 
-    let query = query(
-        &command(args, words),
-        &container.name,
-        args.interactive,
-        tty,
-    );
+    let mut query = query(&command(args, words), &container.name, has_input, tty);
+    if let Some(user) = &args.user {
+        // An older node would ignore the parameter, and run the command as another user.
+        ensure!(
+            control(&deployed, container, SIGNAL, 0).await?,
+            "--user needs Coracle 0.4.0 on the service's node"
+        );
+        query.push((USER, user.clone()));
+    }
     let socket = open(&session.client, &path, &query, V5).await?;
-    match attach_stdio(socket, args.interactive, tty).await? {
+    match attach_stdio(socket, has_input, tty).await? {
         SessionResult::Exit(code) => Ok(ExitCode::from(u8::try_from(code).unwrap_or(1))),
         result => exit(result),
     }
@@ -86,6 +98,17 @@ pub async fn run(args: &ExecArgs, context: &Context) -> Outcome {
 /// The exec API takes only a command, so programs of the image set the directory and the variables.
 fn command(args: &ExecArgs, words: &[String]) -> Vec<String> {
     let mut command = Vec::new();
+    if args.detach {
+        command.extend(
+            [
+                "sh",
+                "-c",
+                r#"trap "" HUP; "$@" < /dev/null > /dev/null 2>&1 &"#,
+                "sh",
+            ]
+            .map(str::to_owned),
+        );
+    }
     if let Some(directory) = &args.workdir {
         command.extend(
             [

@@ -1,22 +1,30 @@
 //! `coracle compose stop` and `start`, and the steps that `up` and `down` share with them.
 
-use super::containers::{State, Workload, dependants_first};
+use super::containers::{CREATED, State, Workload, dependants_first, stop_of};
 use super::context::{Context, is_enabled};
 use super::deployed::{Deployed, annotation, is_selected, label, name_of};
+use super::restart::control;
+use super::restore;
 use super::wait::{self, Goal};
-use crate::admin::volume::job::{DEPLOYMENT, POD, POLL};
+use crate::admin::volume::job::{DEPLOYMENT, POD, POLL, if_present};
 use anyhow::ensure;
 use coracle_kubectl::Outcome;
 use coracle_object::json_fields::integer;
 use coracle_records::compose::{SERVICE, STOPPED_REPLICAS};
-use serde_json::json;
+use coracle_records::compose_control::exec::SIGNAL;
+use coracle_records::compose_control::{STOP, Stop};
+use serde_json::{Value, json};
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+/// After the grace period, for a slow node to report a pod's end.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
 pub struct ServiceArgs {
     /// Default: all services of the enabled profiles.
     #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
+    pub services: Vec<String>,
 }
 
 impl ServiceArgs {
@@ -29,6 +37,31 @@ impl ServiceArgs {
             _ => true,
         }
     }
+
+    pub async fn select_to_stop(
+        &self,
+        deployed: &Deployed,
+    ) -> Result<Vec<Workload>, anyhow::Error> {
+        let mut workloads = select_to_stop(deployed, &self.services).await?;
+        workloads.retain(|workload| self.covers(deployed, workload));
+        Ok(workloads)
+    }
+
+    pub async fn select_to_start(
+        &self,
+        deployed: &Deployed,
+        context: &Context,
+    ) -> Result<Vec<Workload>, anyhow::Error> {
+        deployed.ensure_changeable().await?;
+        restore::finish(deployed, &context.client.data_dir).await?;
+        let mut workloads = deployed.select(&self.services).await?;
+        workloads.retain(|workload| self.covers(deployed, workload));
+        ensure!(
+            !workloads.is_empty(),
+            "there is nothing to start: run `coracle compose up`"
+        );
+        Ok(workloads)
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -37,13 +70,12 @@ pub struct StopArgs {
     pub selection: ServiceArgs,
     /// Kill the containers after this time, at least 1, instead of their `stop_grace_period`.
     #[arg(short, long, value_name = "SECONDS")]
-    timeout: Option<u32>,
+    pub timeout: Option<u32>,
 }
 
 pub async fn stop(args: &StopArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
-    let mut workloads = select_to_stop(&deployed, &args.selection.services).await?;
-    workloads.retain(|workload| args.selection.covers(&deployed, workload));
+    let workloads = args.selection.select_to_stop(&deployed).await?;
     ensure!(
         deployed.namespace.is_some(),
         "there is no project {}: see `coracle compose ls`",
@@ -55,13 +87,7 @@ pub async fn stop(args: &StopArgs, context: &Context) -> Outcome {
 
 pub async fn start(args: &ServiceArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
-    deployed.ensure_changeable().await?;
-    let mut workloads = deployed.select(&args.services).await?;
-    workloads.retain(|workload| args.covers(&deployed, workload));
-    ensure!(
-        !workloads.is_empty(),
-        "there is nothing to start: run `coracle compose up`"
-    );
+    let workloads = args.select_to_start(&deployed, context).await?;
 
     let all = deployed.workloads().await?;
     let mut names: Vec<&str> = workloads.iter().map(Workload::name).collect();
@@ -75,14 +101,12 @@ pub async fn start(args: &ServiceArgs, context: &Context) -> Outcome {
 
     for workload in needed.into_iter().rev() {
         if workload.replicas() == 0 {
-            let before = annotation(&workload.deployment, STOPPED_REPLICAS)
-                .and_then(|count| count.parse().ok());
-            scale(&deployed, workload, before.unwrap_or(0)).await?;
+            scale_up(&deployed, workload).await?;
         } else if workload
             .services()
             .any(|service| is_selected(&args.services, service))
         {
-            replace_pods(&deployed, workload, State::is_stuck).await?;
+            start_again(&deployed, workload, State::is_stuck).await?;
         }
     }
 
@@ -115,7 +139,7 @@ async fn scale(
     replicas: i64,
 ) -> Result<(), anyhow::Error> {
     let before = (replicas == 0).then(|| workload.replicas().to_string());
-    let patch = json!({"metadata": {"annotations": {STOPPED_REPLICAS: before}}, "spec": {"replicas": replicas}});
+    let patch = json!({"metadata": {"annotations": {STOPPED_REPLICAS: before, CREATED: null}}, "spec": {"replicas": replicas}});
     deployed
         .objects()
         .patch(DEPLOYMENT, workload.name(), &patch)
@@ -123,34 +147,136 @@ async fn scale(
     Ok(())
 }
 
-/// Stops dependants before their dependencies, and returns when all pods are gone.
+async fn scale_up(deployed: &Deployed, workload: &Workload) -> Result<(), anyhow::Error> {
+    let before =
+        annotation(&workload.deployment, STOPPED_REPLICAS).and_then(|count| count.parse().ok());
+    scale(deployed, workload, before.unwrap_or(0)).await
+}
+
+/// Starts the stopped Deployments of these names, and waits for them.
+pub async fn resume(deployed: &Deployed, names: &[impl AsRef<str>]) -> Result<(), anyhow::Error> {
+    let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
+    scale_up_stopped(deployed, &names).await?;
+    wait::until(deployed, &names, Goal::Started).await
+}
+
+pub async fn scale_up_stopped(deployed: &Deployed, names: &[&str]) -> Result<(), anyhow::Error> {
+    let all = deployed.workloads().await?;
+    for workload in dependants_first(&all).into_iter().rev().flatten() {
+        if workload.replicas() == 0 && names.contains(&workload.name()) {
+            scale_up(deployed, workload).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Stops dependants before their dependencies, and returns when all pods have ended. They stay, with their logs.
 pub async fn scale_down<'a>(
     deployed: &Deployed,
     workloads: impl IntoIterator<Item = &'a Workload>,
     grace_seconds: Option<u32>,
 ) -> Result<(), anyhow::Error> {
     for wave in dependants_first(workloads) {
-        for workload in &wave {
-            // Only the first deletion can lengthen the grace period. A successor keeps its scheduling gate meanwhile.
-            for pod in &workload.pods {
-                let own = integer(pod, "/spec/terminationGracePeriodSeconds");
-                if let Some(seconds) = grace_seconds.filter(|seconds| i64::from(*seconds) > own) {
-                    deployed
-                        .objects()
-                        .discard_pod(name_of(pod), seconds)
-                        .await?;
-                }
+        stop_wave(deployed, wave, grace_seconds.map(|seconds| seconds.max(1))).await?;
+    }
+    Ok(())
+}
+
+/// With a grace period of 0, the containers get only SIGKILL.
+pub async fn stop_wave(
+    deployed: &Deployed,
+    wave: Vec<&Workload>,
+    grace_seconds: Option<u32>,
+) -> Result<(), anyhow::Error> {
+    let mut ending = Vec::new();
+    for workload in wave.iter().filter(|workload| workload.replicas() > 0) {
+        let stop = Stop {
+            generation: Some(integer(&workload.deployment, "/metadata/generation")),
+            grace_seconds,
+            ..next_stop(workload)
+        };
+        for pod in pods_with(workload, State::has_started) {
+            if knows_stops(deployed, workload, pod).await {
+                end_pod(deployed, pod, stop).await?;
+                ending.push(pod);
             }
-            if workload.replicas() > 0 {
-                scale(deployed, workload, 0).await?;
-            }
-        }
-        let names: Vec<&str> = wave.into_iter().map(Workload::name).collect();
-        tokio::select! {
-            result = wait::until(deployed, &names, Goal::Stopped) => result?,
-            Err(error) = shorten_grace(deployed, &names, grace_seconds) => return Err(error),
         }
     }
+
+    // Scaling down deletes a pod that has not ended, such as one on a node that has died.
+    let longest = ending
+        .iter()
+        .map(|pod| integer(pod, "/spec/terminationGracePeriodSeconds"))
+        .max();
+    let seconds = grace_seconds.map_or(longest.unwrap_or(0).unsigned_abs(), u64::from);
+    let deadline = Instant::now() + Duration::from_secs(seconds) + REPORT_TIMEOUT;
+    while !ending.is_empty() && Instant::now() < deadline {
+        tokio::time::sleep(POLL).await;
+        let live = deployed.workloads().await?;
+        ending.retain(|pod| {
+            live.iter()
+                .flat_map(|workload| &workload.pods)
+                .any(|other| name_of(other) == name_of(pod))
+        });
+    }
+    delete_pods(deployed, wave, grace_seconds).await
+}
+
+/// A leader before 0.4.0 would start a successor of the ended pod. Servers are upgraded first, so its node tells.
+async fn knows_stops(deployed: &Deployed, workload: &Workload, pod: &Value) -> bool {
+    let mut containers = workload.containers.iter();
+    let started = containers
+        .find(|container| name_of(&container.pod) == name_of(pod) && container.state.has_started());
+    let Some(container) = started else {
+        return false;
+    };
+    let answer =
+        tokio::time::timeout(REPORT_TIMEOUT, control(deployed, container, SIGNAL, 0)).await;
+    matches!(answer, Ok(Ok(true)))
+}
+
+/// Scales down, and returns when the pods that have not ended are gone.
+async fn delete_pods(
+    deployed: &Deployed,
+    wave: Vec<&Workload>,
+    grace_seconds: Option<u32>,
+) -> Result<(), anyhow::Error> {
+    for workload in wave.iter().filter(|workload| workload.replicas() > 0) {
+        scale(deployed, workload, 0).await?;
+    }
+    let names: Vec<&str> = wave.into_iter().map(Workload::name).collect();
+    tokio::select! {
+        result = wait::until(deployed, &names, Goal::Stopped) => result,
+        Err(error) = shorten_grace(deployed, &names, grace_seconds) => Err(error),
+    }
+}
+
+fn next_stop(workload: &Workload) -> Stop {
+    let last = workload
+        .stopped
+        .iter()
+        .chain(&workload.pods)
+        .filter_map(stop_of)
+        .map(|stop| stop.number)
+        .max();
+    Stop {
+        number: last.unwrap_or(0) + 1,
+        ..Stop::default()
+    }
+}
+
+/// The pods with a container in such a state.
+fn pods_with(workload: &Workload, is_due: impl Fn(State) -> bool) -> impl Iterator<Item = &Value> {
+    workload.pods.iter().filter(move |pod| {
+        let mut containers = workload.containers.iter();
+        containers
+            .any(|container| name_of(&container.pod) == name_of(pod) && is_due(container.state))
+    })
+}
+
+async fn end_pod(deployed: &Deployed, pod: &Value, stop: Stop) -> Result<(), anyhow::Error> {
+    let patch = json!({"metadata": {"annotations": {STOP: json!(stop).to_string()}}, "spec": {"activeDeadlineSeconds": 1}});
+    if_present(deployed.objects().patch(POD, name_of(pod), &patch).await)?;
     Ok(())
 }
 
@@ -183,7 +309,19 @@ pub async fn remove(
     workloads: &[&Workload],
     grace_seconds: Option<u32>,
 ) -> Result<(), anyhow::Error> {
-    scale_down(deployed, workloads.iter().copied(), grace_seconds).await?;
+    for wave in dependants_first(workloads.iter().copied()) {
+        // Only the first deletion can lengthen the grace period. A successor keeps its scheduling gate meanwhile.
+        for pod in wave.iter().flat_map(|workload| &workload.pods) {
+            let own = integer(pod, "/spec/terminationGracePeriodSeconds");
+            if let Some(seconds) = grace_seconds.filter(|seconds| i64::from(*seconds) > own) {
+                deployed
+                    .objects()
+                    .discard_pod(name_of(pod), seconds)
+                    .await?;
+            }
+        }
+        delete_pods(deployed, wave, grace_seconds).await?;
+    }
 
     // The Deployments go last, so that a repeated command finds what an interrupted one has left.
     deployed
@@ -194,6 +332,9 @@ pub async fn remove(
         })
         .await?;
     for workload in workloads {
+        for pod in &workload.stopped {
+            deployed.objects().discard(POD, name_of(pod)).await?;
+        }
         deployed
             .objects()
             .discard(DEPLOYMENT, workload.name())
@@ -203,24 +344,51 @@ pub async fn remove(
     Ok(())
 }
 
-/// Deletes the pods with a container in such a state. Their successors start when they have ended.
-pub async fn replace_pods(
+pub async fn remove_one_offs(
+    deployed: &Deployed,
+    grace_seconds: Option<u32>,
+) -> Result<(), anyhow::Error> {
+    let one_offs = deployed.one_offs().await?;
+    for workload in &one_offs {
+        match grace_seconds {
+            Some(seconds) => {
+                deployed
+                    .objects()
+                    .discard_pod(workload.name(), seconds)
+                    .await?;
+            }
+            None => deployed.objects().discard(POD, workload.name()).await?,
+        }
+    }
+    for workload in one_offs.iter().filter(|workload| {
+        workload
+            .containers
+            .iter()
+            .all(|container| container.state != State::Unknown)
+    }) {
+        deployed.objects().delete(POD, workload.name()).await?;
+        wait::report(workload.name(), "Removed");
+    }
+    Ok(())
+}
+
+/// Ends the pods with a container in such a state. Their successors wait for their dependencies, and get their files and address.
+pub async fn start_again(
     deployed: &Deployed,
     workload: &Workload,
     is_due: impl Fn(State) -> bool,
 ) -> Result<(), anyhow::Error> {
-    if workload.pods.is_empty() {
-        return Ok(());
+    let stop = next_stop(workload);
+    for pod in pods_with(workload, is_due) {
+        end_pod(deployed, pod, stop).await?;
     }
-    for container in workload
-        .containers
-        .iter()
-        .filter(|container| is_due(container.state))
-    {
-        deployed
-            .objects()
-            .discard(POD, name_of(&container.pod))
-            .await?;
+    Ok(())
+}
+
+/// Deletes all pods, so that their successors have nothing of them. Those start when these have ended.
+pub async fn recreate(deployed: &Deployed, workload: &Workload) -> Result<(), anyhow::Error> {
+    for pod in workload.stopped.iter().chain(&workload.pods) {
+        deployed.objects().discard(POD, name_of(pod)).await?;
     }
     Ok(())
 }

@@ -45,7 +45,7 @@ pub struct LogsArgs {
     prefix: PrefixArgs,
 }
 
-#[derive(Debug, Clone, Copy, clap::Args)]
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub struct PrefixArgs {
     /// Print log lines without the container's name.
     #[arg(long)]
@@ -92,6 +92,7 @@ pub async fn run(args: &LogsArgs, context: &Context) -> Outcome {
     if args.containers(&workloads).next().is_none() {
         eprintln!("No containers found in project {}.", deployed.name);
     }
+    args.print_earlier(&deployed, &workloads, after).await;
     if args.follow {
         args.follow(&deployed, |_| after).await?;
         return Ok(exit_code(false));
@@ -144,10 +145,36 @@ impl LogsArgs {
 
     fn containers<'a>(&self, workloads: &'a [Workload]) -> impl Iterator<Item = &'a Container> {
         let all = workloads.iter().flat_map(|workload| &workload.containers);
-        all.filter(|container| {
-            is_selected(&self.services, &container.service)
-                && self.index.is_none_or(|index| index == container.index)
-        })
+        all.filter(|container| self.selects(container))
+    }
+
+    /// Prints the logs from before the last `stop` and `start`. A node that is gone must not hide the present ones.
+    async fn print_earlier(
+        &self,
+        deployed: &Deployed,
+        workloads: &[Workload],
+        after: Option<Timestamp>,
+    ) {
+        let earlier = workloads.iter().flat_map(Workload::earlier_containers);
+        for container in earlier
+            .filter(|container| self.tail < 0 && self.selects(container) && has_log(container))
+        {
+            if let Err(error) = self
+                .reader(&container, workloads, after)
+                .copy(deployed, self)
+                .await
+            {
+                eprintln!(
+                    "Warning: cannot read an earlier log of {}: {error}",
+                    container.title()
+                );
+            }
+        }
+    }
+
+    fn selects(&self, container: &Container) -> bool {
+        is_selected(&self.services, &container.service)
+            && self.index.is_none_or(|index| index == container.index)
     }
 
     fn reader(
@@ -284,6 +311,10 @@ impl Reader {
             ("container", self.container.name.clone()),
             ("follow", args.follow.to_string()),
             ("timestamps", "true".to_owned()),
+            (
+                coracle_records::compose_control::ALL_RUNS,
+                "true".to_owned(),
+            ),
         ];
         query.extend((self.tail >= 0).then(|| ("tailLines", self.tail.to_string())));
         query.extend(self.after.map(|time| ("sinceTime", format!("{time:.0}"))));

@@ -2,18 +2,29 @@
 //!
 //! `coracle_compose` turns the files into objects. These verbs apply and watch them, and keep no state of their own.
 
+pub mod backups;
+mod bind_mode;
+mod bind_moves;
+mod binds;
 mod changes;
+mod claim_job;
 mod config;
 mod containers;
 mod context;
+mod copy;
 mod deployed;
 mod down;
 mod exec;
+mod export;
+mod hidden_programs;
+mod images;
 mod import;
 mod lifecycle;
 mod list;
 mod logs;
 mod moved_mounts;
+mod nodes;
+mod one_off;
 mod options;
 mod plan;
 mod ports;
@@ -21,6 +32,10 @@ mod prefetch;
 mod ps;
 mod pull;
 mod refused_flags;
+mod remove;
+mod restart;
+pub mod restore;
+mod run;
 mod up;
 mod wait;
 
@@ -52,17 +67,33 @@ enum ComposeVerb {
     Logs(logs::LogsArgs),
     /// Run a command in the container of a service.
     Exec(exec::ExecArgs),
+    /// Run a command once, in a new container with the settings of a service.
+    Run(run::RunArgs),
+    /// Copy files to or from the container of a service.
+    Cp(copy::CopyArgs),
+    /// Pull the services' images. The next `up` uses them.
+    Pull(pull::PullArgs),
+    /// List the images of the containers.
+    Images(images::ImagesArgs),
+    /// Create or update the services, but start none.
+    Create(up::CreateArgs),
+    /// Kill services, or send them a signal.
+    Kill(restart::KillArgs),
+    /// Remove stopped services.
+    Rm(remove::RemoveArgs),
+    /// Copy a volume or bind of the stopped project into a local directory.
+    Export(export::ExportArgs),
     /// Copy a local directory into a volume or bind of the stopped project.
     Import(import::ImportArgs),
     /// List all projects, also those of which only the data is left.
     #[command(visible_alias = "list")]
     Ls(OutputArgs),
-    /// Stop services. Their containers and logs are removed.
+    /// Stop services. They keep their logs and files until they are replaced.
     Stop(lifecycle::StopArgs),
     /// Start stopped services.
     Start(lifecycle::ServiceArgs),
     /// Stop services and start them again. Only `up` applies changes of the file.
-    Restart(lifecycle::StopArgs),
+    Restart(restart::RestartArgs),
     #[command(external_subcommand)]
     Other(Vec<String>),
 }
@@ -70,8 +101,11 @@ enum ComposeVerb {
 impl ComposeArgs {
     /// Such a verb works in steps, and a closed pipe must not end it between two.
     pub fn changes_project(&self) -> bool {
-        use ComposeVerb::{Config, Exec, Logs, Ls, Ps};
-        !matches!(self.verb, Config(_) | Ps(_) | Logs(_) | Exec(_) | Ls(_))
+        use ComposeVerb::{Config, Exec, Images, Logs, Ls, Ps};
+        !matches!(
+            self.verb,
+            Config(_) | Images(_) | Ps(_) | Logs(_) | Exec(_) | Ls(_)
+        )
     }
 }
 
@@ -99,11 +133,16 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
         ComposeVerb::Import(args) => Box::pin(import::run(&args, context)).await,
         ComposeVerb::Ls(output) => list::run(context, output).await,
         ComposeVerb::Stop(args) => lifecycle::stop(&args, context).await,
-        ComposeVerb::Start(args) => lifecycle::start(&args, context).await,
-        ComposeVerb::Restart(args) => {
-            lifecycle::stop(&args, context).await?;
-            lifecycle::start(&args.selection, context).await
-        }
+        ComposeVerb::Start(args) => Box::pin(lifecycle::start(&args, context)).await,
+        ComposeVerb::Restart(args) => Box::pin(restart::restart(&args, context)).await,
+        ComposeVerb::Kill(args) => restart::kill(&args, context).await,
+        ComposeVerb::Rm(args) => Box::pin(remove::run(&args, context)).await,
+        ComposeVerb::Run(args) => Box::pin(run::run(&args, context)).await,
+        ComposeVerb::Cp(args) => Box::pin(copy::run(&args, context)).await,
+        ComposeVerb::Pull(args) => pull::run(&args, context).await,
+        ComposeVerb::Images(args) => images::run(&args, context).await,
+        ComposeVerb::Create(args) => Box::pin(up::create(args, context)).await,
+        ComposeVerb::Export(args) => Box::pin(export::run(&args, context)).await,
         ComposeVerb::Other(words) => {
             let verb = words.first().map_or("", String::as_str);
             bail!(
@@ -118,18 +157,10 @@ pub async fn run(mut args: ComposeArgs, mut client: ClientArgs) -> Outcome {
 fn alternative(verb: &str) -> &'static str {
     match verb {
         "build" | "commit" | "publish" | "push" | "watch" => refused_flags::BUILD,
-        "pull" => "`coracle compose up -d --pull always` updates the images",
-        "run" => {
-            "use `coracle compose exec`, or give the command a service with a profile, and run `coracle compose up SERVICE` and \
-             then `down SERVICE`, or a failover repeats it"
-        }
-        "create" => "use `coracle compose up -d`",
         "scale" => "use `coracle compose up -d --scale SERVICE=COUNT`",
-        "kill" | "pause" | "unpause" => "use `coracle compose stop` and `start`",
-        "rm" => "use `coracle compose down SERVICE`",
-        "images" | "port" | "wait" => "`coracle compose ps -a` shows images, ports and exit codes",
+        "pause" | "unpause" => "use `coracle compose stop` and `start`",
+        "port" | "wait" => "`coracle compose ps -a` shows ports and exit codes",
         "attach" => "use `coracle -n PROJECT attach deploy/SERVICE`",
-        "cp" | "export" => "use `coracle -n PROJECT cp` with a pod from `coracle compose ps -q`",
         "events" => "use `coracle -n PROJECT events`",
         "stats" | "top" => "use `coracle -n PROJECT top pods`",
         "volumes" => "use `coracle compose config --volumes`",

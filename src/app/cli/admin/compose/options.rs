@@ -4,11 +4,13 @@ use super::deployed::{Deployed, annotation};
 use anyhow::Context;
 use coracle_compose::Project;
 use coracle_compose::files::clean;
-use coracle_compose::translate::TranslateOptions;
+use coracle_compose::translate::{BindMode, TranslateOptions};
 use coracle_object::json_fields::Fields;
 use coracle_records::compose::UP_OPTIONS;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 /// The paths in the Compose file's `x-coracle` at the last `coracle compose up`, as JSON.
 /// - On: Namespace
@@ -20,7 +22,7 @@ const FILE_PATHS: &str = "coracle.dev/compose-paths";
 pub struct TranslateArgs {
     /// Keep the data in a replicated volume of this size, such as 2Gi. `up` converts an existing project.
     #[arg(long, value_name = "SIZE")]
-    replicated: Option<String>,
+    pub replicated: Option<String>,
     /// Run the project on this node. `up` remembers it until you give an empty name.
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
@@ -30,15 +32,25 @@ pub struct TranslateArgs {
     /// Keep the binds at or below this path on the node, which pins the project. `up` remembers it.
     #[arg(long, value_name = "PATH")]
     host_path: Vec<String>,
+    /// With `direct`, relative binds are mounted from this board, as under Docker. With `copied`, they live in the claim.
+    /// `up` remembers it, and moves the data of an existing project.
+    #[arg(long, value_name = "MODE")]
+    pub binds: Option<BindMode>,
     /// Leave out this service.
     #[arg(long, value_name = "SERVICE")]
     without: Vec<String>,
 }
 
 /// The value of [`UP_OPTIONS`]. The claim itself remembers its class and size.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub struct Remembered {
+    /// `None`: copied, as in all projects of 0.3.0, unless the choice is still open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub binds: Option<BindMode>,
+    /// The project has had no relative binds yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_choose_binds: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<String>,
     #[serde(flatten)]
@@ -48,7 +60,7 @@ pub struct Remembered {
     in_file: Paths,
 }
 
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Paths {
     #[serde(
@@ -149,6 +161,18 @@ impl Remembered {
         self.paths.extend(previous);
     }
 
+    pub fn add_claim_paths(&mut self, paths: impl IntoIterator<Item = String>) {
+        self.paths.claim.extend(paths);
+    }
+
+    /// Those of the file stay, and so do absolute ones, and those of a service that the file lacks.
+    pub fn forget_claim_paths_of(&mut self, sources: &BTreeSet<PathBuf>, project: &Project) {
+        self.paths.claim.retain(|path| {
+            let absolute = clean(&project.directory.join(path));
+            path.starts_with('/') || !sources.iter().any(|source| source.starts_with(&absolute))
+        });
+    }
+
     /// The paths that `old` did not have in the same list.
     pub fn added_since(&self, old: &Remembered) -> Vec<String> {
         let lists = |of: &Remembered| {
@@ -179,6 +203,7 @@ impl Remembered {
             node: self.node.clone(),
             claim_paths: self.paths.claim.clone(),
             host_paths: self.paths.host.clone(),
+            binds: Some(self.binds.unwrap_or(BindMode::Copied)),
             without: args.without.clone(),
             ..TranslateOptions::default()
         }

@@ -1,8 +1,10 @@
 //! The objects of a project, fitted to the cluster and checked by it before anything changes.
 
+use super::binds::Binds;
 use super::context::{Context, names_in, warn};
 use super::deployed::{Deployed, claim_nodes, label, name_of};
 use super::options::{Remembered, TranslateArgs};
+use super::{backups, nodes};
 use crate::admin::image;
 use crate::admin::volume::job::CLAIM;
 use crate::admin::volume::replace::{ReplicateArgs, replicate};
@@ -10,8 +12,6 @@ use anyhow::{Context as _, anyhow, ensure};
 use coracle_compose::existing::{Unchanged, fit, holds_data};
 use coracle_compose::translate::{Refusals, TranslateOptions, Translation, translate};
 use coracle_compose::{Disk, Project};
-use coracle_diagnosis::gather::fetch;
-use coracle_kubectl::connect::items;
 use coracle_manifests::manifest::ObjectId;
 use coracle_manifests::objects::Objects;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
@@ -30,7 +30,21 @@ pub struct Plan {
     default_node: Option<String>,
     /// The size of the replicated volume that the local claim must get first.
     pub conversion: Option<String>,
-    flags: Remembered,
+    /// `None`: this user may not list them.
+    pub nodes: Option<Vec<Value>>,
+    pub options: TranslateOptions,
+    pub binds: Binds,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// Only this one moves the data of binds.
+    Up,
+    Run,
+    Import {
+        is_bind: bool,
+    },
+    Export,
 }
 
 impl Plan {
@@ -40,22 +54,36 @@ impl Plan {
         project: Project,
         needed: &[String],
         args: &TranslateArgs,
+        purpose: Purpose,
     ) -> Result<Plan, anyhow::Error> {
         let deployed = Deployed::find(&context.client, &project.name).await?;
         deployed.ensure_changeable().await?;
-        let flags = Remembered::read(&deployed)?.with(args, &project);
-        let data_node = local_data_node(&deployed).await?;
+        let nodes = nodes::all(&deployed.session).await?;
+        let data_node = local_data_node(&deployed, nodes.is_some()).await?;
 
         let known = deployed.pinned_node()?.or(data_node.clone());
-        let here = coracle_node::name_of(&context.client.data_dir);
+        let here = nodes::this_board(
+            nodes.as_deref().unwrap_or_default(),
+            &context.client.data_dir,
+        );
+        let binds = Binds::plan(
+            context,
+            &deployed,
+            &project,
+            args,
+            purpose,
+            (here.as_deref(), known.as_deref()),
+        )
+        .await?;
+        let known = here.clone().filter(|_| !binds.direct.is_empty()).or(known);
         let found = image::node(&deployed.session.client, known, here).await;
         let default_node = found.as_ref().ok().cloned();
 
         let options = TranslateOptions {
             default_node: default_node.clone(),
-            ..flags.options(args)
+            ..binds.flags.options(args)
         };
-        let translation = translate_needed(&project, needed, options)?;
+        let translation = translate_needed(&project, needed, options.clone())?;
         warn(&translation.warnings);
         if let (Some(path), None) = (&translation.pinned_by, &translation.node) {
             found.with_context(|| format!("{path} ties the project to one node"))?;
@@ -67,7 +95,9 @@ impl Plan {
             translation,
             default_node,
             conversion: None,
-            flags,
+            nodes,
+            options,
+            binds,
         };
         for object in plan
             .translation
@@ -80,7 +110,7 @@ impl Plan {
                 other => warn(other.as_slice()),
             }
         }
-        plan.check_node(data_node).await?;
+        plan.check_node(data_node)?;
         Ok(plan)
     }
 
@@ -92,8 +122,10 @@ impl Plan {
             .or(self.default_node.as_deref())
     }
 
-    async fn check_node(&self, data_node: Option<String>) -> Result<(), anyhow::Error> {
-        let mut nodes = items(fetch(&self.deployed.session.client, "/api/v1/nodes", &[]).await?);
+    fn check_node(&self, data_node: Option<String>) -> Result<(), anyhow::Error> {
+        let Some(mut nodes) = self.nodes.as_ref().map(Vec::from_iter) else {
+            return Ok(());
+        };
         if let Some(wanted) = &self.translation.node {
             nodes.retain(|node| name_of(node) == wanted);
             ensure!(
@@ -128,7 +160,10 @@ impl Plan {
         let mut changed = BTreeSet::new();
         let mut errors = Vec::new();
 
-        for object in objects {
+        for object in objects
+            .iter()
+            .filter(|object| !self.is_present_namespace(object))
+        {
             let Fitted {
                 mut wanted, live, ..
             } = fitted(&self.deployed, object).await?;
@@ -158,8 +193,24 @@ impl Plan {
         Ok(changed)
     }
 
+    /// The `admin` of a namespace may not change it.
+    fn is_present_namespace(&self, object: &Value) -> bool {
+        text(object, "/kind") == "Namespace"
+            && self.deployed.namespace.is_some()
+            && self.nodes.is_none()
+    }
+
     /// Services may start without their data in a new project, and wherever a bind has got another place.
     pub fn warn_of_uncopied_data(&self) -> Result<(), anyhow::Error> {
+        if self.binds.is_default {
+            eprintln!(
+                "Relative binds are copied into the project's claim, so the directory gets none of the services' data. \
+                 On the board, `--binds direct` mounts them as Docker does."
+            );
+        }
+        if self.binds.pending.is_some() {
+            return Ok(());
+        }
         if self.deployed.namespace.is_none() {
             eprintln!(
                 "Project {} is new, and its claim is empty. `coracle compose import` copies data from Docker.",
@@ -168,9 +219,13 @@ impl Plan {
             return Ok(());
         }
 
-        for path in self.flags.added_since(&Remembered::read(&self.deployed)?) {
+        for path in self
+            .binds
+            .flags
+            .added_since(&Remembered::read(&self.deployed)?)
+        {
             eprintln!(
-                "Warning: no files of {path} are copied between the board and the claim; see `coracle compose import --help`."
+                "Warning: no files of {path} are copied between the board and the claim; see `coracle compose import` and `export`."
             );
         }
         Ok(())
@@ -200,12 +255,21 @@ impl Plan {
             .translation
             .objects
             .iter()
-            .filter(|object| holds_data(object))
+            .filter(|object| holds_data(object) && !self.is_present_namespace(object))
         {
             self.apply(fitted(&self.deployed, object).await?.wanted)
                 .await?;
         }
-        self.flags.write(&self.deployed).await
+        // Until the binds' data has moved, the project must remember where it is.
+        let flags = self
+            .binds
+            .pending
+            .as_ref()
+            .map_or(&self.binds.flags, |pending| &pending.flags_before);
+        if *flags != Remembered::read(&self.deployed)? {
+            flags.write(&self.deployed).await?;
+        }
+        Ok(())
     }
 
     pub async fn apply(&self, object: Value) -> Result<(), anyhow::Error> {
@@ -220,20 +284,26 @@ impl Plan {
         let claim = self.deployed.objects().get(CLAIM, compose::CLAIM).await?;
         let name = format!("{}/{}", self.translation.namespace, compose::CLAIM);
         let size = text(&claim, "/spec/resources/requests/storage");
+        let data = if self.translation.pinned_by.is_some() {
+            "The volumes are"
+        } else {
+            "The data is"
+        };
         match (
-            local_data_node(&self.deployed).await?,
+            local_data_node(&self.deployed, self.nodes.is_some()).await?,
             text(&claim, "/spec/storageClassName"),
         ) {
             (Some(node), _) => println!(
-                "The data is in claim {name}, only on node {node}. `up --replicated SIZE` copies it to other nodes."
+                "{data} in claim {name}, only on node {node}. `up --replicated SIZE` copies it to other nodes."
             ),
             (None, coracle_replication::CLASS) => println!(
-                "The data is in the replicated claim {name} of {size}. `coracle volume ls` shows its copies."
+                "{data} in the replicated claim {name} of {size}. `coracle volume ls` shows its copies."
             ),
-            (None, class) => println!("The data is in claim {name} of the class {class}."),
+            (None, class) => println!("{data} in claim {name} of the class {class}."),
         }
 
-        self.flags.print();
+        backups::print_coverage(&self.deployed, &claim).await?;
+        self.binds.flags.print();
         match (&self.translation.node, &self.translation.pinned_by) {
             (Some(node), Some(path)) => {
                 println!("The project is pinned to node {node} by {path}, and does not fail over.");
@@ -292,11 +362,16 @@ async fn fitted(deployed: &Deployed, object: &Value) -> Result<Fitted, anyhow::E
     })
 }
 
-/// The node of the project's claim, if that is local and has a volume.
-async fn local_data_node(deployed: &Deployed) -> Result<Option<String>, anyhow::Error> {
+/// The node of the project's claim, if that is local and has a volume. A user who may not know the nodes can choose none.
+async fn local_data_node(
+    deployed: &Deployed,
+    knows_nodes: bool,
+) -> Result<Option<String>, anyhow::Error> {
     Ok(
         match deployed.objects().find(CLAIM, compose::CLAIM).await? {
-            Some(claim) if text(&claim, "/spec/storageClassName") == LOCAL_PATH_CLASS => {
+            Some(claim)
+                if knows_nodes && text(&claim, "/spec/storageClassName") == LOCAL_PATH_CLASS =>
+            {
                 claim_nodes(deployed.objects()).await?.pop()
             }
             _ => None,

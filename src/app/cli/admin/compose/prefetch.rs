@@ -58,7 +58,11 @@ pub async fn ensure_image(
     Ok(())
 }
 
-async fn has_image(session: &Session, node: &str, reference: &str) -> Result<bool, anyhow::Error> {
+pub async fn has_image(
+    session: &Session,
+    node: &str,
+    reference: &str,
+) -> Result<bool, anyhow::Error> {
     let key = Reference::parse(reference)?.store_key();
     let is_named = |image: &Image| {
         image.id == reference || image.tags.contains(&key) || image.digests.contains(&key)

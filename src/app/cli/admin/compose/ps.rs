@@ -2,7 +2,7 @@
 
 use super::containers::{Container, Health, State};
 use super::context::Context;
-use super::deployed::{SERVICES, name_of};
+use super::deployed::{SERVICES, is_selected, name_of};
 use super::ports::{self, Publisher};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::print::table::render;
@@ -59,7 +59,7 @@ struct Row<'a> {
     state: &'static str,
     status: String,
     health: &'static str,
-    /// Unknown after `stop`, which removes the pod.
+    /// Unknown if the node or the stopped pod is gone.
     exit_code: Option<i64>,
     ports: String,
     publishers: Vec<Publisher>,
@@ -67,17 +67,25 @@ struct Row<'a> {
 
 pub async fn run(args: &PsArgs, context: &Context) -> Outcome {
     let deployed = context.connect().await?;
-    let containers = deployed.containers(&args.selected).await?;
+    let mut containers = deployed.containers(&args.selected).await?;
+    if args.all {
+        let one_offs = deployed
+            .one_offs()
+            .await?
+            .into_iter()
+            .flat_map(|workload| workload.containers);
+        containers
+            .extend(one_offs.filter(|container| is_selected(&args.selected, &container.service)));
+    }
     let services = deployed.list(SERVICES).await?;
     let now = clock::now().as_second();
 
     let rows = containers
         .iter()
+        .filter(|container| args.all || !args.status.is_empty() || !container.state.has_ended())
         .map(|container| Row::new(&deployed.name, container, &services, now));
-    let rows = rows.filter(|row| match args.status.as_slice() {
-        [] => args.all || row.state != "exited",
-        states => states.iter().any(|state| state == row.state),
-    });
+    let rows = rows
+        .filter(|row| args.status.is_empty() || args.status.iter().any(|state| state == row.state));
 
     match args.output_format.unwrap_or(args.format) {
         _ if args.quiet => print_names(rows.map(|row| row.pod).collect()),
@@ -122,13 +130,21 @@ impl<'a> Row<'a> {
         let created = unix_seconds(text(&container.pod, "/metadata/creationTimestamp"));
 
         let (state, exit_code) = match container.state {
-            State::Waiting | State::Starting | State::Blocked => ("created", Some(0)),
+            State::Created | State::Waiting | State::Starting | State::Blocked => {
+                ("created", Some(0))
+            }
             State::Running => ("running", Some(0)),
             State::Restarting(code) => ("restarting", Some(code)),
             State::Stopping => ("removing", Some(0)),
             State::Exited(code) => ("exited", Some(code)),
             State::Unknown => ("unknown", None),
-            State::Stopped => ("exited", None),
+            State::Stopped => (
+                "exited",
+                container
+                    .status
+                    .pointer("/state/terminated/exitCode")
+                    .and_then(Value::as_i64),
+            ),
         };
 
         Row {

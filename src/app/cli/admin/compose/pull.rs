@@ -1,13 +1,18 @@
-//! `up --pull always`: pulls on the project's node, and records the images for the project's next pods.
+//! `coracle compose pull` and `up --pull always`: they pull on the project's node. `up` records the images for the project's next pods.
 
-use super::deployed::claim_nodes;
+use super::context::Context;
+use super::deployed::{Deployed, annotation, claim_nodes, is_selected};
+use super::nodes;
+use super::prefetch::has_image;
 use crate::admin::image;
-use crate::admin::volume::job::{Objects, POD, is_terminating};
-use anyhow::{Context, ensure};
+use crate::admin::volume::job::{DEPLOYMENT, Objects, POD, is_terminating};
+use anyhow::{Context as _, ensure};
 use coracle_client::{PatchType, object_path};
 use coracle_diagnosis::gather::fetch;
 use coracle_image::{Image, Reference};
+use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::Session;
+use coracle_kubectl::error::exit_code;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_records::compose::{RUNS_COMPOSE, SERVICE};
@@ -20,10 +25,115 @@ use std::collections::BTreeSet;
 const CONFLICTS_MAX: usize = 20;
 const NODE_TERMS: &str = "/spec/template/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
 
-/// Returns the names of the Deployments whose pods have other images. Nothing is recorded unless all pulls succeed.
-pub async fn pull(
+/// The images that `coracle compose pull` has updated and the next `up` takes, as a JSON list.
+/// - On: Namespace
+/// - Set by: `coracle compose`; anybody who may change the object
+/// - Section: Names that Coracle sets
+const PULLED: &str = "coracle.dev/compose-pulled";
+
+#[derive(Debug, clap::Args)]
+pub struct PullArgs {
+    /// Default: all services of the enabled profiles.
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Also pull the images of their dependencies.
+    #[arg(long)]
+    include_deps: bool,
+    /// With `missing`, pull only the images that the node lacks.
+    #[arg(long, default_value = "always", value_parser = ["always", "missing"])]
+    policy: String,
+    /// Exit with 0 also if an image cannot be pulled.
+    #[arg(long)]
+    ignore_pull_failures: bool,
+    /// Leave out the services that have `build`.
+    #[arg(long)]
+    ignore_buildable: bool,
+    /// Print no progress.
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+pub async fn run(args: &PullArgs, context: &Context) -> Outcome {
+    let project = context.load(&args.services)?;
+    let deployed = Deployed::find(&context.client, &project.name).await?;
+    deployed.ensure_changeable().await?;
+    let is_pulled = |(name, service): &(&String, &Value)| {
+        (args.include_deps || is_selected(&args.services, name))
+            && !matches!(text(service, "/pull_policy"), "never" | "build")
+            && (!args.ignore_buildable || service.field("build").is_null())
+    };
+    let services = project
+        .model
+        .field("services")
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(is_pulled);
+    let references: BTreeSet<&str> = services
+        .filter_map(|(_, service)| service.field("image").as_str())
+        .collect();
+
+    let session = &deployed.session;
+    let here = nodes::this_board(
+        &nodes::all(session).await?.unwrap_or_default(),
+        &context.client.data_dir,
+    );
+    let node = project_node(
+        session,
+        &deployed.list(DEPLOYMENT).await?,
+        deployed.pinned_node()?.or(here).as_deref(),
+    )
+    .await?;
+    let mut pulled = pulled_images(&deployed);
+    let mut has_failed = false;
+    for reference in references {
+        if args.policy == "missing" && has_image(session, &node, reference).await? {
+            continue;
+        }
+        let (path, purpose) = (image::path(&node), image::Purpose::Update);
+        let result = if args.quiet {
+            image::pull_quietly(session, &path, reference, purpose).await
+        } else {
+            image::pull_one(session, &path, reference, purpose, None).await
+        };
+        match result {
+            Ok(()) => pulled.extend([reference.to_owned()]),
+            Err(error) => {
+                eprintln!("error: {error:#}");
+                has_failed = true;
+            }
+        }
+    }
+
+    if deployed.namespace.is_some() {
+        note_pulled(&deployed, &pulled).await?;
+    }
+    Ok(exit_code(has_failed && !args.ignore_pull_failures))
+}
+
+pub fn pulled_images(deployed: &Deployed) -> BTreeSet<String> {
+    let text = deployed
+        .namespace
+        .as_ref()
+        .and_then(|namespace| annotation(namespace, PULLED));
+    text.and_then(|text| serde_json::from_str(text).ok())
+        .unwrap_or_default()
+}
+
+pub async fn note_pulled(
+    deployed: &Deployed,
+    references: &BTreeSet<String>,
+) -> Result<(), anyhow::Error> {
+    let text = (!references.is_empty()).then(|| serde_json::json!(references).to_string());
+    Ok(deployed.annotate_namespace(PULLED, text).await?)
+}
+
+/// Records the images that the node has under their names, after it has pulled those of `pulling`. Returns the names of the Deployments
+/// whose pods have other images. Nothing is recorded unless all pulls succeed.
+pub async fn update(
     session: &Session,
     deployments: &[Value],
+    pulling: &[Value],
     default_node: Option<&str>,
 ) -> Result<BTreeSet<String>, anyhow::Error> {
     if deployments
@@ -37,7 +147,7 @@ pub async fn pull(
 
     let node = project_node(session, deployments, default_node).await?;
     let path = image::path(&node);
-    let references: BTreeSet<&str> = deployments
+    let references: BTreeSet<&str> = pulling
         .iter()
         .flat_map(tagged_containers)
         .filter(|container| text(container, "/imagePullPolicy") != "Never")

@@ -5,8 +5,7 @@ use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 
 pub const BUILD: &str =
     "build images with Docker, then push them to a registry or use `coracle image import`";
-const EXIT: &str =
-    "run `coracle compose up SERVICE`, read the exit code in `ps -a`, then run `stop`";
+const EXIT: &str = "use `coracle compose run --rm SERVICE`, which exits with the service's code";
 const ATTACH: &str = "run `coracle compose up -d`, then `logs -f SERVICE...`";
 
 /// The long name, the short name and the advice.
@@ -22,17 +21,16 @@ const FLAGS: &[(&str, Option<char>, &str)] = &[
     ("menu", None, "leave it out, because there is no menu"),
     ("no-attach", None, ATTACH),
     ("no-recreate", None, "use `coracle compose start`, or name only the new services and add --no-deps"),
-    ("no-start", None, "check the project with --dry-run, or fill its volumes with `coracle compose import`"),
     ("quiet-build", None, BUILD),
     ("quiet-pull", None, "leave it out, or redirect the output"),
     ("renew-anon-volumes", Some('V'), "delete the files with `coracle compose exec`, or use `tmpfs` for files that must not last"),
     ("timeout", Some('t'), "set `stop_grace_period` in the file"),
     ("watch", Some('w'), "run `coracle compose up -d` after each edit"),
-    ("yes", Some('y'), "leave it out, because `up` asks nothing"),
+    ("yes", Some('y'), "answer with `--binds direct` or `--binds copied`"),
 ];
 
 /// Parsing fails if one of the flags is given.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RefusedFlags;
 
 impl Args for RefusedFlags {

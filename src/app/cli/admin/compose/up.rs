@@ -1,16 +1,17 @@
 //! `coracle compose up`: checks a project, applies it, and waits until its services have started.
 
 use super::changes::{Changes, is_deployment};
-use super::containers::{Container, Workload, dependants_first};
+use super::containers::{CREATED, Container, Workload, dependants_first};
 use super::context::{Context, names_in, warn};
 use super::deployed::{is_selected, name_of};
 use super::logs::{LogsArgs, PrefixArgs};
 use super::options::TranslateArgs;
-use super::plan::Plan;
+use super::plan::{Plan, Purpose};
 use super::prefetch::{ensure_image, prefetch};
 use super::refused_flags::RefusedFlags;
+use super::restart::restarts_with;
 use super::wait::{self, Goal};
-use super::{lifecycle, moved_mounts, ports, pull};
+use super::{backups, hidden_programs, lifecycle, moved_mounts, ports, pull, restore};
 use crate::admin::up::stop_signals::StopSignals;
 use crate::admin::volume::job::IMAGE;
 use anyhow::{Context as _, ensure};
@@ -19,6 +20,7 @@ use coracle_compose::existing::holds_data;
 use coracle_kubectl::Outcome;
 use coracle_object::clock;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
+use coracle_records::compose::STOPPED_REPLICAS;
 use jiff::Timestamp;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -28,11 +30,13 @@ use std::time::Duration;
 /// The exit code of a program that SIGINT has ended.
 pub const INTERRUPTED: u8 = 130;
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct UpArgs {
-    /// Only these services and their dependencies.
-    #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
+    #[command(flatten)]
+    create: CreateArgs,
+    /// Create the services, but start none.
+    #[arg(long, conflicts_with_all = ["detach", "wait"])]
+    no_start: bool,
     /// Return when the services have started. Otherwise their logs follow, and Ctrl-C stops them.
     #[arg(short, long)]
     detach: bool,
@@ -45,6 +49,26 @@ pub struct UpArgs {
     /// Do not start or update the dependencies of the named services.
     #[arg(long)]
     no_deps: bool,
+    /// An image with sh, cp and sync, which copies existing data for --replicated.
+    #[arg(long, value_name = "IMAGE", default_value = IMAGE)]
+    copy_image: String,
+    /// Print the time of each log line.
+    #[arg(long)]
+    timestamps: bool,
+    #[command(flatten)]
+    prefix: PrefixArgs,
+    /// Always holds, because nothing is built.
+    #[arg(long = "no-build", hide = true)]
+    _no_build: bool,
+    #[command(flatten)]
+    _refused: RefusedFlags,
+}
+
+#[derive(Debug, Default, clap::Args)]
+pub struct CreateArgs {
+    /// Only these services and their dependencies.
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
     /// With `always`, update the images. Default: each service's `pull_policy`.
     #[arg(long, value_name = "POLICY", value_parser = ["always", "missing", "never"])]
     pull: Option<String>,
@@ -62,19 +86,6 @@ pub struct UpArgs {
     dry_run: bool,
     #[command(flatten)]
     translate: TranslateArgs,
-    /// An image with sh, cp and sync, which copies existing data for --replicated.
-    #[arg(long, value_name = "IMAGE", default_value = IMAGE)]
-    copy_image: String,
-    /// Print the time of each log line.
-    #[arg(long)]
-    timestamps: bool,
-    #[command(flatten)]
-    prefix: PrefixArgs,
-    /// Always holds, because nothing is built.
-    #[arg(long = "no-build", hide = true)]
-    _no_build: bool,
-    #[command(flatten)]
-    _refused: RefusedFlags,
 }
 
 fn parse_scale(text: &str) -> Result<(String, u16), &'static str> {
@@ -83,14 +94,53 @@ fn parse_scale(text: &str) -> Result<(String, u16), &'static str> {
     parsed.ok_or("expected a service and a number, such as web=2")
 }
 
+pub async fn create(create: CreateArgs, context: &Context) -> Outcome {
+    let args = UpArgs {
+        create,
+        no_start: true,
+        copy_image: IMAGE.to_owned(),
+        ..UpArgs::default()
+    };
+    run(&args, context).await
+}
+
+/// For `coracle compose run`, whose standard output is that of its command.
+pub async fn start_dependencies(
+    context: &Context,
+    services: Vec<String>,
+) -> Result<(), anyhow::Error> {
+    let args = UpArgs {
+        create: CreateArgs {
+            services,
+            ..CreateArgs::default()
+        },
+        ..UpArgs::default()
+    };
+    deploy(&args, context, Purpose::Run).await.map(drop)
+}
+
 pub async fn run(args: &UpArgs, context: &Context) -> Outcome {
+    deploy(args, context, Purpose::Up).await
+}
+
+async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
     let (project, selected) = load(args, context)?;
-    let plan = Plan::for_project(context, project, &selected, &args.translate).await?;
+    let plan =
+        Plan::for_project(context, project, &selected, &args.create.translate, purpose).await?;
+    if !args.create.dry_run {
+        restore::finish(&plan.deployed, &context.client.data_dir).await?;
+    }
     let live = plan.deployed.workloads().await?;
 
     let mut changes = Changes::new(&plan.project, &plan.translation, &selected, &live)?;
     ensure!(!changes.names.is_empty(), "no service selected");
-    if !args.remove_orphans {
+    if !args.create.remove_orphans {
+        if let (Some(orphan), Some(_)) = (changes.orphans.first(), &plan.binds.pending) {
+            anyhow::bail!(
+                "the binds of all services move together, but service {} is not in the file: add it, or use --remove-orphans",
+                orphan.title()
+            );
+        }
         for orphan in changes.orphans.drain(..) {
             eprintln!(
                 "Warning: service {} is no longer in the file; --remove-orphans removes it.",
@@ -102,6 +152,20 @@ pub async fn run(args: &UpArgs, context: &Context) -> Outcome {
         changes.check_move(&live, node)?;
     }
 
+    ensure!(
+        plan.binds.pending.is_none() || args.create.services.is_empty(),
+        "the binds of all services move together: name no service"
+    );
+    match hidden_programs::check(&plan, &changes.objects, &changes.wanted, &live).await {
+        // The project may still run under Docker.
+        Err(error)
+            if args.create.dry_run || !hidden_programs::may_refuse(&plan.deployed, &live) =>
+        {
+            eprintln!("Warning: {error}");
+        }
+        checked => checked?,
+    }
+
     let updated = plan.dry_run(&changes.objects).await?;
     let up = Up {
         args,
@@ -110,18 +174,30 @@ pub async fn run(args: &UpArgs, context: &Context) -> Outcome {
         live: &live,
         updated,
     };
-    if args.pull.as_deref() == Some("never") {
+    if args.create.pull.as_deref() == Some("never") {
         up.check_images().await?;
     }
     plan.warn_of_uncopied_data()?;
-    warn(&moved_mounts::warnings(&live, &up.changes.wanted));
-    if args.dry_run {
+    if plan.binds.pending.is_none() {
+        warn(&moved_mounts::warnings(&live, &up.changes.wanted));
+    }
+    if args.create.dry_run {
         up.print_changes();
         return Ok(ExitCode::SUCCESS);
     }
 
     let began = clock::now();
-    Box::pin(up.apply()).await?;
+    // After a failure, some services may run with their new mounts.
+    let applied = Box::pin(up.apply()).await;
+    let node = plan.node().unwrap_or_default();
+    applied.and(backups::record(&plan.deployed, node, plan.binds.direct.clone()).await)?;
+    if purpose == Purpose::Run {
+        wait::until(&plan.deployed, &up.changes.names, Goal::Started).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if args.no_start {
+        return Ok(ExitCode::SUCCESS);
+    }
     if args.detach || args.wait {
         up.await_start().await?;
         return Ok(ExitCode::SUCCESS);
@@ -129,19 +205,27 @@ pub async fn run(args: &UpArgs, context: &Context) -> Outcome {
     Box::pin(up.attach(began)).await
 }
 
-/// Returns the whole project and the services to start, because a service's objects also depend on the others.
-fn load(args: &UpArgs, context: &Context) -> Result<(Project, Vec<String>), anyhow::Error> {
-    let mut project = context.load(&args.services)?;
-    let mut selected = names_in(&project, "services");
-    if !args.services.is_empty() {
+/// Returns the whole project, because a service's objects also depend on the others, and these services with their dependencies.
+pub fn load_whole(
+    context: &Context,
+    services: &[String],
+) -> Result<(Project, Vec<String>), anyhow::Error> {
+    let mut project = context.load(services)?;
+    let selected = names_in(&project, "services");
+    if !services.is_empty() {
         let enabled = names_in(&context.load_quietly(&[])?, "services");
-        project = context.load_quietly(&[enabled, args.services.clone()].concat())?;
+        project = context.load_quietly(&[enabled.as_slice(), services].concat())?;
     }
+    Ok((project, selected))
+}
+
+fn load(args: &UpArgs, context: &Context) -> Result<(Project, Vec<String>), anyhow::Error> {
+    let (mut project, mut selected) = load_whole(context, &args.create.services)?;
     if args.no_deps {
-        selected.retain(|service| is_selected(&args.services, service));
+        selected.retain(|service| is_selected(&args.create.services, service));
     }
 
-    for (name, count) in &args.scale {
+    for (name, count) in &args.create.scale {
         ensure!(
             selected.contains(name),
             "--scale names {name}, which is not among the services to start"
@@ -176,15 +260,15 @@ impl Up<'_> {
 
     /// As with Docker, the flag spares the dependencies of named services.
     fn is_forced(&self, workload: &Workload) -> bool {
-        self.args.force_recreate
+        self.args.create.force_recreate
             && workload
                 .services()
-                .any(|service| is_selected(&self.args.services, service))
+                .any(|service| is_selected(&self.args.create.services, service))
     }
 
     fn pulls(&self, workload: &Workload) -> bool {
         let model = &self.plan.project.model;
-        match &self.args.pull {
+        match &self.args.create.pull {
             Some(policy) => policy == "always",
             None => workload
                 .services()
@@ -195,6 +279,15 @@ impl Up<'_> {
     fn print_changes(&self) {
         if let Some(size) = &self.plan.conversion {
             println!("The data would be copied to a replicated volume of {size}.");
+        }
+        for bind in self
+            .plan
+            .binds
+            .pending
+            .iter()
+            .flat_map(|pending| &pending.binds)
+        {
+            println!("The data of {} would move.", bind.source.display());
         }
         for workload in self.removed() {
             println!("{} would be removed", workload.title());
@@ -225,7 +318,9 @@ impl Up<'_> {
     async fn apply(&self) -> Result<(), anyhow::Error> {
         let Up { plan, changes, .. } = self;
         let deployed = &plan.deployed;
-        prefetch(&deployed.session, &changes.wanted, self.live).await?;
+        if plan.nodes.is_some() {
+            prefetch(&deployed.session, &changes.wanted, self.live).await?;
+        }
         plan.convert_claim(&self.args.copy_image).await?;
         plan.create_claim().await?;
         let pulled = self.pull().await?;
@@ -233,6 +328,7 @@ impl Up<'_> {
         // Removals come first, because they free ports and names.
         let removed = self.removed();
         lifecycle::remove(deployed, &removed, None).await?;
+        plan.binds.move_data(deployed, plan.node()).await?;
         let others = self
             .live
             .iter()
@@ -250,35 +346,105 @@ impl Up<'_> {
 
         // Dependencies come first, or their old pods would count for the new dependants.
         let live = deployed.workloads().await?;
+        let mut replaced: Vec<&String> = Vec::new();
         for wanted in dependants_first(&changes.wanted)
             .into_iter()
             .rev()
             .flatten()
         {
-            plan.apply(wanted.deployment.clone()).await?;
             let name = wanted.name();
-            if let Some(live) = live.iter().find(|live| live.name() == name)
-                && !self.updated.contains(name)
-            {
-                let replaces_all = self.is_forced(wanted) || pulled.contains(name);
-                lifecycle::replace_pods(deployed, live, |state| replaces_all || state.is_stuck())
+            let live = live.iter().find(|live| live.name() == name);
+            let is_updated = self.updated.contains(name);
+            let is_recreated = self.is_forced(wanted) || pulled.contains(name);
+            let follows = wanted.services().any(|service| {
+                replaced
+                    .iter()
+                    .any(|other| restarts_with(&plan.project, service, other))
+            });
+
+            let stays = live.filter(|_| !is_updated && !is_recreated);
+            if self.args.no_start {
+                self.create(wanted, stays).await?;
+            } else {
+                plan.apply(wanted.deployment.clone()).await?;
+            }
+            match live {
+                Some(live) if is_recreated && !is_updated => {
+                    lifecycle::recreate(deployed, live).await?;
+                }
+                Some(live) if !is_updated && !self.args.no_start => {
+                    lifecycle::start_again(deployed, live, |state| {
+                        follows && state.has_started() || state.is_stuck()
+                    })
                     .await?;
+                }
+                _ => {}
+            }
+            if live.is_some() && stays.is_none() {
+                replaced.extend(wanted.services());
             }
         }
         Ok(())
     }
 
-    /// Returns the Deployments whose images have changed.
+    /// Applies a Deployment without replicas, unless it `stays` as it is.
+    async fn create(
+        &self,
+        wanted: &Workload,
+        stays: Option<&Workload>,
+    ) -> Result<(), anyhow::Error> {
+        if stays.is_some() {
+            return Ok(());
+        }
+        let mut deployment = wanted.deployment.clone();
+        deployment.set(["spec", "replicas"], 0);
+        deployment.set(
+            ["metadata", "annotations", STOPPED_REPLICAS],
+            wanted.replicas().to_string(),
+        );
+        deployment.set(["metadata", "annotations", CREATED], "true");
+        self.plan.apply(deployment).await?;
+        wait::report(&wanted.title(), "Created");
+        Ok(())
+    }
+
+    /// Returns the Deployments whose images have changed, now or by `coracle compose pull`.
     async fn pull(&self) -> Result<BTreeSet<String>, anyhow::Error> {
-        let pulling = self.selected().filter(|workload| self.pulls(workload));
-        let deployments: Vec<Value> = pulling
-            .map(|workload| workload.deployment.clone())
-            .collect();
-        if deployments.is_empty() {
+        let deployed = &self.plan.deployed;
+        let mut pulled = pull::pulled_images(deployed);
+        let is_pulled = |workload: &Workload| {
+            workload
+                .containers
+                .iter()
+                .any(|container| pulled.contains(text(&container.spec, "/image")))
+        };
+        let deployments = |is_due: &dyn Fn(&Workload) -> bool| -> Vec<Value> {
+            let due = self.selected().filter(|workload| is_due(workload));
+            due.map(|workload| workload.deployment.clone()).collect()
+        };
+        let pulling = deployments(&|workload| self.pulls(workload));
+        let updating = deployments(&|workload| self.pulls(workload) || is_pulled(workload));
+        if updating.is_empty() {
             return Ok(BTreeSet::new());
         }
+        let changed =
+            pull::update(&deployed.session, &updating, &pulling, self.plan.node()).await?;
 
-        pull::pull(&self.plan.deployed.session, &deployments, self.plan.node()).await
+        // A service that this command leaves out may have the same image.
+        let others = self
+            .live
+            .iter()
+            .filter(|workload| !self.changes.names.contains(&workload.name()));
+        let waiting: Vec<&str> = others
+            .flat_map(|workload| &workload.containers)
+            .map(|container| text(&container.spec, "/image"))
+            .collect();
+        let before = pulled.len();
+        pulled.retain(|reference| waiting.contains(&reference.as_str()));
+        if pulled.len() < before {
+            pull::note_pulled(deployed, &pulled).await?;
+        }
+        Ok(changed)
     }
 
     /// For `--pull never`. It stays out of the objects, where it would replace all pods and hold in a failover too.
@@ -324,7 +490,7 @@ impl Up<'_> {
         let Up { args, plan, .. } = self;
         let services = self.selected().flat_map(Workload::services);
         let services: Vec<String> = services
-            .filter(|service| is_selected(&args.services, service))
+            .filter(|service| is_selected(&args.create.services, service))
             .cloned()
             .collect();
         let logs = LogsArgs::attached(services.clone(), args.timestamps, args.prefix);

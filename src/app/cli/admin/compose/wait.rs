@@ -2,7 +2,7 @@
 
 use super::containers::{Container, Health, State, Workload, dependants_first};
 use super::deployed::{Deployed, name_of};
-use crate::admin::volume::job::POLL;
+use crate::admin::volume::job::{POD, POLL};
 use anyhow::anyhow;
 use coracle_diagnosis::why::{Explanation, Subject, explain};
 use coracle_object::clock;
@@ -20,8 +20,8 @@ const SHORT_GRACE: Duration = Duration::from_secs(3);
 const SCHEDULING_GRACE: Duration = Duration::from_secs(20);
 /// For a step of a controller.
 const CONTROLLER_GRACE: Duration = Duration::from_mins(1);
-/// Programs often exit a few times until their database is up.
-const RESTARTS_MAX: i64 = 3;
+/// Programs often exit until their database is up. The back-offs before this many restarts take 25 s.
+const RESTARTS_MAX: i64 = 9;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
@@ -137,9 +137,40 @@ pub async fn until(deployed: &Deployed, names: &[&str], goal: Goal) -> Result<()
     }
 }
 
+/// Returns the container of `coracle compose run`.
+pub async fn until_one_off_starts(
+    deployed: &Deployed,
+    name: &str,
+) -> Result<Container, anyhow::Error> {
+    let mut failing_since = None;
+    loop {
+        let one_off = Workload::of_one_off(deployed.objects().get(POD, name).await?)?;
+        let container = one_off
+            .containers
+            .first()
+            .ok_or_else(|| anyhow!("pod {name} has no container"))?;
+        let now = clock::now().as_second();
+        let failure = match container.state {
+            state if state.has_started() => return Ok(container.clone()),
+            State::Waiting => gate_failure(container, &deployed.workloads().await?, now),
+            _ => container_failure(container, Condition::Started, now),
+        };
+
+        failing_since = failure
+            .as_ref()
+            .map(|_| failing_since.unwrap_or_else(Instant::now));
+        if let Some((failure, since)) = failure.zip(failing_since)
+            && since.elapsed() >= failure.grace
+        {
+            return Err(failure.explain(deployed).await);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
 fn has_reached(workload: &Workload, goal: Goal) -> bool {
     let is_done = |container: &Container| match goal {
-        _ if container.state == State::Stopped => true,
+        _ if matches!(container.state, State::Stopped | State::Created) => true,
         Goal::Started => container.state.has_started(),
         Goal::Healthy => container.is_ready() || container.state == State::Exited(0),
         Goal::Stopped => false,

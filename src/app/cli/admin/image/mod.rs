@@ -245,6 +245,31 @@ pub(super) async fn pull_one(
     purpose: Purpose,
     credentials: Option<&Value>,
 ) -> Result<(), anyhow::Error> {
+    let lines = start_pull(session, images, reference, purpose, credentials).await?;
+    progress::follow(lines)
+        .await
+        .with_context(|| reference.to_owned())
+}
+
+pub(super) async fn pull_quietly(
+    session: &Session,
+    images: &str,
+    reference: &str,
+    purpose: Purpose,
+) -> Result<(), anyhow::Error> {
+    let lines = start_pull(session, images, reference, purpose, None).await?;
+    progress::await_end(lines)
+        .await
+        .with_context(|| reference.to_owned())
+}
+
+async fn start_pull(
+    session: &Session,
+    images: &str,
+    reference: &str,
+    purpose: Purpose,
+    credentials: Option<&Value>,
+) -> Result<Lines, anyhow::Error> {
     let mut query = vec![("reference", reference.to_owned())];
     query.extend((purpose == Purpose::Update).then(|| ("update", "true".to_owned())));
     let body = credentials.map_or_else(Body::empty, |login| Body::from(login.to_string()));
@@ -253,9 +278,7 @@ pub(super) async fn pull_one(
 
     let request = request(Method::POST, &path, &query, &headers, body)?;
     let response = session.client.request(request).await?;
-    progress::follow(Lines::new(response.into_body()))
-        .await
-        .with_context(|| reference.to_owned())
+    Ok(Lines::new(response.into_body()))
 }
 
 async fn import(session: &Session, images: &str, archives: Vec<PathBuf>) -> Outcome {

@@ -27,13 +27,22 @@ fn read_line(line: &[u8]) -> Result<Progress, anyhow::Error> {
 }
 
 /// Shows progress until the image is complete. Fails if the answer ends before that.
-pub async fn follow(mut lines: Lines) -> Result<(), anyhow::Error> {
+pub async fn follow(lines: Lines) -> Result<(), anyhow::Error> {
     let mut bars = Bars::new();
+    read(lines, |progress| bars.show(progress)).await
+}
+
+/// Like [`follow`], without any output.
+pub async fn await_end(lines: Lines) -> Result<(), anyhow::Error> {
+    read(lines, drop).await
+}
+
+async fn read(mut lines: Lines, mut show: impl FnMut(Progress)) -> Result<(), anyhow::Error> {
     let mut done = false;
     while let Some(line) = lines.next().await {
         let progress = read_line(&line?)?;
         done |= matches!(progress, Progress::Done { .. });
-        bars.show(progress);
+        show(progress);
     }
     anyhow::ensure!(
         done,

@@ -4,6 +4,7 @@ use super::job::{CLAIM, IMAGE, JOB, Objects, SECRET, owned_by};
 use super::rest_server;
 use super::schedule::{self, schedule_of};
 use super::search::{self, Extent, Miss, ReadyNodes};
+use crate::admin::compose::backups::{print_coverage, project_of};
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use coracle_backups::chain::Backup;
@@ -289,6 +290,10 @@ pub async fn back_up(objects: Objects<'_>, args: &BackupArgs) -> Result<(), anyh
 
     if let Some(repository) = Repository::at(&args.place, &objects.0.namespace, name)? {
         schedule::set(objects, name, &args.settings(), &repository, &nodes).await?;
+    }
+
+    if let Some(project) = project_of(objects, &claim).await? {
+        print_coverage(&project, &claim).await?;
     }
 
     // Just after a snapshot was restored, the leader may update the schedule late, and then deletes the outdated Job.

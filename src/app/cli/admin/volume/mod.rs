@@ -2,7 +2,7 @@
 
 mod backup;
 pub(super) mod job;
-mod progress;
+pub mod progress;
 mod recovery;
 mod repairs;
 pub(super) mod replace;
@@ -20,9 +20,10 @@ use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_kubectl::print::table::render;
 use coracle_kubectl::print::table_args::{OutputArgs, print_json};
 use coracle_object::json_fields::FieldsMut;
+use coracle_records::generation;
 use coracle_replication::Record;
 use job::Objects;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim};
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -89,7 +90,12 @@ pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
             .await?;
         }
         VolumeVerb::Restore(args) => {
-            Box::pin(restore::restore(Objects(&client.connect()?), &args)).await?;
+            Box::pin(restore::restore(
+                Objects(&client.connect()?),
+                &args,
+                &client.data_dir,
+            ))
+            .await?;
         }
         VolumeVerb::Cancel { claim } => {
             Box::pin(replace::cancel(Objects(&client.connect()?), &claim)).await?;
@@ -121,7 +127,9 @@ pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
 }
 
 /// Refuses if data could be lost with this node. Only copies on ready nodes count, because others may be gone.
-pub async fn check_removal(client: &Client, node: &str) -> Result<(), anyhow::Error> {
+///
+/// Returns whether the cluster knows all copies on that node. It cannot ask one that is off, and a restore forgets later volumes.
+pub async fn check_removal(client: &Client, node: &str) -> Result<bool, anyhow::Error> {
     let ready = recovery::ready_nodes(client).await?;
     let override_it = "or use --destroy-volumes";
     for (volume, claim, record) in replicated(client).await? {
@@ -137,7 +145,7 @@ pub async fn check_removal(client: &Client, node: &str) -> Result<(), anyhow::Er
     }
 
     if !ready.contains(node) {
-        return Ok(());
+        return Ok(!was_restored(client).await?);
     }
     // A node that has just died still counts as ready, and must be removable. The removal leaves its files.
     let kept = recovery::reported_copies(client, node).await;
@@ -152,7 +160,15 @@ pub async fn check_removal(client: &Client, node: &str) -> Result<(), anyhow::Er
             copy.name
         );
     }
-    Ok(())
+    Ok(kept.is_ok() || !was_restored(client).await?)
+}
+
+async fn was_restored(client: &Client) -> Result<bool, coracle_client::ClientError> {
+    let record = client.get::<ConfigMap>(Some(generation::NAMESPACE), generation::NAME);
+    match record.await {
+        Err(error) if error.is_not_found() => Ok(false),
+        found => found.map(|_| true),
+    }
 }
 
 /// The replicated volumes, each with its claim as `namespace/name`.

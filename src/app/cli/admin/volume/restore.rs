@@ -6,6 +6,7 @@ use super::progress::{Operations, Outcome, watch};
 use super::replace::{NewClaim, Order, Start, await_end, start};
 use super::schedule::{self, JOB_SPEC};
 use super::search::{self, Extent, Found, ReadyNodes};
+use crate::admin::compose::restore::Restore;
 use anyhow::{Context, bail, ensure};
 use coracle_backups::chain::{Chain, Summary};
 use coracle_backups::forks;
@@ -21,6 +22,7 @@ use coracle_records::claim_backup::{BACKUP_OF, object_name, schedule_name};
 use coracle_records::replacement::{Phase, temporary_name};
 use futures::StreamExt;
 use serde_json::{Value, json};
+use std::path::Path;
 use std::time::Duration;
 
 const LATEST: &str = "latest";
@@ -161,9 +163,13 @@ fn needed_size(Summary { files, bytes }: Summary) -> String {
     format!("{}Mi", (needed >> 20) + 16)
 }
 
-pub async fn restore(objects: Objects<'_>, args: &RestoreArgs) -> Result<(), anyhow::Error> {
+pub async fn restore(
+    objects: Objects<'_>,
+    args: &RestoreArgs,
+    data_dir: &Path,
+) -> Result<(), anyhow::Error> {
     let Some(claim) = args.claim.as_ref().filter(|_| !args.all) else {
-        return restore_all(objects.0, args).await;
+        return restore_all(objects.0, args, data_dir).await;
     };
 
     let is_id =
@@ -173,7 +179,25 @@ pub async fn restore(objects: Objects<'_>, args: &RestoreArgs) -> Result<(), any
         "--snapshot must be an ID from `coracle volume backups`"
     );
     let origin = args.origin(objects, claim).await?;
-    let started = start(objects, &args.order(claim, &origin)).await?;
+    let project = if args.replace {
+        Restore::begin(objects, claim, data_dir).await?
+    } else {
+        None
+    };
+    let restored = restore_claim(objects, args, claim, &origin).await;
+    match project {
+        Some(project) => restored.and(project.end(data_dir).await),
+        None => restored,
+    }
+}
+
+async fn restore_claim(
+    objects: Objects<'_>,
+    args: &RestoreArgs,
+    claim: &str,
+    origin: &Origin,
+) -> Result<(), anyhow::Error> {
+    let started = start(objects, &args.order(claim, origin)).await?;
 
     // The schedule comes before the wait, in which this command may be cut off.
     if let Some(found) = origin.found.as_ref().filter(|_| origin.resumes_schedule)
@@ -209,7 +233,11 @@ enum Step {
     Restore(Box<Origin>),
 }
 
-async fn restore_all(session: &Session, args: &RestoreArgs) -> Result<(), anyhow::Error> {
+async fn restore_all(
+    session: &Session,
+    args: &RestoreArgs,
+    data_dir: &Path,
+) -> Result<(), anyhow::Error> {
     let scheduled = scheduled_claims(session).await?;
     ensure!(!scheduled.is_empty(), "no claim has a schedule of backups");
     eprintln!("Looking at the volumes of {} claims.", scheduled.len());
@@ -224,7 +252,14 @@ async fn restore_all(session: &Session, args: &RestoreArgs) -> Result<(), anyhow
     let mut running = Vec::new();
     let mut failures = Vec::new();
     let mut kept = 0;
-    for (one, step) in scheduled.iter().zip(steps) {
+    let mut projects = Vec::new();
+    for (one, mut step) in scheduled.iter().zip(steps) {
+        if matches!(step, Ok(Step::Restore(_) | Step::Skip(Start::Running))) {
+            match Restore::begin(one.objects(), &one.claim, data_dir).await {
+                Ok(project) => projects.extend(project.map(|project| (one, project))),
+                Err(error) => step = Err(error),
+            }
+        }
         match one.begin(step, args).await {
             Ok(Start::Running) => running.push(one),
             Ok(Start::Done) => kept += 1,
@@ -244,6 +279,10 @@ async fn restore_all(session: &Session, args: &RestoreArgs) -> Result<(), anyhow
                 Outcome::Failed(error) => failures.push((one, error)),
             }
         }
+    }
+
+    for (one, project) in projects {
+        failures.extend(project.end(data_dir).await.err().map(|error| (one, error)));
     }
 
     println!(

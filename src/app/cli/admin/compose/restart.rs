@@ -1,0 +1,254 @@
+//! `coracle compose restart` and `kill`: they act on a container inside its pod, which keeps its address.
+
+use super::containers::{Container, State, Workload, dependants_first};
+use super::context::Context;
+use super::deployed::{Deployed, is_selected, name_of};
+use super::lifecycle::{self, ServiceArgs, StopArgs};
+use super::options::{Remembered, TranslateArgs};
+use super::wait::{self, Goal};
+use crate::admin::volume::job::{POLL, SECRET};
+use anyhow::{anyhow, ensure};
+use coracle_client::ClientError;
+use coracle_compose::translate::translate;
+use coracle_compose::{Disk, Project};
+use coracle_kubectl::Outcome;
+use coracle_kubectl::connect::get;
+use coracle_object::json_fields::{Fields, integer, text};
+use coracle_records::compose::SERVICE;
+use coracle_records::compose_control::exec::{RESTART, SIGNAL};
+use nix::sys::signal::Signal;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+/// Beyond its grace period, a container gets this long to start again.
+const START_TIMEOUT: Duration = Duration::from_mins(5);
+
+#[derive(Debug, clap::Args)]
+pub struct RestartArgs {
+    #[command(flatten)]
+    stop: StopArgs,
+    /// Do not restart the services that depend on these with `restart: true`.
+    #[arg(long)]
+    no_deps: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct KillArgs {
+    #[command(flatten)]
+    selection: ServiceArgs,
+    /// A name such as HUP, or a number. After KILL the service stays stopped.
+    #[arg(short, long, default_value = "KILL", value_parser = parse_signal)]
+    signal: i32,
+}
+
+fn parse_signal(text: &str) -> Result<i32, &'static str> {
+    let name = text.to_uppercase();
+    let named = format!("SIG{}", name.trim_start_matches("SIG")).parse::<Signal>();
+    let number = named.map(|signal| signal as i32).ok().or(text.parse().ok());
+    number
+        .filter(|number| (1..=64).contains(number))
+        .ok_or("expected a signal such as HUP, or its number")
+}
+
+/// Sends one of the parameters in [`coracle_records::compose_control::exec`]. Returns `false` if the node does not act on it:
+/// it is older than 0.4.0, or the container has never run.
+pub async fn control(
+    deployed: &Deployed,
+    container: &Container,
+    parameter: &str,
+    value: i64,
+) -> Result<bool, ClientError> {
+    let query = [
+        ("container", container.name.clone()),
+        (parameter, value.to_string()),
+    ];
+    match get(
+        &deployed.session.client,
+        &container.pod_path("exec"),
+        &query,
+        "*/*",
+    )
+    .await
+    {
+        Err(error) if error.code() == Some(400) => Ok(false),
+        answer => answer.map(|_| true),
+    }
+}
+
+/// Whether `service` has `restart: true` for its dependency `other`.
+pub fn restarts_with(file: &Project, service: &str, other: &str) -> bool {
+    file.model
+        .field(["services", service, "depends_on", other, "restart"])
+        == true
+}
+
+pub async fn restart(args: &RestartArgs, context: &Context) -> Outcome {
+    let deployed = context.connect().await?;
+    let selection = &args.stop.selection;
+    let named = selection.select_to_start(&deployed, context).await?;
+    warn_of_changed_files(&deployed, &named).await?;
+
+    let mut services: Vec<String> = named
+        .iter()
+        .flat_map(Workload::services)
+        .filter(|service| is_selected(&selection.services, service))
+        .cloned()
+        .collect();
+    let all = deployed.workloads().await?;
+    for wave in dependants_first(&all).into_iter().rev() {
+        if let Some(file) = deployed.file.as_ref().filter(|_| !args.no_deps) {
+            let running = wave
+                .iter()
+                .filter(|workload| workload.replicas() > 0)
+                .flat_map(|workload| workload.services());
+            let dependants: Vec<String> = running
+                .filter(|service| {
+                    services
+                        .iter()
+                        .any(|other| restarts_with(file, service, other))
+                })
+                .cloned()
+                .collect();
+            services.extend(dependants);
+        }
+
+        let selected = wave.iter().filter(|workload| {
+            workload
+                .services()
+                .any(|service| services.contains(service))
+        });
+        let restarts = selected
+            .map(|workload| restart_workload(&deployed, workload, &services, args.stop.timeout));
+        futures::future::try_join_all(restarts).await?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn restart_workload(
+    deployed: &Deployed,
+    workload: &Workload,
+    services: &[String],
+    timeout: Option<u32>,
+) -> Result<(), anyhow::Error> {
+    let name = [workload.name()];
+    if workload.replicas() == 0 {
+        return lifecycle::resume(deployed, &name).await;
+    }
+
+    let own_seconds = integer(
+        &workload.deployment,
+        "/spec/template/spec/terminationGracePeriodSeconds",
+    );
+    let grace_seconds = timeout.map_or(own_seconds, i64::from);
+    for container in workload
+        .containers
+        .iter()
+        .filter(|container| services.contains(&container.service))
+    {
+        if !container.state.has_started()
+            || !control(deployed, container, RESTART, grace_seconds).await?
+        {
+            lifecycle::scale_down(deployed, [workload], timeout).await?;
+            return lifecycle::resume(deployed, &name).await;
+        }
+        await_next_run(
+            deployed,
+            container,
+            Duration::from_secs(grace_seconds.unsigned_abs()) + START_TIMEOUT,
+        )
+        .await?;
+    }
+    wait::until(deployed, &name, Goal::Started).await
+}
+
+/// Also returns if the pod is gone, or the container cannot start.
+async fn await_next_run(
+    deployed: &Deployed,
+    old: &Container,
+    timeout: Duration,
+) -> Result<(), anyhow::Error> {
+    let began = Instant::now();
+    loop {
+        let containers = deployed
+            .containers(std::slice::from_ref(&old.service))
+            .await?;
+        let is_old_run = |now: &Container| {
+            name_of(&now.pod) == name_of(&old.pod)
+                && now.restarts() == old.restarts()
+                && !matches!(now.state, State::Blocked | State::Unknown)
+        };
+        if !containers.iter().any(is_old_run) {
+            return Ok(());
+        }
+        ensure!(
+            began.elapsed() < timeout,
+            "service {} has not restarted: see `coracle status`",
+            old.service
+        );
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Copied binds, secrets and configs change only with `up`.
+async fn warn_of_changed_files(
+    deployed: &Deployed,
+    workloads: &[Workload],
+) -> Result<(), anyhow::Error> {
+    let Some(file) = &deployed.file else {
+        return Ok(());
+    };
+    let args = TranslateArgs::default();
+    let options = Remembered::read(deployed)?.with(&args, file).options(&args);
+    let Ok(translation) = translate(file, &options, &Disk) else {
+        return Ok(());
+    };
+
+    let secrets = deployed.list(SECRET).await?;
+    for workload in workloads {
+        let is_changed = |new: &serde_json::Value| {
+            let is_sent = secrets
+                .iter()
+                .any(|old| name_of(old) == name_of(new) && old.field("data") == new.field("data"));
+            text(new, "/kind") == "Secret"
+                && new.field(["metadata", "labels", SERVICE]) == workload.name()
+                && !name_of(new).ends_with("-env")
+                && !is_sent
+        };
+        if translation.objects.iter().any(is_changed) {
+            eprintln!(
+                "Warning: files of service {} have changed, but it keeps its copies; `coracle compose up -d` sends them.",
+                workload.title()
+            );
+        }
+    }
+    Ok(())
+}
+
+pub async fn kill(args: &KillArgs, context: &Context) -> Outcome {
+    let deployed = context.connect().await?;
+    let is_running =
+        |container: &Container| matches!(container.state, State::Running | State::Restarting(_));
+    if args.signal == Signal::SIGKILL as i32 {
+        let mut workloads = args.selection.select_to_stop(&deployed).await?;
+        workloads.retain(|workload| workload.containers.iter().any(is_running));
+        let stops = workloads
+            .iter()
+            .map(|workload| lifecycle::stop_wave(&deployed, vec![workload], Some(0)));
+        futures::future::try_join_all(stops).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    for container in deployed.containers(&args.selection.services).await? {
+        if container.state == State::Running {
+            let is_sent = control(&deployed, &container, SIGNAL, args.signal.into()).await?;
+            is_sent.then_some(()).ok_or_else(|| {
+                anyhow!(
+                    "the node of service {} needs Coracle 0.4.0 for other signals than KILL",
+                    container.service
+                )
+            })?;
+            wait::report(&container.title(), "Signalled");
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
