@@ -93,7 +93,7 @@ basic() {
 }
 
 install_extended() {
-  install_packages "${TEST_PACKAGES[@]}" "${NODE_TEST_PACKAGES[@]}" "${EXTENDED_PACKAGES[@]}"
+  install_packages "${TEST_PACKAGES[@]}" "${NODE_TEST_PACKAGES[@]}" "${EXTENDED_PACKAGES[@]}" "${COMPOSE_PACKAGES[@]}"
   install_kubectl
   install_restic
   install_pebble_and_bind
@@ -105,6 +105,10 @@ lint_scripts() { install_python_linters && tests/lint.sh; }
 earlier_releases() {
   step_unless "${lack[containers]:-${lack[fuse]:-$(lacks_for loop busybox ip mke2fs openssl python3 runc xz)}}" \
     earlier-releases lab compatibility check
+}
+
+compose_scenarios() {
+  step_unless "${lack[containers]:-$(lacks_for loop busybox curl ip jq mke2fs openssl python3)}" compose-scenarios lab compose check
 }
 
 quick_checks() {
@@ -144,6 +148,9 @@ extended() {
   CLUSTER_TESTS=extended lane suite cluster
   lane earlier_releases
   lane later_builds
+  join_lanes
+  # Some scenarios compare times, so nothing runs beside them.
+  compose_scenarios
 }
 
 clean_up() {
