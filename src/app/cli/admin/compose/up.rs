@@ -7,7 +7,7 @@ use super::deployed::{is_selected, name_of};
 use super::logs::{LogsArgs, PrefixArgs};
 use super::options::TranslateArgs;
 use super::plan::{Plan, Purpose};
-use super::prefetch::{ensure_image, prefetch};
+use super::prefetch::{self, ensure_image, prefetch};
 use super::refused_flags::RefusedFlags;
 use super::restart::restarts_with;
 use super::wait::{self, Goal};
@@ -481,6 +481,11 @@ impl Up<'_> {
                     )
                 })??;
             }
+        }
+        if let (Some(nodes), None) = (&self.plan.nodes, &self.plan.translation.node)
+            && let Err(error) = prefetch::for_failover(deployed, nodes).await
+        {
+            eprintln!("Warning: a failover may have to wait for an image: {error:#}");
         }
         self.plan.print_storage().await
     }
