@@ -291,6 +291,11 @@ fn the_advice_about_backups_works() {
     coracle("volume backup notes").must_fail_with("The repository is damaged");
     set_schedule(&advised("BackupDamaged", schedule), "second", "sesame").must();
     assert!(is_quiet());
+
+    // A new stick looks like one that is not mounted.
+    std::fs::rename(path("second"), path("unmounted")).unwrap();
+    let said = set_schedule(schedule, "second", "sesame").must().stderr;
+    assert!(said.contains("earlier backups were not found"), "{said}");
 }
 
 fn a_claim_is_saved_restored_and_replicated() {

@@ -6,7 +6,7 @@ use coracle_records::compose_binds::{DIRECT_BINDS, DirectBinds};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use serde_json::{Value, json};
 
-const VOLUME_PREFIX: &str = "bind-";
+pub const BIND_VOLUME_PREFIX: &str = "bind-";
 const HOST_LABEL: &str = "kubernetes.io/hostname";
 
 /// Changes nothing in the `spec` of a claim that has never had direct binds. A damaged annotation leaves the mounts as they are.
@@ -19,7 +19,7 @@ pub fn mount(job_spec: &mut Value, claim: &PersistentVolumeClaim) {
     let others = |list: &[Value]| -> Vec<Value> {
         let others = list
             .iter()
-            .filter(|item| !text(item, "/name").starts_with(VOLUME_PREFIX));
+            .filter(|item| !text(item, "/name").starts_with(BIND_VOLUME_PREFIX));
         others.cloned().collect()
     };
 
@@ -37,7 +37,7 @@ pub fn mount(job_spec: &mut Value, claim: &PersistentVolumeClaim) {
 
     let mut mounts = Vec::new();
     for (number, bind) in binds.iter().enumerate() {
-        let name = format!("{VOLUME_PREFIX}{number}");
+        let name = format!("{BIND_VOLUME_PREFIX}{number}");
         // It must exist, so that a disk that is not mounted fails the backup.
         let kind = if bind.is_file { "File" } else { "Directory" };
         volumes.push(json!({"name": name, "hostPath": {"path": bind.source, "type": kind}}));
@@ -100,7 +100,7 @@ mod tests {
         assert_eq!(with(&plain, &json!([])), plain);
         let moved = with(&direct, &json!([])).to_string();
         assert!(
-            !moved.contains(VOLUME_PREFIX) && !moved.contains("nodeSelector"),
+            !moved.contains(BIND_VOLUME_PREFIX) && !moved.contains("nodeSelector"),
             "{moved}"
         );
     }

@@ -14,6 +14,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+pub use binds::BIND_VOLUME_PREFIX;
 pub use identity::{cluster_tag, lags_behind, lineage};
 pub use jobs::{
     Repository, claim_volume, container, inspection_job, job_spec, set_variable, variable,

@@ -361,10 +361,14 @@ async fn run_backup(
 
     let job = json!({"metadata": metadata, "spec": spec});
     let job = objects.create(JOB, &job).await?;
-    let output = search::finish(objects, &job).await;
-    if let Err(error) = &output
-        && let Some(Miss::NoDirectory { .. }) = error.downcast_ref()
-    {
+    let (output, lacks_bind) = tokio::select! {
+        output = search::finish(objects, &job) => (output, false),
+        message = search::await_missing_bind(objects, &job) => {
+            (Err(anyhow::anyhow!("a direct bind is missing; is its disk mounted? {}", message?)), true)
+        }
+    };
+    let miss = output.as_ref().err().and_then(anyhow::Error::downcast_ref);
+    if lacks_bind || matches!(miss, Some(Miss::NoDirectory { .. })) {
         // It would wait for the directory and hold the schedule. As a failed Job, it shows in `coracle status`.
         let deadline = json!({"spec": {"activeDeadlineSeconds": 1}});
         objects

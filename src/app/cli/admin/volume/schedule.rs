@@ -184,7 +184,15 @@ async fn open_or_create(
     let mut misses = Vec::new();
     for node in nodes.with_data.get(..1).unwrap_or(&nodes.others) {
         match repository.run(objects, &name, &spec, Some(node)).await {
-            Ok(_) => return Ok(vec![node.clone()]),
+            Ok(_) => {
+                if let Some(directory) = directory.as_ref().filter(|_| is_known) {
+                    eprintln!(
+                        "Warning: the earlier backups were not found in {directory} on {node}, so a new repository begins there. \
+                         If its disk is not mounted, they go to the disk below: mount it, and repeat this command."
+                    );
+                }
+                return Ok(vec![node.clone()]);
+            }
             Err(error) => misses.push(error.downcast::<Miss>()?.to_string()),
         }
     }

@@ -6,6 +6,7 @@ use super::job::{JOB, Objects, POD, VOLUME, if_present};
 use anyhow::{Context, bail};
 use coracle_backups::chain::Chain;
 use coracle_client::{ClientError, ListParams};
+use coracle_controllers::backups::BIND_VOLUME_PREFIX;
 use coracle_controllers::backups::{nodes_with_data, runs_backup_steps};
 use coracle_diagnosis::gather::{events, fetch};
 use coracle_object::conditions::condition;
@@ -196,11 +197,7 @@ async fn find_miss(
     directory: &str,
 ) -> Result<Option<Miss>, ClientError> {
     let client = &objects.0.client;
-    let labels = format!(
-        "batch.kubernetes.io/controller-uid={}",
-        text(job, "/metadata/uid")
-    );
-    let pod = objects.list(POD, &labels).await?.pop().unwrap_or_default();
+    let pod = pod_of(objects, job).await?;
     let node = text(&pod, "/spec/nodeName").to_owned();
     let directory = directory.to_owned();
 
@@ -236,16 +233,51 @@ async fn find_miss(
         return Ok(None);
     }
 
-    // The claim may fail to mount too, and only the message names the volume.
+    let is_missing = mount_failure(objects, &pod, "\"repository\"")
+        .await
+        .is_some();
+    Ok(is_missing.then_some(Miss::NoDirectory { node, directory }))
+}
+
+/// Returns the node's message when a backup cannot mount a direct bind of a Compose project. Its pod would wait for ever.
+pub async fn await_missing_bind(objects: Objects<'_>, job: &Value) -> Result<String, ClientError> {
+    let volumes = list(job, "/spec/template/spec/volumes");
+    if !volumes
+        .iter()
+        .any(|volume| text(volume, "/name").starts_with(BIND_VOLUME_PREFIX))
+    {
+        return std::future::pending().await;
+    }
+    loop {
+        tokio::time::sleep(POLL).await;
+        let pod = pod_of(objects, job).await?;
+        if let Some(message) =
+            mount_failure(objects, &pod, &format!("\"{BIND_VOLUME_PREFIX}")).await
+        {
+            return Ok(message);
+        }
+    }
+}
+
+async fn pod_of(objects: Objects<'_>, job: &Value) -> Result<Value, ClientError> {
+    let labels = format!(
+        "batch.kubernetes.io/controller-uid={}",
+        text(job, "/metadata/uid")
+    );
+    Ok(objects.list(POD, &labels).await?.pop().unwrap_or_default())
+}
+
+/// The claim may fail to mount too, and only the message names the volume.
+async fn mount_failure(objects: Objects<'_>, pod: &Value, volume: &str) -> Option<String> {
     let selector = format!(
         "involvedObject.uid={},reason=FailedMount",
-        text(&pod, "/metadata/uid")
+        text(pod, "/metadata/uid")
     );
-    let failures = events(client, &objects.0.namespace, &selector).await;
-    let is_missing = failures
-        .iter()
-        .any(|event| text(event, "/message").contains("\"repository\""));
-    Ok(is_missing.then_some(Miss::NoDirectory { node, directory }))
+    let failures = events(&objects.0.client, &objects.0.namespace, &selector).await;
+    let mut messages = failures.iter().map(|event| text(event, "/message"));
+    messages
+        .find(|message| message.contains(volume))
+        .map(str::to_owned)
 }
 
 /// A node selector's requirement for these nodes.
