@@ -1,94 +1,32 @@
 #!/usr/bin/env bash
-# PostgreSQL, Mosquitto and Node-RED run from compose/home/compose.yaml. After each stage, clients outside the cluster read what
-# they wrote in all earlier ones. As root; needs mmdebstrap, npm and restic 0.17 or later.
+# PostgreSQL, Mosquitto and Node-RED run from compose/home/compose.yaml, with copied binds.
+# As root; needs mmdebstrap, npm and restic 0.17 or later.
 #
 #   compose.sh CORACLE
 set -euo pipefail
 coracle=$(realpath "$1")
-here=$(dirname "$(realpath "$0")")
-images=$(realpath -m "$here/../../target/compose")
-if [ -z "${IN_NAMESPACES:-}" ]; then
-  "$here/compose/images.sh" "$images"
-  IN_NAMESPACES=1 exec unshare --net --mount "$0" "$@"
-fi
-# shellcheck source=tests/applications/cluster.sh
-. "$here/cluster.sh"
-# shellcheck source=tests/applications/faults.sh
-. "$here/faults.sh"
+stores=(postgres mosquitto node_red log)
+# shellcheck source=tests/applications/compose_project.sh
+. "$(dirname "$0")/compose_project.sh"
 
-address=$NET.100
-options=(--fast-failover --load-balancer-addresses "$address")
-marks=()
-# shellcheck disable=SC2016 # Nothing may expand it on its way to the container.
-export PGPASSWORD='pa$$word$(HOME)' PGCONNECT_TIMEOUT=10
-
-diagnose() {
-  "$coracle" status
-  kubectl --namespace home get pods,services,pvc --output wide
-  kubectl --namespace home get events | tail -n 20
-  compose logs --tail 15
-  tail -n 15 "$work"/*.log
-}
-
-compose() { (cd "$work/home" && timeout 600 "$coracle" compose "$@" < /dev/null); }
-up() { compose up --detach --wait "$@"; }
-pods() { kubectl --namespace home get pods --selector coracle.dev/compose-service --output "jsonpath={range .items[*]}$1{'\n'}{end}"; }
-containers() { pods '{.status.containerStatuses[*].containerID}'; }
-import_images() { eventually 60 "$coracle" image import "$images/images.tar" --node "node$1"; }
-has_two_copies() { "$coracle" volume ls | grep '^home/data .* 2/2 '; }
-
-sql() { LC_ALL=C chroot "$images/programs" /usr/lib/postgresql/15/bin/psql --host "$address" --username home -qAtc "$1"; }
-publish() { timeout 10 chroot "$images/programs" mosquitto_pub -h "$address" -q 1 "$@"; }
-subscribe() { timeout 10 chroot "$images/programs" mosquitto_sub -h "$address" "$@"; }
 node_red() { curl --silent --show-error --fail --max-time 20 --noproxy '*' "http://$address:1880/$1" "${@:2}"; }
-
+answers_node_red() { node_red flows; }
+marks_of_node_red() { node_red flows; }
 # Node-RED reaches Mosquitto by its container's name.
 echoes() { publish -t ping -m "$1" && [ "$(subscribe -t pong -C 1 -W 2)" = "$1" ]; }
+write_to_node_red() {
+  eventually 90 echoes "$1"
+  node_red flow --json "{\"label\": \"$1\", \"nodes\": []}" > /dev/null
+  compose exec -T node-red sync /data
+}
 
-marks_of_postgres() { sql 'SELECT name FROM marks'; }
-marks_of_mosquitto() { subscribe -t 'marks/#' -W 2 2> /dev/null; }
-marks_of_node_red() { node_red flows; }
-# The log is in a volume that only the image declares.
+# Mosquitto's log is in a volume that only the image declares. It names each client.
+answers_log() { answers_mosquitto; }
+write_to_log() { publish --id "$1" -t ping -n; }
 marks_of_log() { compose exec -T mosquitto cat /mosquitto/log/mosquitto.log; }
 
-write_mark() {
-  publish --id "$1" --retain -t "marks/$1" -m "$1"
-  node_red flow --json "{\"label\": \"$1\", \"nodes\": []}" > /dev/null
-  # Both rename their files without syncing the directory, so a power cut could undo that on any disk.
-  eventually 30 compose exec -T mosquitto grep -q "$1" /mosquitto/data/mosquitto.db
-  compose exec -T mosquitto sync /mosquitto/data /mosquitto/log/mosquitto.log
-  compose exec -T node-red sync /data
-  sql "INSERT INTO marks VALUES ('$1')"
-}
-
-# Each program has exactly the marks in `marks`.
-check_marks() {
-  local store found
-  eventually 180 sql 'SELECT 1'
-  eventually 180 node_red flows
-  eventually 60 publish -t ping -n
-  for store in postgres mosquitto node_red log; do
-    # After a power cut, a log may have zeros where its unsynced lines were.
-    found=$("marks_of_$store" | grep --text -o 'mark-[a-z]*' | sort -u) || true
-    [ "$found" = "$(printf '%s\n' "${marks[@]}" | sort)" ] || fail "$store has [${found//$'\n'/ }] instead of [${marks[*]}]"
-  done
-}
-
-# end_stage NAME
-end_stage() {
-  check_marks
-  eventually 90 echoes "$1"
-  write_mark "mark-$1"
-  marks+=("mark-$1")
-  echo "ok: $1, after $SECONDS s"
-}
-
-await_well() { eventually 180 "$coracle" status; }
-
 first_start() {
-  cp -r "$here/compose/home" "$work"
-  chmod -R a+rX "$work/home"
-  printf "DB_PASSWORD='%s'\nTIME_ZONE=UTC\n" "$PGPASSWORD" > "$work/home/.env"
+  make_project home
   start_node 1 "${options[@]}"
   import_images 1
 
@@ -132,10 +70,9 @@ power_cycle() {
 }
 
 replicate() {
-  for node in 2 3; do
-    join_node "$node" server "${options[@]}"
-    import_images "$node"
-  done
+  add_servers
+  # A restore may run on any of them.
+  for node in 2 3; do import_images "$node"; done
   up --replicated 400Mi --copy-image test.local/restic:1
   eventually 180 has_two_copies
   # The claim stays replicated without the flag.
@@ -143,32 +80,6 @@ replicate() {
   "$coracle" volume ls
   has_two_copies > /dev/null
   end_stage replication
-}
-
-lose_board() {
-  local victim
-  victim=$(pods '{.spec.nodeName}' | sort -u)
-  victim=${victim#node}
-  export KUBECONFIG=$work/$((victim % 3 + 1))/data/admin.kubeconfig
-  power_off "$victim"
-  end_stage failover
-  ! "$coracle" status > /dev/null || fail "status is well with a dead board"
-
-  start_node "$victim" "${options[@]}"
-  eventually 180 has_two_copies
-}
-
-back_up_and_restore() {
-  mkdir "$work/stick"
-  echo sesame > "$work/password"
-  "$coracle" volume backup data --namespace home --repository "$work/stick" --password-file "$work/password" --image test.local/restic:1
-  write_mark mark-mistake
-  sql 'DROP TABLE marks'
-
-  "$coracle" volume restore data --namespace home --replace
-  up
-  eventually 180 has_two_copies
-  end_stage restore
 }
 
 # Follows docs/applications/compose.md. The backup's files stand for the volumes of a Docker installation.
@@ -192,8 +103,5 @@ delete_and_import() {
   end_stage import
 }
 
-for stage in first_start down_and_up update power_cycle replicate lose_board back_up_and_restore delete_and_import; do
-  "$stage"
-  await_well
-done
+run_stages first_start down_and_up update power_cycle replicate lose_board back_up_and_restore delete_and_import
 "$coracle" status

@@ -80,6 +80,13 @@ install_valgrind() {
   PATH=$valgrind/bin:$PATH
 }
 
+install_for_compose() {
+  install_packages "${NODE_PACKAGES[@]}" curl debian-archive-keyring e2fsprogs iproute2 jq mmdebstrap python3-venv
+  install_packages npm
+  install_kubectl
+  install_restic
+}
+
 install_docker_compose() {
   local compose=$TOOLS/docker-compose
   [ -x "$compose/bin/docker-compose" ] || micromamba create --quiet --yes --prefix "$compose" --channel conda-forge docker-compose
@@ -218,6 +225,12 @@ check_backups() {
   privileged tests/applications/backups.sh "$SHIPPED"
 }
 
+step earlier-backups "$HOST last-release" "the last release's backups restore, from a directory and by S3; needs micromamba"
+check_earlier_backups() {
+  install_for_applications
+  privileged tests/applications/earlier_backups.sh "$SHIPPED" "$(files_of last-release)"
+}
+
 step move "$HOST" 'PostgreSQL keeps its rows through a move of the data directory, with power cuts; needs micromamba'
 check_move() {
   install_for_applications
@@ -226,11 +239,23 @@ check_move() {
 
 step compose "$HOST" 'a Compose project keeps its data through an update, a reboot, a dead board and a restore'
 check_compose() {
-  install_packages "${NODE_PACKAGES[@]}" curl debian-archive-keyring e2fsprogs iproute2 mmdebstrap python3-venv
-  install_packages npm
-  install_kubectl
-  install_restic
+  install_for_compose
   privileged tests/applications/compose.sh "$SHIPPED"
+}
+
+step compose-and-docker "$HOST" 'a project goes from a real Docker engine to two boards, and back; needs micromamba'
+check_compose_and_docker() {
+  local engine
+  install_for_compose
+  install_docker_compose
+  engine=$(privileged "CORACLE_DEBIAN_ROOTS=${CORACLE_DEBIAN_ROOTS:-}" tests/compose/install_engine.sh)
+  privileged tests/applications/compose_and_docker.sh "$SHIPPED" "$(command -v docker-compose)" "$engine"
+}
+
+step compose-upgrade "$HOST last-release" "the last release's project goes through the upgrade, a restore and a dead board"
+check_compose_upgrade() {
+  install_for_compose
+  privileged tests/applications/compose_upgrade.sh "$(files_of last-release)" "$SHIPPED"
 }
 
 step docker-answers '' "a real Docker engine still gives the recorded answers to the Compose scenarios; needs micromamba"

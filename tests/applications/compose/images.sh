@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds substitutes for the official images of PostgreSQL, Mosquitto, Node-RED and restic from Debian's and npm's packages.
+# Builds substitutes for the official images of PostgreSQL, Mosquitto, nginx, Node-RED and restic from Debian's and npm's packages.
 # One layer has all programs. A second one and the configuration give each image its entry point, user, volumes and health check.
 #
 #   images.sh DIRECTORY      leaves DIRECTORY/images.tar, and the programs in DIRECTORY/programs; needs restic 0.17 or later
@@ -26,17 +26,17 @@ take() {
 
 build_programs() {
   unshare --mount mmdebstrap --quiet --mode=root --variant=extract \
-    --include=busybox,gosu,libc-bin,mosquitto,mosquitto-clients,nodejs,postgresql-15 bookworm debian
+    --include=busybox,gosu,libc-bin,mosquitto,mosquitto-clients,nginx,nodejs,postgresql-15 bookworm debian
   rm -r debian/usr/lib/postgresql/15/lib/{bitcode,llvmjit*} debian/usr/share/postgresql/15/man debian/usr/share/zoneinfo/{localtime,posix,right}
   mkdir -p programs/{etc,root,run,usr/local/bin,var}
-  take bin/busybox usr/bin/{locale,mosquitto_passwd,mosquitto_pub,mosquitto_sub,node} usr/sbin/{gosu,mosquitto} \
+  take bin/busybox usr/bin/{locale,mosquitto_passwd,mosquitto_pub,mosquitto_sub,node} usr/sbin/{gosu,mosquitto,nginx} \
     usr/lib/{locale,postgresql} usr/share/{nodejs,postgresql,zoneinfo}
   chroot programs /bin/busybox --install -s /bin
   ln -s /bin/env programs/usr/bin/env
   ln -s /run programs/var/run
   install -d -m 1777 programs/tmp
 
-  for account in root:0 postgres:999 node-red:1000 mosquitto:1883; do
+  for account in root:0 nginx:101 postgres:999 node-red:1000 mosquitto:1883; do
     echo "${account%:*}:x:${account#*:}:${account#*:}::/tmp:/bin/sh" >> programs/etc/passwd
     echo "${account%:*}:x:${account#*:}:" >> programs/etc/group
   done
@@ -87,6 +87,7 @@ build_programs
 build_postgres
 build_mosquitto
 build_node_red
+mkdir -p nginx/{etc,var/lib,var/log}/nginx
 install -D "$(command -v restic)" restic/usr/bin/restic
 pack programs
 
@@ -104,6 +105,9 @@ add_postgres update postgres:15-bookworm
 add_image mosquitto eclipse-mosquitto:2.0 << END
 {"Env": ["$path"], "Entrypoint": ["/docker-entrypoint.sh"], "Cmd": ["mosquitto", "-c", "/mosquitto/config/mosquitto.conf"],
  "ExposedPorts": {"1883/tcp": {}}, "Volumes": {"/mosquitto/data": {}, "/mosquitto/log": {}}}
+END
+add_image nginx nginx:stable << END
+{"Env": ["$path"], "Cmd": ["nginx", "-g", "daemon off;"], "StopSignal": "SIGQUIT", "ExposedPorts": {"80/tcp": {}}}
 END
 add_image node-red nodered/node-red:latest << END
 {"Env": ["$path"], "User": "node-red", "WorkingDir": "/usr/src/node-red", "ExposedPorts": {"1880/tcp": {}},

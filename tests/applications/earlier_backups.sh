@@ -1,0 +1,84 @@
+#!/usr/bin/env bash
+# Each release backs a claim up twice, to a directory and by S3. A new cluster of today's binary restores the last backup of each, and
+# adds one. As root; needs micromamba.
+#
+#   earlier_backups.sh CORACLE RELEASE...      releases have backups from d49b7a33 on
+set -euo pipefail
+today=$(realpath "$1")
+mapfile -t releases < <(realpath "${@:2}")
+tools=$(realpath -m "$(dirname "$0")/../../target/tools/backups")
+[ -x "$tools/bin/weed" ] || micromamba create --quiet --yes --prefix "$tools" --channel conda-forge seaweedfs restic=0.18
+# shellcheck source=tests/applications/databases.sh
+. "$(dirname "$0")/databases.sh"
+PATH=$tools/bin:$PATH
+
+export AWS_ACCESS_KEY_ID=site AWS_SECRET_ACCESS_KEY=secret-of-the-site
+echo sesame > "$work/password"
+mkdir "$work/s3"
+weed server -dir "$work/s3" -ip "$NET.254" -s3 -master.telemetry=false -master.volumeSizeLimitMB 64 -volume.max 100 > "$work/s3.txt" 2>&1 &
+eventually 120 curl --silent --noproxy '*' "http://$NET.254:8333/"
+
+# found_cluster NUMBER
+found_cluster() {
+  export KUBECONFIG=$work/$1/data/admin.kubeconfig
+  start_node "$1"
+  eventually 60 "$coracle" image import "$image/image.tar"
+}
+
+# volume VERB KIND-NUMBER OPTION...
+volume() {
+  local repository=$work/stick
+  [[ $2 = directory-* ]] || repository=s3:http://$NET.254:8333/backups/site
+  "$coracle" volume "$1" "$2" --repository "$repository" --password-file "$work/password" --image test.local/programs:1 "${@:3}"
+}
+
+# files NODE CLAIM
+files() { echo "$work/$1"/data/storage/*"$2"; }
+digests() { (cd "$1" && find . -type f -exec sha256sum {} + | sort && find . -mindepth 1 -printf '%p %U %m %l\n' | sort); }
+
+mkdir "$work/stick"
+claims=()
+for ((node = 1; node <= ${#releases[@]}; node++)); do
+  coracle=${releases[node - 1]}
+  found_cluster "$node"
+  for claim in "directory-$node" "s3-$node"; do
+    kubectl apply -f - > /dev/null << END
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: $claim}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: $claim}
+spec:
+  restartPolicy: Never
+  volumes: [{name: data, persistentVolumeClaim: {claimName: $claim}}]
+  containers:
+  - name: writer
+    image: test.local/programs:1
+    command: [sh, -ec, 'cd /data; head -c 3000000 /dev/urandom > large; chown 7:8 large; ln -s large link']
+    volumeMounts: [{name: data, mountPath: /data}]
+END
+    kubectl wait "pod/$claim" --for 'jsonpath={.status.phase}=Succeeded' --timeout 120s > /dev/null
+    for count in 1000 5000; do
+      seq "$count" > "$(files "$node" "$claim")/rows"
+      volume backup "$claim" > /dev/null
+    done
+    digests "$(files "$node" "$claim")" > "$work/$claim"
+    claims+=("$claim")
+  done
+  kill "${nodes[node]}"
+  wait "${nodes[node]}" || true
+  coracle=$today reset_node "$node"
+  unset 'nodes[node]'
+done
+
+coracle=$today
+found_cluster "$node"
+for claim in "${claims[@]}"; do
+  volume restore "$claim" --size 64Mi > /dev/null
+  digests "$(files "$node" "$claim")" | diff "$work/$claim" - || fail "$claim has other files"
+  volume backup "$claim" > /dev/null
+  echo "ok: $claim of ${releases[${claim#*-} - 1]}"
+done
