@@ -180,7 +180,7 @@ fn probe(pod: &Pod, container: &Container) {
         attempt: 0,
         age_ms: 0,
         reported: None,
-        is_service: true,
+        start_period: Some(coracle_kubelet::pod::compose::StartPeriod::default()),
     };
     let mut health = Health::new(&health::checks(container), run, |_| 0.5);
     for result in [

@@ -1,115 +1,30 @@
 //! The direct binds of a Compose project: in its backups, and on their way into the claim and out of it.
 
-use crate::backups::{RESTIC, write_restic_image};
+use crate::backups::RESTIC;
 use crate::common::host::{Need, require};
-use crate::common::{CommandResult, eventually, run, wait_for_output};
-use crate::lab::Lab;
-use crate::services::clients::import_busybox;
+use crate::common::{eventually, wait_for_output};
+use crate::compose_board::Board;
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
-use std::path::PathBuf;
-use tempfile::TempDir;
 
 tests![
     direct_binds_are_backed_up_and_restored_with_the_volumes,
     binds_move_into_the_claim_and_back
 ];
 
-const PROJECT: &str = r"
-name: home
-services:
-  app:
-    image: test.local/busybox:1
-    volumes: ['./data:/data', './app.conf:/app.conf', './site:/site:ro', 'db:/db', 'OUTSIDE:/outside']
-    stop_grace_period: 1s
-volumes: {db: }
-";
-
-struct Board {
-    lab: Lab,
-    files: TempDir,
-}
-
-impl Board {
-    /// `outside` is the source of a bind that is no part of the project.
-    fn start(outside: &str) -> Board {
-        let board = Board {
-            lab: Lab::cluster(1, 0),
-            files: tempfile::tempdir().unwrap(),
-        };
-        import_busybox(&board.lab, &[0]);
-        fs::create_dir_all(board.path("home/site")).unwrap();
-        fs::write(
-            board.path("home/compose.yaml"),
-            PROJECT.replace("OUTSIDE", &board.path(outside).to_string_lossy()),
-        )
-        .unwrap();
-        for file in ["home/app.conf", "home/site/index"] {
-            fs::write(board.path(file), "one").unwrap();
-        }
-        board.compose("up -d --binds direct").must();
-        board
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.files.path().join(name)
-    }
-
-    fn read(&self, name: &str) -> String {
-        fs::read_to_string(self.path(name)).unwrap_or_default()
-    }
-
-    fn coracle(&self, arguments: &[&str]) -> CommandResult {
-        let mut command = self
-            .lab
-            .command_in(0, &crate::common::program().to_string_lossy());
-        command
-            .env("KUBECONFIG", self.lab.nodes[0].kubeconfig())
-            .current_dir(self.path("home"));
-        run(command.args(arguments))
-    }
-
-    fn compose(&self, line: &str) -> CommandResult {
-        self.coracle(
-            &["compose"]
-                .into_iter()
-                .chain(line.split(' '))
-                .collect::<Vec<_>>(),
-        )
-    }
-
-    #[track_caller]
-    fn inside(&self, script: &str) -> String {
-        self.coracle(&["compose", "exec", "app", "sh", "-ec", script])
-            .must()
-            .stdout
-    }
-}
-
 fn direct_binds_are_backed_up_and_restored_with_the_volumes() {
     let board = Board::start("documents");
-    let text = |name: &str| board.path(name).to_string_lossy().into_owned();
-    write_restic_image(&text("image"));
-    board.coracle(&["image", "import", &text("image")]).must();
-    fs::create_dir(board.path("stick")).unwrap();
-    fs::write(board.path("password"), "sesame").unwrap();
-
     board.inside("printf good > /data/f; printf good > /db/f; chown 7:8 /data/f");
-    let line = format!(
-        "volume backup data -n home --image {RESTIC} --repository {} --password-file {}",
-        text("stick"),
-        text("password")
-    );
-    let said = board.coracle(&line.split(' ').collect::<Vec<_>>()).must();
-    said.must_say(&format!("leaves out {}.", text("documents")));
+    let said = board.back_up();
+    said.must_say(&format!("leaves out {}.", board.text("documents")));
 
     board.inside(
         "printf bad > /data/f; printf bad > /db/f; printf bad > /app.conf; touch /data/later",
     );
     fs::write(board.path("home/site/index"), "two").unwrap();
     // An editor of the namespace asks for the backup's files in another directory.
-    let forged = json!({"node": "", "binds": [{"source": text("victim"), "claimPath": "volumes/db", "isFile": false}]});
+    let forged = json!({"node": "", "binds": [{"source": board.text("victim"), "claimPath": "volumes/db", "isFile": false}]});
     let forged = format!("coracle.dev/compose-binds={forged}");
     board
         .coracle(&[
@@ -148,10 +63,7 @@ fn direct_binds_are_backed_up_and_restored_with_the_volumes() {
 fn binds_move_into_the_claim_and_back() {
     require(Need::ReplicatedVolumes);
     let board = Board::start("/etc/os-release");
-    write_restic_image(&board.path("image").to_string_lossy());
-    board
-        .coracle(&["image", "import", &board.path("image").to_string_lossy()])
-        .must();
+    board.import_restic();
     board.inside("printf direct > /data/f; printf volume > /db/f; ln -s f /data/link");
     chown(board.path("home/data/f"), Some(7), Some(8)).unwrap();
 

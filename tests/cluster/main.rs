@@ -18,6 +18,8 @@ mod clocks;
 mod cluster_upgrades;
 mod compose;
 mod compose_binds;
+mod compose_board;
+mod compose_faults;
 mod console;
 mod containment;
 mod data_moves;
@@ -79,6 +81,7 @@ fn main() -> std::process::ExitCode {
         volume_sizes,
         compose,
         compose_binds,
+        compose_faults,
         access,
         agents,
         alerts,

@@ -14,8 +14,7 @@ const READY: &str = r#"{.status.phase} {.status.conditions[?(@.type=="Ready")].s
 const RESTARTS: &str = "{.status.containerStatuses[0].restartCount}";
 const EXIT_CODE: &str = "{.status.containerStatuses[0].state.terminated.exitCode}";
 /// Fails once the process that wrote its ID to the file has ended.
-const UNTIL_TOLD: &str =
-    "until test -s /tmp/end && ! test -e /proc/$(cat /tmp/end); do sleep 0.2; done; exit 3";
+const UNTIL_TOLD: &str = "until test -s /tmp/end && ! test -e /proc/$(cat /tmp/end); do sleep 0.2; done; rm /tmp/end; exit 3";
 
 fn create(node: &TestNode, name: &str, script: &str, mut options: Value, volumes: &[Value]) {
     options["clearsEntrypoint"] = true.into();

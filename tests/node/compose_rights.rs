@@ -34,15 +34,14 @@ fn a_namespaces_admin_runs_a_project_within_pod_security() {
         directory.path().join("kubeconfig").display()
     );
     fs::copy(node.kubeconfig(), directory.path().join("kubeconfig")).expect("kubeconfig");
-    kubectl(&format!(
-        "{kubeconfig} config set-credentials ann --token={}",
-        token.trim()
-    ))
-    .must();
-    kubectl(&format!(
-        "{kubeconfig} config set-context --current --user=ann"
-    ))
-    .must();
+    let token = format!("--token={}", token.trim());
+    for change in [
+        ["set-credentials", "ann", &token],
+        ["set-context", "--current", "--user=ann"],
+    ] {
+        node.kubectl(&[&["config", &kubeconfig], change.as_slice()].concat())
+            .must();
+    }
 
     let file = directory.path().join("compose.yaml");
     let service = json!({"image": IMAGE, "user": "1000", "stop_grace_period": "1s", "volumes": ["./data:/data"]});
@@ -62,6 +61,9 @@ fn a_namespaces_admin_runs_a_project_within_pod_security() {
         .must_fail_with("needs a namespace with the label");
     compose("up -d").must_fail_with("does not belong");
     kubectl(&format!("label namespace {SPACE} coracle.dev/compose-project={SPACE} pod-security.kubernetes.io/enforce=baseline")).must();
+
+    kubectl(&format!("annotate service mine {PUBLISHED}=true")).must();
+    kubectl("get service mine -o yaml").must_say("without-loopback");
 
     for line in [
         "up -d",

@@ -66,14 +66,17 @@ fn a_restart_repeats_no_service_of_another_profile() {
     ];
     let project = Project::new("compose-profiles", &services);
     project.run("up -d app restore").must();
-    let (app, restore) = (project.pod_of("app"), project.pod_of("restore"));
+    let restarts = |expected| {
+        let counts = "{.items[*].status.containerStatuses[0].restartCount}";
+        shared().wait_for("compose-profiles", "pods", counts, expected);
+    };
+    let app = project.pod_of("app");
 
     project.run("restart").must();
-    assert_ne!(project.pod_of("app"), app);
-    assert_eq!(project.pod_of("restore"), restore);
-
+    restarts("1 0");
     project.run("--profile tools restart").must();
-    assert_ne!(project.pod_of("restore"), restore);
+    restarts("2 1");
+    assert_eq!(project.pod_of("app"), app);
     project.remove();
 }
 

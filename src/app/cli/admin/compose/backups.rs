@@ -170,9 +170,9 @@ mod tests {
 
     #[test]
     fn a_backup_has_each_direct_bind_that_hides_nothing() {
-        let volumes = "['./a:/a:ro', './a/b:/b:ro', './a/b:/b2', './c:/c', './c/db:/db', '/srv:/srv', '/etc/localtime:/t', 'n:/n']";
+        let volumes = "['./a:/a:ro', './a/b:/b:ro', './a/b:/b2', './c:/c', './c/db:/db', '/srv:/srv', '/etc/localtime:/t', 'db:/n']";
         let yaml = format!(
-            "services: {{web: {{image: x, devices: [/dev/ttyS0], volumes: {volumes}}}}}\nvolumes: {{n: }}"
+            "services: {{web: {{image: x, devices: [/dev/ttyS0], volumes: {volumes}}}}}\nvolumes: {{db: }}"
         );
         let files = Memory::default().with("/app/compose.yaml", yaml.as_str());
         let project = load(
@@ -196,7 +196,7 @@ mod tests {
         );
         let covered = coverable(
             relative_binds(&project, &options),
-            &["project/c/db", "volumes/n"],
+            &["project/c/db", "volumes/db"],
         );
         assert_eq!(
             json!(covered),

@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_one_off_shares_only_named_volumes_with_its_service() {
-        let yaml = "services: {web: {image: x, restart: always, environment: {A: b}, volumes: ['n:/n', '/own', './c:/c:ro']}}\nvolumes: {n: }";
+        let yaml = "services: {web: {image: x, restart: always, environment: {A: b}, volumes: ['db:/n', '/own', './c:/c:ro']}}\nvolumes: {db: }";
         let files = Memory::default()
             .with("/app/compose.yaml", yaml)
             .with("/app/c", "text");
@@ -200,7 +200,7 @@ mod tests {
             assert!(!all.contains(shared), "{shared} in {all}");
         }
         assert!(
-            all.contains("volumes/n") && all.contains(r#"\"restart\":\"no\""#),
+            all.contains("volumes/db") && all.contains(r#"\"restart\":\"no\""#),
             "{all}"
         );
     }

@@ -156,7 +156,7 @@ fn a_seed_changes_only_the_files_whose_source_changed() {
 
     assert_eq!(read(&root, "project/ours"), "2");
     assert_eq!(read(&root, "project/theirs"), "container");
-    assert_eq!(read(&root, "project/dropped"), "1");
+    assert!(stat(&root, "project/dropped").is_none());
     assert!(stat(&root, "project/deleted").is_none());
 
     let records = fs::File::open(root.path().join(".coracle/seeds.json")).unwrap();
