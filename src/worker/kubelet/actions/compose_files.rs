@@ -9,7 +9,12 @@ use coracle_records::compose_control::Stop;
 use k8s_openapi::api::core::v1::Pod;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use std::{fs, io};
+
+/// A power cut may have left a stopped pod's directory for good.
+const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+const TEARDOWN_POLL: Duration = Duration::from_millis(100);
 
 fn owner(pod: &Pod) -> Option<&str> {
     let owners = pod.metadata.owner_references.as_ref()?;
@@ -55,6 +60,17 @@ impl Worker {
             if let Some(ended) = record.ended() {
                 self.keep_files(name, ended.attempt);
             }
+        }
+    }
+
+    /// A pod is reported as ended before it gives up its address and keeps its files. Its containers' directory goes last.
+    pub(super) async fn await_teardown(&self, stopped: &[Arc<Pod>]) {
+        let Some(uid) = stopped.first().and_then(|pod| pod.metadata.uid.as_deref()) else {
+            return;
+        };
+        let began = Instant::now();
+        while self.ctx.dirs.containers(uid).exists() && began.elapsed() < TEARDOWN_TIMEOUT {
+            tokio::time::sleep(TEARDOWN_POLL).await;
         }
     }
 

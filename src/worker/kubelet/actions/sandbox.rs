@@ -99,13 +99,14 @@ impl Worker {
     }
 
     async fn attach(&self, sandbox: &SandboxStatus) -> Result<String, String> {
+        let stopped = self.stopped_predecessors();
+        self.await_teardown(&stopped).await;
         if hostname::host_network(&self.pod) {
             return Ok(self.ctx.facts.ip.to_string());
         }
 
         // After a reboot, Services lead to the former address until a server has taken the new status.
         // A proxy may also remember the address of a Compose service that was stopped.
-        let stopped = self.stopped_predecessors();
         let mut pods = [&self.pod].into_iter().chain(&stopped);
         if let Some(former) =
             pods.find_map(|pod| pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok())

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 /// After the grace period, for a slow node to report a pod's end.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub struct ServiceArgs {
@@ -230,9 +231,8 @@ async fn knows_stops(deployed: &Deployed, workload: &Workload, pod: &Value) -> b
     let Some(container) = started else {
         return false;
     };
-    let answer =
-        tokio::time::timeout(REPORT_TIMEOUT, control(deployed, container, SIGNAL, 0)).await;
-    matches!(answer, Ok(Ok(true)))
+    let answer = tokio::time::timeout(NODE_TIMEOUT, control(deployed, container, SIGNAL, 0)).await;
+    !matches!(answer, Ok(Ok(false)))
 }
 
 /// Scales down, and returns when the pods that have not ended are gone.
