@@ -107,8 +107,10 @@ earlier_releases() {
     earlier-releases lab compatibility check
 }
 
+# The release check runs all topics.
 compose_scenarios() {
-  step_unless "${lack[containers]:-$(lacks_for loop busybox curl ip jq mke2fs openssl python3)}" compose-scenarios lab compose check
+  step_unless "${lack[containers]:-$(lacks_for loop busybox curl ip jq mke2fs openssl python3)}" \
+    compose-scenarios lab compose check binds volumes environment verbs
 }
 
 quick_checks() {
