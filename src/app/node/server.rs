@@ -193,17 +193,8 @@ impl Node {
             mesh: mesh.clone(),
         }));
 
-        // Only now is the API configured. Earlier connections have waited in the listener's queue.
-        let webhooks = coracle_node_health::path_checks::offer(Arc::new(api.clone()));
-        self.run_until_stop("check of webhooks", webhooks);
-        self.serve_api("API server", &api, listener, &tls);
-        self.serve_kubelet_port(config.kubelet_listen, &config.node_name, &api, &tls);
-
         let runtime = PodRuntime::open(&config, ranges, services).await?;
-        if let Some(listener) = runtime.route_api_service(&config, port).await? {
-            self.serve_api("API server for pods", &api, listener, &tls);
-        }
-        api_gateway::serve(mesh, &api, &tls, &self.stop);
+        let pods_listener = runtime.route_api_service(&config, port).await?;
         mesh.serve(
             Service::Leases,
             Arc::new(LeaderHandler::new(&api, &control)),
@@ -290,6 +281,17 @@ impl Node {
         }
         self.follow_serving_mode(masters.clone(), true);
         let traffic = self.start_traffic(&config, &runtime, &mut role).await?;
+
+        // After a restart all operators list their objects at once, which would hold up the start of the traffic.
+        // Their connections have waited in the listener's queue.
+        let webhooks = coracle_node_health::path_checks::offer(Arc::new(api.clone()));
+        self.run_until_stop("check of webhooks", webhooks);
+        self.serve_api("API server", &api, listener, &tls);
+        if let Some(listener) = pods_listener {
+            self.serve_api("API server for pods", &api, listener, &tls);
+        }
+        self.serve_kubelet_port(config.kubelet_listen, &config.node_name, &api, &tls);
+        api_gateway::serve(mesh, &api, &tls, &self.stop);
 
         self.start_maintenance(&config, &raft, &api);
         self.run_until_stop("alerts", alerts.run(masters.clone()));
