@@ -117,9 +117,9 @@ impl Engine for MemoryEngine {
         self.disk.sync_rows()
     }
 
-    fn has_space(&self) -> bool {
+    fn has_space(&self, extra_bytes: u64) -> bool {
         let free = self.disk.free_bytes(Path::new(""));
-        free.is_ok_and(|free| free >= FREE_BYTES_MIN)
+        free.is_ok_and(|free| free >= FREE_BYTES_MIN + extra_bytes)
     }
 
     fn size_on_disk(&self) -> Result<u64, EngineError> {

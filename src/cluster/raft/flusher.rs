@@ -1,10 +1,11 @@
 //! Writes the applied state to the engine in the background.
 
+use crate::FREE_BYTES_MIN;
 use crate::log::disk_stall::DiskStall;
 use coracle_store::Applier;
 use coracle_store::digest_engine::DigestEngine;
 use coracle_store::disk::{Disk, blocking};
-use coracle_store::engine::Engine;
+use coracle_store::engine::{Engine, EngineError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -43,6 +44,9 @@ pub async fn run(
         changes.mark_unchanged();
         let (applier, rows) = (Arc::clone(&applier), Arc::clone(&rows));
         let flush = move || {
+            if applier.should_delay_flush(FREE_BYTES_MIN) {
+                return Err(EngineError::disk_full());
+            }
             applier.flush()?;
             // The engine reports a failure itself, and the flush has succeeded.
             drop(rows.shrink());

@@ -79,7 +79,7 @@ impl Applier {
         };
         let is_full = || self.shared.dirty().full();
         // On a full disk changes stay in memory. They cannot exceed the log, which waits for space as well.
-        if is_full() && self.shared.engine.has_space() {
+        if is_full() && self.has_space() {
             let _writing = self.writing.lock();
             // A flush may have made room meanwhile.
             if is_full() {
@@ -125,7 +125,8 @@ impl Applier {
         tag: &[u8],
         read: impl Fn(&Key) -> Result<Option<Row>, E>,
     ) -> Result<Vec<TxnOutcome>, E> {
-        let mut revision = self.shared.window().revision();
+        let start = self.shared.window().revision();
+        let mut revision = start;
         let mut touched = BatchState::new();
         let mut past = Vec::new();
         let mut outcomes = Vec::new();
@@ -154,6 +155,14 @@ impl Applier {
         }
         let changes = past.iter().map(|entry| &entry.change);
         self.shared.usage.record(changes);
+        for entry in &past {
+            if let Some(row) = entry.before.as_ref().filter(|row| row.revision <= start) {
+                self.shared
+                    .dirty()
+                    .count_replaced(&entry.change.key.0, row.json.len());
+            }
+        }
+
         // Add to the history first: a list that reads a new row must be able to undo it.
         self.shared.window().stage(past);
         {
@@ -229,9 +238,25 @@ impl Applier {
         work()
     }
 
+    /// Whether the disk has space for a flush.
+    pub fn has_space(&self) -> bool {
+        self.shared.engine.has_space(self.deletion_cost())
+    }
+
+    /// Whether a flush that can wait should, because its deletions would leave too little space for new writes.
+    pub fn should_delay_flush(&self, needed_by_writes: u64) -> bool {
+        let cost = self.deletion_cost();
+        cost > 0 && !self.shared.engine.has_space(cost + needed_by_writes)
+    }
+
+    /// Deleting large rows first takes space: sled writes their pages again, and keeps the old ones for a while.
+    fn deletion_cost(&self) -> u64 {
+        2 * self.shared.dirty().deleted_bytes()
+    }
+
     /// Makes all applied changes durable. Writes nothing if nothing changed or the disk is full.
     pub fn flush(&self) -> Result<(), EngineError> {
-        if !self.shared.engine.has_space() {
+        if !self.has_space() {
             return Err(EngineError::disk_full());
         }
         self.flush_with(Batch::default())

@@ -274,8 +274,8 @@ impl Engine for DigestEngine {
         self.record(self.inner.flush())
     }
 
-    fn has_space(&self) -> bool {
-        self.inner.has_space()
+    fn has_space(&self, extra_bytes: u64) -> bool {
+        self.inner.has_space(extra_bytes)
     }
 
     /// Also fails if the files have an older state.

@@ -162,8 +162,8 @@ impl Engine for EncryptedEngine {
         self.inner.flush()
     }
 
-    fn has_space(&self) -> bool {
-        self.inner.has_space()
+    fn has_space(&self, extra_bytes: u64) -> bool {
+        self.inner.has_space(extra_bytes)
     }
 
     fn reload(&self) -> Result<(), EngineError> {

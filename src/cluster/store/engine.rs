@@ -56,9 +56,9 @@ pub trait Engine: std::fmt::Debug + Send + Sync + 'static {
     /// Makes everything written so far durable. Does nothing if it already is.
     fn flush(&self) -> Result<(), EngineError>;
 
-    /// Whether the disk has space for the writes between two flushes. Callers check this first, because an engine may
-    /// not recover from a full disk.
-    fn has_space(&self) -> bool {
+    /// Whether the disk has space for the usual writes between two flushes, and for more. Callers check this first,
+    /// because an engine may not recover from a full disk.
+    fn has_space(&self, _extra_bytes: u64) -> bool {
         true
     }
 

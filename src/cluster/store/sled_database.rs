@@ -298,8 +298,8 @@ impl Engine for SledDatabase {
         self.sync(&mut self.synced())
     }
 
-    fn has_space(&self) -> bool {
-        self.has_free_bytes(FREE_BYTES_MIN)
+    fn has_space(&self, extra_bytes: u64) -> bool {
+        self.has_free_bytes(FREE_BYTES_MIN + extra_bytes)
     }
 
     fn size_on_disk(&self) -> Result<u64, EngineError> {

@@ -7,6 +7,7 @@ use super::engine::{Batch, Engine, EngineError, Rows};
 use super::sled_database::{self, SledDatabase, wait_until_unlocked};
 use bytes::Bytes;
 use parking_lot::RwLock;
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +19,8 @@ const OLD: &str = "old";
 const COPY_BYTES: usize = 1024 * 1024;
 /// A rewrite gives up while the log still has the 16 MiB below which it refuses writes.
 const COPY_FREE_BYTES_MIN: u64 = 24 * 1024 * 1024;
+/// sled splits a page at this many rows, whatever their size, and then writes it and both halves.
+const PAGE_ROWS: usize = 17;
 /// How long new readers wait for earlier ones to finish. After that the database stays open.
 const READERS_TIMEOUT: Duration = Duration::from_secs(2);
 const READERS_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -72,12 +75,16 @@ impl SledEngine {
 
     fn copy_rows(&self, copy: &SledDatabase) -> Result<(), EngineError> {
         let (mut batch, mut bytes) = (Batch::default(), 0);
+        let mut last_page = VecDeque::with_capacity(PAGE_ROWS);
         for row in all_rows(self, &[]) {
             let (key, value) = row?;
+            last_page.truncate(PAGE_ROWS - 1);
+            last_page.push_front(value.len() as u64);
             bytes += key.len() + value.len();
             batch.put(key.into(), value.into());
             if bytes >= COPY_BYTES {
-                if !copy.has_free_bytes(COPY_FREE_BYTES_MIN) {
+                let page_bytes: u64 = last_page.iter().sum();
+                if !copy.has_free_bytes(COPY_FREE_BYTES_MIN + 2 * page_bytes) {
                     return Err(EngineError::disk_full());
                 }
                 copy.write(std::mem::take(&mut batch))?;
@@ -126,8 +133,9 @@ impl Engine for SledEngine {
     }
 
     /// A database that is not open reports its error at the next write.
-    fn has_space(&self) -> bool {
-        self.database().map_or(true, |open| open.has_space())
+    fn has_space(&self, extra_bytes: u64) -> bool {
+        self.database()
+            .map_or(true, |open| open.has_space(extra_bytes))
     }
 
     fn write_error(&self) -> Option<EngineError> {

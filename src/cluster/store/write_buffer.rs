@@ -19,6 +19,8 @@ pub struct WriteBuffer {
     /// `None`: deleted.
     pub rows: BTreeMap<String, Option<Row>>,
     bytes: usize,
+    /// The size of the engine's rows that the changes replace or delete.
+    replaced_bytes: usize,
     head: Option<Head>,
     /// Unchanged rows that transactions have checked, such as the namespace of each new object. A read from sled would wait
     /// while a batch is written.
@@ -57,6 +59,23 @@ impl WriteBuffer {
         }
     }
 
+    /// Call it before [`WriteBuffer::set`], with the size of the key's row until then.
+    pub fn count_replaced(&mut self, key: &str, bytes: usize) {
+        if !self.rows.contains_key(key) {
+            self.replaced_bytes = self.replaced_bytes.saturating_add(bytes);
+        }
+    }
+
+    /// By how much the changes shrink the rows, if that is much, or else 0.
+    pub fn deleted_bytes(&self) -> u64 {
+        let bytes = self.replaced_bytes.saturating_sub(self.bytes);
+        if bytes >= BYTES_MAX / 2 {
+            bytes as u64
+        } else {
+            0
+        }
+    }
+
     pub fn set_head(&mut self, revision: Revision, tag: &[u8]) {
         self.head = Some(Head {
             revision,
@@ -69,7 +88,7 @@ impl WriteBuffer {
     }
 
     pub fn half_full(&self) -> bool {
-        self.rows.len() >= ROWS_MAX / 2 || self.bytes >= BYTES_MAX / 2
+        self.rows.len() >= ROWS_MAX / 2 || self.bytes >= BYTES_MAX / 2 || self.deleted_bytes() > 0
     }
 
     /// Drops the changes of an earlier copy of this buffer, which the engine now has. Later changes stay.
@@ -82,6 +101,7 @@ impl WriteBuffer {
             .iter()
             .map(|(key, row)| weight(key, row.as_ref()))
             .sum();
+        self.replaced_bytes = self.replaced_bytes.saturating_sub(written.replaced_bytes);
         if self.head == written.head {
             self.head = None;
         }

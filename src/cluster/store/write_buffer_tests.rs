@@ -16,6 +16,8 @@ struct Slow {
     pauses: AtomicBool,
     pause: Barrier,
     was_read: AtomicBool,
+    /// Beyond what the usual flush needs.
+    spare_bytes: Mutex<u64>,
 }
 
 impl Engine for Slow {
@@ -39,6 +41,9 @@ impl Engine for Slow {
     fn flush(&self) -> Result<(), EngineError> {
         Ok(())
     }
+    fn has_space(&self, extra_bytes: u64) -> bool {
+        extra_bytes <= *self.spare_bytes.lock()
+    }
     fn size_on_disk(&self) -> Result<u64, EngineError> {
         Ok(0)
     }
@@ -50,6 +55,7 @@ fn open() -> (Arc<Slow>, Applier) {
         pauses: false.into(),
         pause: Barrier::new(2),
         was_read: false.into(),
+        spare_bytes: u64::MAX.into(),
     });
     (
         engine.clone(),
@@ -208,4 +214,39 @@ fn try_apply_does_nothing_if_it_needs_a_row_from_the_engine() {
     model.remove("2");
     assert_eq!(listed(&applier), model);
     assert!(!engine.was_read.load(Ordering::SeqCst));
+}
+
+#[test]
+fn large_deletions_wait_for_the_space_that_they_take() {
+    const MIB: u64 = 1 << 20;
+    let ((engine, applier), mut model) = (open(), Model::new());
+    for number in 0..4 {
+        let op = Op::Put {
+            key: Key(number.to_string()),
+            body: Body {
+                json: vec![b' '; MIB as usize].into(),
+                revision_at: 1,
+            },
+            expect: Expect::Absent,
+        };
+        applier.apply(&[Txn { ops: vec![op] }], b"").unwrap();
+    }
+    applier.flush().unwrap();
+    model.extend(listed(&applier));
+
+    *engine.spare_bytes.lock() = 0;
+    apply(&applier, &mut model, &[(Verb::Put, 9)], b"");
+    assert!(applier.has_space() && !applier.should_delay_flush(MIB));
+
+    let deletions = [0, 1, 2].map(|key| (Verb::Delete, key));
+    apply(&applier, &mut model, &deletions, b"");
+    *engine.spare_bytes.lock() = 5 * MIB;
+    applier.flush().unwrap_err();
+    assert_eq!(after_a_crash(&engine).0.len(), 4);
+
+    *engine.spare_bytes.lock() = 7 * MIB;
+    assert!(applier.should_delay_flush(2 * MIB));
+    applier.flush().unwrap();
+    assert_eq!(after_a_crash(&engine).0, model);
+    assert!(!applier.should_delay_flush(u64::MAX));
 }

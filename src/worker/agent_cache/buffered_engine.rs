@@ -109,8 +109,8 @@ impl Engine for BufferedEngine {
         self.engine.shrink()
     }
 
-    fn has_space(&self) -> bool {
-        self.engine.has_space()
+    fn has_space(&self, extra_bytes: u64) -> bool {
+        self.engine.has_space(extra_bytes)
     }
 
     fn size_on_disk(&self) -> Result<u64, EngineError> {

@@ -362,11 +362,11 @@ impl Log {
     }
 
     async fn purge_files(&self, upto: LogId) -> Result<(), EngineError> {
-        let (engine, applier) = (Arc::clone(&self.engine), Arc::clone(&self.applier));
+        let applier = Arc::clone(&self.applier);
         let may_wait = !self.stall.has_stopped_waiting();
         let _flushing = self.stall.begin();
         let purging = self.with_segments(move |files| {
-            if !engine.has_space() {
+            if !applier.has_space() {
                 if !may_wait {
                     return Err(EngineError::disk_full());
                 }

@@ -16,13 +16,17 @@ use openraft::async_runtime::WatchReceiver;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncSeekExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt, BufReader};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 pub const FILE: &str = "snapshot.local";
 const UNFINISHED: &str = "snapshot.local.part";
 const BUFFER_BYTES: usize = 64 * 1024;
+/// The free space is checked each time this much has been written.
+const CHECK_BYTES: u64 = 1024 * 1024;
+/// A snapshot gives up before it takes the space that writes need.
+const COPY_FREE_BYTES_MIN: u64 = FREE_BYTES_MIN + 8 * CHECK_BYTES;
 /// What a log entry costs the disk besides its bytes: each sync writes a page.
 const ENTRY_COST_BYTES: u64 = 4096;
 /// The log costs this many times what snapshots do, at least.
@@ -44,6 +48,8 @@ struct State {
     end: u64,
     bytes: u64,
     failed: Option<Instant>,
+    /// How far the last attempt got before it ran out of space.
+    unfinished_bytes: u64,
 }
 
 /// The last entry in the snapshot, by its header.
@@ -83,7 +89,7 @@ impl LocalSnapshot {
                 .open(&dir.join(FILE))
                 .and_then(|file| file.len())
                 .unwrap_or(0),
-            failed: None,
+            ..State::default()
         };
         LocalSnapshot {
             disk,
@@ -154,8 +160,9 @@ impl LocalSnapshot {
 
     /// The state may have doubled since the last snapshot.
     fn has_space(&self, state: &State) -> bool {
+        let bytes = state.bytes.max(state.unfinished_bytes);
         let free = self.disk.free_bytes(&self.dir);
-        free.is_ok_and(|free| free >= 2 * (FREE_BYTES_MIN + state.bytes))
+        free.is_ok_and(|free| free >= 2 * (FREE_BYTES_MIN + bytes))
     }
 
     async fn remove(&self, state: &mut State) {
@@ -172,7 +179,7 @@ impl LocalSnapshot {
 
     /// Returns whether it has succeeded.
     async fn take(&self, raft: &Consensus, state: &mut State) -> bool {
-        match self.write(raft).await {
+        match self.write(raft, state).await {
             Ok(taken) => *state = taken,
             Err(error) => {
                 tracing::warn!(
@@ -185,7 +192,7 @@ impl LocalSnapshot {
         state.failed.is_none()
     }
 
-    async fn write(&self, raft: &Consensus) -> Result<State, EngineError> {
+    async fn write(&self, raft: &Consensus, state: &mut State) -> Result<State, EngineError> {
         let snapshot = raft
             .get_snapshot()
             .await
@@ -197,7 +204,17 @@ impl LocalSnapshot {
         snapshot.snapshot.rewind().await?;
         let mut file = SnapshotStream::to_file(&self.disk, &self.dir, UNFINISHED).await?;
         let mut rows = BufReader::with_capacity(BUFFER_BYTES, snapshot.snapshot);
-        let bytes = tokio::io::copy_buf(&mut rows, &mut file).await?;
+        let mut bytes = 0;
+        loop {
+            match tokio::io::copy_buf(&mut (&mut rows).take(CHECK_BYTES), &mut file).await? {
+                0 => break,
+                copied => bytes += copied,
+            }
+            if self.disk.free_bytes(&self.dir)? < COPY_FREE_BYTES_MIN {
+                state.unfinished_bytes = bytes;
+                return Err(EngineError::disk_full());
+            }
+        }
         file.flush().await?;
         let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
         let committing = blocking(&*self.disk, move || {
@@ -209,7 +226,7 @@ impl LocalSnapshot {
         Ok(State {
             end: crate::log::next_index(snapshot.meta.last_log_id),
             bytes,
-            failed: None,
+            ..State::default()
         })
     }
 }
