@@ -2,6 +2,7 @@
 
 use crate::FREE_BYTES_MIN;
 use crate::log::disk_stall::DiskStall;
+use coracle_node_health::storage;
 use coracle_store::Applier;
 use coracle_store::digest_engine::DigestEngine;
 use coracle_store::disk::{Disk, blocking};
@@ -9,6 +10,9 @@ use coracle_store::engine::{Engine, EngineError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
+
+/// Each further attempt renews it.
+const DELAY_SHOWN: Duration = Duration::from_mins(10);
 
 /// Flushes the state when changes have waited for `wait`, so that a restart replays little, and before their buffer is
 /// full. Sleeps while idle.
@@ -45,6 +49,11 @@ pub async fn run(
         let (applier, rows) = (Arc::clone(&applier), Arc::clone(&rows));
         let flush = move || {
             if applier.should_delay_flush(FREE_BYTES_MIN) {
+                storage::report_problem(
+                    "the store cannot finish the deletion of large objects, which first needs twice their size in free space".to_owned(),
+                    "free some space on the node's disk",
+                    DELAY_SHOWN,
+                );
                 return Err(EngineError::disk_full());
             }
             applier.flush()?;

@@ -40,7 +40,7 @@ fn after_a_refused_blob_no_call_and_no_drop_hangs() {
         }
         engine.flush().unwrap();
         coracle_host::remove_dir_all(dir.path().join("blobs")).unwrap();
-        assert!(engine.has_space());
+        assert!(engine.has_space(0));
         let has_failed = put(&engine, written, bytes).is_err();
         assert!(engine.flush().is_err());
         assert_eq!(
