@@ -143,6 +143,7 @@ struct Inner {
     is_dual_stack: AtomicBool,
     /// The current address of this server.
     address: parking_lot::Mutex<std::net::SocketAddr>,
+    batches: Arc<tokio::sync::Semaphore>,
     /// Unset in tests without an admin API.
     admin_api: OnceLock<Arc<dyn AdminApi>>,
     /// Set on a hub.
@@ -227,6 +228,7 @@ impl Api {
                 namespace_locks: objects::namespace_locks::NamespaceLocks::default(),
                 any_quota: None.into(),
                 is_dual_stack: AtomicBool::new(false),
+                batches: Arc::new(tokio::sync::Semaphore::new(routing::batch::BATCHES_MAX)),
                 admin_api: OnceLock::new(),
                 site_proxy: None.into(),
                 leader: OnceLock::new(),

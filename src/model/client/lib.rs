@@ -3,6 +3,7 @@
 //! Scheduler, controllers, kubelet and command line all use it, so their requests pass the same checks as any client's.
 //! It does not depend on the API server's types. Bodies and lines of watches have size limits (`body`, `lines`).
 
+pub mod batch;
 pub mod cache;
 mod cached_reads;
 pub mod codecs;

@@ -149,6 +149,20 @@ pub(crate) fn forbidden(user: &User, attributes: &Attributes, reason: &str) -> A
 /// The attributes of a request that authorization checks.
 /// <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#determine-the-request-verb>
 pub(crate) fn attributes(method: &Method, target: &Target, uri: &Uri) -> Attributes {
+    // Each write of a batch is authorized too.
+    if let Target::Batch(namespace) = target {
+        return Attributes {
+            verb: "patch".to_owned(),
+            resource: Some(Resource {
+                group: "apps".to_owned(),
+                namespace: namespace.clone(),
+                resource: "deployments".to_owned(),
+                ..Resource::default()
+            }),
+            path: uri.path().to_owned(),
+        };
+    }
+
     let Target::Resource(path) = target else {
         return Attributes::path(&method.as_str().to_lowercase(), uri.path());
     };

@@ -41,6 +41,8 @@ pub enum Target {
     OpenIdKeys,
     /// `/coracle/…`: Coracle's admin API
     Admin,
+    /// `/coracle/batch/{namespace}`: several writes that outlive their connection
+    Batch(String),
     /// `/coracle/audit`: recent audit events
     Audit,
     /// `/coracle/capacity`: how much of their memory budget the stored objects take
@@ -89,6 +91,7 @@ impl Target {
             ["statusz"] => Target::Statusz,
             ["flagz"] => Target::Flagz,
             ["metrics"] => Target::Metrics,
+            ["coracle", "batch", namespace] => Target::Batch((*namespace).to_owned()),
             ["coracle", "audit"] => Target::Audit,
             ["coracle", "capacity"] => Target::Capacity,
             ["coracle", "object-versions"] => Target::ObjectVersions,

@@ -23,7 +23,10 @@ use std::pin::pin;
 
 /// Whether the client decides how long the request lasts.
 fn is_long_lived(target: &Target, attributes: &rbac::Attributes) -> bool {
-    attributes.verb == "watch" || *target == Target::ObjectVersions || is_forwarded(target)
+    // Each write of a batch takes a seat of its own.
+    attributes.verb == "watch"
+        || matches!(target, Target::ObjectVersions | Target::Batch(_))
+        || is_forwarded(target)
 }
 
 /// Leases, health checks and nodes never wait for heavy clients.
@@ -229,6 +232,9 @@ impl Api {
         if target == Target::ObjectVersions {
             return self.object_versions(user);
         }
+        if let Target::Batch(namespace) = target {
+            return self.write_batch(sender.cloned(), namespace, request).await;
+        }
         if target == Target::Admin {
             let admin_api = self.inner.admin_api.get();
             return Ok(admin_api
@@ -349,7 +355,11 @@ impl Api {
                 );
                 return Ok(response);
             }
-            Target::Resource(_) | Target::Admin | Target::ObjectVersions | Target::Unknown => {
+            Target::Resource(_)
+            | Target::Admin
+            | Target::Batch(_)
+            | Target::ObjectVersions
+            | Target::Unknown => {
                 return Err(ApiError::no_resource());
             }
         };

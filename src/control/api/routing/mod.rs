@@ -1,5 +1,6 @@
 //! Takes a request to its handler, on this server or on the leader.
 
+pub(crate) mod batch;
 pub(crate) mod contained;
 pub(crate) mod dispatch;
 pub(crate) mod freshness;

@@ -4,6 +4,7 @@ mod admission_policies;
 mod aggregation;
 mod apply;
 mod audit;
+mod batches;
 mod bindings;
 mod budgets;
 mod certificate_requests;
