@@ -5,6 +5,11 @@ use std::fmt;
 /// The message of a container that has waited long for its image, while the node receives or unpacks layers.
 pub const PULL_ADVANCES: &str = "The image is being pulled, and data is arriving";
 
+/// The message of a Compose service that waits after a reboot.
+pub const AWAITS_DEPENDENCIES: &str = "Waiting for the services that it depends on";
+/// Then it starts all the same, as it would have at once under Docker.
+pub const DEPENDENCIES_WAIT_SECONDS: i64 = 600;
+
 /// The reason of a workload's condition while its pods keep failing. The message is a [`PodFailure`].
 pub const REPLACEMENT_BACK_OFF: &str = "ReplacementBackOff";
 

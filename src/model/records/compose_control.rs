@@ -2,6 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 /// A person has stopped the pod, as JSON. It stays as a finished pod, with its log and its files.
 /// - On: Pod
@@ -52,6 +53,11 @@ pub struct Stop {
 }
 
 impl Stop {
+    /// The merge patch that ends a pod.
+    pub fn patch(self) -> Value {
+        json!({"metadata": {"annotations": {STOP: json!(self).to_string()}}, "spec": {"activeDeadlineSeconds": 1}})
+    }
+
     pub fn of(pod: &ObjectMeta) -> Option<Stop> {
         serde_json::from_str(pod.annotations.as_ref()?.get(STOP)?).ok()
     }

@@ -1,11 +1,12 @@
 //! What the leader records about a Compose project: its images, its node, and why a pod waits.
 
 use crate::compose::Condition;
+use crate::compose_runs::FinishedRun;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::fmt;
 
-/// The image digests that the Compose project runs, and the node that it is pinned to, as JSON.
+/// The image digests that the Compose project runs, the node that it is pinned to, and its finished one-shots, as JSON.
 /// - On: Namespace
 /// - Set by: The leader and `coracle compose`; anybody who may change the object
 /// - Section: Names that Coracle sets
@@ -35,6 +36,9 @@ pub struct ProjectRecord {
     pub node: Option<String>,
     /// The oldest first.
     pub images: Vec<PinnedImage>,
+    /// The oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub finished: Vec<FinishedRun>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ pub mod compose;
 pub mod compose_binds;
 pub mod compose_control;
 pub mod compose_network;
+pub mod compose_runs;
 pub mod compose_state;
 pub mod contention;
 pub mod generation;
