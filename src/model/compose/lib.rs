@@ -7,6 +7,7 @@ pub mod existing;
 pub mod files;
 pub mod load;
 pub mod names;
+pub mod plan;
 pub mod translate;
 
 pub use error::{Error, ErrorKind, Location};

@@ -3,7 +3,7 @@
 use super::container::HealthCheck;
 use super::setting::Setting;
 use crate::names::object_name;
-use coracle_object::json_fields::FieldsMut;
+use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_records::compose::{Condition, Dependency, SERVICE};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -19,6 +19,8 @@ pub struct Group<'a> {
     pub replicas: i32,
     /// Includes dependencies inside the group.
     pub dependencies: Vec<Dependency>,
+    /// The other groups whose new pods restart this one.
+    pub restarts_with: BTreeSet<String>,
 }
 
 impl Group<'_> {
@@ -66,10 +68,11 @@ pub fn of<'a>(services: &[Setting<'a>]) -> Vec<Group<'a>> {
 
     let lists: Vec<_> = groups
         .iter()
-        .map(|group| dependencies(group, &groups))
+        .map(|group| (dependencies(group, &groups), restarts_with(group, &groups)))
         .collect();
-    for (group, list) in groups.iter_mut().zip(lists) {
-        group.dependencies = list;
+    for (group, (dependencies, restarts_with)) in groups.iter_mut().zip(lists) {
+        group.dependencies = dependencies;
+        group.restarts_with = restarts_with;
     }
     in_starting_order(groups)
 }
@@ -136,6 +139,7 @@ fn group<'a>(owner: &Setting<'a>, mut waiting: Vec<Setting<'a>>) -> Group<'a> {
         services,
         replicas: count,
         dependencies: Vec::new(),
+        restarts_with: BTreeSet::new(),
     }
 }
 
@@ -197,6 +201,18 @@ fn dependencies(group: &Group, groups: &[Group]) -> Vec<Dependency> {
         });
     }
     list
+}
+
+fn restarts_with(group: &Group, groups: &[Group]) -> BTreeSet<String> {
+    let services = group.services.iter();
+    services
+        .flat_map(|service| service.get("depends_on").children())
+        // The loader also sets `restart` for links and shared namespaces.
+        .filter(|entry| entry.value.field("restart") == true)
+        .filter_map(|entry| groups.iter().find(|other| other.has(entry.key())))
+        .filter(|other| other.name != group.name)
+        .map(|other| other.name.clone())
+        .collect()
 }
 
 /// A pod waits for the dependencies of all its services, which can close a cycle that the file lacks.

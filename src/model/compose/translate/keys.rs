@@ -80,7 +80,7 @@ pub const TABLE: &[(&str, &[Row])] = &[
     ("services.*.depends_on.*", &[
         (Done, "condition", ""),
         (Done, "required", "an optional dependency is awaited only until it has started"),
-        (Done, "restart", "for `up` and `restart`; not in the manifests folder or a release"),
+        (Done, "restart", "the service also restarts when the dependency's pod is evicted or deleted"),
     ]),
     ("services.*.healthcheck", &[
         (Done, "test interval timeout retries start_period start_interval disable", "times are rounded up to seconds"),
@@ -92,7 +92,8 @@ pub const TABLE: &[(&str, &[Row])] = &[
     ]),
     ("services.*.ports", &[
         (Done, "target published host_ip protocol", "a range for a single target gives its first port"),
-        (Harmless, "name mode app_protocol", ""),
+        (Done, "app_protocol", "with `http`, the trial of a release sends a request"),
+        (Harmless, "name mode", ""),
     ]),
     ("services.*.networks.*", &[
         (Done, "aliases", ""),

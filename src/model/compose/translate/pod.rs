@@ -10,9 +10,10 @@ use crate::names;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_records::compose::{
-    CLAIM, Condition, GATE, HAS_PROFILE, POD_OPTIONS, PROJECT, PodOptions, RUNS_COMPOSE,
+    CLAIM, Condition, GATE, POD_OPTIONS, PROJECT, PodOptions, RUNS_COMPOSE, Restart,
 };
 use coracle_records::compose_control::START_INTERVALS;
+use coracle_records::compose_runs::{ONE_SHOT, RESTARTS_WITH, ROLE, SERVER};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -131,9 +132,12 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
 
     let mut deployment = group.object("apps/v1", "Deployment", &group.name);
     deployment.set("spec", spec);
-    let has_profile = |service: &Setting| service.get("profiles").is_set();
-    if group.services.iter().all(has_profile) {
-        deployment.set(["metadata", "annotations", HAS_PROFILE], "true");
+    if let Some(role) = role(context, group, ports, &options) {
+        deployment.set(["metadata", "annotations", ROLE], role);
+    }
+    if !group.restarts_with.is_empty() {
+        let names: Vec<&str> = group.restarts_with.iter().map(String::as_str).collect();
+        deployment.set(["metadata", "annotations", RESTARTS_WITH], names.join(","));
     }
     let interval = |service: &Setting| {
         let seconds = service.get("healthcheck").get("start_interval").seconds()?;
@@ -147,6 +151,31 @@ pub fn objects(context: &Context, group: &Group, ports: &[Port]) -> Vec<Value> {
         );
     }
     pod.secrets.into_values().chain([deployment]).collect()
+}
+
+/// `None`: its end does not matter, because it restarts, or only its exit code can tell.
+fn role(
+    context: &Context,
+    group: &Group,
+    ports: &[Port],
+    options: &PodOptions,
+) -> Option<&'static str> {
+    let mut awaited = context.groups.iter().flat_map(|other| &other.dependencies);
+    let is_awaited =
+        awaited.any(|one| one.deployment == group.name && one.condition == Condition::Completed);
+    let has_profile = |service: &Setting| service.get("profiles").is_set();
+
+    if options
+        .containers
+        .values()
+        .any(|container| container.restart == Restart::Always)
+    {
+        None
+    } else if !is_awaited && !ports.is_empty() {
+        Some(SERVER)
+    } else {
+        (is_awaited || group.services.iter().all(has_profile)).then_some(ONE_SHOT)
+    }
 }
 
 /// The pod's spec without containers.

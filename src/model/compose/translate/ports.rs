@@ -19,6 +19,8 @@ pub struct Port {
     published: Option<u16>,
     /// `None`: all addresses.
     address: Option<IpAddr>,
+    /// With `http`, the trial of a release sends a request.
+    is_http: bool,
 }
 
 impl Port {
@@ -135,6 +137,10 @@ fn parse(entry: &Setting, group: &Group) -> Option<Port> {
         protocol,
         published,
         address,
+        is_http: entry
+            .get("app_protocol")
+            .text()
+            .eq_ignore_ascii_case("http"),
     })
 }
 
@@ -164,7 +170,11 @@ fn service(group: &Group, suffix: &str, service_type: &str, ports: &[&Port]) -> 
     let entries = ports.iter().map(|port| {
         let number = port.published.unwrap_or(port.target);
         let name = format!("{}-{number}", port.protocol.to_lowercase());
-        json!({"name": name, "protocol": port.protocol, "port": number, "targetPort": port.target})
+        let mut entry = json!({"name": name, "protocol": port.protocol, "port": number, "targetPort": port.target});
+        if port.is_http {
+            entry.set("appProtocol", "http");
+        }
+        entry
     });
     let spec = json!({
         "type": service_type,

@@ -1,0 +1,251 @@
+use super::*;
+use crate::translate::{TranslateOptions, translate};
+use crate::{LoadOptions, Memory, load};
+use coracle_records::compose_runs::PREFLIGHT;
+use serde_json::json;
+
+/// `page` is the content of `./www/index.html`.
+fn objects(services: &str, page: &str) -> Vec<Value> {
+    let yaml = format!("services: {{{services}}}\nvolumes: {{old: {{}}, new: {{}}}}");
+    let files = Memory::default()
+        .with("/app/compose.yaml", yaml.as_str())
+        .with("/app/www/index.html", page);
+    let options = LoadOptions {
+        working_directory: "/app".into(),
+        ..LoadOptions::default()
+    };
+    let project = load(&options, &files).unwrap();
+    let mut objects = translate(&project, &TranslateOptions::default(), &files)
+        .unwrap()
+        .objects;
+    objects.retain(is_planned);
+    objects
+}
+
+/// Each live Deployment has a running pod.
+fn survey(live: &[Value], wanted: &[Value]) -> Survey {
+    let is_same =
+        |one: &Value, other: &Value| one["kind"] == other["kind"] && name(one) == name(other);
+    let pod = |deployment: &Value| {
+        let status = json!({"name": name(deployment), "imageID": "id", "state": {"running": {}}});
+        json!({
+            "kind": "Pod",
+            "metadata": {"name": name(deployment), "labels": {SERVICE: name(deployment)}},
+            "spec": {"nodeName": "pi"},
+            "status": {"containerStatuses": [status]},
+        })
+    };
+    let compare = |object: &Value| Wanted {
+        object: object.clone(),
+        live: live.iter().find(|old| is_same(old, object)).cloned(),
+        predicted: Some(object.clone()),
+    };
+    let mut removed = live.to_vec();
+    removed.retain(|old| !wanted.iter().any(|new| is_same(old, new)));
+    Survey {
+        wanted: wanted.iter().map(compare).collect(),
+        removed,
+        pods: live
+            .iter()
+            .filter(|one| is_deployment(one))
+            .map(pod)
+            .collect(),
+    }
+}
+
+fn request(run: &str) -> Request {
+    Request {
+        run: run.to_owned(),
+        ..Request::default()
+    }
+}
+
+fn applied(live: &[Value], wanted: &[Value], request: &Request) -> Vec<Value> {
+    let all = survey(live, wanted).wanted;
+    all.iter().map(|wanted| wanted.marked(request)).collect()
+}
+
+fn run_of(objects: &[Value]) -> Option<&str> {
+    objects.last().unwrap()["metadata"]["annotations"][RUN].as_str()
+}
+
+#[test]
+fn deletions_come_first_and_dependencies_before_their_dependants() {
+    let live = objects("old: {image: x}, web: {image: x}", "");
+    let mut wanted = objects(
+        "api: {image: x, depends_on: [db]}, db: {image: x}, web: {image: x, depends_on: [api]}",
+        "",
+    );
+    wanted.reverse();
+
+    let steps = survey(&live, &wanted).steps(&request("1"));
+    let titles: Vec<String> = steps
+        .iter()
+        .filter_map(|step| match step {
+            Step::Delete(one) if is_deployment(one) => Some(format!("-{}", name(one))),
+            Step::Apply(one) if is_deployment(one) => Some(name(one).to_owned()),
+            _ => None,
+        })
+        .collect();
+    assert_eq!(titles, ["-old", "db", "api", "web"]);
+}
+
+#[test]
+fn a_one_shot_gets_a_new_run_only_from_a_change_or_a_person() {
+    let first = objects("job: {image: x}", "");
+    let live = applied(&[], &first, &request("1"));
+    assert_eq!(run_of(&live), Some("1"));
+    assert_eq!(run_of(&applied(&live, &first, &request("2"))), Some("1"));
+    assert_eq!(
+        run_of(&applied(&first, &first, &request("2"))),
+        Some(INHERITED)
+    );
+
+    let changed = objects("job: {image: y}", "");
+    assert_eq!(run_of(&applied(&live, &changed, &request("2"))), Some("2"));
+    let by_person = Request {
+        restarted: vec![(survey(&live, &first).pods.remove(0), Stop::default())],
+        ..request("2")
+    };
+    assert_eq!(run_of(&applied(&live, &first, &by_person)), Some("2"));
+    assert!(matches!(
+        survey(&live, &first).steps(&by_person).pop(),
+        Some(Step::StopPod(..))
+    ));
+
+    for server in [
+        "job: {image: x, restart: always}",
+        "job: {image: x, ports: ['81:80']}",
+    ] {
+        assert_eq!(
+            run_of(&applied(&[], &objects(server, ""), &request("1"))),
+            None
+        );
+    }
+}
+
+#[test]
+fn a_preflight_has_only_what_is_new() {
+    let web = "web: {image: x, volumes: ['./www:/w']}";
+    let live = objects(web, "1");
+    let preflight =
+        |services: &str, page| survey(&live, &objects(services, page)).preflight_pod(true);
+
+    assert_eq!(preflight(web, "1"), None);
+    assert_eq!(preflight("web: {image: x, command: run}", "1"), None);
+    assert_eq!(preflight(&format!("{web}, new: {{image: y}}"), "1"), None);
+
+    let for_images = preflight("web: {image: x}, a: {image: y}, b: {image: y}", "1").unwrap();
+    let containers = for_images["spec"]["containers"].as_array().unwrap();
+    assert_eq!(
+        (containers.len(), &containers[0]["image"]),
+        (1, &json!("y"))
+    );
+    assert_eq!(for_images["spec"]["nodeName"], "pi");
+
+    let for_files = preflight(web, "").unwrap();
+    let empty = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+    assert_eq!(
+        for_files["metadata"]["annotations"][PREFLIGHT],
+        json!({"project/www/index.html": empty}).to_string()
+    );
+    assert_eq!(survey(&live, &objects(web, "")).preflight_pod(false), None);
+}
+
+#[test]
+fn a_service_that_restarts_with_a_changed_one_needs_a_preflight() {
+    let with = |image: &str| {
+        objects(
+            &format!(
+                "job: {{image: {image}}}, web: {{image: x, depends_on: {{job: {{condition: service_started, restart: true}}}}}}"
+            ),
+            "",
+        )
+    };
+    let mut survey = survey(&with("x"), &with("typo"));
+    survey.pods.retain(|pod| name(pod) == "web");
+    assert!(survey.preflight_pod(true).is_some());
+}
+
+fn lost(before: &[Value], after: &[Value]) -> String {
+    let losses = losses::between(before, after);
+    losses
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+#[test]
+fn a_project_loses_services_ports_and_data() {
+    let web = |keys: &str| objects(&format!("web: {{image: x, {keys}}}"), "a");
+    for (before, after, expected) in [
+        (
+            "volumes: ['old:/w']",
+            "volumes: ['new:/w']",
+            "stays at volumes/old in the claim.",
+        ),
+        ("volumes: ['old:/w']", "", "is no longer mounted"),
+        ("volumes: ['old:/w']", "volumes: ['old:/v']", ""),
+        (
+            "volumes: ['./www:/w']",
+            "volumes: ['./www:/w:ro']",
+            "project/www in the claim; `--claim-path`",
+        ),
+        ("volumes: ['./www:/w:ro']", "volumes: ['./www:/w']", ""),
+        (
+            "volumes: ['/srv/a:/w']",
+            "volumes: ['/srv/b:/w']",
+            "/srv/a on the board.",
+        ),
+        ("volumes: ['/srv/a:/w']", "volumes: ['/srv/a:/w:ro']", ""),
+        ("volumes: ['/etc/localtime:/w:ro']", "", ""),
+        (
+            "ports: ['81:80']",
+            "ports: ['82:80']",
+            "Port 81/tcp is no longer served.",
+        ),
+        ("ports: ['81:80']", "ports: ['81:90']", ""),
+        ("environment: {A: b}", "", ""),
+    ] {
+        let found = lost(&web(before), &web(after));
+        assert!(
+            found.contains(expected) && found.is_empty() == expected.is_empty(),
+            "{before}: {found}"
+        );
+    }
+
+    let with_others = "web: {image: x, depends_on: {job: {condition: service_completed_successfully}}}, job: {image: x}, db: {image: x}";
+    assert_eq!(
+        lost(&objects(with_others, ""), &web("")),
+        "Service db of project app is deleted."
+    );
+}
+
+#[test]
+fn manifests_lose_workloads_routes_and_claims() {
+    let set = |name: &str, claim: &str| {
+        let container =
+            json!({"name": "db", "volumeMounts": [{"name": claim, "mountPath": "/db"}]});
+        json!({"kind": "StatefulSet", "metadata": {"name": name}, "spec": {
+            "volumeClaimTemplates": [{"metadata": {"name": claim}}],
+            "template": {"spec": {"containers": [container]}},
+        }})
+    };
+    assert!(lost(&[set("a", "x")], &[set("a", "y")]).ends_with("stays at / in the claim x-a-0."));
+    assert!(
+        lost(&[set("a", "x")], &[set("b", "x")])
+            .starts_with("StatefulSet default/a is deleted. /db of")
+    );
+
+    let ingress = json!({"kind": "Ingress", "spec": {"rules": [{"host": "shop", "http": {"paths": [{"path": "/"}]}}]}});
+    let routine = ["ConfigMap", "Job"].map(|kind| json!({"kind": kind}));
+    assert_eq!(
+        lost(&[ingress], &[]),
+        "The route shop/ is no longer served."
+    );
+    assert_eq!(lost(&routine, &[]), "");
+    let database =
+        json!({"apiVersion": "example.com/v1", "kind": "Cluster", "metadata": {"name": "db"}});
+    assert_eq!(lost(&[database], &[]), "Cluster default/db is deleted.");
+}
