@@ -310,6 +310,12 @@ impl Container<'_> {
             ));
         }
 
+        if let Some(assessment) =
+            crate::compose::assess_health(pod, text(self.status, "/name"), now)
+        {
+            return Some(assessment);
+        }
+
         // The time is for the start, not for a container that has been ready since.
         let was_ready = unready.saturating_add(1) < running && boolean(self.status, "/started");
         let overrun = running.saturating_sub(self.startup_seconds());
