@@ -52,17 +52,14 @@ impl Lease {
     }
 }
 
-/// The lowest free address of `cidr`.
-pub fn next_free(cidr: PodCidr, leases: &BTreeMap<Ipv4Addr, Lease>) -> Option<Ipv4Addr> {
-    cidr.pod_addresses().find(|a| !leases.contains_key(a))
-}
-
 /// The leases of one node, in memory and on tmpfs.
 #[derive(Debug)]
 pub struct Leases {
     dir: PathBuf,
     cidr: PodCidr,
     held: BTreeMap<Ipv4Addr, Lease>,
+    /// Free addresses that Compose services had. A proxy such as nginx resolves a name once, so the next pod gets the same.
+    former: BTreeMap<Ipv4Addr, Asker>,
 }
 
 impl Leases {
@@ -93,7 +90,28 @@ impl Leases {
             dir: dir.to_owned(),
             cidr,
             held,
+            former: BTreeMap::new(),
         })
+    }
+
+    /// The lowest free address, if possible one that no service may come back for.
+    fn next_free(&self) -> Option<Ipv4Addr> {
+        let free = || {
+            self.cidr
+                .pod_addresses()
+                .filter(|address| !self.held.contains_key(address))
+        };
+        free()
+            .find(|address| !self.former.contains_key(address))
+            .or_else(|| free().next())
+    }
+
+    /// Leases the address of the service's previous pod, if that is still free.
+    pub fn request_former(&mut self, uid: &str, service: &Asker) -> Result<(), NetworkError> {
+        match self.former.iter().find(|(_, owner)| *owner == service) {
+            Some((address, _)) => self.request(uid, *address),
+            None => Ok(()),
+        }
     }
 
     /// Returns the pod's address, or leases the next free one, and sets its host ports to `ports`. The second value
@@ -113,7 +131,7 @@ impl Leases {
         let address = match own {
             Some((address, _)) if changed.is_empty() => return Ok((address, changed)),
             Some((address, _)) => address,
-            None => next_free(self.cidr, &self.held).ok_or(NetworkError::Exhausted {
+            None => self.next_free().ok_or(NetworkError::Exhausted {
                 cidr: self.cidr,
                 leases: self.held.len(),
             })?,
@@ -167,6 +185,7 @@ impl Leases {
         coracle_host::replace(&path, lease.text().as_bytes())
             .map_err(|cause| NetworkError::Leases { path, cause })?;
         self.held.insert(address, lease);
+        self.former.remove(&address);
         Ok(())
     }
 
@@ -189,6 +208,9 @@ impl Leases {
             _ => {}
         }
         let lease = self.held.remove(&address);
+        if let Some(service) = lease.as_ref().and_then(|lease| lease.asker.clone()) {
+            self.former.insert(address, service);
+        }
         Ok(lease.map(|lease| lease.ports).unwrap_or_default())
     }
 
@@ -247,6 +269,29 @@ mod tests {
             let (address, _) = leases.lease(uid, &[]).unwrap();
             assert_eq!(address, Ipv4Addr::new(10, 9, 0, granted), "{uid}");
         }
+    }
+
+    #[test]
+    fn a_services_next_pod_gets_its_address() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut leases = Leases::open(dir.path(), cidr()).unwrap();
+        let api = Asker {
+            namespace: "shop".into(),
+            service: "api".into(),
+        };
+        leases.lease("setup", &[]).unwrap();
+        let address = leases.lease("api-1", &[]).unwrap().0;
+        leases.set_asker("api-1", api.clone()).unwrap();
+        for uid in ["setup", "api-1"] {
+            leases.release(uid).unwrap();
+        }
+
+        for other in ["a", "b"] {
+            assert_ne!(leases.lease(other, &[]).unwrap().0, address);
+        }
+        leases.release("a").unwrap();
+        leases.request_former("api-2", &api).unwrap();
+        assert_eq!(leases.lease("api-2", &[]).unwrap().0, address);
     }
 
     #[test]

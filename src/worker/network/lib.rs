@@ -326,6 +326,15 @@ impl Network {
         self.leases().request(pod_uid, address)
     }
 
+    /// Like [`Network::request_address`], for the address that the Compose service last had.
+    pub fn request_former_address(
+        &self,
+        pod_uid: &str,
+        service: &dns::Asker,
+    ) -> Result<(), NetworkError> {
+        self.leases().request_former(pod_uid, service)
+    }
+
     /// Creates `eth0` in the network namespace of process `pid` with an address of this node's range and a default
     /// route, brings its loopback up, and forwards the node's `ports` to it. Returns the same address when called again
     /// for the same pod.
