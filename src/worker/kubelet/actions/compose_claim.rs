@@ -10,7 +10,8 @@ use coracle_image::Image;
 use coracle_records::compose::{CLAIM, ContainerOptions, Seed};
 use coracle_runtime::{Propagation, normalize};
 use k8s_openapi::api::core::v1::Volume;
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 impl Worker {
     /// Copies seeds and the image's files, and adds the image's volumes to the draft's mounts.
@@ -53,23 +54,33 @@ impl Worker {
         Ok(())
     }
 
-    fn claim_request(
+    /// Fails if the claim could not take files with these hashes. Copies nothing.
+    pub(super) async fn compare_files(
+        &mut self,
+        container: &str,
+        image: &Image,
+        files: BTreeMap<PathBuf, String>,
+    ) -> Result<(), String> {
+        let scratch = self.ctx.dirs.writable(&self.uid, container, 0);
+        self.remove_dirs(vec![scratch.clone()]).await;
+        let request = Request {
+            compared: Some(files),
+            ..self.empty_request(container, image, &scratch)?
+        };
+        let compared = volumes::prepare_claim(&request).await;
+        compared.map(drop).map_err(|error| error.to_string())
+    }
+
+    fn empty_request(
         &self,
         container: &str,
-        options: &ContainerOptions,
         image: &Image,
         scratch: &Path,
-        draft: &Draft,
     ) -> Result<Request, String> {
         let claim = self
             .volume_path(CLAIM, |volume| volume.persistent_volume_claim.is_some())
             .filter(|claim| !claim.is_block)
             .ok_or_else(|| format!("volume {CLAIM:?} must be a claim with a file system"))?;
-        let filled = options
-            .filled_from_image
-            .iter()
-            .map(|target| claim_mount(draft, target));
-        let seeds = options.seeds.iter().map(|seed| self.seed_source(seed));
         let root_fs = self.ctx.puller.images().root_fs(image, scratch);
         let root_fs = root_fs.map_err(|error| error.to_string())?;
 
@@ -78,6 +89,26 @@ impl Worker {
             is_read_only: claim.read_only,
             layers: root_fs.lower,
             scratch: root_fs.merged,
+            service: container.to_owned(),
+            ..Request::default()
+        })
+    }
+
+    fn claim_request(
+        &self,
+        container: &str,
+        options: &ContainerOptions,
+        image: &Image,
+        scratch: &Path,
+        draft: &Draft,
+    ) -> Result<Request, String> {
+        let filled = options
+            .filled_from_image
+            .iter()
+            .map(|target| claim_mount(draft, target));
+        let seeds = options.seeds.iter().map(|seed| self.seed_source(seed));
+
+        Ok(Request {
             security: draft.security.clone(),
             mounted: draft
                 .mounts
@@ -88,7 +119,7 @@ impl Worker {
             declared: image.config.volumes.clone(),
             image_volumes: options.image_volumes.clone(),
             seeds: seeds.collect::<Result<_, _>>()?,
-            service: container.to_owned(),
+            ..self.empty_request(container, image, scratch)?
         })
     }
 

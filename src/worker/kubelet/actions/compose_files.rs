@@ -65,11 +65,16 @@ impl Worker {
 
     /// A pod is reported as ended before it gives up its address and keeps its files. Its containers' directory goes last.
     pub(super) async fn await_teardown(&self, stopped: &[Arc<Pod>]) {
-        let Some(uid) = stopped.first().and_then(|pod| pod.metadata.uid.as_deref()) else {
-            return;
-        };
+        let number = |pod: &Arc<Pod>| Stop::of(&pod.metadata).map(|stop| stop.number);
+        let last = stopped.first().and_then(number);
+        let replicas = stopped.iter().filter(|pod| number(pod) == last);
+        let uids: Vec<&str> = replicas
+            .filter_map(|pod| pod.metadata.uid.as_deref())
+            .collect();
+
         let began = Instant::now();
-        while self.ctx.dirs.containers(uid).exists() && began.elapsed() < TEARDOWN_TIMEOUT {
+        let is_left = |uid: &&str| self.ctx.dirs.containers(uid).exists();
+        while uids.iter().any(is_left) && began.elapsed() < TEARDOWN_TIMEOUT {
             tokio::time::sleep(TEARDOWN_POLL).await;
         }
     }
@@ -94,14 +99,14 @@ impl Worker {
     }
 
     /// Under Docker each run gets a new tmpfs, so a program finds no stale PID file or socket there.
-    pub(super) async fn empty_tmpfs(&mut self, mounts: &[DraftMount]) {
+    pub(super) async fn empty_tmpfs(&mut self, mounts: &[DraftMount]) -> io::Result<()> {
         let volumes = self
             .pod
             .spec
             .iter()
             .flat_map(|spec| &spec.volumes)
             .flatten();
-        let entries = volumes
+        let places = volumes
             .filter(|volume| {
                 let medium = volume
                     .empty_dir
@@ -109,11 +114,16 @@ impl Worker {
                     .and_then(|source| source.medium.as_deref());
                 medium == Some("Memory") && mounts.iter().any(|mount| mount.volume == volume.name)
             })
-            .filter_map(|volume| self.volume_updates.places.get(&volume.name))
-            .flat_map(|place| fs::read_dir(&place.path).into_iter().flatten().flatten())
-            .map(|entry| entry.path())
-            .collect();
+            .filter_map(|volume| self.volume_updates.places.get(&volume.name));
+
+        let mut entries = Vec::new();
+        for place in places {
+            for entry in fs::read_dir(&place.path)? {
+                entries.push(entry?.path());
+            }
+        }
         self.remove_dirs(entries).await;
+        Ok(())
     }
 
     /// The stopped pods of the same template on this node, the last one first.

@@ -34,7 +34,7 @@ impl Worker {
         };
         let about = Some((init, name));
         let now_ms = now_ms();
-        if !self.is_admitted_by_backups(name, attempt) {
+        if self.awaits_dependencies(name) || !self.is_admitted_by_backups(name, attempt) {
             return;
         }
         let Some(image) = self.intact_image(name, attempt).await else {
@@ -54,6 +54,9 @@ impl Worker {
             record.image_id = image
                 .status_id(container.image.as_deref().unwrap_or_default())
                 .into();
+        }
+        if Box::pin(self.run_preflight(&container, &image, attempt)).await {
+            return;
         }
         let part = Part::Container(name.to_owned());
         let mut allowance = Allowance::small(&part);
@@ -284,7 +287,8 @@ impl Worker {
         let loading = Box::pin(load_profile(&ctx.policy, &mut draft.security.apparmor));
         loading.await.map_err(|e| create(e.to_string()))?;
         if is_service && attempt > 0 {
-            self.empty_tmpfs(&draft.mounts).await;
+            let emptied = self.empty_tmpfs(&draft.mounts).await;
+            emptied.map_err(|e| create(format!("cannot empty a tmpfs: {e}")))?;
         }
         let writable = ctx.dirs.writable(&self.uid, &container.name, attempt);
         let preparing =

@@ -115,6 +115,11 @@ impl Worker {
             requested.map_err(|e| e.to_string())?;
         }
 
+        if let Some(service) = self.compose_service() {
+            let requested = self.ctx.network.request_former_address(&self.uid, &service);
+            requested.map_err(|e| e.to_string())?;
+        }
+
         let ip = self
             .ctx
             .network
@@ -129,18 +134,20 @@ impl Worker {
         Ok(ip.v4.to_string())
     }
 
+    fn compose_service(&self) -> Option<Asker> {
+        let labels = self.pod.metadata.labels.as_ref()?;
+        Some(Asker {
+            namespace: self.namespace().to_owned(),
+            service: labels.get(coracle_records::compose::SERVICE)?.clone(),
+        })
+    }
+
     /// Without it, a Compose service still finds the others through its search list.
     async fn serve_service_names(&self) {
-        let labels = self.pod.metadata.labels.as_ref();
-        let Some(service) = labels.and_then(|labels| labels.get(coracle_records::compose::SERVICE))
-        else {
+        let Some(asker) = self.compose_service() else {
             return;
         };
         let (network, resolver) = (&self.ctx.network, self.ctx.resolver.cluster_dns);
-        let asker = Asker {
-            namespace: self.namespace().to_owned(),
-            service: service.clone(),
-        };
         if let Err(error) = network.attach_service(&self.uid, asker, resolver).await {
             let message = format!("Docker's resolver at 127.0.0.11 is missing: {error}");
             self.event(None, Kind::Warning, "DNSConfigForming", message);

@@ -4,15 +4,14 @@
 mod orphans;
 mod set_aside;
 mod static_pods;
+mod view;
+
+pub use view::{ContainerView, PodView};
 
 use super::Context;
 use super::admit::{NodeCapacity, admit};
 use super::eviction::{self, Eviction};
-use super::pod::ephemeral;
-use super::pod::record::ContainerRecord;
-use super::pod::resize::granted;
-use super::pod::state::{PodFailure, PodState, Sandbox, containers};
-use super::spec::pod_resources::{Amounts, pod_requests};
+use super::pod::state::{PodFailure, PodState};
 use super::static_pods::mirror::{Mirror, is_mirror};
 use super::static_pods::{StaticPodReader, StaticPods};
 use super::worker::Worker;
@@ -24,7 +23,6 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use parking_lot::Mutex;
 use set_aside::Then;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,97 +73,6 @@ impl DesiredState {
         meta.resource_version = pod.metadata.resource_version;
         meta.deletion_timestamp = pod.metadata.deletion_timestamp;
         meta.deletion_grace_period_seconds = pod.metadata.deletion_grace_period_seconds;
-    }
-}
-
-/// A pod's state as its worker publishes it.
-#[derive(Debug, Clone, PartialEq)]
-pub struct PodView {
-    pub pod: Arc<Pod>,
-    pub containers: BTreeMap<String, ContainerView>,
-    /// False until its worker has recovered the state left by an earlier process.
-    pub is_recovered: bool,
-    /// The pod no longer uses resources of the node.
-    pub is_finished: bool,
-    /// It has a sandbox or volumes, which a finished pod frees a moment later.
-    pub holds_storage: bool,
-    /// The pod has stopped because the host shuts down.
-    pub is_shut_down: bool,
-    /// Granted resource requests.
-    pub requests: Amounts,
-    /// The directories of its claims, by their names.
-    pub claims: BTreeMap<String, PathBuf>,
-    /// The directories of its emptyDir volumes in memory, by their names.
-    pub memory_volumes: BTreeMap<String, PathBuf>,
-    /// The last update of the files in its volumes has failed.
-    pub has_stale_files: bool,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ContainerView {
-    /// The newest run that has a log.
-    pub attempt: Option<u32>,
-    pub running: bool,
-    /// The waiting reason in its status.
-    pub waiting: Option<String>,
-    /// Of the newest run; empty and 0 before the first one.
-    pub id: String,
-    pub started_ms: i64,
-    /// The newest run's image, as in the status.
-    pub image: String,
-    /// The newest run's image by digest or ID.
-    pub image_id: String,
-}
-
-impl PodView {
-    pub fn of(pod: &Arc<Pod>, state: &PodState) -> PodView {
-        let statuses = pod.status.as_ref();
-        let waiting = |name: &str| {
-            let status = statuses?
-                .init_container_statuses
-                .iter()
-                .flatten()
-                .chain(statuses?.container_statuses.iter().flatten())
-                .chain(statuses?.ephemeral_container_statuses.iter().flatten())
-                .find(|s| s.name == name)?;
-            status.state.as_ref()?.waiting.as_ref()?.reason.clone()
-        };
-        let list = containers(pod)
-            .map(|(_, c)| &c.name)
-            .chain(ephemeral::list(pod).map(|e| &e.name))
-            .map(|name| {
-                let record = state.record(name);
-                let view = ContainerView {
-                    attempt: record.and_then(|r| r.attempt()),
-                    running: record.is_some_and(|r| r.is_running()),
-                    waiting: waiting(name),
-                    id: record.map(|r| r.id().to_owned()).unwrap_or_default(),
-                    started_ms: record.map_or(0, ContainerRecord::started_ms),
-                    image: record.map(|r| r.image.clone()).unwrap_or_default(),
-                    image_id: record.map(|r| r.image_id.clone()).unwrap_or_default(),
-                };
-                (name.clone(), view)
-            })
-            .collect();
-        PodView {
-            pod: pod.clone(),
-            containers: list,
-            requests: pod_requests(&granted(pod, state)),
-            claims: BTreeMap::new(),
-            memory_volumes: BTreeMap::new(),
-            has_stale_files: false,
-            is_shut_down: state.shutdown_deadline_ms.is_some()
-                && !matches!(state.sandbox, Sandbox::Alive { .. }),
-            // A worker sets one of the two first.
-            is_recovered: state.started_ms.is_some() || state.failure.is_some(),
-            holds_storage: crate::pod::stop::holds_storage(pod, state),
-            is_finished: !state.any_running()
-                && (state.failure.is_some()
-                    // Containers of a pod that is being deleted do not restart.
-                    || pod.metadata.deletion_timestamp.is_some()
-                    || state.cleaned_up
-                    || super::pod::decide::is_complete(pod, state)),
-        }
     }
 }
 

@@ -9,6 +9,7 @@ use super::record::{ContainerRecord, StopProgress};
 use super::state::PodState;
 use coracle_client::token_bucket::{Rate, TokenBucket};
 use coracle_records::compose::{PodOptions, Restart};
+use coracle_records::compose_runs::FINISHED;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, Probe};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -20,6 +21,8 @@ const PROMPT_RESTARTS: Rate = Rate {
     burst: 15,
     interval: Duration::from_hours(2),
 };
+
+const NOT_REPEATED: &str = "The one-shot has run in an earlier pod, and is not repeated";
 
 /// The state of a container that is a Compose service.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -33,6 +36,8 @@ pub struct ServiceState {
     /// The attempt that is followed without a back-off.
     prompt_attempt: Option<u32>,
     prompt_restarts: TokenBucket,
+    /// Since when it has waited for its dependencies after a reboot.
+    pub waits_since_ms: Option<i64>,
     pub saved: SavedState,
 }
 
@@ -105,6 +110,7 @@ pub fn restore<'a>(
     pod: &Pod,
     reported: impl Iterator<Item = &'a ContainerStatus>,
     state: &mut PodState,
+    now_ms: i64,
 ) {
     let Ok(Some(options)) = PodOptions::of(&pod.metadata) else {
         return;
@@ -118,12 +124,21 @@ pub fn restore<'a>(
         })
         .map(|status| &status.name)
         .collect();
+    let annotations = pod.metadata.annotations.as_ref();
+    let earlier_exit_code = annotations.and_then(|all| all.get(FINISHED)?.parse::<i32>().ok());
 
     for (name, options) in &options.containers {
         let Some(record) = state.containers.get_mut(name) else {
             continue;
         };
-        let is_final = options.restart != Restart::Always && terminated.contains(&name);
+        let skipped = earlier_exit_code.filter(|_| record.attempt().is_none());
+        if let Some(code) = skipped {
+            let reason = if code == 0 { "Completed" } else { "Error" };
+            record.end_without_run(0, (code, reason), Some(NOT_REPEATED.to_owned()), now_ms);
+        }
+
+        let is_final =
+            options.restart != Restart::Always && (terminated.contains(&name) || skipped.is_some());
         record.crash_backoff = Backoff::of_service();
         record.service = Some(Box::new(ServiceState {
             restart: options.restart,

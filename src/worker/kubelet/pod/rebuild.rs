@@ -47,7 +47,7 @@ impl PodState {
         for container in ephemeral::list(pod) {
             state.containers.entry(container.name.clone()).or_default();
         }
-        compose::restore(pod, reported, &mut state);
+        compose::restore(pod, reported, &mut state, now_ms);
         resize::restore_from_status(pod, &mut state);
         let Some(sandbox) = sandbox else {
             for record in state.containers.values_mut() {

@@ -309,6 +309,33 @@ impl ContainerRecord {
         });
     }
 
+    /// Gives a container that never had a process this exit code and reason.
+    pub fn end_without_run(
+        &mut self,
+        attempt: u32,
+        (code, reason): (i32, &str),
+        message: Option<String>,
+        now_ms: i64,
+    ) {
+        self.reset_run_state(attempt);
+        self.removed_from_runtime = true;
+        self.run = Run::Ended(Ended {
+            attempt,
+            id: String::new(),
+            exit: Exit {
+                code,
+                signal: None,
+                oom_killed: false,
+                started_at_ms: now_ms,
+                finished_at_ms: now_ms,
+                message: None,
+            },
+            reason: reason.to_owned(),
+            message,
+            unhealthy: false,
+        });
+    }
+
     /// Prepares a restart of all the pod's containers: the result of this one's last run no longer counts.
     pub fn reset(&mut self, now_ms: i64) {
         let (id, started_ms) = match std::mem::take(&mut self.run) {

@@ -39,8 +39,9 @@ pub async fn container_logs(
             .get(&container)
             .cloned()
             .unwrap_or_default();
-        // Somebody has deleted it. The shim continues in the new file.
-        if !state.running || query.previous || logs::create(&path).is_err() {
+        // The shim of a running container continues in the new file. A one-shot that was not repeated has an empty log.
+        let is_skipped = state.stays_ended && state.id.is_empty();
+        if !(state.running || is_skipped) || query.previous || logs::create(&path).is_err() {
             let what = NoLog::of_missing(&state, query.previous);
             return Err(HttpError::bad_request(what.message(&container, &pod)));
         }

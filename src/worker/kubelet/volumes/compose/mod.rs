@@ -1,7 +1,7 @@
 //! Puts files into the claim of a Compose project: an image's, those of the project's directory, and imported ones.
 //!
 //! It runs in `coracle volume-helper`, because the claim's device may wait for the node process. Invariants: only [`down`]
-//! deletes what a container has written, nothing overwrites it, and the next process finishes or discards an interrupted change.
+//! deletes what a container has written, only a rollback moves it aside, and the next process finishes or discards an interrupted change.
 
 pub mod archive;
 mod claim;
@@ -19,6 +19,7 @@ use coracle_records::compose::{Owner, Seed};
 use coracle_runtime::{Security, users};
 use jail::Jail;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// What one container needs in the claim before it starts.
@@ -42,6 +43,8 @@ pub(crate) struct Request {
     pub seeds: Vec<SeedSource>,
     /// The container's name.
     pub service: String,
+    /// Nothing is copied. The claim is only compared with files that have these SHA-256 hashes.
+    pub compared: Option<BTreeMap<PathBuf, String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +96,12 @@ pub enum Error {
 /// Returns the mounts for the image's volumes. Changes the root of the process, which must have a single thread.
 pub(super) fn prepare(request: &Request) -> Result<Vec<ClaimMount>, Error> {
     let jail = Jail::mount(request)?;
+    if let Some(files) = &request.compared {
+        jail.enter()?;
+        let claim = Claim::lock(Path::new(jail::CLAIM))?;
+        return seeds::compare(&claim, files).map(|()| Vec::new());
+    }
+
     let image = jail.image();
     let user = users::resolve(
         &request.security,

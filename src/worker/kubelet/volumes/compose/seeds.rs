@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 /// Messages name the files in this directory of the claim as the Compose file does.
 const PROJECT_DIRECTORY: &str = "project";
 const RECORDS: &str = "seeds.json";
-/// Keeps the last copy of each deleted source, in case that was the application's data.
+/// Keeps the last copy of each deleted source, and what a rollback has replaced, in case that was the application's data.
 const DELETED: &str = "deleted";
 /// Enough for 30,000 files.
 const RECORDS_BYTES_MAX: u64 = 8 << 20;
@@ -28,6 +28,8 @@ const RECORDS_BYTES_MAX: u64 = 8 << 20;
 const SOURCES_BYTES_MAX: usize = 16 << 20;
 /// The memory of a source without its path and content.
 const SOURCE_BYTES: usize = 256;
+/// More than the releases that a channel lists.
+const EARLIER_MAX: usize = 8;
 /// The message must keep room for its advice.
 const CONFLICTS_SHOWN: usize = 10;
 
@@ -64,12 +66,17 @@ pub struct Records {
     /// 0.4.0 a source may have been deleted on purpose.
     #[serde(default)]
     following: BTreeMap<String, BTreeSet<PathBuf>>,
+    /// What each file had before its last changes, by which a rollback is recognised. The oldest first.
+    #[serde(default)]
+    earlier: BTreeMap<PathBuf, Vec<Content>>,
 }
 
 struct Change<'a> {
     path: &'a Path,
     source: &'a Source,
     writes_content: bool,
+    /// A rollback replaces a file that a container has changed.
+    keeps_old: bool,
 }
 
 pub fn read(seeds: &[SeedSource]) -> Result<Sources, Error> {
@@ -131,11 +138,68 @@ pub fn copy(claim: &Claim, service: &str, sources: &Sources, user: Owner) -> Res
 
     records.save(claim)?;
     for change in &changes {
+        if change.keeps_old
+            && let Some(Content::Sha256(hash)) = content(claim, change.path)?
+        {
+            set_aside(claim, change.path, &hash)?;
+        }
         apply(claim, change, records.copied.get(change.path), user)?;
     }
     claim.sync()?;
     records.copied.append(&mut records.copying);
     records.save(claim)
+}
+
+/// Fails if [`copy`] would find a conflict for sources with these hashes. Only a rollback gets past one.
+pub fn compare(claim: &Claim, files: &BTreeMap<PathBuf, String>) -> Result<(), Error> {
+    let mut records = Records::load(claim)?;
+    records.settle(claim)?;
+
+    let mut conflicts = Vec::new();
+    for (path, hash) in files {
+        let copied = records.copied.get(path).map(|copied| &copied.content);
+        if needs_writing(claim, path, &Content::Sha256(hash.clone()), copied)?.is_none() {
+            conflicts.push(display(path));
+        }
+    }
+    without_conflicts(conflicts)
+}
+
+fn without_conflicts(mut conflicts: Vec<String>) -> Result<(), Error> {
+    if conflicts.is_empty() {
+        return Ok(());
+    }
+    conflicts.truncate(CONFLICTS_SHOWN);
+    Err(Error::Conflict(conflicts))
+}
+
+/// Whether the path must get the `wanted` content. `None`: a container has changed it too.
+fn needs_writing(
+    claim: &Claim,
+    path: &Path,
+    wanted: &Content,
+    copied: Option<&Content>,
+) -> Result<Option<bool>, Error> {
+    let is_file = *wanted != Content::Directory;
+    Ok(match content(claim, path)? {
+        None => Some(true),
+        // The bind was mounted before the user created its file.
+        Some(Content::Directory) if is_file && is_empty(&claim.locate(path)?)? => Some(true),
+        Some(current) if current == *wanted || copied == Some(wanted) => Some(false),
+        Some(current @ Content::Sha256(_)) if copied == Some(&current) && is_file => Some(true),
+        Some(_) => None,
+    })
+}
+
+/// A file replaces only one that has been set aside with the same `key`.
+fn set_aside(claim: &Claim, path: &Path, key: &str) -> Result<(), Error> {
+    let hash = Sha256::new()
+        .chain_update(path.as_os_str().as_encoded_bytes())
+        .chain_update(key);
+    let kept = Claim::state_file(DELETED).join(HEXLOWER.encode(&hash.finalize()));
+    let kept = claim.create_parents(&kept.join(path.file_name().unwrap_or_default()))?;
+    fs::rename(claim.locate(path)?, kept).map_err(disk("remove", path))?;
+    Ok(())
 }
 
 /// Returns whether the records have changed.
@@ -157,10 +221,8 @@ fn follow_deletions(
 
     for path in before.iter().filter(is_gone) {
         if records.is_unchanged_copy(claim, path)? {
-            let kept = Claim::state_file(DELETED)
-                .join(HEXLOWER.encode(&Sha256::digest(path.as_os_str().as_encoded_bytes())));
-            let kept = claim.create_parents(&kept.join(path.file_name().unwrap_or_default()))?;
-            fs::rename(claim.locate(path)?, kept).map_err(disk("remove", path))?;
+            set_aside(claim, path, "")?;
+            records.earlier.remove(path);
             records.copied.remove(path);
         }
     }
@@ -193,40 +255,34 @@ fn plan<'a>(
         }
 
         let copied = copied.map(|copied| &copied.content);
-        let writes_content = match content(claim, path)? {
-            None => true,
-            // The bind was mounted before the user created its file.
-            Some(Content::Directory)
-                if source.bytes.is_some() && is_empty(&claim.locate(path)?)? =>
-            {
-                true
-            }
-            Some(current) if current == version.content || copied == Some(&version.content) => {
-                false
-            }
-            Some(current @ Content::Sha256(_))
-                if copied == Some(&current) && source.bytes.is_some() =>
-            {
-                true
-            }
-            Some(_) => {
-                conflicts.push(display(path));
-                continue;
-            }
+        let needed = needs_writing(claim, path, &version.content, copied)?;
+        let is_rollback = records
+            .earlier
+            .get(path)
+            .is_some_and(|earlier| earlier.contains(&version.content));
+        let keeps_old = needed.is_none()
+            && is_rollback
+            && matches!(content(claim, path)?, Some(Content::Sha256(_)));
+        let Some(writes_content) = needed.or(keeps_old.then_some(true)) else {
+            conflicts.push(display(path));
+            continue;
         };
+
+        if let Some(copied) = copied.filter(|copied| **copied != version.content) {
+            let earlier = records.earlier.entry(path.clone()).or_default();
+            earlier.retain(|old| old != copied);
+            earlier.push(copied.clone());
+            earlier.drain(..earlier.len().saturating_sub(EARLIER_MAX));
+        }
         records.copying.insert(path.clone(), version);
         changes.push(Change {
             path,
             source,
             writes_content,
+            keeps_old,
         });
     }
-
-    if conflicts.is_empty() {
-        return Ok(changes);
-    }
-    conflicts.truncate(CONFLICTS_SHOWN);
-    Err(Error::Conflict(conflicts))
+    without_conflicts(conflicts).map(|()| changes)
 }
 
 /// A path of the claim, for messages.

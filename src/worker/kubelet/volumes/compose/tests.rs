@@ -184,6 +184,36 @@ fn a_conflict_copies_nothing_until_both_sides_agree() {
 }
 
 #[test]
+fn only_a_rollback_replaces_a_changed_file_and_keeps_it() {
+    let root = directory(&[]);
+    for text in ["first", "second"] {
+        seed(&root, &[("a", text)]).unwrap();
+    }
+    let compare = || {
+        let files = BTreeMap::from([("project/a".into(), "another hash".to_owned())]);
+        seeds::compare(&Claim::lock(root.path()).unwrap(), &files)
+    };
+    compare().unwrap();
+    write(&root, "project/a", "the service's");
+    assert!(matches!(compare(), Err(Error::Conflict(_))));
+    seed(&root, &[("a", "third")]).unwrap_err();
+
+    for version in ["first", "second"] {
+        seed(&root, &[("a", version)]).unwrap();
+        assert_eq!(read(&root, "project/a"), version);
+        write(&root, "project/a", "the service's next");
+    }
+    let directory = root.path().join(".coracle");
+    let state = crate::walk::walk(&directory, |_| true).map(|entry| entry.unwrap().path());
+    let kept: Vec<String> = state
+        .filter_map(|path| fs::read_to_string(path).ok())
+        .collect();
+    for text in ["the service's", "the service's next"] {
+        assert!(kept.iter().any(|kept| kept == text), "{text}");
+    }
+}
+
+#[test]
 fn a_file_replaces_only_an_empty_directory() {
     let root = directory(&[("project/full/data", "")]);
     fs::create_dir(root.path().join("project/empty")).unwrap();
