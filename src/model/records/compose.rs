@@ -67,11 +67,6 @@ pub const ULIMITS: [(&str, u64); 15] = [
 /// - Set by: `coracle compose`, the leader; editor
 /// - Section: Names that Coracle sets
 pub const STOPPED_REPLICAS: &str = "coracle.dev/compose-replicas";
-/// All its services belong to profiles, so they run only when a person asks.
-/// - On: Deployment
-/// - Set by: `coracle compose`; editor
-/// - Section: Names that Coracle sets
-pub const HAS_PROFILE: &str = "coracle.dev/compose-has-profile";
 
 /// The value of [`POD_OPTIONS`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,24 +13,49 @@ pub fn first_wait(
     state: &ClusterState,
     pod: &PodView,
     dependencies: &[Dependency],
+    leaving: &[&PodView],
 ) -> Option<Wait> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    previous_pod(state, namespace, pod).or_else(|| {
+    previous_pod(state, pod, leaving).or_else(|| {
         dependencies
             .iter()
             .find_map(|dependency| unmet(state, namespace, dependency))
     })
 }
 
-/// A ReplicaSet replaces a deleted pod at once, but its database may still be writing.
-fn previous_pod(state: &ClusterState, namespace: &str, pod: &PodView) -> Option<Wait> {
+/// The pods that may still write, although they or their Deployments were deleted.
+pub fn leaving<'a>(state: &ClusterState, pods: &[&'a PodView]) -> Vec<&'a PodView> {
+    let is_leaving = |pod: &&PodView| {
+        pod.is_compose() && !pod.is_finished() && (pod.is_terminating() || is_removed(state, pod))
+    };
+    pods.iter().copied().filter(is_leaving).collect()
+}
+
+/// The garbage collector deletes it a moment after its Deployment.
+pub fn is_removed(state: &ClusterState, pod: &PodView) -> bool {
+    controller(&pod.metadata).is_some_and(|owner| owner.kind == "ReplicaSet")
+        && pod.labels().contains_key(SERVICE)
+        && stops::deployment(state, pod).is_none()
+        && replica_set(state, pod).is_none_or(|set| controller(&set.metadata).is_some())
+}
+
+/// A ReplicaSet replaces a deleted pod at once, but its database may still be writing. So may a service that was renamed.
+fn previous_pod(state: &ClusterState, pod: &PodView, leaving: &[&PodView]) -> Option<Wait> {
     let service = pod.labels().get(SERVICE)?;
-    let siblings = state
-        .pods
-        .with_labels(namespace, [(SERVICE, service.as_str())]);
-    siblings
-        .map(AsRef::as_ref)
-        .filter(|other: &&PodView| other.is_terminating() && !other.is_finished())
+    let has_same_service = |other: &PodView| {
+        let mut own = pod.spec.init_containers.iter().chain(&pod.spec.containers);
+        controller(&pod.metadata).is_some()
+            && controller(&other.metadata).is_some()
+            && own.any(|container| other.container_status(&container.name).is_some())
+    };
+    leaving
+        .iter()
+        .copied()
+        .filter(|other| {
+            other.labels().get(SERVICE) == Some(service)
+                || has_same_service(other)
+                || is_removed(state, other)
+        })
         .chain(stops::in_progress(state, pod))
         .find_map(|other| {
             Some(Wait::PreviousPod {

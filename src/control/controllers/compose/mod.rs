@@ -1,4 +1,4 @@
-//! Compose projects: records the images and the node that a project runs with, and lifts its pods' scheduling gates.
+//! Compose projects: records a project's images, node and finished one-shots, and starts its pods in order.
 //!
 //! Invariants: a pod gets its recorded images and node in the patch that lifts its gate, and only after the record is
 //! stored. A recorded image is never changed here. The pods' own affinity keeps them together on one node.
@@ -6,6 +6,7 @@
 mod dependencies;
 mod one_shots;
 mod pins;
+mod restarts;
 mod stops;
 #[cfg(test)]
 mod tests;
@@ -13,13 +14,15 @@ mod tests;
 use crate::action::{Action, Plan, Target};
 use crate::backups::annotation;
 use crate::cluster_state::{
-    Change, ClusterState, Key, ObjectId, PackedReplicaSet, PodView, controller, key, labels,
+    Change, ClusterState, Key, ObjectId, PackedDeployment, PackedReplicaSet, PodView, controller,
+    key, labels,
 };
 use crate::node::readiness_changed;
 use crate::runner::Controller;
 use coracle_object::json_fields::FieldsMut;
 use coracle_records::compose::{GATE, POD_OPTIONS, PROJECT, PodOptions};
 use coracle_records::compose_control::START_INTERVALS;
+use coracle_records::compose_runs::{FINISHED, ROLE, RUN, STARTED_AFTER};
 use coracle_records::compose_state::{ProjectRecord, RECORD, WAIT, Wait};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;
@@ -45,13 +48,7 @@ impl Controller for ComposeProjects {
                     .filter(|pod| pod.is_compose() || is_gated(pod));
                 return Vec::from_iter(pod.map(|pod| namespace_of(key(&pod.metadata))));
             }
-            Change::Node(diff)
-                if readiness_changed(diff)
-                    || diff
-                        .new
-                        .as_ref()
-                        .is_some_and(|node| one_shots::may_evict(node)) =>
-            {
+            Change::Node(diff) if readiness_changed(diff) => {
                 let projects = state.namespaces.iter().filter(|found| is_project(found));
                 return projects.map(|project| key(&project.metadata)).collect();
             }
@@ -83,14 +80,15 @@ impl Controller for ComposeProjects {
 
         // No gate is lifted beside these, because it may be that of a successor.
         let stops = pods.iter().filter_map(|pod| {
-            stops::scale_down(state, pod).or_else(|| one_shots::stop_before_move(state, pod))
+            stops::scale_down(state, pod).or_else(|| restarts::follow(state, pod))
         });
         let stops: Vec<Action> = stops.collect();
         if !stops.is_empty() {
             return Plan::of(stops);
         }
 
-        let record = pins::learn(state, stored.clone(), &pods);
+        let mut record = pins::learn(state, stored.clone(), &pods);
+        one_shots::learn(state, &key.1, &mut record, &pods);
         let mut actions: Vec<Action> = pods
             .iter()
             .filter_map(|pod| stops::remove_outdated(state, pod))
@@ -104,7 +102,9 @@ impl Controller for ComposeProjects {
             });
         }
 
-        actions.extend(gated.filter_map(|pod| match check(state, pod) {
+        let leaving = dependencies::leaving(state, &pods);
+        let gated = gated.filter(|pod| !dependencies::is_removed(state, pod));
+        actions.extend(gated.filter_map(|pod| match check(state, pod, &leaving) {
             Ok(options) => Some(lift_gate(state, pod, &options, &record)),
             Err(wait) => explain(pod, &wait),
         }));
@@ -134,10 +134,10 @@ fn read_record(namespace: &Namespace) -> Result<ProjectRecord, Wait> {
 }
 
 /// Returns the options of a pod that may start.
-fn check(state: &ClusterState, pod: &PodView) -> Result<PodOptions, Wait> {
+fn check(state: &ClusterState, pod: &PodView, leaving: &[&PodView]) -> Result<PodOptions, Wait> {
     let options = PodOptions::of(&pod.metadata).map_err(|_| unreadable(POD_OPTIONS))?;
     let options = options.unwrap_or_default();
-    dependencies::first_wait(state, pod, &options.depends_on).map_or(Ok(options), Err)
+    dependencies::first_wait(state, pod, &options.depends_on, leaving).map_or(Ok(options), Err)
 }
 
 fn lift_gate(
@@ -152,13 +152,19 @@ fn lift_gate(
         json!([{"name": GATE, "$patch": "delete"}]),
     );
     let mut change = json!({"metadata": {"annotations": {WAIT: null}}, "spec": spec});
-    // In the template it would replace the pods of projects from 0.3.0.
-    let deployment = stops::deployment(state, pod).and_then(|packed| packed.unpack().ok());
-    if let Some(intervals) = deployment
-        .as_ref()
-        .and_then(|found| annotation(&found.metadata, START_INTERVALS))
-    {
-        change.set(["metadata", "annotations", START_INTERVALS], intervals);
+    // In the template these would replace the pods of projects from 0.3.0.
+    if let Some(Ok(deployment)) = stops::deployment(state, pod).map(PackedDeployment::unpack) {
+        for name in [START_INTERVALS, ROLE, RUN] {
+            if let Some(value) = annotation(&deployment.metadata, name) {
+                change.set(["metadata", "annotations", name], value);
+            }
+        }
+    }
+    if let Some(pods) = restarts::started_after(state, pod, options) {
+        change.set(["metadata", "annotations", STARTED_AFTER], pods);
+    }
+    if let Some(code) = one_shots::earlier_exit_code(state, record, pod) {
+        change.set(["metadata", "annotations", FINISHED], code.to_string());
     }
     patch(pod, change)
 }

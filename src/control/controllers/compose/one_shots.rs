@@ -1,92 +1,145 @@
-//! Keeps a service of a profile that has ended, such as a restore, from running again on another node.
+//! Records the one-shots that have ended, so that no failover, eviction or rollback repeats them.
 
-use super::replica_set;
-use crate::action::{Action, Target};
+use super::{replica_set, stops};
 use crate::backups::annotation;
-use crate::cluster_state::{ClusterState, PodView, controller, key};
-use crate::node::{evict_at, no_execute_taints, readiness};
-use coracle_records::compose::{HAS_PROFILE, PodOptions, Restart, STOPPED_REPLICAS};
-use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::Node;
-use serde_json::json;
+use crate::cluster_state::{ClusterState, PodView, controller};
+use crate::deployment::has_template;
+use coracle_records::compose::{Condition, PodOptions, Restart, SERVICE};
+use coracle_records::compose_control::Stop;
+use coracle_records::compose_runs::{
+    FinishedRun, INHERITED, ONE_SHOT, ROLE, ROLLBACK_PREFIX, RUN, SERVER,
+};
+use coracle_records::compose_state::ProjectRecord;
 
-/// Whether the node is being drained, or has a taint that evicts pods.
-pub fn may_evict(node: &Node) -> bool {
-    is_cordoned(node) || no_execute_taints(node).next().is_some()
-}
+/// Of one service. That is more than the releases that a channel lists.
+const RUNS_KEPT: usize = 8;
+/// Of a project. They take up to 100 KiB of its record.
+const ALL_RUNS_KEPT: usize = 500;
 
-fn is_cordoned(node: &Node) -> bool {
-    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
-}
-
-/// Stops the service like `compose stop`, if its pod has ended and is about to be replaced.
-pub fn stop_before_move(state: &ClusterState, pod: &PodView) -> Option<Action> {
-    let node = state
-        .nodes
-        .get(&(String::new(), pod.spec.node_name.clone()?));
-    // The status on a silent node is from before any eviction. A drain ends containers itself.
-    let is_moving = match node {
-        Some(node) if readiness(node) != "Unknown" => {
-            let is_evicted = is_cordoned(node) || evict_at(state, pod, node).is_some();
-            (is_evicted || readiness(node) == "False") && !ended_by_deletion(pod)
+pub fn learn(state: &ClusterState, namespace: &str, record: &mut ProjectRecord, pods: &[&PodView]) {
+    let runs = &mut record.finished;
+    for pod in pods {
+        let Some(run) = finished_run(state, pod) else {
+            continue;
+        };
+        // The run of a release that a site keeps going back to must not become the oldest.
+        if runs.iter().rfind(|old| old.deployment == run.deployment) == Some(&run) {
+            continue;
         }
-        _ => true,
-    };
-    if !is_moving || pod.is_finished() || !has_ended(pod) {
+
+        runs.retain(|old| old.replica_set != run.replica_set || old.run != run.run);
+        // Another service that has crashed starts again on the next board.
+        if run.exit_code == 0 || annotation(&pod.metadata, ROLE) == Some(ONE_SHOT) {
+            let is_own = |old: &FinishedRun| old.deployment == run.deployment;
+            if runs.iter().filter(|old| is_own(old)).count() >= RUNS_KEPT
+                && let Some(oldest) = runs.iter().position(is_own)
+            {
+                runs.remove(oldest);
+            }
+            runs.push(run);
+        }
+    }
+
+    // A release that was undone may be tried again.
+    runs.retain(|run| run.exit_code == 0 || is_still_wanted(state, namespace, run));
+    runs.drain(..runs.len().saturating_sub(ALL_RUNS_KEPT));
+}
+
+/// The exit code of the run that this gated pod would repeat.
+pub fn earlier_exit_code(
+    state: &ClusterState,
+    record: &ProjectRecord,
+    pod: &PodView,
+) -> Option<i32> {
+    let set = &controller(&pod.metadata)?.name;
+    let deployment = stops::deployment(state, pod)?.unpack().ok()?.metadata;
+    if annotation(&deployment, ROLE) == Some(SERVER) {
         return None;
     }
 
-    let owner = controller(&replica_set(state, pod)?.metadata)?;
-    let packed = state
-        .deployments
-        .get(&(key(&pod.metadata).0, owner.name.clone()))?;
-    let metadata = packed.unpack().ok()?.metadata;
-    let replicas = packed.replicas.filter(|replicas| *replicas > 0)?;
-    annotation(&metadata, HAS_PROFILE)?;
+    // The command line of 0.3.0 cannot ask for a run, so without a name each new pod runs.
+    let wanted = annotation(&deployment, RUN)?;
+    let is_rollback = wanted.starts_with(ROLLBACK_PREFIX);
+    let is_repeated = |run: &&FinishedRun| {
+        run.replica_set == *set
+            && (run.run == wanted || (is_rollback || wanted == INHERITED) && run.exit_code == 0)
+    };
+    if let Some(run) = record.finished.iter().find(is_repeated) {
+        return Some(run.exit_code);
+    }
 
-    // A person has started it again.
-    let mut siblings = state.pods.owned_by(&controller(&pod.metadata)?.uid);
-    if siblings
-        .any(|other| other.spec.node_name.is_some() && other.is_active() && !has_ended(other))
+    // The kept release has run it, also if the record is younger than that. A later template is a person's restart.
+    let name = deployment.name.as_deref()?;
+    let is_first = !record
+        .finished
+        .iter()
+        .any(|run| run.deployment == name && run.run == wanted);
+    let is_known = annotation(&deployment, ROLE) == Some(ONE_SHOT) || is_awaited(state, pod, name);
+    (is_rollback && is_first && is_known).then_some(0)
+}
+
+/// Releases that 0.3.0 has built name no roles.
+fn is_awaited(state: &ClusterState, pod: &PodView, deployment: &str) -> bool {
+    let pods = state
+        .pods
+        .in_namespace(pod.metadata.namespace.as_deref().unwrap_or_default());
+    pods.filter_map(|other| PodOptions::of(&other.metadata).ok()?)
+        .flat_map(|options| options.depends_on)
+        .any(|needed| needed.deployment == deployment && needed.condition == Condition::Completed)
+}
+
+/// `None` until all replicas have ended by themselves.
+fn finished_run(state: &ClusterState, pod: &PodView) -> Option<FinishedRun> {
+    let is_current = |pod: &PodView| pod.is_active() && Stop::of(&pod.metadata).is_none();
+    if !is_current(pod) || !pod.has_ended() || annotation(&pod.metadata, ROLE) == Some(SERVER) {
+        return None;
+    }
+
+    let owner = controller(&pod.metadata)?;
+    let mut exit_code = 0;
+    for replica in state
+        .pods
+        .owned_by(&owner.uid)
+        .filter(|other| is_current(other))
     {
-        return None;
+        exit_code = exit_code.max(own_exit_code(replica)?);
+    }
+    replica_set(state, pod)?;
+    Some(FinishedRun {
+        deployment: pod.labels().get(SERVICE)?.clone(),
+        replica_set: owner.name.clone(),
+        run: annotation(&pod.metadata, RUN)
+            .unwrap_or_default()
+            .to_owned(),
+        exit_code,
+    })
+}
+
+/// The highest of its containers.
+fn own_exit_code(pod: &PodView) -> Option<i32> {
+    let options = PodOptions::of(&pod.metadata).ok()??;
+    let mut highest = None;
+    for (name, container) in &options.containers {
+        let end = pod.container_status(name)?.state.terminated.as_ref();
+        let end = end.filter(|_| container.restart != Restart::Always)?;
+        highest = highest.max(Some(end.exit_code.saturating_abs()));
     }
 
-    Some(Action::PatchKeepingManagers {
-        target: Target::of::<Deployment>(&metadata),
-        resource_version: metadata.resource_version.clone(),
-        patch: json!({
-            "metadata": {"annotations": {STOPPED_REPLICAS: replicas.to_string()}},
-            "spec": {"replicas": 0},
-        }),
-    })
+    // A program that its node has stopped may also exit with 0, but then its pod is not ready.
+    let is_ready = pod
+        .condition("ContainersReady")
+        .is_some_and(|condition| &*condition.status == "True");
+    highest.filter(|code| *code != 0 || is_ready)
 }
 
-fn ended_by_deletion(pod: &PodView) -> bool {
-    let Some(deadline) = &pod.metadata.deletion_timestamp else {
-        return false;
-    };
-    let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or(0);
-    let began = deadline.0.as_second().saturating_sub(grace);
+fn is_still_wanted(state: &ClusterState, namespace: &str, run: &FinishedRun) -> bool {
+    let key = |name: &str| (namespace.to_owned(), name.to_owned());
+    let deployment = state.deployments.get(&key(&run.deployment));
+    let deployment = deployment.and_then(|packed| packed.unpack().ok());
+    let set = state.replica_sets.get(&key(&run.replica_set));
 
-    let statuses = pod.status.container_statuses.iter();
-    let mut ends = statuses.filter_map(|status| status.state.terminated.as_ref());
-    ends.any(|end| {
-        end.finished_at
-            .as_ref()
-            .is_none_or(|at| at.0.as_second() >= began)
+    deployment.zip(set).is_some_and(|(deployment, set)| {
+        has_template(set, &deployment.spec.template)
+            && annotation(&deployment.metadata, RUN).unwrap_or_default() == run.run
     })
-}
-
-fn has_ended(pod: &PodView) -> bool {
-    let Ok(Some(options)) = PodOptions::of(&pod.metadata) else {
-        return false;
-    };
-    let mut containers = options.containers.iter();
-    !options.containers.is_empty()
-        && containers.all(|(name, container)| {
-            let status = pod.container_status(name);
-            container.restart == Restart::No
-                && status.is_some_and(|status| status.state.terminated.is_some())
-        })
 }

@@ -38,6 +38,15 @@ fn stopped<'a>(
     siblings.filter_map(|other| Some((other.as_ref(), Stop::of(&other.metadata)?)))
 }
 
+/// A stop after which a new pod follows.
+pub fn next(state: &ClusterState, pod: &PodView) -> Stop {
+    let last = stopped(state, pod).map(|(_, stop)| stop.number).max();
+    Stop {
+        number: last.unwrap_or(0) + 1,
+        ..Stop::default()
+    }
+}
+
 /// A pod of the same service that is being stopped, or whose Deployment is still to be scaled down.
 pub fn in_progress<'a>(state: &'a ClusterState, pod: &'a PodView) -> Option<&'a PodView> {
     let generation = deployment(state, pod)?.identity.generation;

@@ -95,44 +95,96 @@ fn record(container: &str, reference: &str, pinned: &str) -> Value {
     json!({"images": [{"container": container, "reference": reference, "pinned": pinned}]})
 }
 
+/// The pod of `db` has ended in the run `1`.
+fn ended(role: Option<&str>, exit_code: i32, is_ready: bool) -> Value {
+    let options = json!({"containers": {"db": {"restart": "no"}}}).to_string();
+    json!({
+        "metadata": {"annotations": {POD_OPTIONS: options, ROLE: role, RUN: "1"}},
+        "status": {
+            "conditions": [{"type": "ContainersReady", "status": if is_ready { "True" } else { "False" }}],
+            "containerStatuses": [{"name": "db", "state": {"terminated": {"exitCode": exit_code}}}],
+        },
+    })
+}
+
 #[test]
-fn an_ended_service_of_a_profile_is_stopped_before_it_moves() {
-    use coracle_records::compose::HAS_PROFILE;
-    let silent = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
-    let cordoned = json!({"spec": {"unschedulable": true}});
-    let tainted = json!({"spec": {"taints": [{"key": "repair", "effect": "NoExecute"}]}});
-    let (ended, running) = (
-        json!({"terminated": {"exitCode": 0}}),
-        json!({"running": {}}),
-    );
-    let [before_eviction, by_eviction] = ["2030-01-01T00:00:00Z", "2030-01-01T00:01:01Z"]
-        .map(|time| json!({"terminated": {"exitCode": 0, "finishedAt": time}}));
-
-    for (node, state, has_profile, is_stopped) in [
-        (&silent, &ended, Some("true"), true),
-        (&cordoned, &ended, Some("true"), true),
-        (&cordoned, &before_eviction, Some("true"), true),
-        (&cordoned, &by_eviction, Some("true"), false),
-        (&tainted, &before_eviction, Some("true"), true),
-        (&json!({}), &ended, Some("true"), false),
-        (&silent, &running, Some("true"), false),
-        (&silent, &ended, None, false),
+fn only_a_one_shot_that_has_ended_by_itself_is_recorded() {
+    let in_run = |run: &str| json!({"metadata": {"annotations": {RUN: run}}});
+    for (pod, deployment, is_recorded) in [
+        (ended(None, 0, true), in_run("1"), true),
+        (ended(None, 0, false), in_run("1"), false),
+        (ended(None, 1, false), in_run("1"), false),
+        (ended(Some("server"), 0, true), in_run("1"), false),
+        (ended(Some("one-shot"), 1, false), in_run("1"), true),
+        (ended(Some("one-shot"), 1, false), in_run("2"), false),
     ] {
-        let mut pod = annotated(
-            POD_OPTIONS,
-            &json!({"containers": {"db": {"restart": "no"}}}),
+        let record = written_record(&json!({"pod": pod, "db": deployment}));
+        assert_eq!(
+            record["finished"].is_array(),
+            is_recorded,
+            "{pod} {deployment}"
         );
-        pod["status"] = json!({"containerStatuses": [{"name": "db", "state": state}]});
-        if state["terminated"]["finishedAt"].is_string() {
-            pod["metadata"]["deletionTimestamp"] = json!("2030-01-01T00:01:30Z");
-            pod["metadata"]["deletionGracePeriodSeconds"] = json!(30);
-        }
-        let db = json!({"metadata": {"annotations": {HAS_PROFILE: has_profile}}, "spec": {"replicas": 1}});
-
-        let actions = reconcile(&json!({"pi": node, "pod": pod, "db": db}));
-        let stops = matches!(&actions[..], [Action::PatchKeepingManagers { patch, .. }] if patch["spec"]["replicas"] == 0);
-        assert_eq!(stops, is_stopped, "{node} {state} {has_profile:?}");
     }
+}
+
+#[test]
+fn a_finished_one_shot_runs_again_only_in_another_run() {
+    let finished =
+        json!({"finished": [{"deployment": "db", "replicaSet": "set", "run": "1", "exitCode": 0}]});
+    for (run, set, role, is_skipped) in [
+        (Some("1"), "set", None, true),
+        (Some("2"), "set", Some("one-shot"), false),
+        (None, "set", None, false),
+        (Some("inherited"), "set", None, true),
+        (Some("inherited"), "other", Some("one-shot"), false),
+        (Some("rollback-1"), "set", None, true),
+        (Some("rollback-1"), "other", None, false),
+        (Some("rollback-1"), "other", Some("one-shot"), true),
+    ] {
+        let successor = json!({"metadata": {"labels": {SERVICE: "db"}, "ownerReferences": owners("ReplicaSet", set)}});
+        let deployment = json!({"metadata": {"annotations": {RUN: run, ROLE: role}}});
+        let patch = pod_patch(
+            &json!({"shop": annotated(RECORD, &finished), "web": successor, "db": deployment}),
+        );
+        assert_eq!(
+            patch["metadata"]["annotations"][FINISHED] == "0",
+            is_skipped,
+            "{run:?} {set} {role:?}"
+        );
+    }
+}
+
+#[test]
+fn a_service_restarts_when_its_dependency_has_another_pod() {
+    use coracle_records::compose_runs::RESTARTS_WITH;
+    for (followed, before, expected) in [
+        (Some("web"), json!({"web": ["web"]}), "stays"),
+        (Some("web"), json!({"web": ["earlier"]}), "restarts"),
+        (Some("web"), json!({}), "is noted"),
+        (None, json!({"web": ["earlier"]}), "stays"),
+    ] {
+        let dependency = json!({"deployment": "web", "container": "web", "condition": "started"});
+        let mut pod = annotated(POD_OPTIONS, &json!({"dependsOn": [dependency]}));
+        pod["metadata"]["annotations"][STARTED_AFTER] = json!(before.to_string());
+        let deployment = json!({"metadata": {"annotations": {RESTARTS_WITH: followed}}});
+
+        let patch = pod_patch(&json!({"pod": pod, "db": deployment}));
+        let outcome = match &patch["spec"] {
+            Value::Null => "is noted",
+            spec if spec["activeDeadlineSeconds"] == 1 => "restarts",
+            _ => "stays",
+        };
+        assert_eq!(outcome, expected, "{followed:?} {before}");
+    }
+}
+
+#[test]
+fn a_new_pod_waits_for_those_of_a_deleted_service() {
+    let patch = pod_patch(&json!({"db": {"metadata": {"name": "other"}}}));
+    assert!(
+        matches!(Wait::of(&patch), Some(Wait::PreviousPod { .. })),
+        "{patch}"
+    );
 }
 
 #[test]

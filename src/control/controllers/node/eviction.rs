@@ -72,7 +72,7 @@ impl Controller for TaintEviction {
     }
 }
 
-pub fn no_execute_taints(node: &Node) -> impl Iterator<Item = &Taint> {
+fn no_execute_taints(node: &Node) -> impl Iterator<Item = &Taint> {
     let taints = node
         .spec
         .iter()

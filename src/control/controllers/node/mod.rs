@@ -17,7 +17,7 @@ mod taints;
 mod tests;
 mod zones;
 
-pub use eviction::{TaintEviction, disruption_condition, evict_at, no_execute_taints};
+pub use eviction::{TaintEviction, disruption_condition};
 pub use health::NodeHealth;
 pub use pods::PodsOfLostNodes;
 pub use taints::NodeTaints;

@@ -1,8 +1,9 @@
-//! Tells a failure, which a pod's replacement may repeat, from a deletion, a drain, a shutdown or a failover.
+//! Tells a failure, which a pod's replacement may repeat, from a deletion, a drain, a stop, a shutdown or a failover.
 
 use super::Series;
 use crate::cluster_state::PodView;
 use coracle_client::status_texts::PodFailure;
+use coracle_records::compose_control::Stop;
 use k8s_openapi::api::core::v1::{Node, PodCondition, Taint};
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ const MESSAGE_BYTES_MAX: usize = 512;
 
 /// Whether a pod that has just stopped being active begins or continues a series of failures.
 pub fn is_failure(pod: &PodView) -> bool {
-    let is_shut_down = pod.status.reason.as_deref() == Some("Terminated");
+    let is_shut_down =
+        pod.status.reason.as_deref() == Some("Terminated") || Stop::of(&pod.metadata).is_some();
     eviction(pod).is_some() || pod.phase() == "Failed" && !pod.is_terminating() && !is_shut_down
 }
 

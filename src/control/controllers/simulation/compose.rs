@@ -33,7 +33,11 @@ async fn deploy(simulation: &mut Simulation, name: &str, dependencies: Value) {
 fn a_compose_service_starts_after_its_dependency_with_the_recorded_image() {
     run_scenario(async |simulation| {
         let images = vec![PinnedImage::new("c", "i:1", "i@sha256:1").unwrap()];
-        let mut patch = ProjectRecord { node: None, images }.patch();
+        let mut patch = ProjectRecord {
+            images,
+            ..ProjectRecord::default()
+        }
+        .patch();
         patch["metadata"]["labels"] = json!({PROJECT: "sim"});
         let content = Some(("application/merge-patch+json", &patch));
         simulation
