@@ -4,7 +4,6 @@ use crate::compose::{self, ProjectSource};
 use crate::manifest::ObjectId;
 use crate::{charts, documents};
 use anyhow::{Context, anyhow, ensure};
-use coracle_compose::existing::project_of;
 use coracle_host::mounts;
 use coracle_host::writers;
 use coracle_kustomize::{self as kustomize, Budget, Found};
@@ -328,14 +327,9 @@ impl Reader {
     }
 }
 
-/// Sorts objects for applying. The Deployments of Compose projects keep their order, which has dependencies first.
+/// Sorts objects for applying. The Deployments of Compose projects come last, each after its dependencies.
 pub fn sort_objects(objects: Vec<Value>) -> Vec<Value> {
-    let (services, others): (Vec<_>, Vec<_>) = objects.into_iter().partition(|object| {
-        json_fields::text(object, "/kind") == "Deployment" && project_of(object).is_some()
-    });
-    let mut sorted = kustomize::sort_objects(others);
-    sorted.extend(services);
-    sorted
+    coracle_compose::plan::sort(kustomize::sort_objects(objects))
 }
 
 fn kustomization_in(paths: &[PathBuf]) -> Option<&Path> {

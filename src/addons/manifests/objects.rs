@@ -6,16 +6,17 @@
 use crate::manifest::{Manifest, ObjectId};
 use crate::redact::redact;
 use coracle_client::back_off::BackOff;
+use coracle_client::batch::Write;
 use coracle_client::{Client, ClientError, DeleteParams, object_path};
 use coracle_kustomize::is_needed_by_others;
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, list, map, present, text};
-use http::{Method, header};
+use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const APPLY: &str = "application/apply-patch+yaml";
-const JSON: &str = "application/json";
+pub(crate) const JSON: &str = "application/json";
 const BEING_DELETED: &str = "is being deleted";
 const DEFINITION: &str = "CustomResourceDefinition";
 pub const FIELD_MANAGER: &str = "coracle-manifests";
@@ -35,7 +36,8 @@ const PERMANENT_NAMESPACES: [&str; 4] =
     ["default", "kube-system", "kube-public", "kube-node-lease"];
 
 /// Why an object cannot be applied or removed now.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct ObjectError {
     pub message: String,
     /// The object itself is wrong, so that waiting will hardly help.
@@ -103,7 +105,7 @@ impl ObjectError {
 /// The kinds that the API serves, asked for as needed.
 #[derive(Debug)]
 pub struct Objects<'a> {
-    client: &'a Client,
+    pub(crate) client: &'a Client,
     entry: &'a str,
     sets_origin: bool,
     /// The lists of `/api/v1` and its like.
@@ -200,11 +202,11 @@ impl<'a> Objects<'a> {
         self.send(object, true).await
     }
 
-    async fn send(&mut self, mut object: Value, is_dry_run: bool) -> Result<Value, ObjectError> {
-        let id = ObjectId::of(&object);
-        let path = self.path(&id).await;
-        let path = path.map_err(|error| ObjectError::new(&id, &error))?;
-        let path = path.ok_or_else(|| {
+    /// Like [`Objects::path`], but an unknown kind is an error.
+    pub(crate) async fn known_path(&mut self, id: &ObjectId) -> Result<String, ObjectError> {
+        let path = self.path(id).await;
+        let path = path.map_err(|error| ObjectError::new(id, &error))?;
+        path.ok_or_else(|| {
             let hint = crate::other_kinds::hint(&id.api_version);
             let why = format!(
                 "the cluster has no kind {} in {}{hint}",
@@ -212,9 +214,12 @@ impl<'a> Objects<'a> {
             );
             ObjectError {
                 needs: Some(Needed::Definition(id.group().to_owned())),
-                ..ObjectError::waiting(&id, &why)
+                ..ObjectError::waiting(id, &why)
             }
-        })?;
+        })
+    }
+
+    pub(crate) fn apply_write(&self, path: &str, mut object: Value, is_dry_run: bool) -> Write {
         if self.sets_origin {
             // Other types than a map are errors, which the API reports.
             let annotations = object.field_mut(["metadata", "annotations"]);
@@ -223,12 +228,22 @@ impl<'a> Objects<'a> {
             }
         }
         let dry_run = if is_dry_run { "&dryRun=All" } else { "" };
-        let uri = format!(
-            "{path}?fieldManager={FIELD_MANAGER}&force=true&fieldValidation=Strict{dry_run}"
-        );
-        let response = self
-            .patch(&uri, &object, (!is_dry_run).then_some(&id))
-            .await;
+        Write {
+            is_deletion: false,
+            uri: format!(
+                "{path}?fieldManager={FIELD_MANAGER}&force=true&fieldValidation=Strict{dry_run}"
+            ),
+            content_type: APPLY.to_owned(),
+            body: object.to_string(),
+            is_optional: false,
+        }
+    }
+
+    async fn send(&mut self, object: Value, is_dry_run: bool) -> Result<Value, ObjectError> {
+        let id = ObjectId::of(&object);
+        let path = self.known_path(&id).await?;
+        let write = self.apply_write(&path, object.clone(), is_dry_run);
+        let response = self.patch(write, (!is_dry_run).then_some(&id)).await;
         let applied = response.map_err(|error| ObjectError::about(&id, &object, &error))?;
         if id.kind == DEFINITION && !is_dry_run {
             self.await_established(&path).await;
@@ -239,16 +254,13 @@ impl<'a> Objects<'a> {
     /// Logs and keeps the API's warnings under the name `warn_as`.
     async fn patch(
         &mut self,
-        uri: &str,
-        object: &Value,
+        write: Write,
         warn_as: Option<&ObjectId>,
     ) -> Result<Value, ClientError> {
-        let json = object.to_string();
-        let request = http::Request::patch(uri)
-            .header(header::CONTENT_TYPE, APPLY)
-            .header(header::CONTENT_LENGTH, json.len())
-            .body(json.into())
+        let request = write
+            .request()
             .map_err(|error| ClientError::Request(error.to_string()))?;
+        drop(write);
         let response = self.client.request(request).await?;
 
         if let Some(id) = warn_as {
@@ -360,7 +372,7 @@ impl<'a> Objects<'a> {
 
 /// The decision about an object whose entry is gone.
 #[derive(Debug, PartialEq, Eq)]
-enum PruneDecision {
+pub(crate) enum PruneDecision {
     Delete,
     /// It is being deleted.
     Wait,
@@ -370,7 +382,12 @@ enum PruneDecision {
     Keep,
 }
 
-fn decide_prune(id: &ObjectId, object: &Value, entry: &str, others: &[&Manifest]) -> PruneDecision {
+pub(crate) fn decide_prune(
+    id: &ObjectId,
+    object: &Value,
+    entry: &str,
+    others: &[&Manifest],
+) -> PruneDecision {
     let annotations = map(object, "/metadata/annotations");
     let is_kept = annotations.get(RESOURCE_POLICY) == Some(&json!("keep"));
     if is_kept || annotations.get(ORIGIN) != Some(&json!(entry)) {

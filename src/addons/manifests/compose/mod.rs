@@ -2,8 +2,10 @@
 //!
 //! A project's objects depend only on the folder's files, so all servers with the same folder agree about them.
 
+pub mod change;
 mod files;
 mod live;
+pub mod preflight;
 #[cfg(test)]
 mod tests;
 
@@ -14,13 +16,14 @@ use crate::folder::{Reader, Rendered};
 use anyhow::{bail, ensure};
 use coracle_compose::existing::project_of;
 use coracle_compose::load::FILE_BYTES_MAX;
+use coracle_compose::plan::is_planned;
 use coracle_compose::translate::{TranslateOptions, translate};
 use coracle_compose::{Disk, FILE_NAMES, Files, LoadOptions};
 use coracle_kustomize::Budget;
 use coracle_object::json_fields::{list, text};
 use files::FolderFiles;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -75,6 +78,16 @@ pub fn is_project(directory: &Path) -> bool {
 /// Whether the object is the Namespace of a project.
 pub fn is_namespace(object: &Value) -> bool {
     text(object, "/kind") == "Namespace" && project_of(object).is_some()
+}
+
+/// The objects that each project's plan covers.
+pub fn by_namespace(objects: &[Value]) -> BTreeMap<&str, Vec<Value>> {
+    let mut projects: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
+    for object in objects.iter().filter(|object| is_planned(object)) {
+        let namespace = text(object, "/metadata/namespace");
+        projects.entry(namespace).or_default().push(object.clone());
+    }
+    projects
 }
 
 /// Two projects with one namespace would mix their data.

@@ -1,6 +1,7 @@
 //! Keeps the cluster as the folders say. Each round compares everything, so it does not matter what was missed.
 
 mod admission;
+mod projects;
 mod removal;
 
 use crate::Settings;
@@ -13,6 +14,7 @@ use admission::Admitted;
 use coracle_client::back_off::BackOff;
 use coracle_client::informer::{self, Event, Scope};
 use coracle_client::{Client, ClientError, ListParams, encode_segment};
+use coracle_compose::plan::is_planned;
 use coracle_host::folder_watch::Watch;
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -248,7 +250,7 @@ impl Sync {
                 }
                 Step::Apply(source) => {
                     if self.is_due(&item.name, &source.checksum) {
-                        outdated.extend(self.apply(item, source, status).await?);
+                        outdated.extend(self.apply(item, source, status, quiet_at).await?);
                     }
                 }
                 Step::Remove => removed.push(item),
@@ -423,6 +425,7 @@ impl Sync {
         item: &Item<'_>,
         source: Source,
         mut status: Status,
+        quiet_at: Instant,
     ) -> Result<Option<Outdated>, ClientError> {
         let path = item.path.clone();
         let reading = coracle_containment::spawn_blocking(move || Reader::default().render(&path));
@@ -437,10 +440,27 @@ impl Sync {
         let outdated = admitted.outdated(&status.objects);
         let Admitted {
             ids,
-            accepted,
+            mut accepted,
             mut errors,
             warnings,
         } = admitted;
+
+        let mut planned = Box::pin(self.plan_projects(&item.name, &accepted, &outdated)).await?;
+        if !planned.errors.is_empty() {
+            errors.append(&mut planned.errors);
+            planned.steps.clear();
+            accepted.clear();
+        } else if planned.is_pending {
+            self.failed(&item.name, &source.checksum, &[]);
+            status.progress = Progress::Applying;
+            status.errors.clear();
+            self.write(&item.name, status).await?;
+            return Ok(None);
+        } else if planned.has_deletions() && quiet_at > Instant::now() {
+            self.wake_at(quiet_at);
+            return Ok(None);
+        }
+        accepted.retain(|object| !is_planned(object));
 
         let all: Vec<ObjectId> = ids.iter().chain(&outdated).cloned().collect();
         let checksum = source.checksum.clone();
@@ -463,7 +483,11 @@ impl Sync {
         for object in accepted {
             errors.extend(api.apply(object).await.err());
         }
-        status.set_warnings(&[warnings, rendered.warnings, api.warnings].concat());
+        if errors.is_empty() {
+            errors.extend(api.execute(&planned.steps).await.err());
+        }
+        status
+            .set_warnings(&[warnings, rendered.warnings, planned.warnings, api.warnings].concat());
         let outdated = Outdated {
             name: item.name.clone(),
             path: item.path.clone(),

@@ -1,0 +1,187 @@
+//! Surveys a project for its [plan](coracle_compose::plan), and carries out the steps.
+
+use crate::manifest::ObjectId;
+use crate::objects::{JSON, ObjectError, Objects};
+use crate::redact::redact;
+use coracle_client::batch::{Failure, Write};
+use coracle_client::status_texts::QUOTA_EXCEEDED;
+use coracle_client::{ClientError, PatchType, object_path};
+use coracle_compose::plan::{Step, Survey, Wanted};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
+use http::Method;
+use serde_json::{Value, json};
+
+/// Stands in for a new namespace in a dry run. Every cluster has it, and it is nearly empty.
+pub const SPARE_NAMESPACE: &str = "kube-node-lease";
+/// Upstream's words when the user lacks the right. The ReplicaSet's controller has it.
+const NO_RIGHT: &str = "cannot create resource";
+
+/// A name for the run of one-shots that no earlier change has used.
+pub fn new_run() -> String {
+    format!("{:012x}", rand::random::<u64>() >> 16)
+}
+
+pub(super) fn pods_path(namespace: &str, name: Option<&str>) -> String {
+    object_path("", "v1", "pods", Some(namespace), name, None)
+}
+
+/// The cluster's answer to a change.
+#[derive(Default)]
+pub struct DryRun {
+    pub survey: Survey,
+    pub refused_objects: Vec<ObjectError>,
+    /// A Deployment is accepted even if its pods are not.
+    pub refused_pods: Vec<ObjectError>,
+}
+
+impl Objects<'_> {
+    /// Compares the objects of one project with the live ones, and changes nothing.
+    pub async fn survey(
+        &mut self,
+        namespace: &str,
+        is_new: bool,
+        objects: Vec<Value>,
+    ) -> Result<DryRun, ClientError> {
+        let mut found = DryRun::default();
+        for object in objects {
+            let mut sent = object.clone();
+            if is_new && text(&sent, "/kind") != "Namespace" {
+                sent.set(["metadata", "namespace"], SPARE_NAMESPACE);
+            }
+            let live = if is_new {
+                None
+            } else {
+                self.get(&ObjectId::of(&object)).await?
+            };
+
+            let predicted = self.dry_run(sent).await.map_err(|error| {
+                found.refused_objects.push(ObjectError {
+                    message: error.message.replace(SPARE_NAMESPACE, namespace),
+                    ..error
+                });
+            });
+            found.survey.wanted.push(Wanted {
+                object,
+                live,
+                predicted: predicted.ok(),
+            });
+        }
+        if is_new {
+            return Ok(found);
+        }
+
+        let pods = self
+            .client
+            .send_value(Method::GET, &pods_path(namespace, None), None)
+            .await?;
+        found.survey.pods = list(&pods, "/items").to_vec();
+        for pod in &mut found.survey.pods {
+            pod.set("apiVersion", "v1");
+            pod.set("kind", "Pod");
+        }
+        if !found.survey.pods.is_empty() {
+            for deployment in found.survey.changed_deployments() {
+                found
+                    .refused_pods
+                    .extend(self.dry_run_pod(deployment).await.err());
+            }
+        }
+        Ok(found)
+    }
+
+    async fn dry_run_pod(&self, deployment: &Value) -> Result<(), ObjectError> {
+        let id = ObjectId::of(deployment);
+        let mut pod = deployment.field(["spec", "template"]).clone();
+        pod.set("apiVersion", "v1");
+        pod.set("kind", "Pod");
+        pod.set(["metadata", "generateName"], format!("{}-", id.name));
+
+        let path = format!("{}?dryRun=All", pods_path(&id.namespace, None));
+        match self
+            .client
+            .send_value(Method::POST, &path, Some((JSON, &pod)))
+            .await
+        {
+            // Its predecessor frees its share of a quota first.
+            Err(error)
+                if ![QUOTA_EXCEEDED, NO_RIGHT]
+                    .iter()
+                    .any(|words| error.to_string().contains(words)) =>
+            {
+                let error = ObjectError::about(&id, &pod, &error);
+                Err(ObjectError {
+                    is_final: error.is_final || error.code == Some(403),
+                    ..error
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Stops at the first error.
+    pub async fn execute(&mut self, steps: &[Step]) -> Result<(), ObjectError> {
+        for step in steps {
+            if let Step::Apply(object) = step {
+                self.apply(object.clone()).await?;
+                continue;
+            }
+
+            let request = self.write_of(step).await?.request();
+            let sent = match request {
+                Ok(request) => self.client.request(request).await.map(drop),
+                Err(error) => Err(ClientError::Request(error.to_string())),
+            };
+            coracle_client::optional(sent)
+                .map_err(|error| ObjectError::new(&ObjectId::of(object_of(step)), &error))?;
+        }
+        Ok(())
+    }
+
+    /// Has the server carry out the steps, so that they are finished even if this process ends. `false`: it has taken none.
+    pub async fn execute_on_server(
+        &mut self,
+        namespace: &str,
+        steps: &[Step],
+    ) -> Result<bool, anyhow::Error> {
+        let mut writes = Vec::new();
+        for step in steps {
+            writes.push(self.write_of(step).await?);
+        }
+
+        let Some(outcome) = self.client.write_batch(namespace, &writes).await? else {
+            return Ok(false);
+        };
+        let Some(Failure { index, message }) = outcome.failure else {
+            return Ok(true);
+        };
+        let object = steps.get(index).map_or(&Value::Null, object_of);
+        anyhow::bail!("{}: {}", ObjectId::of(object), redact(&message, object))
+    }
+
+    async fn write_of(&mut self, step: &Step) -> Result<Write, ObjectError> {
+        let path = self.known_path(&ObjectId::of(object_of(step))).await?;
+        Ok(match step {
+            Step::Apply(object) => self.apply_write(&path, object.clone(), false),
+            Step::Delete(_) => Write {
+                is_deletion: true,
+                uri: path,
+                content_type: JSON.to_owned(),
+                body: json!({"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background"}).to_string(),
+                is_optional: true,
+            },
+            Step::StopPod(_, stop) => Write {
+                is_deletion: false,
+                uri: path,
+                content_type: PatchType::Merge.content_type().to_owned(),
+                body: stop.patch().to_string(),
+                is_optional: true,
+            },
+        })
+    }
+}
+
+fn object_of(step: &Step) -> &Value {
+    match step {
+        Step::Delete(object) | Step::Apply(object) | Step::StopPod(object, _) => object,
+    }
+}
