@@ -2,11 +2,11 @@
 
 use crate::cause::Cause;
 use crate::cluster::ObjectName;
-use crate::containers::Container;
+use crate::containers::{Container, all_containers};
 use crate::pod_facts::{Lookup, PodFacts};
 use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, boolean, list, text};
-use coracle_object_status::compose::options;
+use coracle_object_status::compose::{is_ended_server, options};
 use coracle_records::compose::PROJECT;
 use coracle_records::compose_state::{RECORD, Wait};
 use serde_json::Value;
@@ -41,6 +41,26 @@ pub fn waiting(facts: &PodFacts) -> Option<Cause> {
             .mend("start the whole project again, in its directory")
             .command("coracle compose up -d"),
     })
+}
+
+/// Another exit code than 0 has its own explanation.
+pub fn ended_server(facts: &PodFacts) -> Option<Cause> {
+    let parts = all_containers(&facts.pod);
+    let has_succeeded = |part: &Container| part.exit().is_some_and(|end| end["exitCode"] == 0);
+    if !is_ended_server(&facts.pod) || !parts.iter().all(has_succeeded) {
+        return None;
+    }
+
+    let part = parts.first()?;
+    Some(
+        Cause::new(format!(
+            "{} exited with code 0 and does not restart",
+            part.description()
+        ))
+        .because("its service publishes a port, so it should keep running")
+        .mend("keep the program in the foreground, or give the service `restart: always`")
+        .command(part.logs(facts, false)),
+    )
 }
 
 /// The object whose outage would explain why the pod is not scheduled.

@@ -30,6 +30,10 @@ pub fn diagnose(facts: &PodFacts) -> Vec<Cause> {
     }
     let mut causes = scheduling::node_problems(facts);
     causes.extend(compose::stranded_pod(facts));
+    if let Some(cause) = compose::ended_server(facts) {
+        causes.push(cause);
+        return causes;
+    }
     let ready = text(facts.condition("Ready"), "/status") == "True";
     if ready && phase == "Running" {
         if assess("Pod", &facts.pod, facts.now).has_failed() {

@@ -6,13 +6,32 @@ use crate::cause::Cause;
 use crate::jobs;
 use crate::object_facts::ObjectFacts;
 use coracle_object::conditions::has_condition;
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{Fields, text};
 use coracle_object_status::assess;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// Stands for a pod template, which is large. A Job adds only labels to that of its CronJob.
+pub fn template_hash(template: &Value) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for part in [
+        template.field("spec"),
+        template.field(["metadata", "annotations"]),
+    ] {
+        part.hash(&mut hasher);
+    }
+    hasher.finish()
+}
 
 /// Of a CronJob only the newest one counts: the next run may have succeeded.
-pub fn failed_jobs(jobs: Vec<Value>, now: i64) -> Vec<Problem> {
+///
+/// Each Job has its [`template_hash`] in place of its template, and `templates` has those of the CronJobs.
+pub fn failed_jobs(
+    jobs: Vec<Value>,
+    templates: &BTreeMap<ObjectName, u64>,
+    now: i64,
+) -> Vec<Problem> {
     let mut newest: BTreeMap<ObjectName, Value> = BTreeMap::new();
     for job in jobs {
         let namespace = text(&job, "/metadata/namespace");
@@ -39,6 +58,10 @@ pub fn failed_jobs(jobs: Vec<Value>, now: i64) -> Vec<Problem> {
         } else {
             Severity::Act
         };
+        let template = job.field(["spec", "template"]).as_u64();
+        let is_of_replaced_template = templates
+            .get(&name)
+            .is_some_and(|present| Some(*present) != template);
         let facts = ObjectFacts {
             kind_name: "job".to_owned(),
             object: job,
@@ -46,7 +69,10 @@ pub fn failed_jobs(jobs: Vec<Value>, now: i64) -> Vec<Problem> {
             ..ObjectFacts::default()
         };
         let cause: Cause = jobs::job(&facts).into_iter().next()?;
-        Some(Problem::new(Code::JobFailed, severity, name, cause))
+        Some(Problem {
+            is_of_replaced_template,
+            ..Problem::new(Code::JobFailed, severity, name, cause)
+        })
     });
     failed.collect()
 }
@@ -74,11 +100,19 @@ mod tests {
             ("Failed", "", 1),
         ] {
             let jobs = vec![job("tidy-2", second, new), job("tidy-1", first, old)];
-            assert_eq!(failed_jobs(jobs, NOW).len(), expected);
+            assert_eq!(failed_jobs(jobs, &BTreeMap::new(), NOW).len(), expected);
+        }
+
+        let mut failed = job("tidy-1", first, "Failed");
+        failed["spec"]["template"] = json!(1);
+        for (present, expected) in [(1, false), (2, true)] {
+            let templates = BTreeMap::from([(ObjectName::new("CronJob", "a", "tidy"), present)]);
+            let problems = failed_jobs(vec![failed.clone()], &templates, NOW);
+            assert_eq!(problems[0].is_of_replaced_template, expected);
         }
 
         let mut ignored = job("tidy-2", second, "Failed");
         ignored["metadata"]["annotations"] = json!({"coracle.dev/ignore-health": "true"});
-        assert!(failed_jobs(vec![ignored], NOW).is_empty());
+        assert!(failed_jobs(vec![ignored], &BTreeMap::new(), NOW).is_empty());
     }
 }

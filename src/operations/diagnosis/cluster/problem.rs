@@ -54,6 +54,9 @@ pub struct Problem {
     /// A full quota keeps the object's pods from being created.
     #[serde(skip)]
     pub lacks_quota: bool,
+    /// It is a failed run of a CronJob that has had another template since. It says nothing about the present one.
+    #[serde(skip)]
+    pub is_of_replaced_template: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -131,6 +134,7 @@ impl Problem {
             may_recover: false,
             may_be_standby: false,
             lacks_quota: false,
+            is_of_replaced_template: false,
         }
     }
 

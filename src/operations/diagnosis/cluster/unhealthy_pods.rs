@@ -119,11 +119,13 @@ impl PodSurvey {
                 .add(pod, &assessment, now);
         }
 
-        // A controller replaces a failed pod, and fails itself if that does not help.
+        // A controller replaces a failed pod, and fails itself if that does not help. The pod of an ended Compose service stays.
+        let is_replaced =
+            is_owned && assessment.is_final && text(pod, "/status/phase") != "Running";
         if assessment.is_current() {
             self.killed
                 .extend(recent_kill(pod, now).map(|cause| (workload, cause)));
-        } else if !(assessment.is_final && is_owned) {
+        } else if !is_replaced {
             self.add_unhealthy(workload, pod, assessment);
         }
     }
@@ -359,6 +361,27 @@ mod tests {
 
             let (workload, pods) = survey.unhealthy.first_key_value().unwrap();
             assert_eq!(pods_problem(workload, pods, None).severity, want);
+        }
+    }
+
+    #[test]
+    fn an_ended_compose_service_is_reported_until_its_pod_is_replaced() {
+        use coracle_records::compose::POD_OPTIONS;
+        for (phase, is_reported) in [("Running", true), ("Failed", false)] {
+            let metadata = json!({
+                "name": "migrate-5f6d-a",
+                "annotations": {POD_OPTIONS: r#"{"containers": {"app": {"restart": "no"}}}"#},
+                "ownerReferences": [{"kind": "ReplicaSet", "name": "migrate-5f6d", "controller": true}],
+            });
+            let ended = json!({"name": "app", "state": {"terminated": {"exitCode": 1}}});
+            let status = json!({"phase": phase, "containerStatuses": [ended]});
+
+            let mut survey = PodSurvey::default();
+            survey.add(
+                &json!({"metadata": metadata, "spec": {"nodeName": "a"}, "status": status}),
+                0,
+            );
+            assert_eq!(!survey.unhealthy.is_empty(), is_reported, "{phase}");
         }
     }
 

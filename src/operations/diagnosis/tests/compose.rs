@@ -1,6 +1,7 @@
 use super::*;
 use coracle_object_status::{State, assess};
 use coracle_records::compose::{GATE, POD_OPTIONS, PROJECT};
+use coracle_records::compose_runs::{ROLE, SERVER};
 use coracle_records::compose_state::WAIT;
 
 fn service_pod(patch: &Value) -> Value {
@@ -28,6 +29,8 @@ fn pods_of_a_project_are_judged_and_explained() {
             "containerStatuses": [{"name": "app", "state": {"terminated": {"exitCode": code}}}],
         }})
     };
+    let mut server = ended(0, "True");
+    server["metadata"] = json!({"annotations": {ROLE: SERVER}});
     let pinned =
         json!({"spec": {"nodeName": null, "nodeSelector": {"kubernetes.io/hostname": "pi"}}});
 
@@ -62,6 +65,7 @@ fn pods_of_a_project_are_judged_and_explained() {
             State::Failed,
             "code 3 and does not restart",
         ),
+        (server, NOW, State::Failed, "publishes a port"),
         (
             pinned,
             NOW,

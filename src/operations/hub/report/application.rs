@@ -67,7 +67,7 @@ impl ApplicationState {
             || problem.code == HostCode::ReleaseUpgradeFailed.as_str();
         let is_urgent = problem.severity == Severity::Act || problem.silenced_until.is_some();
 
-        if !is_urgent && !problem.may_be_standby {
+        if !is_urgent && !problem.may_be_standby || problem.is_of_replaced_template {
             ApplicationState::Working
         } else if is_cause && !problem.may_recover {
             ApplicationState::Failing

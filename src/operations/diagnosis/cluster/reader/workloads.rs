@@ -5,16 +5,16 @@ use crate::cluster::backups::{
     self, backup_problems, explain_failed_job, is_explained_by_schedule,
 };
 use crate::cluster::compose::Projects;
-use crate::cluster::failed_jobs::failed_jobs;
+use crate::cluster::failed_jobs::{failed_jobs, template_hash};
 use crate::cluster::objects::{controller, inactive_problem, is_ignored, name_of};
 use crate::cluster::references::References;
 use crate::cluster::resources::Resource;
 use crate::cluster::routing::Routing;
 use crate::cluster::unhealthy_pods::PodSurvey;
 use crate::cluster::volumes::VolumeStates;
-use crate::cluster::{Problem, replacements};
+use crate::cluster::{ObjectName, Problem, replacements};
 use coracle_object::conditions::has_condition;
-use coracle_object::json_fields::{FieldsMut, integer, text};
+use coracle_object::json_fields::{Fields, FieldsMut, integer, text};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -72,6 +72,7 @@ impl Reader<'_> {
 
         let jobs = self.read_jobs().await;
         let mut schedules = Vec::new();
+        let mut templates = BTreeMap::new();
         for [api_version, plural, kind] in WORKLOADS {
             let mut visit = |workload: &Value, problems: &mut Vec<Problem>| {
                 routing.add_workload(kind, workload);
@@ -81,6 +82,8 @@ impl Reader<'_> {
                 }
                 if kind == "CronJob" {
                     volumes.add_cron_job(workload);
+                    let template = workload.field(["spec", "jobTemplate", "spec", "template"]);
+                    templates.insert(name_of(kind, workload), template_hash(template));
                     if let Some(schedule) = backups::schedule(workload) {
                         schedules.push(schedule);
                         return false;
@@ -103,7 +106,7 @@ impl Reader<'_> {
         self.problems.extend(projects.stranded());
         self.projects = is_complete.then_some(projects);
 
-        self.judge_jobs(jobs, &schedules);
+        self.judge_jobs(jobs, &schedules, &templates);
         self.problems
             .extend(Box::pin(references.problems(self.client)).await);
         (is_complete && has_pods).then_some(routing)
@@ -114,7 +117,10 @@ impl Reader<'_> {
         let mut jobs = Vec::new();
         let mut visit = |job: &Value, _: &mut Vec<Problem>| {
             let mut kept = job.clone();
-            kept.set(["spec", "template"], Value::Null);
+            kept.set(
+                ["spec", "template"],
+                template_hash(job.field(["spec", "template"])),
+            );
             jobs.push(kept);
             !has_condition(job, "Failed") && !replacements::is_reported_by_operation(job)
         };
@@ -129,7 +135,12 @@ impl Reader<'_> {
         jobs
     }
 
-    fn judge_jobs(&mut self, mut jobs: Vec<Value>, schedules: &[Value]) {
+    fn judge_jobs(
+        &mut self,
+        mut jobs: Vec<Value>,
+        schedules: &[Value],
+        templates: &BTreeMap<ObjectName, u64>,
+    ) {
         // The runs of one CronJob get stuck for the same reason, so the first stands for all.
         let owners: BTreeMap<_, _> = jobs
             .iter()
@@ -162,7 +173,7 @@ impl Reader<'_> {
             !is_explained_by_schedule(job, schedules)
                 && !replacements::is_reported_by_operation(job)
         });
-        for problem in failed_jobs(jobs, self.now) {
+        for problem in failed_jobs(jobs, templates, self.now) {
             self.problems
                 .push(explain_failed_job(problem, schedules, self.now));
         }
