@@ -41,6 +41,7 @@ mod pipeline;
 mod port;
 mod redirect;
 mod rewrite;
+mod route_trials;
 mod routes;
 mod saved_failures;
 pub mod service;
@@ -59,6 +60,8 @@ mod tests;
 pub use coracle_records::annotations::RUNS_INGRESS as ANNOTATION;
 pub use metrics::write_metrics;
 pub use port::ListenPort;
+pub use route_trials::RouteTrials;
+pub use trial::is_failure;
 pub use upstream::codec;
 
 use coracle_client::Client;
@@ -94,6 +97,8 @@ pub struct Deps {
     pub run_dir: PathBuf,
     /// Cancelled by the ingress when it has its first routes.
     pub has_routes: CancellationToken,
+    /// Filled by the ingress.
+    pub trials: RouteTrials,
     /// Closes the ports.
     pub stop_serving: CancellationToken,
 }
@@ -117,6 +122,7 @@ pub async fn run(parts: Deps, stop: CancellationToken) {
         backend_tls::SettingsCache::new(parts.service.client.clone()),
         upstream::RequestBuffers::new(parts.data_dir.clone()),
     ));
+    parts.trials.begin(routes.subscribe(), forwarder.clone());
     let challenges = challenges::Challenges::new(parts.client.clone());
     let ports = redirect::Ports {
         http: parts.http.number(),

@@ -42,6 +42,7 @@ impl TrafficPart {
 pub(crate) struct Traffic {
     pub ingress: TrafficPart,
     pub ingress_ports: Vec<u16>,
+    pub route_trials: coracle_ingress::RouteTrials,
     pub overlay: TrafficPart,
     pub dns: TrafficPart,
     /// Set once the node has its nftables table.

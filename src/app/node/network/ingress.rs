@@ -66,6 +66,7 @@ impl Node {
         let has_routes = CancellationToken::new();
         let parts = Deps {
             has_routes: has_routes.clone(),
+            trials: self.traffic.route_trials.clone(),
             stop_serving: self.traffic.ingress.stop.clone(),
             client: clients.proxy,
             catalog: catalog.clone(),
