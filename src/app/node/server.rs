@@ -371,6 +371,7 @@ impl Node {
             client: client("system:coracle:releases", &["system:masters"]),
             health,
             upgrader,
+            routes: self.traffic.route_trials.clone(),
             hub: Some(Arc::new(coracle_hub::channel::ChannelClient::new(agent))),
             archives: self.start_kubelet(config, runtime, role, traffic).await?,
         };

@@ -20,6 +20,8 @@ use std::path::PathBuf;
 /// As a minimum version, it excludes only the sites that know nothing but the legacy format.
 const FIRST_VERSION: &str = "0.1.0";
 
+pub type ConfirmLosses = fn(&[String]) -> Result<(), anyhow::Error>;
+
 #[derive(Debug, Clone, Default)]
 pub struct Contents {
     pub manifests: PathBuf,
@@ -34,6 +36,8 @@ pub struct Contents {
     pub stable_for_seconds: u64,
     /// Turns objections into warnings.
     pub force: bool,
+    /// Gets what the release takes away, as sentences, and may stop the build. Without it they are warnings.
+    pub confirm_losses: Option<ConfirmLosses>,
 }
 
 #[derive(Debug)]
@@ -127,6 +131,7 @@ impl Publisher {
         );
 
         let previous = self.check_objects(&by_key(objects.clone()), &mut findings)?;
+        projects::warn_of_readable_secrets(&objects, &previous, &mut findings);
         let brings_only_files = previous.is_empty() && !(binaries.is_empty() && images.is_empty());
         if objects.is_empty() && !brings_only_files {
             findings.object(format!(
@@ -143,6 +148,14 @@ impl Publisher {
         ));
         if !findings.objections.is_empty() && !contents.force {
             return Err(PublishError::Checks(findings.objections));
+        }
+
+        let losses: Vec<String> = findings.losses.iter().map(ToString::to_string).collect();
+        match contents.confirm_losses {
+            Some(confirm) if !losses.is_empty() => {
+                confirm(&losses).map_err(PublishError::Losses)?;
+            }
+            _ => findings.warnings.extend(losses),
         }
 
         // A legacy site would undo such a release, and so never install its binary.
@@ -193,7 +206,6 @@ impl Publisher {
         if objects.iter().any(coracle_manifests::compose::is_namespace) {
             projects::check_undeclared(&contents.manifests, &markers, sites, findings);
         }
-        projects::warn_of_readable_secrets(&objects, findings);
         Ok(objects)
     }
 
@@ -217,7 +229,9 @@ impl Publisher {
             .releases
             .iter()
             .any(|release| !release.binaries().is_empty());
-        if release.min_version.is_some() && !has_binary {
+        let previous = self.channel.releases.iter().nth_back(1);
+        let is_new = previous.is_none_or(|previous| previous.min_version != release.min_version);
+        if release.min_version.is_some() && is_new && !has_binary {
             findings.warn(
                 "sites with an older Coracle will wait, because the channel has no --binary"
                     .to_owned(),
@@ -273,6 +287,9 @@ impl Publisher {
                     findings.warn(message);
                 }
             }
+            if current.contains(&number) || previous.is_none() {
+                findings.losses.extend(checks::losses(objects, &earlier));
+            }
             previous.get_or_insert(earlier);
         }
 
@@ -285,7 +302,6 @@ impl Publisher {
                 findings.warn(format!("{key} {warning}"));
             }
         }
-        checks::check_removals(objects, &previous, findings);
         Ok(previous)
     }
 

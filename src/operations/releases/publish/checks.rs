@@ -4,6 +4,7 @@ use super::PublishError;
 use super::objects::{ObjectKey, Objects, is_kept};
 use crate::binding;
 use crate::channel::SignedImage;
+use coracle_compose::plan::losses::Loss;
 use coracle_image::Reference;
 use coracle_object::json_fields::{map, text};
 use serde_json::Value;
@@ -14,6 +15,8 @@ pub(super) struct Findings {
     pub warnings: Vec<String>,
     /// They stop a build that is not forced.
     pub objections: Vec<String>,
+    /// What the release takes away from one that sites may run.
+    pub losses: BTreeSet<Loss>,
 }
 
 impl Findings {
@@ -70,14 +73,13 @@ pub(super) fn check_services(objects: &Objects, findings: &mut Findings) {
     }
 }
 
-pub(super) fn check_removals(objects: &Objects, previous: &Objects, findings: &mut Findings) {
-    for (key, object) in previous {
-        if !objects.contains_key(key) && !is_kept(object) {
-            findings.warn(format!(
-                "sites will delete {key}, which the previous release has"
-            ));
-        }
-    }
+/// Sites never delete a claim, so data is lost to a workload at most.
+pub(super) fn losses(objects: &Objects, earlier: &Objects) -> Vec<Loss> {
+    let staying = earlier
+        .iter()
+        .filter(|(key, object)| is_kept(object) && !objects.contains_key(key));
+    let after = objects.values().chain(staying.map(|(_, object)| object));
+    coracle_compose::plan::losses::between(earlier.values(), after)
 }
 
 /// A site can skip a release, and with it a Job that only this release has.

@@ -100,6 +100,8 @@ pub enum PublishError {
     #[error("{}\nNothing was published. If this is intended, add --force.", .0.join("\n"))]
     Checks(Vec<String>),
     #[error(transparent)]
+    Losses(anyhow::Error),
+    #[error(transparent)]
     Binary(#[from] BinaryError),
     #[error(transparent)]
     Value(#[from] ValueError),

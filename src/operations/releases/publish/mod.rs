@@ -19,7 +19,7 @@ mod sites;
 mod tests;
 
 pub use crate::values::Declaration;
-pub use build::{Built, Contents};
+pub use build::{Built, ConfirmLosses, Contents};
 pub use catalog::Catalog;
 pub use directory::Publisher;
 pub use error::PublishError;

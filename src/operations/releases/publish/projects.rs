@@ -1,6 +1,7 @@
 //! What a release with a Compose project needs beyond its objects.
 
 use super::checks::Findings;
+use super::objects::{ObjectKey, Objects};
 use crate::channel::version_numbers;
 use crate::compose::{FIRST_VERSION, marker};
 use crate::values::{Declaration, SiteTable};
@@ -53,8 +54,15 @@ pub(super) fn check_undeclared(
     }
 }
 
-pub(super) fn warn_of_readable_secrets(objects: &[Value], findings: &mut Findings) {
-    let secrets = objects.iter().filter(|object| object["kind"] == "Secret");
+/// Only for a Secret that the previous release lacks.
+pub(super) fn warn_of_readable_secrets(
+    objects: &[Value],
+    previous: &Objects,
+    findings: &mut Findings,
+) {
+    let secrets = objects.iter().filter(|object| {
+        object["kind"] == "Secret" && !previous.contains_key(&ObjectKey::of(object))
+    });
     for project in secrets.filter_map(project_of).collect::<BTreeSet<_>>() {
         findings.warn(format!(
             "anybody who can read the channel can read the environment and files of the project {project}, also values from .env; only --secret is sealed"

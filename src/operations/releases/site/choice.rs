@@ -3,7 +3,7 @@
 use super::judge::Judge;
 use super::requests::{Inputs, Requests};
 use super::state::{
-    AWAITS_FINALIZER, Attempt, Failure, Nodes, RETRY_SECONDS_MAX, Retry, State, Verdict,
+    AWAITS_FINALIZER, Attempt, Failure, Nodes, RETRY_SECONDS_MAX, Retry, State, Verdict, table_of,
 };
 use crate::channel::{Channel, Release};
 use crate::target::Allowance;
@@ -74,7 +74,31 @@ impl State {
     }
 
     fn is_barred(&self, release: &Release, situation: &Situation) -> bool {
-        self.failures.iter().any(|failure| {
+        // Earlier versions have recorded no checksum.
+        let may_be_corrected = |failure: &Failure| {
+            release.serial != self.running_serial()
+                && !failure.checksum.is_empty()
+                && failure.table != table_of(release)
+        };
+        self.barring_failure(release, situation)
+            .is_some_and(|failure| !may_be_corrected(failure))
+    }
+
+    /// Whether a trial of objects with this checksum would only repeat a failure.
+    pub fn has_failed_with(
+        &self,
+        release: &Release,
+        situation: &Situation,
+        checksum: &str,
+    ) -> bool {
+        let failure = self.barring_failure(release, situation);
+        failure.is_some_and(|failure| {
+            failure.checksum == checksum && failure.table != table_of(release)
+        })
+    }
+
+    fn barring_failure(&self, release: &Release, situation: &Situation) -> Option<&Failure> {
+        self.failures.iter().find(|failure| {
             let is_due = match &failure.retry {
                 Retry::Never => false,
                 // A time beyond the longest pause is from before the clock was set back.
@@ -191,6 +215,7 @@ impl State {
             inputs: inputs.clone(),
             values: values.clone(),
             is_fallback: false,
+            checksum: String::new(),
         })
     }
 
@@ -216,6 +241,7 @@ impl State {
             inputs: inputs.clone(),
             values: running.values.clone(),
             is_fallback: true,
+            checksum: String::new(),
         })
     }
 

@@ -4,17 +4,18 @@ use super::error::SiteError;
 use super::plan::{Identity, Survey, Wanted, is_same, is_skipped, must_be_replaced};
 use super::pod_specs::template;
 use super::state::State;
-use super::{adoption, claims, inventory, node_ports, removal, stopped_rollouts, versions};
+use super::{
+    adoption, claims, inventory, node_ports, projects, removal, stopped_rollouts, versions,
+};
 use crate::channel::Release;
 use coracle_client::{Client, ClientError};
+use coracle_manifests::compose::change::SPARE_NAMESPACE;
 use coracle_manifests::manifest::{ObjectId, RELEASE};
 use coracle_manifests::objects::{Needed, ObjectError, Objects};
 use coracle_object::json_fields::{FieldsMut, present, text};
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Stands in for a namespace that the release creates. Every cluster has it, and it is nearly empty.
-const SPARE_NAMESPACE: &str = "kube-node-lease";
 /// Stands in for the name of an object that is replaced.
 const SPARE_NAME: &str = "coracle-release-dry-run";
 
@@ -22,14 +23,21 @@ pub async fn survey(
     client: &Client,
     state: &State,
     release: &Release,
+    values: &BTreeMap<String, String>,
     mut objects: Vec<Value>,
 ) -> Result<Survey, SiteError> {
-    fit_projects(client, &mut objects).await?;
+    let projects = projects::plan(
+        client,
+        projects::run_name(state, release, values),
+        &mut objects,
+    )
+    .await?;
 
     let with_owners = client.clone().with_managed_fields();
     let mut api = Objects::new(&with_owners, RELEASE);
     let mut survey = Survey {
         listed: inventory::read(client).await?.status.objects,
+        projects,
         ..Survey::default()
     };
     let ids: Vec<ObjectId> = objects.iter().map(ObjectId::of).collect();
@@ -97,20 +105,6 @@ pub async fn survey(
             .find_map(stopped_rollout)
             .map_or(Ok(survey), Err),
     }
-}
-
-/// The release waits after an error, because its cause can be removed at the site.
-async fn fit_projects(client: &Client, objects: &mut [Value]) -> Result<(), SiteError> {
-    let fitted = coracle_manifests::compose::fit_to_cluster(client, objects).await;
-    let warnings = fitted.map_err(|error| SiteError::DryRun {
-        message: error.message,
-        is_final: false,
-    })?;
-
-    for warning in warnings {
-        tracing::warn!("release: {warning}");
-    }
-    Ok(())
 }
 
 /// Returns the node ports that change their Service. Their holders count as changed, so that a rollback restores them.

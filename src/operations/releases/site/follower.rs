@@ -275,7 +275,12 @@ impl Follower<'_> {
 
         let number = attempt.release.number;
         match prepared {
-            Ok(prepared) => {
+            Ok(None) => {
+                stored
+                    .update(|state| state.confirm_failure(&attempt.release))
+                    .await?;
+            }
+            Ok(Some(prepared)) => {
                 // The release may have been withdrawn since the last check.
                 let mut now = self.situation().await?;
                 now.channel = match self.read_channel(state).await {
@@ -290,6 +295,7 @@ impl Follower<'_> {
 
                 let plan = write_plan(stored, &prepared.plan).await?;
                 attempt.release = prepared.release;
+                attempt.checksum = prepared.plan.checksum;
                 stored.update(|state| state.begin(attempt, plan)).await?;
                 tracing::info!("trying release {number}");
                 self.failures = 0;

@@ -22,6 +22,8 @@ const GIVE_WAY_AFTER: Duration = Duration::from_secs(15);
 pub const LAST_RUN: &str = "last run";
 /// The subject of a workload's fault that a setting of the site stops its rollout.
 pub const ROLLOUT_STOPPED: &str = "rollout stopped";
+/// The subject of the fault that a port or route has stopped answering.
+pub const UNANSWERED: &str = "unanswered";
 
 /// Objects are compared by these names, in which a missing namespace is `default`.
 pub fn name(kind: &str, namespace: &str, name: &str) -> ObjectName {
@@ -163,6 +165,9 @@ impl Baseline {
 
     /// An object that the release changes must work. Others must not get worse.
     pub fn blames_release(&self, fault: &Fault) -> bool {
+        if fault.subject.as_deref() == Some(UNANSWERED) {
+            return true;
+        }
         if fault.subject.as_deref() == Some(ROLLOUT_STOPPED) {
             return self.restarted.contains(&fault.object);
         }

@@ -25,6 +25,7 @@ mod plan;
 mod pod_causes;
 mod pod_specs;
 mod prepare;
+mod projects;
 mod removal;
 mod report;
 mod requests;
@@ -38,6 +39,7 @@ mod tests;
 mod trial;
 mod upgrade;
 mod versions;
+mod visits;
 
 pub use error::SiteError;
 pub use evidence::{EVIDENCE_PATH, Evidence};
@@ -89,6 +91,7 @@ pub struct Site {
     pub health: Arc<Health>,
     pub archives: Arc<ImageArchives>,
     pub upgrader: Arc<Upgrader>,
+    pub routes: coracle_ingress::RouteTrials,
     /// For `--release-channel hub`.
     pub hub: Option<Arc<dyn HubChannel>>,
 }

@@ -95,6 +95,8 @@ pub async fn observe(
                     .is_some_and(|placement| absent.iter().any(|node| placement.allows(node)));
             pods.stranded += usize::from(is_missed);
             seen.workloads.insert(name_of(&id), pods);
+            seen.faults
+                .extend(ended_service(&id, &found, baseline, now));
 
             // An old pod that still serves explains nothing.
             let involved = found.iter().filter(|pod| {
@@ -176,6 +178,21 @@ fn fault_of(id: &ObjectId, live: &Value, now: i64) -> Option<Fault> {
     })
 }
 
+/// A new pod of a Compose project that has failed, and whose services do not restart. That is like a failed Job.
+fn ended_service(id: &ObjectId, pods: &[Value], baseline: &Baseline, now: i64) -> Option<Fault> {
+    let mut new = pods.iter().filter(|pod| {
+        !baseline.pod_uids.contains(text(pod, "/metadata/uid"))
+            && text(pod, "/status/phase") == "Running"
+            && coracle_object_status::compose::options(pod).is_some()
+    });
+    let assessment =
+        new.find_map(|pod| Some(assess("Pod", pod, now)).filter(|found| found.is_final))?;
+    Some(Fault {
+        is_final: true,
+        ..Fault::new(name_of(id), assessment.message)
+    })
+}
+
 async fn add_failed_run(
     seen: &mut Observation,
     site: &Site,
@@ -221,9 +238,13 @@ async fn select(
     ))
 }
 
-pub async fn has_ready_pod(client: &Client, service: &Value) -> Result<bool, ClientError> {
+pub async fn selected_pods(client: &Client, service: &Value) -> Result<Vec<Value>, ClientError> {
     let selector = json!({"matchLabels": service.field(["spec", "selector"])});
-    let pods = select(client, service, &selector).await?;
+    select(client, service, &selector).await
+}
+
+pub async fn has_ready_pod(client: &Client, service: &Value) -> Result<bool, ClientError> {
+    let pods = selected_pods(client, service).await?;
     Ok(pods
         .iter()
         .any(|pod| has_condition(pod, "Ready") && !present(pod, "/metadata/deletionTimestamp")))

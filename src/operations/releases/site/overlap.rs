@@ -6,6 +6,7 @@ use super::conflicts;
 use super::judge::name_of;
 use super::plan::Plan;
 use super::pod_specs::template;
+use coracle_compose::plan::is_planned;
 use coracle_diagnosis::cluster::ObjectName;
 use coracle_manifests::manifest::ObjectId;
 use coracle_object::json_fields::{FieldsMut, boolean, list, map, text};
@@ -127,6 +128,8 @@ impl<'a> Overlap<'a> {
     pub fn of(plan: &'a Plan) -> Overlap<'a> {
         let predecessors = predecessors(plan);
         let may_stay = |object: &&Value| match template(object) {
+            // A second start would repeat a project's one-shots.
+            _ if is_planned(object) => false,
             // A renamed CronJob would run twice.
             Some(_) => !is_kind(object, "CronJob") && !predecessors.contains(object),
             None => {
@@ -233,6 +236,7 @@ impl<'a> Overlap<'a> {
         let mut marked = object.clone();
         if text(object, "/apiVersion") == "apps/v1"
             && template(object).is_some()
+            && !is_planned(object)
             && plan.baseline.restarted.contains(&name(object))
             && self
                 .retained

@@ -3,6 +3,7 @@
 use super::judge::{Baseline, name_of};
 use super::pod_specs::{is_job, job_outline, spec_checksum, template};
 use super::state::State;
+use super::visits::Answered;
 use crate::channel::KEPT_KINDS;
 use crate::channel::{Release, Role};
 use coracle_diagnosis::cluster::ObjectName;
@@ -41,6 +42,10 @@ pub struct Plan {
     pub adopted: BTreeSet<ObjectId>,
     pub skipped_jobs: Vec<String>,
     pub baseline: Baseline,
+    pub answered: Answered,
+    /// Of all objects as they were rendered for this site.
+    #[serde(skip)]
+    pub checksum: String,
 }
 
 /// An object of the release.
@@ -58,6 +63,7 @@ pub struct Survey {
     pub listed: Vec<ObjectId>,
     /// Live objects of the running release that neither the next one nor a folder has.
     pub dropped: Vec<Value>,
+    pub projects: Vec<coracle_compose::plan::Survey>,
 }
 
 /// Equal for all versions and spellings of one object.
@@ -161,12 +167,13 @@ impl Plan {
         };
         let adopted: BTreeSet<Identity> = state.adopted.iter().map(Identity::of).collect();
 
-        for live in survey.dropped {
+        for mut live in survey.dropped {
             let id = ObjectId::of(&live);
             let is_spared = adopted.contains(&Identity::of(&id)) && state.is_downgrade(release);
             let is_leaving = present(&live, "/metadata/deletionTimestamp");
             if is_from_release(&live) && may_delete(&live) && !is_spared && !is_leaving {
                 plan.baseline.changed.insert(name_of(&id));
+                coracle_compose::plan::name_inherited_run(&mut live);
                 plan.saved.extend((!is_job(&id)).then(|| restorable(live)));
                 plan.removed.push(id);
             }
@@ -200,7 +207,7 @@ impl Plan {
         }
 
         // Configuration goes back before the pods that read it.
-        plan.saved = coracle_kustomize::sort_objects(plan.saved);
+        plan.saved = coracle_manifests::sort_objects(plan.saved);
         plan
     }
 
@@ -246,6 +253,7 @@ impl Plan {
                 }
                 // Binding and growth of volumes cannot be undone, and a restored Job would run again.
                 if !is_untouched && !is_job(&id) && !id.kind.starts_with("PersistentVolume") {
+                    coracle_compose::plan::name_inherited_run(&mut live);
                     self.saved.push(restorable(live));
                 }
             }

@@ -9,7 +9,7 @@ use super::report::{self, DelayReason};
 use super::settings::Settings;
 use super::state::State;
 use super::upgrade::Binaries;
-use super::{Site, dry_run, files_dir, inventory, nodes, observe, pod_specs};
+use super::{Site, dry_run, files_dir, inventory, nodes, observe, pod_specs, projects, visits};
 use crate::channel::{File, Release, Role};
 use crate::download::Download;
 use crate::render;
@@ -21,7 +21,7 @@ use coracle_image::{ImageError, Keyring};
 use coracle_manifests::manifest::ObjectId;
 use coracle_object::clock;
 use coracle_upgrade::Binary;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -56,7 +56,8 @@ fn files_of(release: &Release, is_wanted: fn(&Role) -> bool) -> Vec<&File> {
 }
 
 impl Preparation<'_> {
-    pub async fn run(&self, mut release: Release) -> Result<Prepared, SiteError> {
+    /// `None`: the release has failed before, and its amended values change nothing for this site.
+    pub async fn run(&self, mut release: Release) -> Result<Option<Prepared>, SiteError> {
         let client = &self.site.client;
         let number = release.number;
         let working = || DelayReason::working(format!("is still fetching release {number}"));
@@ -76,14 +77,42 @@ impl Preparation<'_> {
                 fetching.await?
             }
         };
+        let checksum = pod_specs::checksum(&json!([self.state.site_key, objects]));
+        if self
+            .state
+            .has_failed_with(&release, self.situation, &checksum)
+        {
+            return Ok(None);
+        }
+
         // Nodes may have come during a hold, and images may have been collected.
         let mut holds = Holds::default();
         while self.await_holds(&mut holds, number, &objects).await? {
             delivery::deliver(self.site, &release, &objects).await?;
         }
 
-        let survey = dry_run::survey(client, self.state, &release, objects).await?;
+        let mut survey =
+            dry_run::survey(client, self.state, &release, self.values, objects).await?;
+        let is_rollback = self.state.kept.contains(&release.serial)
+            && self.state.running_serial() != release.serial;
+        let surveys = std::mem::take(&mut survey.projects);
+        Box::pin(projects::preflight(
+            client,
+            surveys,
+            &survey.dropped,
+            is_rollback,
+        ))
+        .await?;
+
         let mut plan = Plan::new(self.state, &release, survey);
+        plan.checksum = checksum;
+        // Going back may take away what the running release has mended.
+        if !is_rollback {
+            let known: BTreeSet<&ObjectId> =
+                plan.listed_before.iter().chain(&plan.listed).collect();
+            let known: Vec<ObjectId> = known.into_iter().cloned().collect();
+            plan.answered = Box::pin(visits::before(self.site, &known)).await?;
+        }
         let mut before = observe::observe(self.site, &plan.objects, &plan.baseline).await?;
         if self.state.is_unverified {
             before
@@ -93,7 +122,7 @@ impl Preparation<'_> {
         }
         plan.baseline.record(before);
         plan.baseline.began = clock::now().as_second();
-        Ok(Prepared { release, plan })
+        Ok(Some(Prepared { release, plan }))
     }
 
     async fn fetch_making_room(&self, release: &mut Release) -> Result<Vec<Value>, SiteError> {
@@ -144,7 +173,7 @@ impl Preparation<'_> {
         .await?;
         let objects = self.render(release).await?;
         delivery::needs(release, &objects, &nodes::list(&self.site.client).await?)?;
-        dry_run::survey(&self.site.client, self.state, release, objects).await?;
+        dry_run::survey(&self.site.client, self.state, release, self.values, objects).await?;
 
         let files = self.for_nodes(files_of(release, |_| true)).await?;
         self.download(&files).await?;

@@ -4,12 +4,13 @@ use super::changes::Changes;
 use super::choice::Standing;
 use super::error::SiteError;
 use super::evidence::Evidence;
-use super::judge::Judge;
+use super::judge::{Fault, Judge};
 use super::observe::observe;
 use super::overlap::{self, Overlap};
 use super::plan::Plan;
 use super::state::Verdict;
 use super::store::Stored;
+use super::visits::{self, Answered};
 use super::{Site, inventory, removal};
 use crate::channel::Release;
 use coracle_manifests::manifest::{ObjectId, Progress};
@@ -36,6 +37,10 @@ pub struct Stage<'a> {
     has_removed: bool,
     /// The new pod templates, once all objects are applied.
     applied: Option<BTreeMap<ObjectId, Value>>,
+    /// The ports and routes that have failed their last visit.
+    unanswered: Answered,
+    /// Of a visit that the judge has not heard of.
+    unreported: Vec<Fault>,
 }
 
 impl<'a> Stage<'a> {
@@ -56,6 +61,8 @@ impl<'a> Stage<'a> {
             evidence,
             has_removed: false,
             applied: None,
+            unanswered: Answered::new(),
+            unreported: Vec::new(),
         }
     }
 
@@ -133,7 +140,10 @@ impl<'a> Stage<'a> {
 
         let began = Instant::now();
         self.changes.replace_stuck_pods().await?;
-        let seen = observe(self.site, &self.plan.objects, &self.plan.baseline).await?;
+        let mut seen = observe(self.site, &self.plan.objects, &self.plan.baseline).await?;
+        let expected = self.unanswered.clone();
+        seen.faults.append(&mut self.unreported);
+        seen.faults.extend(self.visit(&expected).await?);
         self.evidence
             .collect(&self.site.client, &seen, &self.plan.baseline)
             .await;
@@ -152,7 +162,22 @@ impl<'a> Stage<'a> {
                 "somebody has edited {id} or rolled it back during the trial"
             ))));
         }
+
+        // Only now, because some databases ban an address after many empty connections. A node that is off proves nothing.
+        let is_complete = self.overlap.retained.is_empty()
+            && seen.workloads.values().all(|pods| pods.stranded == 0);
+        if verdict == Some(Verdict::Keep) && is_complete {
+            self.unreported = self.visit(&self.plan.answered).await?;
+            return Ok(verdict.filter(|_| self.unreported.is_empty()));
+        }
         Ok(verdict)
+    }
+
+    async fn visit(&mut self, expected: &Answered) -> Result<Vec<Fault>, SiteError> {
+        let (failing, faults) =
+            Box::pin(visits::after(self.site, &self.plan.listed, expected)).await?;
+        self.unanswered = failing;
+        Ok(faults)
     }
 
     async fn list(&self, objects: &[ObjectId], progress: Progress) -> Result<(), SiteError> {

@@ -72,6 +72,9 @@ pub struct Attempt {
     /// These are the last values that worked, instead of the requested ones.
     #[serde(default)]
     pub is_fallback: bool,
+    /// Of its objects with this site's values. Empty until its trial begins.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub checksum: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,9 +122,12 @@ pub struct Failure {
     /// The release's table of values and secrets at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<Blob>,
+    /// That of its [`Attempt`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub checksum: String,
 }
 
-fn table_of(release: &Release) -> Option<Blob> {
+pub(super) fn table_of(release: &Release) -> Option<Blob> {
     release.file(&Role::Sites).map(|file| file.content.clone())
 }
 
@@ -133,6 +139,7 @@ impl Attempt {
             inputs: Inputs::default(),
             values: BTreeMap::new(),
             is_fallback: false,
+            checksum: String::new(),
         }
     }
 
@@ -252,7 +259,8 @@ impl State {
             );
         }
 
-        // The publisher may have corrected a value of this site. Another attempt must not disturb a running release.
+        // The publisher may have corrected a value of this site. If another attempt would disturb a running release, the
+        // preparation first compares the objects.
         self.failures.retain(|failure| {
             let is_amended = |release: &Release| {
                 release.serial == failure.serial && table_of(release) != failure.table
@@ -381,6 +389,17 @@ impl State {
         }
     }
 
+    /// The release's new table has no other values for this site.
+    pub fn confirm_failure(&mut self, release: &Release) {
+        for failure in self
+            .failures
+            .iter_mut()
+            .filter(|failure| failure.serial == release.serial)
+        {
+            failure.table = table_of(release);
+        }
+    }
+
     pub fn refuse(&mut self, attempt: &Attempt, reason: &str) {
         self.fail(attempt, reason, Retry::Never);
         if let Some(failure) = self.failures.last_mut() {
@@ -415,6 +434,7 @@ impl State {
             is_refused: false,
             is_fallback: attempt.is_fallback,
             table: table_of(&attempt.release),
+            checksum: attempt.checksum.clone(),
         });
         self.failures
             .drain(..self.failures.len().saturating_sub(RELEASES_MAX));

@@ -2,6 +2,7 @@
 
 use super::kilobytes;
 use super::location::Location;
+use crate::admin::confirm;
 use crate::admin::release::seconds;
 use crate::admin::site::wait::WaitArgs;
 use clap::value_parser;
@@ -9,7 +10,8 @@ use coracle_hub::channel::Scope;
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_releases::SigningKey;
-use coracle_releases::publish::{Built, Contents, Declaration};
+use coracle_releases::publish::{Built, ConfirmLosses, Contents, Declaration};
+use std::io::{IsTerminal, stderr, stdin};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -70,6 +72,40 @@ struct ContentArgs {
     /// Publish in spite of failed checks, such as for an empty folder or a changed immutable field.
     #[arg(long)]
     force: bool,
+    /// Without a terminal, refuse a release that takes away a workload, a port or a mount with data. Otherwise that is a warning.
+    #[arg(long)]
+    refuse_losses: bool,
+}
+
+fn describe_losses(losses: &[String]) -> String {
+    format!(
+        "The release takes this away from the sites:\n  {}\n",
+        losses.join("\n  ")
+    )
+}
+
+impl ContentArgs {
+    fn confirm_losses(&self) -> Option<ConfirmLosses> {
+        if self.force {
+            None
+        } else if stdin().is_terminal() && stderr().is_terminal() {
+            Some(|losses| {
+                confirm::ask(&format!(
+                    "{}Its trial cannot tell whether that is intended.",
+                    describe_losses(losses)
+                ))
+            })
+        } else if self.refuse_losses {
+            Some(|losses| {
+                anyhow::bail!(
+                    "{}Nothing was published. If this is intended, add --force.",
+                    describe_losses(losses)
+                )
+            })
+        } else {
+            None
+        }
+    }
 }
 
 fn declare_value(text: &str) -> Declaration {
@@ -110,6 +146,7 @@ async fn publish(args: ContentArgs, location: Location) -> Result<u64, anyhow::E
         !args.secret.iter().any(|name| name.contains('=')),
         "--secret takes only a name; give each site its secret with `coracle release site seal`"
     );
+    let confirm_losses = args.confirm_losses();
     let values = args.value.iter().map(|text| declare_value(text));
     let secrets = args.secret.into_iter().map(|name| Declaration {
         name,
@@ -127,6 +164,7 @@ async fn publish(args: ContentArgs, location: Location) -> Result<u64, anyhow::E
         ready_within_seconds: args.ready_within,
         stable_for_seconds: args.stable_for,
         force: args.force,
+        confirm_losses,
     };
     let publisher = location.creator(SigningKey::read(&args.key)?)?;
     let Built {

@@ -183,7 +183,7 @@ fn mistakes_are_refused_and_change_nothing() {
 
     fixture.contents.force = true;
     let warnings = fixture.build(&[]).unwrap().warnings.join("\n");
-    assert!(warnings.contains("will delete Secret shop"), "{warnings}");
+    assert!(warnings.contains("has no objects"), "{warnings}");
 }
 
 #[test]

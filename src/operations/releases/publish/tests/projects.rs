@@ -108,6 +108,26 @@ fn a_project_needs_sites_that_can_run_it() {
 }
 
 #[test]
+fn only_a_loss_is_reported_after_the_first_release() {
+    let mut fixture = project();
+    let with = |volume: &str, value: u8| {
+        format!(
+            "    environment: {{A: '{value}', B: '$TOWN $TOKEN'}}\n    volumes: ['{volume}:/db']\nvolumes: {{{volume}: {{}}}}"
+        )
+    };
+    build(&fixture, &with("old", 1)).unwrap();
+    assert_eq!(build(&fixture, &with("old", 2)).unwrap().warnings, [""; 0]);
+
+    fixture.contents.confirm_losses = Some(|losses| anyhow::bail!("{}", losses.concat()));
+    let refusal = build(&fixture, &with("new", 2)).unwrap_err();
+    assert!(refusal.to_string().contains("volumes/old"), "{refusal}");
+
+    fixture.contents.confirm_losses = None;
+    let built = build(&fixture, &with("new", 2)).unwrap();
+    assert_eq!((built.release.number, built.warnings.len()), (3, 1));
+}
+
+#[test]
 fn replicating_a_released_project_warns_of_existing_claims() {
     let fixture = project();
     build(&fixture, "").unwrap();

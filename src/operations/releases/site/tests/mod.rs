@@ -46,6 +46,37 @@ fn situation(requests: &Value) -> Situation {
 }
 
 #[test]
+fn an_undone_release_is_tried_again_only_with_other_values() {
+    let mut situation = situation(&json!({"pin": "2"}));
+    let mut state = State::default();
+    for (pin, verdict) in [
+        (Some(2), Verdict::Keep),
+        (None, Verdict::failed(String::new())),
+    ] {
+        situation.requests.pin = pin;
+        let mut attempt = state.choose(&situation).unwrap();
+        attempt.checksum = "wrong values".to_owned();
+        state.begin(attempt, Vec::new());
+        state.conclude(verdict, &[]);
+        state.finish(&Plan::default());
+    }
+    assert!(state.choose(&situation).is_none());
+
+    let table = json!({"role": crate::channel::Role::Sites, "content": crate::channel::Blob::default(), "encodings": []});
+    let channel = situation.channel.as_mut().unwrap();
+    channel.releases[2]
+        .files
+        .push(serde_json::from_value(table).unwrap());
+    state.observe(channel);
+    let amended = state.choose(&situation).unwrap().release;
+    assert!(!state.has_failed_with(&amended, &situation, "corrected values"));
+    assert!(state.has_failed_with(&amended, &situation, "wrong values"));
+
+    state.confirm_failure(&amended);
+    assert!(state.choose(&situation).is_none());
+}
+
+#[test]
 fn requests_lead_to_their_trials() {
     let mut state = State::default();
     for (requests, trials, undone) in [
