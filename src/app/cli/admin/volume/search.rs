@@ -8,7 +8,7 @@ use coracle_backups::chain::Chain;
 use coracle_client::{ClientError, ListParams};
 use coracle_controllers::backups::BIND_VOLUME_PREFIX;
 use coracle_controllers::backups::{nodes_with_data, runs_backup_steps};
-use coracle_diagnosis::gather::{events, fetch};
+use coracle_diagnosis::gather::{fetch, items};
 use coracle_object::conditions::condition;
 use coracle_object::json_fields::{FieldsMut, list, text};
 use coracle_records::claim_backup::object_name;
@@ -234,7 +234,7 @@ async fn find_miss(
     }
 
     let is_missing = mount_failure(objects, &pod, "\"repository\"")
-        .await
+        .await?
         .is_some();
     Ok(is_missing.then_some(Miss::NoDirectory { node, directory }))
 }
@@ -252,7 +252,7 @@ pub async fn await_missing_bind(objects: Objects<'_>, job: &Value) -> Result<Str
         tokio::time::sleep(POLL).await;
         let pod = pod_of(objects, job).await?;
         if let Some(message) =
-            mount_failure(objects, &pod, &format!("\"{BIND_VOLUME_PREFIX}")).await
+            mount_failure(objects, &pod, &format!("\"{BIND_VOLUME_PREFIX}")).await?
         {
             return Ok(message);
         }
@@ -268,16 +268,22 @@ async fn pod_of(objects: Objects<'_>, job: &Value) -> Result<Value, ClientError>
 }
 
 /// The claim may fail to mount too, and only the message names the volume.
-async fn mount_failure(objects: Objects<'_>, pod: &Value, volume: &str) -> Option<String> {
+async fn mount_failure(
+    objects: Objects<'_>,
+    pod: &Value,
+    volume: &str,
+) -> Result<Option<String>, ClientError> {
     let selector = format!(
         "involvedObject.uid={},reason=FailedMount",
         text(pod, "/metadata/uid")
     );
-    let failures = events(&objects.0.client, &objects.0.namespace, &selector).await;
+    let path =
+        coracle_client::object_path("", "v1", "events", Some(&objects.0.namespace), None, None);
+    let failures = items(fetch(&objects.0.client, &path, &[("fieldSelector", selector)]).await?);
     let mut messages = failures.iter().map(|event| text(event, "/message"));
-    messages
+    Ok(messages
         .find(|message| message.contains(volume))
-        .map(str::to_owned)
+        .map(str::to_owned))
 }
 
 /// A node selector's requirement for these nodes.
