@@ -128,10 +128,11 @@ impl<'a> Changes<'a> {
     }
 
     /// Whether a live object is left over. `is_whole`: no other services are deployed, which may need shared objects.
-    pub fn is_unused(&self, kind: &str, live: &Value, is_whole: bool) -> bool {
+    pub fn is_unused(&self, live: &Value, is_whole: bool) -> bool {
         let is_in_scope = is_whole || self.names.contains(&label(live, SERVICE));
-        let is_same =
-            |object: &Value| text(object, "/kind") == kind && name_of(object) == name_of(live);
+        let is_same = |object: &Value| {
+            text(object, "/kind") == text(live, "/kind") && name_of(object) == name_of(live)
+        };
         is_in_scope && label(live, ONE_OFF).is_empty() && !self.objects.iter().any(is_same)
     }
 }

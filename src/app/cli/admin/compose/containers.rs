@@ -5,12 +5,13 @@ use crate::admin::volume::job::is_terminating;
 use anyhow::Context;
 use coracle_client::object_path;
 use coracle_client::status_texts::PULL_ADVANCES;
-use coracle_object::conditions::{condition, has_condition};
+use coracle_object::conditions::has_condition;
 use coracle_object::json_fields::{Fields, boolean, integer, list, present, text};
 use coracle_object::time::unix_seconds;
-use coracle_records::compose::{HealthCheckTiming, POD_OPTIONS, PodOptions, Restart, SERVICE};
+use coracle_object_status::compose::{Health, health};
+use coracle_records::compose::{POD_OPTIONS, PodOptions, Restart, SERVICE};
 use coracle_records::compose_control::{ONE_OFF, STOP, Stop};
-use coracle_records::compose_state::{HEALTH_CONDITION, Wait};
+use coracle_records::compose_state::Wait;
 use serde_json::{Value, json};
 
 /// `coracle compose create` has made the service, and it has not been started since.
@@ -18,13 +19,6 @@ use serde_json::{Value, json};
 /// - Set by: `coracle compose`; editor
 /// - Section: Names that Coracle sets
 pub const CREATED: &str = "coracle.dev/compose-created";
-/// Docker's defaults stand in for the `HEALTHCHECK` of an image, which only the node knows.
-const HEALTH_INTERVAL_SECONDS: i32 = 30;
-const HEALTH_RETRIES: i32 = 3;
-/// For the last check itself, and for its result to arrive.
-const CHECK_SECONDS: i64 = 2;
-/// Docker's default is 0, but images of slow programs set minutes.
-const IMAGE_START_PERIOD_SECONDS: i64 = 600;
 
 /// A Deployment. It has several services if they share a network namespace.
 pub struct Workload {
@@ -149,8 +143,6 @@ impl Workload {
                     spec: find(template, ["/spec/containers", "/spec/initContainers"]),
                     state: state.unwrap_or_else(|| State::of(pod, &status, options.restart)),
                     status,
-                    image_health_check: options.image_health_check.clone().unwrap_or_default(),
-                    start_period_seconds: options.start_period_seconds.into(),
                 });
             }
         }
@@ -287,13 +279,6 @@ impl State {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Health {
-    Starting,
-    Healthy,
-    Unhealthy,
-}
-
 #[derive(Clone)]
 pub struct Container {
     pub service: String,
@@ -306,8 +291,6 @@ pub struct Container {
     pub spec: Value,
     pub status: Value,
     pub state: State,
-    image_health_check: HealthCheckTiming,
-    start_period_seconds: i64,
 }
 
 impl Container {
@@ -339,52 +322,9 @@ impl Container {
         integer(&self.status, "/restartCount")
     }
 
-    pub fn running_seconds(&self, now: i64) -> i64 {
-        unix_seconds(text(&self.status, "/state/running/startedAt"))
-            .map_or(0, |start| (now - start).max(0))
-    }
-
     /// `None`: it does not run, or is not known to have a health check.
     pub fn health(&self, now: i64) -> Option<Health> {
-        let probe = self.spec.field("readinessProbe");
-        if self.state != State::Running {
-            return None;
-        }
-        let entries = text(condition(&self.pod, HEALTH_CONDITION), "/message").split(' ');
-        let mut entries = entries.filter_map(|entry| entry.split_once('='));
-        match entries.find(|(name, _)| *name == self.name) {
-            Some((_, "healthy")) => return Some(Health::Healthy),
-            Some((_, "unhealthy")) => return Some(Health::Unhealthy),
-            Some(_) => return Some(Health::Starting),
-            // Nodes before 0.4.0 report none, and none is known until a startup probe has passed.
-            None => {}
-        }
-        if self.is_ready() {
-            return probe.is_object().then_some(Health::Healthy);
-        }
-
-        let timing = &self.image_health_check;
-        let setting =
-            |name: &str, default: i32| probe.field(name).as_i64().unwrap_or(default.into());
-        let interval = setting(
-            "periodSeconds",
-            timing.period_seconds.unwrap_or(HEALTH_INTERVAL_SECONDS),
-        );
-        let retries = setting(
-            "failureThreshold",
-            timing.failure_threshold.unwrap_or(HEALTH_RETRIES),
-        );
-        let start_period = match self.start_period_seconds {
-            0 if probe.is_null() => IMAGE_START_PERIOD_SECONDS,
-            seconds => seconds,
-        };
-        let is_overdue =
-            self.running_seconds(now) > start_period + interval * retries + CHECK_SECONDS;
-        Some(if is_overdue {
-            Health::Unhealthy
-        } else {
-            Health::Starting
-        })
+        health(&self.pod, &self.name, now).filter(|_| self.state == State::Running)
     }
 
     /// The state in words.
@@ -413,34 +353,5 @@ impl Container {
             (State::Created, _) => "Created".to_owned(),
             (State::Stopped, _) => "Stopped".to_owned(),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_check_of_an_image_gets_time_for_a_slow_start() {
-        let mut container = Container {
-            service: "app".into(),
-            index: 1,
-            name: "app".into(),
-            pod: Value::Null,
-            spec: Value::Null,
-            status: json!({"state": {"running": {"startedAt": "1970-01-01T00:00:01Z"}}}),
-            state: State::Running,
-            image_health_check: HealthCheckTiming::default(),
-            start_period_seconds: 0,
-        };
-        assert_eq!(container.health(300), Some(Health::Starting));
-        assert_eq!(container.health(800), Some(Health::Unhealthy));
-
-        container.spec = json!({"readinessProbe": {}});
-        assert_eq!(container.health(300), Some(Health::Unhealthy));
-
-        let reported = json!({"type": HEALTH_CONDITION, "message": "db=unhealthy app=starting"});
-        container.pod = json!({"status": {"conditions": [reported]}});
-        assert_eq!(container.health(300), Some(Health::Starting));
     }
 }

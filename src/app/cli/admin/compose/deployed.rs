@@ -14,7 +14,7 @@ use coracle_diagnosis::gather::fetch;
 use coracle_kubectl::connect::{ClientArgs, Session};
 use coracle_manifests::manifest::RELEASE;
 use coracle_manifests::objects::ORIGIN;
-use coracle_object::json_fields::{Fields, list, text};
+use coracle_object::json_fields::{Fields, FieldsMut, list, text};
 use coracle_records::compose::{CLAIM, PROJECT};
 use coracle_records::compose_control::ONE_OFF;
 use coracle_records::compose_state::{ProjectRecord, RECORD};
@@ -159,7 +159,7 @@ impl Deployed {
         let pods = self.list(POD).await?;
         deployments
             .into_iter()
-            .map(|deployment| Workload::new(deployment, &pods))
+            .map(|deployment| Workload::new(with_kind(deployment, "Deployment", DEPLOYMENT), &pods))
             .collect()
     }
 
@@ -247,17 +247,33 @@ impl Deployed {
         Ok(())
     }
 
-    /// Deletes Services, Secrets and NetworkPolicies. `is_unused` gets the kind and the object.
-    pub async fn prune(&self, is_unused: impl Fn(&str, &Value) -> bool) -> Result<(), ClientError> {
-        for (kind_name, kind) in SUPPORTING_KINDS {
-            for object in self.list(kind).await? {
-                if is_unused(kind_name, &object) {
-                    self.objects().discard(kind, name_of(&object)).await?;
-                }
+    /// The Services, Secrets and NetworkPolicies, with their kinds.
+    pub async fn supporting_objects(&self) -> Result<Vec<(Kind, Value)>, ClientError> {
+        let mut all = Vec::new();
+        for (name, kind) in SUPPORTING_KINDS {
+            let objects = self.list(kind).await?.into_iter();
+            all.extend(objects.map(|object| (kind, with_kind(object, name, kind))));
+        }
+        Ok(all)
+    }
+
+    /// Deletes supporting objects.
+    pub async fn prune(&self, is_unused: impl Fn(&Value) -> bool) -> Result<(), ClientError> {
+        for (kind, object) in self.supporting_objects().await? {
+            if is_unused(&object) {
+                self.objects().discard(kind, name_of(&object)).await?;
             }
         }
         Ok(())
     }
+}
+
+/// The items of a list do not name their kind.
+fn with_kind(mut object: Value, name: &str, Kind(group, _): Kind) -> Value {
+    let version = format!("{group}/v1");
+    object.set("apiVersion", version.trim_start_matches('/'));
+    object.set("kind", name);
+    object
 }
 
 /// The nodes with the data of the project's claim.

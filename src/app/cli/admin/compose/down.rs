@@ -99,7 +99,7 @@ pub async fn run(args: &DownArgs, context: &Context) -> Outcome {
     }
     lifecycle::remove(&deployed, &removed, args.timeout).await?;
     if deployed.workloads().await?.is_empty() {
-        deployed.prune(|_, _| true).await?;
+        deployed.prune(|_| true).await?;
     }
 
     if to_search.is_some()

@@ -8,11 +8,14 @@ use super::restore;
 use super::wait::{self, Goal};
 use crate::admin::volume::job::{DEPLOYMENT, POD, POLL, if_present};
 use anyhow::ensure;
+use coracle_compose::plan::may_be_one_shot;
 use coracle_kubectl::Outcome;
+use coracle_manifests::compose::change::new_run;
 use coracle_object::json_fields::integer;
 use coracle_records::compose::{SERVICE, STOPPED_REPLICAS};
+use coracle_records::compose_control::Stop;
 use coracle_records::compose_control::exec::SIGNAL;
-use coracle_records::compose_control::{STOP, Stop};
+use coracle_records::compose_runs::RUN;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -102,12 +105,16 @@ pub async fn start(args: &ServiceArgs, context: &Context) -> Outcome {
 
     for workload in needed.into_iter().rev() {
         if workload.replicas() == 0 {
+            ask_for_run(&deployed, workload).await?;
             scale_up(&deployed, workload).await?;
         } else if workload
             .services()
             .any(|service| is_selected(&args.services, service))
         {
-            start_again(&deployed, workload, State::is_stuck).await?;
+            for (pod, stop) in stuck_pods(workload) {
+                ask_for_run(&deployed, workload).await?;
+                end_pod(&deployed, &pod, stop).await?;
+            }
         }
     }
 
@@ -275,8 +282,12 @@ fn pods_with(workload: &Workload, is_due: impl Fn(State) -> bool) -> impl Iterat
 }
 
 async fn end_pod(deployed: &Deployed, pod: &Value, stop: Stop) -> Result<(), anyhow::Error> {
-    let patch = json!({"metadata": {"annotations": {STOP: json!(stop).to_string()}}, "spec": {"activeDeadlineSeconds": 1}});
-    if_present(deployed.objects().patch(POD, name_of(pod), &patch).await)?;
+    if_present(
+        deployed
+            .objects()
+            .patch(POD, name_of(pod), &stop.patch())
+            .await,
+    )?;
     Ok(())
 }
 
@@ -325,7 +336,7 @@ pub async fn remove(
 
     // The Deployments go last, so that a repeated command finds what an interrupted one has left.
     deployed
-        .prune(|_, object| {
+        .prune(|object| {
             workloads
                 .iter()
                 .any(|workload| workload.name() == label(object, SERVICE))
@@ -372,23 +383,22 @@ pub async fn remove_one_offs(
     Ok(())
 }
 
-/// Ends the pods with a container in such a state. Their successors wait for their dependencies, and get their files and address.
-pub async fn start_again(
-    deployed: &Deployed,
-    workload: &Workload,
-    is_due: impl Fn(State) -> bool,
-) -> Result<(), anyhow::Error> {
-    let stop = next_stop(workload);
-    for pod in pods_with(workload, is_due) {
-        end_pod(deployed, pod, stop).await?;
-    }
-    Ok(())
+/// The pods whose containers have ended or cannot start. Their successors wait for their dependencies, and get their files and address.
+pub fn stuck_pods(workload: &Workload) -> Vec<(Value, Stop)> {
+    let stuck = pods_with(workload, State::is_stuck);
+    stuck
+        .map(|pod| (pod.clone(), next_stop(workload)))
+        .collect()
 }
 
-/// Deletes all pods, so that their successors have nothing of them. Those start when these have ended.
-pub async fn recreate(deployed: &Deployed, workload: &Workload) -> Result<(), anyhow::Error> {
-    for pod in workload.stopped.iter().chain(&workload.pods) {
-        deployed.objects().discard(POD, name_of(pod)).await?;
+/// Lets the next pod of a one-shot run, which would otherwise report the result of the last one.
+pub async fn ask_for_run(deployed: &Deployed, workload: &Workload) -> Result<(), anyhow::Error> {
+    if may_be_one_shot(&workload.deployment) {
+        let patch = json!({"metadata": {"annotations": {RUN: new_run()}}});
+        deployed
+            .objects()
+            .patch(DEPLOYMENT, workload.name(), &patch)
+            .await?;
     }
     Ok(())
 }

@@ -10,18 +10,15 @@ use crate::admin::volume::job::CLAIM;
 use crate::admin::volume::replace::{ReplicateArgs, replicate};
 use anyhow::{Context as _, anyhow, ensure};
 use coracle_compose::existing::{Unchanged, fit, holds_data};
+use coracle_compose::plan::Survey;
 use coracle_compose::translate::{Refusals, TranslateOptions, Translation, translate};
 use coracle_compose::{Disk, Project};
 use coracle_manifests::manifest::ObjectId;
 use coracle_manifests::objects::Objects;
-use coracle_object::json_fields::{Fields, FieldsMut, text};
+use coracle_object::json_fields::text;
 use coracle_object::storage::LOCAL_PATH_CLASS;
 use coracle_records::compose::{self, RUNS_COMPOSE};
 use serde_json::Value;
-use std::collections::BTreeSet;
-
-/// Stands in for a new namespace in a dry run. Every cluster has it, and it is nearly empty.
-const SPARE_NAMESPACE: &str = "kube-node-lease";
 
 pub struct Plan {
     pub project: Project,
@@ -154,43 +151,38 @@ impl Plan {
         Ok(())
     }
 
-    /// Reports all objects that the server refuses. Returns the Deployments that are new or get another template.
-    pub async fn dry_run(&self, objects: &[Value]) -> Result<BTreeSet<String>, anyhow::Error> {
-        let mut api = Objects::without_origin(&self.deployed.session.client);
-        let mut changed = BTreeSet::new();
-        let mut errors = Vec::new();
-
+    /// Reports all objects and pods that the server refuses.
+    pub async fn survey(&self, objects: &[Value]) -> Result<Survey, anyhow::Error> {
+        let mut sent = Vec::new();
         for object in objects
             .iter()
             .filter(|object| !self.is_present_namespace(object))
         {
-            let Fitted {
-                mut wanted, live, ..
-            } = fitted(&self.deployed, object).await?;
-            if self.deployed.namespace.is_none() && text(object, "/kind") != "Namespace" {
-                wanted.set(["metadata", "namespace"], SPARE_NAMESPACE);
-            }
-
-            let template = ["spec", "template"];
-            match api.dry_run(wanted).await {
-                Ok(result) if result.field(template) == live.field(template) => {}
-                Ok(result) => {
-                    changed.insert(name_of(&result).to_owned());
-                }
-                Err(error) => errors.push(
-                    error
-                        .message
-                        .replace(SPARE_NAMESPACE, &self.translation.namespace),
-                ),
-            }
+            sent.push(if holds_data(object) {
+                fitted(&self.deployed, object).await?.wanted
+            } else {
+                object.clone()
+            });
         }
 
+        let mut api = Objects::without_origin(&self.deployed.session.client);
+        let is_new = self.deployed.namespace.is_none();
+        let mut found = api
+            .survey(&self.translation.namespace, is_new, sent)
+            .await?;
+        let refused = found.refused_objects.into_iter().chain(found.refused_pods);
+        let errors: Vec<String> = refused.map(|error| error.message).collect();
         ensure!(
             errors.is_empty(),
             "the cluster refuses the project, and nothing was changed:\n{}",
             errors.join("\n")
         );
-        Ok(changed)
+
+        found
+            .survey
+            .wanted
+            .retain(|wanted| !holds_data(&wanted.object));
+        Ok(found.survey)
     }
 
     /// The `admin` of a namespace may not change it.
@@ -340,8 +332,6 @@ fn translate_needed(
 
 struct Fitted {
     wanted: Value,
-    /// Null if the object is new.
-    live: Value,
     unchanged: Option<Unchanged>,
 }
 
@@ -355,11 +345,7 @@ async fn fitted(deployed: &Deployed, object: &Value) -> Result<Fitted, anyhow::E
         Some(live) => fit(&mut wanted, live)?,
         None => None,
     };
-    Ok(Fitted {
-        wanted,
-        live: live.unwrap_or_default(),
-        unchanged,
-    })
+    Ok(Fitted { wanted, unchanged })
 }
 
 /// The node of the project's claim, if that is local and has a volume. A user who may not know the nodes can choose none.

@@ -1,6 +1,6 @@
 //! `coracle compose ps`: lists the containers of a project.
 
-use super::containers::{Container, Health, State};
+use super::containers::{Container, State};
 use super::context::Context;
 use super::deployed::{SERVICES, is_selected, name_of};
 use super::ports::{self, Publisher};
@@ -9,6 +9,7 @@ use coracle_kubectl::print::table::render;
 use coracle_object::clock;
 use coracle_object::json_fields::text;
 use coracle_object::time::{human_duration, unix_seconds};
+use coracle_object_status::compose::Health;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::ExitCode;

@@ -2,8 +2,8 @@
 
 use super::context::Context;
 use super::deployed::{Deployed, annotation, claim_nodes, is_selected};
+use super::node_images::has_image;
 use super::nodes;
-use super::prefetch::has_image;
 use crate::admin::image;
 use crate::admin::volume::job::{DEPLOYMENT, Objects, POD, is_terminating};
 use anyhow::{Context as _, ensure};

@@ -76,7 +76,7 @@ pub async fn control(
 }
 
 /// Whether `service` has `restart: true` for its dependency `other`.
-pub fn restarts_with(file: &Project, service: &str, other: &str) -> bool {
+fn restarts_with(file: &Project, service: &str, other: &str) -> bool {
     file.model
         .field(["services", service, "depends_on", other, "restart"])
         == true
@@ -132,6 +132,7 @@ async fn restart_workload(
 ) -> Result<(), anyhow::Error> {
     let name = [workload.name()];
     if workload.replicas() == 0 {
+        lifecycle::ask_for_run(deployed, workload).await?;
         return lifecycle::resume(deployed, &name).await;
     }
 
@@ -149,6 +150,7 @@ async fn restart_workload(
             || !control(deployed, container, RESTART, grace_seconds).await?
         {
             lifecycle::scale_down(deployed, [workload], timeout).await?;
+            lifecycle::ask_for_run(deployed, workload).await?;
             return lifecycle::resume(deployed, &name).await;
         }
         await_next_run(

@@ -309,8 +309,6 @@ async fn exit_code(deployed: &Deployed, name: &str) -> Result<ExitCode, anyhow::
 async fn remove(deployed: &Deployed, name: &str) -> Result<(), anyhow::Error> {
     deployed.objects().discard(POD, name).await?;
     Ok(deployed
-        .prune(|_, object| {
-            super::deployed::label(object, coracle_records::compose::SERVICE) == name
-        })
+        .prune(|object| super::deployed::label(object, coracle_records::compose::SERVICE) == name)
         .await?)
 }

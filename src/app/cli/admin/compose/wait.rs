@@ -1,16 +1,18 @@
 //! Shows the progress of services until they reach a goal, or fails with the reason why they will not.
 
-use super::containers::{Container, Health, State, Workload, dependants_first};
-use super::deployed::{Deployed, name_of};
-use crate::admin::volume::job::{POD, POLL};
+use super::containers::{Container, State, Workload, dependants_first};
+use super::deployed::{Deployed, label, name_of};
+use crate::admin::volume::job::{Kind, POD, POLL, is_terminating};
 use anyhow::anyhow;
 use coracle_diagnosis::why::{Explanation, Subject, explain};
 use coracle_object::clock;
 use coracle_object::conditions::{condition, has_condition};
-use coracle_object::json_fields::text;
+use coracle_object::json_fields::{list, text};
 use coracle_object_status::assess;
-use coracle_records::compose::Condition;
+use coracle_object_status::compose::Health;
+use coracle_records::compose::{Condition, SERVICE};
 use coracle_records::compose_state::Wait;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -118,11 +120,17 @@ pub async fn until(deployed: &Deployed, names: &[&str], goal: Goal) -> Result<()
                 "Deployment {name} was deleted meanwhile"
             );
         }
-        if watched().all(|workload| has_reached(workload, goal)) {
+        let unfinished = unfinished_one_shots(&watched().collect::<Vec<_>>());
+        if unfinished.is_empty() && watched().all(|workload| has_reached(workload, goal)) {
             return Ok(());
         }
 
-        let failures = failures(&all, names, goal, now);
+        let mut failures = failures(&all, names, goal, now);
+        failures.extend(
+            unfinished
+                .iter()
+                .filter_map(|container| container_failure(container, Condition::Completed, now)),
+        );
         failing_since
             .retain(|message, _| failures.iter().any(|failure| failure.message == *message));
         for failure in failures {
@@ -135,6 +143,41 @@ pub async fn until(deployed: &Deployed, names: &[&str], goal: Goal) -> Result<()
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// Waits a moment until the names of these Deployments lead to their pods.
+pub async fn until_named(deployed: &Deployed, names: &[&str]) -> Result<(), anyhow::Error> {
+    let mut pods = deployed.list(POD).await?;
+    pods.retain(|pod| {
+        names.contains(&label(pod, SERVICE))
+            && text(pod, "/status/phase") == "Running"
+            && !is_terminating(pod)
+    });
+
+    let began = Instant::now();
+    while began.elapsed() < SHORT_GRACE {
+        let slices = match deployed
+            .list(Kind("discovery.k8s.io", "endpointslices"))
+            .await
+        {
+            Err(error) if error.code() == Some(403) => break,
+            slices => slices?,
+        };
+        // A service without a network has no names, and so no slices.
+        let lacks = |slice: &Value, pod: &Value| {
+            let mut endpoints = list(slice, "/endpoints").iter();
+            label(slice, SERVICE) == label(pod, SERVICE)
+                && !endpoints.any(|endpoint| text(endpoint, "/targetRef/name") == name_of(pod))
+        };
+        if !slices
+            .iter()
+            .any(|slice| pods.iter().any(|pod| lacks(slice, pod)))
+        {
+            break;
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
 }
 
 /// Returns the container of `coracle compose run`.
@@ -176,6 +219,28 @@ fn has_reached(workload: &Workload, goal: Goal) -> bool {
         Goal::Stopped => false,
     };
     workload.is_rolled_out() && workload.containers.iter().all(is_done)
+}
+
+/// Those that another of the workloads awaits. One that keeps its pod has no gate that would show their failure.
+fn unfinished_one_shots<'a>(workloads: &[&'a Workload]) -> Vec<&'a Container> {
+    let started = || workloads.iter().copied().filter(|one| one.replicas() > 0);
+    let is_awaited = |workload: &Workload, container: &Container| {
+        started()
+            .flat_map(|dependant| &dependant.options.depends_on)
+            .any(|dependency| {
+                dependency.condition == Condition::Completed
+                    && dependency.deployment == workload.name()
+                    && dependency.container == container.name
+            })
+    };
+
+    let mut unfinished = Vec::new();
+    for workload in started().filter(|one| one.is_rolled_out()) {
+        unfinished.extend(workload.containers.iter().filter(|container| {
+            is_awaited(workload, container) && !meets(container, Condition::Completed)
+        }));
+    }
+    unfinished
 }
 
 /// Also those of dependencies that wait themselves, which `--no-deps` leaves out of `names`.

@@ -1,54 +1,15 @@
-//! Fetches images before they are needed, so that a slow or failing pull takes no service down.
+//! Which images a node has, and those that it needs for a failover.
 
-use super::containers::Workload;
 use super::deployed::{Deployed, claim_nodes, name_of};
 use crate::admin::image;
 use anyhow::{Context, ensure};
 use coracle_image::{Image, Reference};
 use coracle_kubectl::connect::Session;
 use coracle_object::conditions::has_condition;
-use coracle_object::json_fields::{list, text};
+use coracle_object::json_fields::text;
 use coracle_records::compose_state::PinnedImage;
 use serde_json::Value;
 use std::collections::BTreeMap;
-
-pub async fn prefetch(
-    session: &Session,
-    wanted: &[Workload],
-    live: &[Workload],
-) -> Result<(), anyhow::Error> {
-    for new in wanted.iter().flat_map(|workload| &workload.containers) {
-        let reference = text(&new.spec, "/image");
-        let mut deployed = live.iter().flat_map(|workload| &workload.containers);
-        let Some(old) =
-            deployed.find(|old| old.service == new.service && has_condition(&old.pod, "Ready"))
-        else {
-            continue;
-        };
-        // Only the kubelet uses a pod's credentials.
-        if text(&old.spec, "/image") == reference
-            || !list(&old.pod, "/spec/imagePullSecrets").is_empty()
-        {
-            continue;
-        }
-
-        let node = text(&old.pod, "/spec/nodeName");
-        if text(&new.spec, "/imagePullPolicy") == "Never" {
-            ensure_image(session, node, reference).await?;
-        } else if !has_image(session, node, reference).await? {
-            let path = image::path(node);
-            let pulled =
-                image::pull_one(session, &path, reference, image::Purpose::Fetch, None).await;
-            pulled.with_context(|| {
-                format!(
-                    "nothing was changed, because the new image of {} cannot be pulled",
-                    new.service
-                )
-            })?;
-        }
-    }
-    Ok(())
-}
 
 /// Gives the running images to the other nodes with the project's data. After a failover, nobody else may have them.
 pub async fn for_failover(deployed: &Deployed, nodes: &[Value]) -> Result<(), anyhow::Error> {

@@ -1,29 +1,28 @@
 //! `coracle compose up`: checks a project, applies it, and waits until its services have started.
 
-use super::changes::{Changes, is_deployment};
-use super::containers::{CREATED, Container, Workload, dependants_first};
+mod apply;
+
+use super::changes::Changes;
+use super::containers::{Container, Workload};
 use super::context::{Context, names_in, warn};
 use super::deployed::{is_selected, name_of};
 use super::logs::{LogsArgs, PrefixArgs};
+use super::node_images::{self, ensure_image};
 use super::options::TranslateArgs;
 use super::plan::{Plan, Purpose};
-use super::prefetch::{self, ensure_image, prefetch};
 use super::refused_flags::RefusedFlags;
-use super::restart::restarts_with;
 use super::wait::{self, Goal};
-use super::{backups, hidden_programs, lifecycle, moved_mounts, ports, pull, restore};
+use super::{backups, hidden_programs, lifecycle, ports, pull, restore};
 use crate::admin::up::stop_signals::StopSignals;
 use crate::admin::volume::job::IMAGE;
 use anyhow::{Context as _, ensure};
 use coracle_compose::Project;
-use coracle_compose::existing::holds_data;
+use coracle_compose::plan::Survey;
+use coracle_compose::plan::losses::{self, Loss};
 use coracle_kubectl::Outcome;
 use coracle_object::clock;
 use coracle_object::json_fields::{Fields, FieldsMut, text};
-use coracle_records::compose::STOPPED_REPLICAS;
 use jiff::Timestamp;
-use serde_json::Value;
-use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -166,20 +165,20 @@ async fn deploy(args: &UpArgs, context: &Context, purpose: Purpose) -> Outcome {
         checked => checked?,
     }
 
-    let updated = plan.dry_run(&changes.objects).await?;
+    let survey = plan.survey(&changes.objects).await?;
     let up = Up {
         args,
         plan: &plan,
         changes,
         live: &live,
-        updated,
+        survey,
     };
     if args.create.pull.as_deref() == Some("never") {
         up.check_images().await?;
     }
     plan.warn_of_uncopied_data()?;
     if plan.binds.pending.is_none() {
-        warn(&moved_mounts::warnings(&live, &up.changes.wanted));
+        warn(&up.lost_mounts());
     }
     if args.create.dry_run {
         up.print_changes();
@@ -244,8 +243,7 @@ struct Up<'a> {
     plan: &'a Plan,
     changes: Changes<'a>,
     live: &'a [Workload],
-    /// The Deployments that replace their pods by themselves.
-    updated: BTreeSet<String>,
+    survey: Survey,
 }
 
 impl Up<'_> {
@@ -296,7 +294,9 @@ impl Up<'_> {
         for wanted in self.selected() {
             let change = match self.live.iter().find(|live| live.name() == wanted.name()) {
                 None => "be created",
-                Some(_) if self.updated.contains(wanted.name()) || self.is_forced(wanted) => {
+                Some(_)
+                    if self.survey.replaces_pods_of(wanted.name()) || self.is_forced(wanted) =>
+                {
                     "be recreated"
                 }
                 Some(live) if live.replicas() != wanted.replicas() => "be scaled",
@@ -315,136 +315,32 @@ impl Up<'_> {
         }
     }
 
-    async fn apply(&self) -> Result<(), anyhow::Error> {
-        let Up { plan, changes, .. } = self;
-        let deployed = &plan.deployed;
-        if plan.nodes.is_some() {
-            prefetch(&deployed.session, &changes.wanted, self.live).await?;
-        }
-        plan.convert_claim(&self.args.copy_image).await?;
-        plan.create_claim().await?;
-        let pulled = self.pull().await?;
-
-        // Removals come first, because they free ports and names.
-        let removed = self.removed();
-        lifecycle::remove(deployed, &removed, None).await?;
-        plan.binds.move_data(deployed, plan.node()).await?;
+    /// Those of the services that stay. Removing a service and closing a port are what the person has asked for.
+    fn lost_mounts(&self) -> Vec<Loss> {
+        let is_selected = |workload: &&Workload| self.changes.names.contains(&workload.name());
+        let before = self
+            .live
+            .iter()
+            .filter(is_selected)
+            .chain(self.changes.replaced.iter().copied());
         let others = self
             .live
             .iter()
-            .filter(|workload| !changes.names.contains(&workload.name()));
-        let is_whole = others.count() == removed.len();
-        deployed
-            .prune(|kind, object| changes.is_unused(kind, object, is_whole))
-            .await?;
+            .filter(|workload| !is_selected(workload) && !self.is_removed(workload.name()));
+        let after = self.selected().chain(others);
 
-        for object in &changes.objects {
-            if !holds_data(object) && !is_deployment(object) {
-                plan.apply(object.clone()).await?;
-            }
-        }
-
-        // Dependencies come first, or their old pods would count for the new dependants.
-        let live = deployed.workloads().await?;
-        let mut replaced: Vec<&String> = Vec::new();
-        for wanted in dependants_first(&changes.wanted)
-            .into_iter()
-            .rev()
-            .flatten()
-        {
-            let name = wanted.name();
-            let live = live.iter().find(|live| live.name() == name);
-            let is_updated = self.updated.contains(name);
-            let is_recreated = self.is_forced(wanted) || pulled.contains(name);
-            let follows = wanted.services().any(|service| {
-                replaced
-                    .iter()
-                    .any(|other| restarts_with(&plan.project, service, other))
-            });
-
-            let stays = live.filter(|_| !is_updated && !is_recreated);
-            if self.args.no_start {
-                self.create(wanted, stays).await?;
-            } else {
-                plan.apply(wanted.deployment.clone()).await?;
-            }
-            match live {
-                Some(live) if is_recreated && !is_updated => {
-                    lifecycle::recreate(deployed, live).await?;
-                }
-                Some(live) if !is_updated && !self.args.no_start => {
-                    lifecycle::start_again(deployed, live, |state| {
-                        follows && state.has_started() || state.is_stuck()
-                    })
-                    .await?;
-                }
-                _ => {}
-            }
-            if live.is_some() && stays.is_none() {
-                replaced.extend(wanted.services());
-            }
-        }
-        Ok(())
-    }
-
-    /// Applies a Deployment without replicas, unless it `stays` as it is.
-    async fn create(
-        &self,
-        wanted: &Workload,
-        stays: Option<&Workload>,
-    ) -> Result<(), anyhow::Error> {
-        if stays.is_some() {
-            return Ok(());
-        }
-        let mut deployment = wanted.deployment.clone();
-        deployment.set(["spec", "replicas"], 0);
-        deployment.set(
-            ["metadata", "annotations", STOPPED_REPLICAS],
-            wanted.replicas().to_string(),
+        let mut found = losses::between(
+            before.map(|one| &one.deployment),
+            after.map(|one| &one.deployment),
         );
-        deployment.set(["metadata", "annotations", CREATED], "true");
-        self.plan.apply(deployment).await?;
-        wait::report(&wanted.title(), "Created");
-        Ok(())
+        found.retain(|loss| matches!(loss, Loss::Moved(..) | Loss::Unmounted(..)));
+        found
     }
 
-    /// Returns the Deployments whose images have changed, now or by `coracle compose pull`.
-    async fn pull(&self) -> Result<BTreeSet<String>, anyhow::Error> {
-        let deployed = &self.plan.deployed;
-        let mut pulled = pull::pulled_images(deployed);
-        let is_pulled = |workload: &Workload| {
-            workload
-                .containers
-                .iter()
-                .any(|container| pulled.contains(text(&container.spec, "/image")))
-        };
-        let deployments = |is_due: &dyn Fn(&Workload) -> bool| -> Vec<Value> {
-            let due = self.selected().filter(|workload| is_due(workload));
-            due.map(|workload| workload.deployment.clone()).collect()
-        };
-        let pulling = deployments(&|workload| self.pulls(workload));
-        let updating = deployments(&|workload| self.pulls(workload) || is_pulled(workload));
-        if updating.is_empty() {
-            return Ok(BTreeSet::new());
-        }
-        let changed =
-            pull::update(&deployed.session, &updating, &pulling, self.plan.node()).await?;
-
-        // A service that this command leaves out may have the same image.
-        let others = self
-            .live
+    fn is_removed(&self, deployment: &str) -> bool {
+        self.removed()
             .iter()
-            .filter(|workload| !self.changes.names.contains(&workload.name()));
-        let waiting: Vec<&str> = others
-            .flat_map(|workload| &workload.containers)
-            .map(|container| text(&container.spec, "/image"))
-            .collect();
-        let before = pulled.len();
-        pulled.retain(|reference| waiting.contains(&reference.as_str()));
-        if pulled.len() < before {
-            pull::note_pulled(deployed, &pulled).await?;
-        }
-        Ok(changed)
+            .any(|workload| workload.name() == deployment)
     }
 
     /// For `--pull never`. It stays out of the objects, where it would replace all pods and hold in a failover too.
@@ -466,6 +362,7 @@ impl Up<'_> {
         };
         let start = Box::pin(async {
             wait::until(deployed, &self.changes.names, goal).await?;
+            wait::until_named(deployed, &self.changes.names).await?;
             ports::print_addresses(deployed, &self.changes.names).await
         });
 
@@ -483,7 +380,7 @@ impl Up<'_> {
             }
         }
         if let (Some(nodes), None) = (&self.plan.nodes, &self.plan.translation.node)
-            && let Err(error) = prefetch::for_failover(deployed, nodes).await
+            && let Err(error) = node_images::for_failover(deployed, nodes).await
         {
             eprintln!("Warning: a failover may have to wait for an image: {error:#}");
         }
