@@ -134,7 +134,7 @@ fn a_project_fails_over_unless_it_has_data_on_the_host() {
     assert!(eventually(|| {
         seen(nodes_of(server, "shop")).matches(&second.name).count() == 3
     }));
-    await_client("db migrate client db migrate client with the old image");
+    await_client("db migrate client db client with the old image");
 
     // The other project waits for its board, even when its pod is replaced.
     server

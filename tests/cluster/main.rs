@@ -20,6 +20,7 @@ mod compose;
 mod compose_binds;
 mod compose_board;
 mod compose_faults;
+mod compose_plan;
 mod console;
 mod containment;
 mod data_moves;
@@ -71,6 +72,7 @@ fn main() -> std::process::ExitCode {
     let basic = groups![volumes, overlay, certificates, joining, failures];
     let extended = groups![
         // The slowest come first, so that none of them runs alone at the end.
+        compose_plan,
         health,
         secrets,
         release_trials,
