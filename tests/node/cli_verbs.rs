@@ -4,9 +4,11 @@ use crate::busybox::IMAGE;
 use crate::common::{TestNode, coracle, eventually, wait_for_output};
 use crate::lifecycle::script_pod;
 use crate::{import_busybox, namespace};
+use serde_json::json;
 
 tests![
     why_names_the_cause_and_its_exit_code_tells,
+    why_names_the_interpreter_of_a_script,
     ps_needs_no_api,
     top_and_events_say_what_kubectl_says,
     debug_gives_back_what_its_container_prints,
@@ -60,6 +62,31 @@ fn why_names_the_cause_and_its_exit_code_tells() {
     );
     node.coracle(&["-n", "why", "why", "nobody"])
         .must_fail_with("not found");
+}
+
+fn why_names_the_interpreter_of_a_script() {
+    let node = namespace("shebang");
+    for (name, line, cause) in [
+        ("crlf", "#!/bin/sh\r\n", "Windows line ends"),
+        (
+            "missing",
+            "#! /bin/nosuchshell -e\n",
+            "interpreter \"/bin/nosuchshell\" of its script is missing",
+        ),
+    ] {
+        let script = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"run": line}});
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {
+            "containers": [{"name": "main", "image": IMAGE, "command": ["/x/run"], "volumeMounts": [{"name": "x", "mountPath": "/x"}]}],
+            "volumes": [{"name": "x", "configMap": {"name": name, "defaultMode": 0o755}}],
+        }});
+        node.kubectl_input(
+            &["-n", "shebang", "apply", "-f", "-"],
+            &format!("{script}\n{pod}"),
+        )
+        .must();
+        let why = || node.coracle(&["-n", "shebang", "why", name]).stdout;
+        assert!(eventually(|| why().contains(cause)), "{}", why());
+    }
 }
 
 fn ps_needs_no_api() {

@@ -131,6 +131,23 @@ pub fn memory_limit_advice(part: &Container) -> Option<String> {
     ))
 }
 
+fn missing_interpreter(message: &str, cause: Cause) -> Cause {
+    let named = message
+        .split_once("(interpreter ")
+        .and_then(|(_, rest)| rest.split_once(')'));
+    match named {
+        Some((name, _)) if name.ends_with("\\r\"") => cause
+            .because(format!("its script has Windows line ends, so the `#!` line names the interpreter {name}"))
+            .mend("save the script with Unix line ends (LF)"),
+        Some((name, _)) => cause
+            .because(format!("the interpreter {name} of its script is missing in the image"))
+            .mend("correct the `#!` line, or use an image that has this interpreter"),
+        None => cause
+            .because("its program exists, but the image lacks the loader or interpreter that it needs")
+            .mend("use an image with the C library that the program was built for, or link the program statically"),
+    }
+}
+
 /// Explains the runtime's error message.
 pub fn explain_start(facts: &PodFacts, part: &Container, message: &str, cause: Cause) -> Cause {
     let lower = message.to_lowercase();
@@ -170,6 +187,10 @@ pub fn explain_start(facts: &PodFacts, part: &Container, message: &str, cause: C
             .because("its node does not allow one of its `ulimits`")
             .mend("lower the limit: `nofile` cannot exceed the sysctl fs.nr_open, and a node without CAP_SYS_RESOURCE cannot raise a hard limit")
             .command(inspect);
+    }
+    // The node writes `exec: ` if the program itself is missing.
+    if has(&["exec /", "exec ./", "(interpreter "]) && has(&["no such file"]) {
+        return missing_interpreter(message, cause).command(inspect);
     }
     if has(&["no such file", "not found", "enoent"]) {
         return cause

@@ -5,13 +5,18 @@ use super::privileges::Privileges;
 use super::sys;
 use libcontainer::oci_spec::runtime::Spec;
 use libcontainer::workload::{Executor, ExecutorError, ExecutorValidationError};
+use nix::errno::Errno;
 use nix::sched::{CloneFlags, setns};
 use std::ffi::CString;
 use std::fs;
+use std::io::Read;
 use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+
+/// The kernel reads this much of a script's first line.
+const SHEBANG_BYTES_MAX: u64 = 256;
 
 /// Executes the program; errors have containerd's wording.
 #[derive(Debug, Clone)]
@@ -80,11 +85,18 @@ impl Executor for ProgramExecutor {
             // Not execvp(3), which passes files that the kernel cannot execute to a shell, even programs for another
             // processor.
             let Err(error) = nix::unistd::execv(&name, &args);
-            format!(
+            let message = format!(
                 "exec {}: {}",
                 program.display(),
                 error.desc().to_lowercase()
-            )
+            );
+            match (error == Errno::ENOENT)
+                .then(|| interpreter(&program))
+                .flatten()
+            {
+                Some(interpreter) => format!("{message} (interpreter {interpreter:?})"),
+                None => message,
+            }
         });
         self.report_error(&message);
         sys::exit_now(1)
@@ -107,6 +119,22 @@ fn arguments(spec: &Spec) -> &[String] {
     process
         .and_then(|p| p.args().as_deref())
         .unwrap_or_default()
+}
+
+/// The program in a script's `#!` line. As for the kernel, a carriage return is part of its name.
+fn interpreter(script: &Path) -> Option<String> {
+    let mut head = Vec::new();
+    fs::File::open(script)
+        .ok()?
+        .take(SHEBANG_BYTES_MAX)
+        .read_to_end(&mut head)
+        .ok()?;
+    let head = String::from_utf8_lossy(head.strip_prefix(b"#!")?);
+    let name = head
+        .trim_start_matches([' ', '\t'])
+        .split([' ', '\t', '\n'])
+        .next();
+    name.map(str::to_owned)
 }
 
 /// The path of the program to execute.
