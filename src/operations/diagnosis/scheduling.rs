@@ -61,7 +61,10 @@ pub fn causes(facts: &PodFacts) -> Vec<Cause> {
     let mut causes = super::storage::claims(facts);
     let has_said = |patterns: &[&str]| patterns.iter().any(|pattern| message.contains(pattern));
     // A problem with a claim already explains why no node can provide the volume.
-    if causes.is_empty() && has_said(&VOLUMES) {
+    let is_cordon = has_said(&[reason::CORDONED])
+        && !has_said(&["ReadWriteOncePod"])
+        && is_volume_node_cordoned(facts);
+    if causes.is_empty() && has_said(&VOLUMES) && !is_cordon {
         causes.push(volume(facts, message));
     }
     // The first reasons are about the nodes that came closest.
@@ -348,6 +351,24 @@ fn ports(facts: &PodFacts, message: &str) -> Cause {
         message,
     )
     .mend("use a Service instead of hostPort, or choose another port")
+}
+
+/// The other nodes lack the volume, which is no fault.
+fn is_volume_node_cordoned(facts: &PodFacts) -> bool {
+    let bound = || {
+        facts
+            .references
+            .iter()
+            .filter(|claim| !claim.volume_nodes.is_empty())
+    };
+    let has_all =
+        |node: &str| bound().all(|claim| claim.volume_nodes.iter().any(|name| name == node));
+    let mut cordoned = facts
+        .nodes
+        .iter()
+        .flatten()
+        .filter(|node| boolean(node, "/spec/unschedulable"));
+    bound().next().is_some() && cordoned.any(|node| has_all(text(node, "/metadata/name")))
 }
 
 fn volume(facts: &PodFacts, message: &str) -> Cause {

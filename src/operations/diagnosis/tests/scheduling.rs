@@ -47,6 +47,28 @@ pub fn situations() -> Vec<Situation> {
             ],
         ),
         (
+            "volume of a cordoned node",
+            {
+                let mut pod = unplaced(
+                    "1 node(s) were unschedulable, 2 node(s) didn't match PersistentVolume's node affinity.",
+                );
+                pod["spec"]["nodeSelector"] = Value::Null;
+                pod["spec"]["volumes"] =
+                    json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
+                let bound = Lookup::Found(json!({"status": {"phase": "Bound"}}));
+                let mut facts = with_references(pod, ReferenceKind::Claim, &bound);
+                facts.references[0].volume_nodes = vec!["own".to_owned()];
+                facts.nodes = Some(vec![
+                    json!({"metadata": {"name": "own"}, "spec": {"unschedulable": true}}),
+                ]);
+                facts
+            },
+            &[
+                "1. It cannot be scheduled: the nodes are cordoned",
+                "coracle uncordon own",
+            ],
+        ),
+        (
             "taint",
             facts(unplaced(
                 "0/1 nodes are available: 1 node(s) had untolerated taint {gpu: }.",
