@@ -73,7 +73,13 @@ pub fn cron_job(cron_job: &Value, context: &Context<'_>, now: i64) -> Assessment
     };
     let is_running = !list(cron_job, "/status/active").is_empty();
     if is_running && schedule.has_hung_run() {
-        Assessment::failed("a run has not ended, although later ones were due")
+        // A first run, such as a full backup, may be much longer than the later ones. Its Job has a limit of its own.
+        Assessment {
+            is_minor: !present(cron_job, "/status/lastSuccessfulTime")
+                && text(cron_job, "/spec/concurrencyPolicy") == "Forbid"
+                && !schedule.hides_failed_run(is_running),
+            ..Assessment::failed("a run has not ended, although later ones were due")
+        }
     } else if !is_running && schedule.has_missed_run() {
         Assessment::failed("a scheduled run has not begun")
     } else if schedule.hides_failed_run(is_running) {

@@ -114,14 +114,31 @@ pub fn assess(pod: &Value, _: &Context<'_>, now: i64) -> Assessment {
 }
 
 /// Workers often end after a batch, and rely on the restart. A server must not, and a probe may have stopped it.
-pub fn is_finished_batch(container_spec: &Value, terminated: &Value) -> bool {
+fn is_clean_end_of_worker(container_spec: &Value, terminated: &Value) -> bool {
     let is_server = ["ports", "livenessProbe", "readinessProbe", "startupProbe"]
         .iter()
         .any(|field| container_spec.get(field).is_some());
-    !is_server
-        && text(terminated, "/reason") == "Completed"
+    !is_server && text(terminated, "/reason") == "Completed"
+}
+
+/// A release must prove that it works, and a program that only prints its usage also ends with code 0.
+pub fn is_finished_batch(container_spec: &Value, terminated: &Value) -> bool {
+    is_clean_end_of_worker(container_spec, terminated)
         && span(terminated, "/startedAt", "/finishedAt")
             .is_some_and(|run| run >= QUICK_EXIT_SECONDS)
+}
+
+/// Whether a container waits for its restart after a short run with code 0. That is a fault if a Service needs it.
+pub fn keeps_ending(pod: &Value) -> bool {
+    containers(pod).any(|container| {
+        let end = container.status.pointer("/lastState/terminated");
+        !container.is_init
+            && text(container.status, "/state/waiting/reason") == "CrashLoopBackOff"
+            && end.is_some_and(|end| {
+                is_clean_end_of_worker(container.spec, end)
+                    && !is_finished_batch(container.spec, end)
+            })
+    })
 }
 
 /// Only a readiness probe keeps the pod unready, and it has not succeeded since its container started.
@@ -171,16 +188,20 @@ impl Container<'_> {
     /// `None` if this container does not decide the state of its pod.
     fn assess(&self, pod: &Value, now: i64) -> Option<Assessment> {
         let reason = text(self.status, "/state/waiting/reason");
-        if self.is_recycling_worker(pod, now) && matches!(reason, "" | "CrashLoopBackOff") {
-            return (!reason.is_empty()).then(|| Assessment {
+        let has_failed_again =
+            self.restarts() > 0 && integer(self.status, "/state/terminated/exitCode") != 0;
+        if self.is_recycling_worker(pod, now)
+            && matches!(reason, "" | "CrashLoopBackOff")
+            && !has_failed_again
+        {
+            let waits = !reason.is_empty() || present(self.status, "/state/terminated");
+            return waits.then(|| Assessment {
                 is_delayed: true,
                 is_excused: true,
                 ..Assessment::in_progress(self.says("has finished, and waits for its restart"))
             });
         }
 
-        let has_failed_again =
-            self.restarts() > 0 && integer(self.status, "/state/terminated/exitCode") != 0;
         if reason == "CrashLoopBackOff" || has_failed_again || self.is_between_crashes(pod, now) {
             return Some(self.crashing(pod, now));
         }
@@ -220,7 +241,7 @@ impl Container<'_> {
     fn is_recycling_worker(&self, pod: &Value, now: i64) -> bool {
         let end = self.status.pointer("/lastState/terminated");
         !self.is_init
-            && end.is_some_and(|end| is_finished_batch(self.spec, end))
+            && end.is_some_and(|end| is_clean_end_of_worker(self.spec, end))
             && self.previous_run_seconds(pod, now).is_some()
     }
 

@@ -455,3 +455,63 @@ fn add_ons_are_judged_by_conditions_and_the_table_or_not_at_all() {
         assert_eq!(verdict, want, "{custom}");
     }
 }
+
+#[test]
+fn a_program_that_serves_nobody_may_end_at_once() {
+    let end = |reason| json!({"reason": reason, "startedAt": ago(11), "finishedAt": ago(10)});
+    let waiting = json!({"waiting": {"reason": "CrashLoopBackOff"}});
+    for (spec, reason, state_now, want) in [
+        (json!({}), "Completed", &waiting, InProgress),
+        (
+            json!({}),
+            "Completed",
+            &json!({"terminated": {"exitCode": 0}}),
+            InProgress,
+        ),
+        (
+            json!({}),
+            "Completed",
+            &json!({"terminated": {"exitCode": 1}}),
+            Failed,
+        ),
+        (json!({}), "Error", &waiting, Failed),
+        (json!({"ports": [{}]}), "Completed", &waiting, Failed),
+    ] {
+        let status = json!({"restartCount": 5, "state": state_now, "lastState": {"terminated": end(reason)}});
+        assert_eq!(
+            state("Pod", &pod(900, &spec, &status), &[]),
+            want,
+            "{spec} {status}"
+        );
+    }
+}
+
+#[test]
+fn a_long_first_run_that_holds_the_others_back_is_minor() {
+    let mut pods = Pods::default();
+    let running = ready_pod(600);
+    pods.add(&running, &assess("Pod", &running, NOW), NOW);
+    let context = Context {
+        pods: Some(pods),
+        ..Context::default()
+    };
+
+    for (policy, succeeded, is_minor) in [
+        ("Forbid", None, true),
+        ("Forbid", Some(ago(660)), false),
+        ("Allow", None, false),
+    ] {
+        let status =
+            json!({"lastScheduleTime": ago(600), "lastSuccessfulTime": succeeded, "active": [{}]});
+        let cron_job = object(
+            9000,
+            &json!({"spec": {"schedule": "* * * * *", "concurrencyPolicy": policy}, "status": status}),
+        );
+        let found = assess_in("CronJob", &cron_job, &context, NOW);
+        assert_eq!(
+            (found.state, found.is_minor),
+            (Failed, is_minor),
+            "{cron_job}"
+        );
+    }
+}

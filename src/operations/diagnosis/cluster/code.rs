@@ -95,7 +95,7 @@ coracle_node_health::codes! {
     /// - Section: Workloads
     ContainerOutOfMemory,
     /// A CronJob's run hangs, has not begun, or has failed and was deleted.
-    /// - Severity: act
+    /// - Severity: act; watch for a long first run under `Forbid`
     /// - Fix: Run `coracle why cronjob/NAME`. Delete a hung Job. Set `activeDeadlineSeconds` to the time that a run may
     ///   take.
     /// - Section: Workloads
@@ -310,7 +310,7 @@ coracle_node_health::codes! {
     /// - Section: Nodes
     NodePressure,
     /// A node does not answer. A new agent counts once it has registered its Node.
-    /// - Severity: act
+    /// - Severity: act; watch in the first hour of a drained node
     /// - Fix: Check its power, network and SD card, and UDP 7443. If it is dead, run `coracle node remove NODE`.
     /// - Section: Nodes
     NodeUnreachable,

@@ -258,7 +258,7 @@ pub async fn collect(
         problems,
         site_problems,
         in_progress,
-    } = present(client, problems, checks, now.as_second()).await;
+    } = present(client, problems, &nodes, checks, now.as_second()).await;
     Ok(ClusterStatus {
         site_problems: knows_sites.then_some(site_problems),
         release,
@@ -287,7 +287,13 @@ struct Presented {
 }
 
 /// Separates problems from progress, and makes both fit for people.
-async fn present(client: &Client, mut found: Vec<Problem>, checks: Checks, now: i64) -> Presented {
+async fn present(
+    client: &Client,
+    mut found: Vec<Problem>,
+    nodes: &[Value],
+    checks: Checks,
+    now: i64,
+) -> Presented {
     consequences::drop_repetitions(&mut found);
     if checks.is_itemized {
         found.retain(|problem| !sites::is_fleet_code(&problem.code));
@@ -296,6 +302,7 @@ async fn present(client: &Client, mut found: Vec<Problem>, checks: Checks, now: 
             problem.severity = Severity::Watch;
         }
         found = consequences::fold(found);
+        super::nodes::excuse_maintenance(&mut found, nodes, now);
     }
 
     let (early, mut problems): (Vec<_>, Vec<_>) =

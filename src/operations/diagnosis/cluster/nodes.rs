@@ -24,6 +24,9 @@ const CLOCK_SKEW_SECONDS: i64 = 60;
 /// A kubelet reports its conditions right after it has registered.
 const FIRST_REPORT_SECONDS: i64 = 60;
 
+/// Time for the work on a drained board, such as a new disk or power supply.
+const MAINTENANCE_SECONDS: i64 = 3600;
+
 pub const CHECK_THE_BOARD: &str = "check its power, its network and its card, that no other device has its address, and that firewalls let UDP 7443 pass";
 
 /// A code, with the rest of a problem about a node.
@@ -124,6 +127,36 @@ pub fn node_problems(facts: &NodeFacts<'_>) -> Vec<Problem> {
             .for_each(add);
     }
     problems
+}
+
+/// Lowers the absence of a drained node to a warning, for a time. The consequences must be folded into their causes.
+pub fn excuse_maintenance(problems: &mut [Problem], nodes: &[Value], now: i64) {
+    let is_excused = |node: &&Value| {
+        let changed = time::unix_seconds(text(condition(node, "Ready"), "/lastTransitionTime"));
+        boolean(node, "/spec/unschedulable")
+            && (is_ready(node) || changed.is_some_and(|then| now - then < MAINTENANCE_SECONDS))
+    };
+    let excused: Vec<ObjectName> = (nodes.iter().filter(is_excused))
+        .map(|node| ObjectName::new("Node", "", name(node)))
+        .collect();
+
+    for problem in problems {
+        let is_absence =
+            problem.code == Code::NodeUnreachable || problem.code == Code::NodeNotReady;
+        // A drain leaves the pods of DaemonSets.
+        let is_drained = problem
+            .affected
+            .iter()
+            .all(|object| object.kind == "DaemonSet");
+        if is_absence
+            && is_drained
+            && excused
+                .iter()
+                .any(|node| problem.object.as_ref() == Some(node))
+        {
+            problem.severity = Severity::Watch;
+        }
+    }
 }
 
 /// Members that are connected and have no Node, so that no other check sees them.
@@ -428,6 +461,31 @@ mod tests {
         ] {
             let expected = expected.map(|(severity, title)| (severity, title.to_owned()));
             assert_eq!(judge(node, load), Vec::from_iter(expected));
+        }
+    }
+
+    #[test]
+    fn a_drained_node_may_be_away_for_an_hour() {
+        for (is_cordoned, affected, now, want) in [
+            (true, "DaemonSet", 3000, Severity::Watch),
+            (true, "DaemonSet", 4000, Severity::Act),
+            (true, "Deployment", 3000, Severity::Act),
+            (false, "DaemonSet", 3000, Severity::Act),
+        ] {
+            let silent = json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": "1970-01-01T00:00:00Z"});
+            let node = json!({"metadata": {"name": "pi"}, "spec": {"unschedulable": is_cordoned}, "status": {"conditions": [silent]}});
+            let mut problems = [Problem {
+                affected: vec![ObjectName::new(affected, "a", "b")],
+                ..Problem::new(
+                    Code::NodeUnreachable,
+                    Severity::Act,
+                    ObjectName::new("Node", "", "pi"),
+                    Cause::new("it is off"),
+                )
+            }];
+
+            excuse_maintenance(&mut problems, &[node], now);
+            assert_eq!(problems[0].severity, want, "{is_cordoned} {affected} {now}");
         }
     }
 

@@ -57,6 +57,21 @@ pub fn problem(facts: &Facts, service: &Service) -> Option<Problem> {
         );
     }
 
+    let ending = service
+        .pods
+        .iter()
+        .find(|pod| pod.keeps_ending && !pod.is_ignored);
+    if let Some(pod) = ending.filter(|_| service.is_needed() && service.waits_for_pods()) {
+        let cause = Cause::new(format!("Service {} has no ready pod", service.name.name))
+            .because(format!(
+                "the program of pod {} keeps exiting with code 0",
+                pod.name
+            ))
+            .mend("keep the program running in the foreground")
+            .command(service.command(&format!("logs {}", pod.name)));
+        return Some(problem(Code::PodsNotReady, cause).depending_on(service.workload_names()));
+    }
+
     let is_waiting = service.waits_for_pods() || service.is_scaled_to_zero() && facts.is_thorough;
     is_waiting.then(|| {
         problem(Code::PodsNotReady, no_ready_pod(service))

@@ -36,6 +36,8 @@ pub struct Pod {
     pub addresses: Vec<IpAddr>,
     pub ports: Vec<ContainerPort>,
     pub is_ready: bool,
+    /// Its program ends with code 0 after short runs, which its workload does not count as a failure.
+    pub keeps_ending: bool,
     pub is_ignored: bool,
     pub is_on_host_network: bool,
     /// When it became ready, or its newest container started.
@@ -91,6 +93,7 @@ impl Pod {
                 .collect(),
             ports: ports.collect(),
             is_ready: text(ready, "/status") == "True",
+            keeps_ending: coracle_object_status::keeps_ending(pod),
             is_ignored: is_ignored(pod),
             is_on_host_network: boolean(pod, "/spec/hostNetwork"),
             started: starts.fold(time_at(ready, "/lastTransitionTime"), i64::max),

@@ -419,3 +419,14 @@ fn a_webhook_waits_ten_minutes_for_its_pod() {
         check(patch, &format!("PodsNotReady Early, WebhookFailing {want}"));
     }
 }
+
+#[test]
+fn a_program_that_a_service_needs_must_not_end_at_once() {
+    let end = json!({"reason": "Completed", "startedAt": NOW, "finishedAt": NOW});
+    let container = json!({"state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": {"terminated": end}});
+    let pod = json!({"spec": {"containers": [{}]}, "status": {"conditions": [], "containerStatuses": [container]}});
+    check(
+        json!({"pod": pod}),
+        "PodsNotReady Act, IngressUnavailable Act",
+    );
+}
