@@ -58,7 +58,7 @@ pub struct UnsilenceArgs {
     all: bool,
 }
 
-fn parse_duration(text: &str) -> Result<i64, String> {
+pub(super) fn parse_duration(text: &str) -> Result<i64, String> {
     let seconds = match text
         .strip_suffix('d')
         .and_then(|days| days.parse::<u32>().ok())

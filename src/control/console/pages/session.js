@@ -1,13 +1,15 @@
 // Who uses the console: the token of a link, a pasted one, or the browser's client certificate.
 
 const STORED = 'coracle.token';
+// The token of a device outlives its tabs.
+const DEVICE = 'coracle.device';
 // Of the tokens in links.
 const LIFETIME_SECONDS = 15 * 60;
 const listeners = new Set();
 
 export const session = {
   /** Empty: the client certificate decides. */
-  token: sessionStorage.getItem(STORED) ?? '',
+  token: sessionStorage.getItem(STORED) ?? localStorage.getItem(DEVICE) ?? '',
   user: undefined,
   /** Milliseconds that the server's clock is ahead of this one. Boards have wrong clocks, and so have phones. */
   clockAhead: 0,
@@ -20,10 +22,11 @@ export function now() {
 
 /** Takes the token out of the address, so that it is in neither the history nor a shared link. */
 export function takeTokenFromAddress() {
-  const packed = /^#(?:token|t)=(.+)$/.exec(location.hash);
+  const packed = /^#(?:token|t|device)=(.+)$/.exec(location.hash);
   if (!packed) return false;
   const short = location.hash.startsWith('#t=');
-  history.replaceState(null, '', location.pathname);
+  const isDevice = location.hash.startsWith('#device=');
+  history.replaceState(null, '', `${location.pathname}${location.search}`);
   let token = '';
   try {
     token = short ? unpack(packed[1]) : decodeURIComponent(packed[1]);
@@ -31,13 +34,14 @@ export function takeTokenFromAddress() {
     // A part of the link is missing.
   }
   session.expired = !token;
+  session.deviceToken = isDevice ? token : undefined;
   setToken(token);
   return true;
 }
 
 /**
  * Rebuilds the token from the parts that differ between tokens, which keep the QR code small. `coracle console` only
- * makes such a link if this gives exactly its token (src/app/cli/console.rs).
+ * makes such a link if this gives exactly its token (src/app/cli/admin/console/mod.rs).
  */
 export function unpack(packed) {
   const [account, rest = ''] = packed.split('.');
@@ -76,6 +80,22 @@ export function setToken(token) {
   if (session.token) sessionStorage.setItem(STORED, session.token);
   else sessionStorage.removeItem(STORED);
   for (const listener of listeners) listener();
+}
+
+/**
+ * Keeps the token of a device's link, once the server has accepted it. A later refusal does not remove it, because a
+ * server that has lost the time may refuse it only for a while.
+ */
+export function rememberDevice() {
+  if (session.deviceToken === session.token) localStorage.setItem(DEVICE, session.token);
+}
+
+addEventListener('storage', ({ key, oldValue, newValue }) => key === DEVICE && !newValue && oldValue === session.token && setToken(''));
+
+/** Also in the device's other tabs. */
+export function signOut() {
+  localStorage.removeItem(DEVICE);
+  setToken('');
 }
 
 /** Calls `listener` whenever somebody else uses the console. */

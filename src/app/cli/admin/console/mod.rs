@@ -1,4 +1,6 @@
-//! `coracle console`: prints a link, also as a QR code, that signs a browser in to the console for a short time.
+//! `coracle console`: prints a link, also as a QR code, that signs a browser in to the console.
+
+mod devices;
 
 use anyhow::Context;
 use base64::Engine;
@@ -7,8 +9,10 @@ use coracle_client::{Client, ClientError, encode_segment, verified_tls};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, send};
 use coracle_kubectl::print::output;
+use coracle_kubectl::print::table_args::TableArgs;
 use coracle_kubectl::terminal;
 use coracle_object::json_fields::{list, text};
+use coracle_object::time::human_duration;
 use data_encoding::HEXLOWER;
 use http::{Method, Uri};
 use qrcode::{Color, EcLevel, QrCode};
@@ -21,9 +25,29 @@ use tokio::net::TcpStream;
 
 #[derive(Debug, clap::Args)]
 pub struct ConsoleArgs {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// Allow everything; without it, the link may only read, and sees no Secrets.
     #[arg(long)]
     admin: bool,
+    /// Keep the browser that opens the link signed in, under this name. Without it, a link lasts 15 minutes.
+    #[arg(long, value_name = "NAME", value_parser = devices::parse_name)]
+    device: Option<String>,
+    /// How long the device stays signed in, at most 365d.
+    #[arg(long, value_name = "DURATION", default_value = "30d", requires = "device", value_parser = devices::parse_lifetime)]
+    ttl: i64,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// List the devices that stay signed in.
+    Devices(TableArgs),
+    /// Sign a device out at once.
+    Revoke {
+        /// The name that `--device` has given it.
+        #[arg(value_name = "NAME", value_parser = devices::parse_name)]
+        name: String,
+    },
 }
 
 const NAMESPACE: &str = "kube-system";
@@ -36,10 +60,27 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const ADDRESSES_MAX: usize = 5;
 
 pub async fn run(args: ConsoleArgs, client: ClientArgs) -> Outcome {
+    let Some(command) = &args.command else {
+        return print_link(&args, &client).await;
+    };
+    anyhow::ensure!(
+        !args.admin && args.device.is_none(),
+        "--admin and --device apply only to a new link"
+    );
+
+    let session = client.connect()?;
+    match command {
+        Command::Devices(table) => devices::list(&session.client, table).await?,
+        Command::Revoke { name } => devices::revoke(&session.client, name).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn print_link(args: &ConsoleArgs, client: &ClientArgs) -> Outcome {
     let server: Uri = client.endpoint()?.server.parse()?;
     anyhow::ensure!(
         !server.path().contains(coracle_hub::site::SITES),
-        "a hub does not pass on a site's console: use `coracle status` with this kubeconfig, or `coracle console` with the hub's"
+        "a hub does not pass on a site's console: use `coracle status` with this kubeconfig, or `coracle console` with the hub's and open the site there"
     );
 
     let session = client.connect()?;
@@ -48,9 +89,19 @@ pub async fn run(args: ConsoleArgs, client: ClientArgs) -> Outcome {
     } else {
         "console"
     };
-    let token = match token(&session.client, account, args.admin).await {
-        Err(error) if error.code() == Some(403) && !args.admin => return own_link(&client),
-        token => token.context("cannot create a token for the console")?,
+    let credential = if let Some(name) = &args.device {
+        let token = device_token(&session.client, name, account, args).await;
+        format!(
+            "device={}",
+            token.context("cannot create a token for the device")?
+        )
+    } else {
+        let spec = json!({"expirationSeconds": LIFETIME_SECONDS});
+        let token = match token(&session.client, account, args.admin, spec).await {
+            Err(error) if error.code() == Some(403) && !args.admin => return own_link(client),
+            token => token.context("cannot create a token for the console")?,
+        };
+        pack(&token).map_or_else(|| format!("token={token}"), |short| format!("t={short}"))
     };
     let nodes = session
         .client
@@ -63,8 +114,6 @@ pub async fn run(args: ConsoleArgs, client: ClientArgs) -> Outcome {
         .split_first()
         .context("no node has an address yet: try again when one is Ready")?;
     let port = server.port_u16().unwrap_or(443);
-    let credential =
-        pack(&token).map_or_else(|| format!("token={token}"), |short| format!("t={short}"));
     let link = format!("https://{address}:{port}/console/#{credential}");
     println!("{link}");
     let Some((columns, _)) = terminal::size() else {
@@ -80,8 +129,17 @@ pub async fn run(args: ConsoleArgs, client: ClientArgs) -> Outcome {
     } else {
         "It may only read (--admin: change everything)"
     };
+    let lifetime = args.device.as_ref().map_or_else(
+        || "It signs you in for 15 minutes".to_owned(),
+        |name| {
+            format!(
+                "Whoever has it is signed in for {}, or until `coracle console revoke {name}`",
+                human_duration(args.ttl)
+            )
+        },
+    );
     println!(
-        "Open the link, or scan the code with a phone in the same network. It signs you in for 15 minutes.\n{rights}."
+        "Open the link, or scan the code with a phone in the same network. {lifetime}.\n{rights}."
     );
     if !others.is_empty() {
         println!(
@@ -118,8 +176,29 @@ fn own_link(client: &ClientArgs) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
+async fn device_token(
+    client: &Client,
+    name: &str,
+    account: &str,
+    args: &ConsoleArgs,
+) -> Result<String, anyhow::Error> {
+    let secret = devices::register(client, name, account, args.ttl).await?;
+    let spec = json!({"expirationSeconds": args.ttl, "boundObjectRef": secret});
+    let token = token(client, account, args.admin, spec).await;
+    if token.is_err() {
+        // If this fails too, the device is listed without a token, and can be revoked.
+        let _ = devices::remove(client, name).await;
+    }
+    Ok(token?)
+}
+
 /// A token of the console's service account, which gets its rights first.
-async fn token(client: &Client, account: &str, admin: bool) -> Result<String, ClientError> {
+async fn token(
+    client: &Client,
+    account: &str,
+    admin: bool,
+    spec: Value,
+) -> Result<String, ClientError> {
     let writing = async {
         for (path, object) in objects(account, admin) {
             let query = [
@@ -134,10 +213,8 @@ async fn token(client: &Client, account: &str, admin: bool) -> Result<String, Cl
     // Without a quorum nothing can be written, but an account from earlier still gets a token.
     let written = tokio::time::timeout(WRITE_TIMEOUT, writing).await;
     let failure = written.ok().and_then(Result::err);
-    let request = json!({
-        "apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest",
-        "spec": {"expirationSeconds": LIFETIME_SECONDS},
-    });
+    let request =
+        json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec});
     let path = format!("/api/v1/namespaces/{NAMESPACE}/serviceaccounts/{account}/token");
     let content = Some(("application/json", &request));
     let answer = client.send_value(Method::POST, &path, content).await;
