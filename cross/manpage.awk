@@ -60,7 +60,7 @@ section == "" {
     text = substr(term, RSTART + RLENGTH)
     term = substr(term, 1, RSTART - 1)
   }
-  if (section == "Commands" && term != "help") printf ".TP\n\\fB%s\\fR(1)\n", escape(page "-" term)
+  if (section ~ /[Cc]ommands$/ && term != "help") printf ".TP\n\\fB%s\\fR(1)\n", escape(page "-" term)
   else printf ".TP\n\\fB%s\\fR\n", escape(term)
   if (text != "") print escape(text)
   next

@@ -19,7 +19,7 @@ pages() {
   help=$(coracle "$@" --help | sed -E 's/^Usage: [^ ]+/Usage: coracle/')
   awk -v command="$command" -v version="${version#* }" -v date="$date" -f "$here/manpage.awk" <<< "$help" |
     gzip -9n > "$out/man/${command// /-}.1.gz"
-  sed -n '/^Commands:$/,/^$/s/^  \([a-z][a-z0-9-]*\).*/\1/p' <<< "$help" | while read -r verb; do
+  sed -n '/^[A-Za-z ]*[Cc]ommands:$/,/^$/s/^  \([a-z][a-z0-9-]*\).*/\1/p' <<< "$help" | while read -r verb; do
     [ "$verb" = help ] || pages "$@" "$verb"
   done
 }

@@ -64,7 +64,7 @@ def of_binary(binary: Path, *verbs: str) -> Surface:
     for section in re.split(r"\n(?=\S)", shell(f"{binary} {' '.join(verbs)} --help")):
         for entry in ENTRY.findall(section):
             name = entry.split()[0]
-            if not section.startswith("Commands:"):
+            if not re.match(r".*[Cc]ommands:\n", section):
                 words |= argument_words(entry)
             elif name != "help":
                 words |= {f"{alias}:{name}" for alias in aliases(entry)}

@@ -51,7 +51,7 @@ def read_help(binary: Path, *verbs: str) -> Help:
             syntax = re.sub("[<>]", "", head)
             text = " ".join(lines.split())
             flag = re.match(r"(?:-\w, )?(--?\w[\w-]*)", head)
-            if section.startswith("Commands:"):
+            if re.match(r".*[Cc]ommands:\n", section):
                 parsed.verbs[head] = text
             elif section.startswith("Arguments:"):
                 parsed.arguments.append(syntax)

@@ -10,6 +10,7 @@ extern crate coracle_kubectl;
 mod admin;
 mod completion;
 mod get_local;
+mod help;
 mod switches;
 mod version;
 
@@ -24,6 +25,7 @@ use admin::{
     kubeconfig, move_data, net, node, profile, ps, recover, release, report, reset, secrets_key,
     site, snapshot, status, tls, token, ui, upgrade, volume, why, witness,
 };
+use clap::error::ErrorKind;
 use clap::{Parser, Subcommand};
 use coracle_kubectl::print::object_format::FormatError;
 use coracle_kubectl::print::output;
@@ -272,7 +274,7 @@ pub fn main(source: Source) -> ExitCode {
 
 fn parse_and_dispatch(line: Vec<OsString>, status_file: Option<&StatusFile>) -> Outcome {
     let line = config_file::expand(line, <Cli as clap::CommandFactory>::command)?;
-    match Cli::try_parse_from(line) {
+    match Cli::try_parse_from(&line) {
         Ok(cli) => {
             cli.secrets_key.apply();
             dispatch(cli.verb, cli.client)
@@ -281,7 +283,16 @@ fn parse_and_dispatch(line: Vec<OsString>, status_file: Option<&StatusFile>) -> 
             if let Some(file) = status_file.filter(|_| error.use_stderr()) {
                 file.report_failure(&error.to_string());
             }
-            Ok(print_usage(&error))
+            if !matches!(
+                error.kind(),
+                ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+            ) {
+                return Ok(print_usage(&error));
+            }
+            let arranged = help::arrange(<Cli as clap::CommandFactory>::command());
+            Ok(print_usage(
+                &arranged.try_get_matches_from(line).err().unwrap_or(error),
+            ))
         }
     }
 }
