@@ -14,9 +14,13 @@ const path = ({ kind, namespace, name }, part) => pathOf(resourceOf(kind), names
 
 export async function restart(object) {
   if (!(await ask(t.sureRestart(object.name), t.sureRestartWhy, t.restart))) return;
+  await attempt(() => restartNow(object), t.restarted(object.name));
+}
+
+export function restartNow(object) {
   // The annotation of `kubectl rollout restart`.
   const annotations = { 'kubectl.kubernetes.io/restartedAt': new Date().toISOString() };
-  await attempt(() => patch(path(object), { spec: { template: { metadata: { annotations } } } }), t.restarted(object.name));
+  return patch(path(object), { spec: { template: { metadata: { annotations } } } });
 }
 
 export function scale(object, replicas) {

@@ -1,8 +1,25 @@
 // Requests to the Kubernetes API, with the user's own rights.
 
 import { session, setToken, toBase64Url } from './session.js';
+import { texts as t } from './texts.js';
 
 export const TABLE = 'application/json;as=Table;v=v1;g=meta.k8s.io,application/json';
+
+/** The site that these pages show through its hub. It changes only with a new load, so no list mixes two clusters. */
+export const siteName = new URLSearchParams(location.search).get('site') || undefined;
+
+/** The address of the console for a site, or for this cluster itself. */
+export function consoleOf(site, page) {
+  return `${location.origin}/console/${query({ site })}#/${page}`;
+}
+
+/** The path for a request. A site chooses its objects' names, and `..` would lead to the hub's own API. */
+export function routed(path) {
+  const prefix = siteName ? `/apis/coracle.dev/v1/sites/${encodeURIComponent(siteName)}/proxy` : '';
+  const url = new URL(`${prefix}${path}`, location.origin);
+  if (url.origin !== location.origin || !url.pathname.startsWith(`${prefix}/`)) throw new ApiError(400, { message: t.invalidPath });
+  return `${url.pathname}${url.search}`;
+}
 
 /** An answer that is an error, with the server's own message. */
 export class ApiError extends Error {
@@ -15,14 +32,17 @@ export class ApiError extends Error {
   }
 }
 
-/** Sends a request. `body` is JSON unless `type` is given. Throws an `ApiError`, or a `TypeError` without a connection. */
-export async function send(path, { method = 'GET', body, type, accept = 'application/json', signal } = {}) {
+/**
+ * Sends a request. `body` is JSON unless `type` is given. `isLocal`: not to the site. Throws an `ApiError`, or a `TypeError`
+ * without a connection.
+ */
+export async function send(path, { method = 'GET', body, type, accept = 'application/json', signal, isLocal } = {}) {
   const headers = { Accept: accept };
   const token = session.token;
   if (token) headers.Authorization = `Bearer ${token}`;
   if (body !== undefined) headers['Content-Type'] = type ?? 'application/json';
   const content = body === undefined || typeof body === 'string' || body instanceof Blob ? body : JSON.stringify(body);
-  const response = await fetch(path, { method, headers, body: content, signal, cache: 'no-store' });
+  const response = await fetch(isLocal ? path : routed(path), { method, headers, body: content, signal, cache: 'no-store' });
   const date = Date.parse(response.headers.get('Date') ?? '');
   // Within two seconds they agree: the header has whole seconds.
   if (date) session.clockAhead = Math.abs(date - Date.now()) < 2000 ? 0 : date - Date.now();
@@ -84,7 +104,7 @@ export async function* lines(response) {
 export function openSocket(path) {
   const protocols = ['v5.channel.k8s.io', 'v4.channel.k8s.io'];
   if (session.token) protocols.push(`base64url.bearer.authorization.k8s.io.${toBase64Url(new TextEncoder().encode(session.token))}`);
-  const socket = new WebSocket(`${location.origin.replace(/^http/, 'ws')}${path}`, protocols);
+  const socket = new WebSocket(`${location.origin.replace(/^http/, 'ws')}${routed(path)}`, protocols);
   socket.binaryType = 'arraybuffer';
   return socket;
 }

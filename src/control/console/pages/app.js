@@ -1,24 +1,26 @@
 // The frame of the console: who is signed in, which page is shown, and whether the cluster can be reached.
 
-import { may, mayCall, send } from './api.js';
+import { consoleOf, may, mayCall, send, siteName } from './api.js';
 import { follow } from './collection.js';
 import { h, render } from './dom.js';
 import { icon } from './icons.js';
 import { button } from './parts.js';
-import { endOfSession, onSessionChange, session, setToken, takeTokenFromAddress } from './session.js';
+import { endOfSession, onSessionChange, rememberDevice, session, signOut, takeTokenFromAddress } from './session.js';
 import { language, texts as t } from './texts.js';
 import { all, kindList } from './all_kinds.js';
+import { application, applications } from './applications.js';
 import { images } from './images.js';
 import { network, nodes, pods, storage, workloads } from './lists.js';
 import { object } from './object.js';
 import { overview } from './overview.js';
+import { paste } from './paste.js';
 import { signIn } from './sign_in.js';
 import { hasSites, site, sites } from './sites.js';
 
-const PAGES = { '': overview, workloads, pods, nodes, network, storage, images, all, list: kindList, object, sites, site };
+const PAGES = { '': overview, applications, application, paste, workloads, pods, nodes, network, storage, images, all, list: kindList, object, sites, site };
 // The first word of an address, the text, the icon.
-const TABS = [['', t.overview, 'overview'], ['sites', t.sites, 'sites'], ['workloads', t.workloads, 'workloads'], ['nodes', t.nodes, 'nodes'], ['network', t.network, 'network'], ['all', t.more, 'more']];
-const TAB_OF = { pods: 'workloads', storage: 'all', images: 'all', list: 'all', site: 'sites' };
+const TABS = [['', t.overview, 'overview'], ['sites', t.sites, 'sites'], ['applications', t.apps, 'applications'], ['workloads', t.workloads, 'workloads'], ['nodes', t.nodes, 'nodes'], ['network', t.network, 'network'], ['all', t.more, 'more']];
+const TAB_OF = { application: 'applications', paste: 'applications', pods: 'workloads', storage: 'all', images: 'all', list: 'all', site: 'sites' };
 // Of pages about an object, by its resource; others belong to `all`.
 const TAB_OF_OBJECT = { nodes: 'nodes', services: 'network', ingresses: 'network', persistentvolumeclaims: 'all', persistentvolumes: 'all', pods: 'workloads', sites: 'sites' };
 const REDRAW_MS = 150;
@@ -111,13 +113,18 @@ function draw() {
     h('header', {}, h('a', { href: '#/', class: 'brand' }, icon('boat'), t.product), signedIn && button(icon('user'), openMenu, { look: 'plain', 'aria-label': t.signedInAs(session.user) })),
     signedIn && h('nav', { 'aria-label': t.menu }, TABS.filter(([word]) => (word === 'sites' ? cluster.hasSites : word || !cluster.seesOnlySites)).map(([word, text, name]) =>
       h('a', { key: word, href: `#/${word}`, 'aria-current': page.tab === word ? 'page' : undefined }, icon(name), h('span', {}, text)))));
-  render(main, banner(), page.draw());
+  render(main, signedIn && siteBanner(), banner(), page.draw());
   const title = main.querySelector('h1')?.textContent;
   document.title = title ? `${title} – ${t.product}` : t.product;
   if (page.scroll !== undefined && document.documentElement.scrollHeight >= page.scroll + innerHeight) {
     scrollTo(0, page.scroll);
     page.scroll = undefined;
   }
+}
+
+function siteBanner() {
+  return siteName && h('div', { class: 'banner', key: 'site' },
+    icon('sites'), h('p', {}, t.insideSite(siteName)), h('a', { href: consoleOf(undefined, `site/${encodeURIComponent(siteName)}`) }, t.toHub));
 }
 
 function banner() {
@@ -131,10 +138,10 @@ function openMenu() {
   const end = endOfSession();
   const minutes = end && Math.floor((end - Date.now()) / 60000);
   render(dialog,
-    h('p', {}, t.signedInAs(session.user)), end && h('p', {}, t.minutesLeft(minutes)),
+    h('p', {}, t.signedInAs(session.user)), end && h('p', {}, minutes > 120 ? t.signedInUntil(new Date(end).toLocaleString()) : t.minutesLeft(minutes)),
     h('div', { class: 'actions' },
       button(t.close, () => dialog.close()),
-      session.token && button(t.signOut, () => (dialog.close(), setToken('')))));
+      session.token && button(t.signOut, () => (dialog.close(), signOut()))));
   dialog.onclose = () => dialog.remove();
   document.body.append(dialog);
   dialog.showModal();
@@ -157,8 +164,9 @@ async function checkHealth() {
 async function identify() {
   const body = { apiVersion: 'authentication.k8s.io/v1', kind: 'SelfSubjectReview' };
   try {
-    const answer = await send('/apis/authentication.k8s.io/v1/selfsubjectreviews', { method: 'POST', body });
+    const answer = await send('/apis/authentication.k8s.io/v1/selfsubjectreviews', { method: 'POST', body, isLocal: true });
     session.user = (await answer.json()).status.userInfo.username;
+    rememberDevice();
     session.expired = false;
     session.refusal = '';
   } catch (error) {
@@ -172,7 +180,7 @@ async function start() {
   identifying = identify();
   const mine = identifying;
   await mine;
-  const isHub = Boolean(session.user) && (await hasSites());
+  const isHub = Boolean(session.user) && !siteName && (await hasSites());
   const seesOnlySites = isHub && !(await may('list', '', 'pods')) && !(await mayCall('get', '/coracle/status'));
   if (mine !== identifying) return;
   cluster.seesOnlySites = seesOnlySites;

@@ -4,6 +4,7 @@ import { h } from './dom.js';
 
 const PATHS = {
   overview: 'M4 11l8-7 8 7M6 10v9h12v-9M10 19v-5h4v5',
+  applications: 'M4 5h16v14H4zM4 9h16M7 7h.01M10 7h.01',
   workloads: 'M12 3l8 4.5-8 4.5-8-4.5zM4 12l8 4.5 8-4.5M4 16.5L12 21l8-4.5',
   nodes: 'M4 5h16v6H4zM4 13h16v6H4zM8 8h.01M8 16h.01M12 8h4M12 16h4',
   network: 'M12 3a9 9 0 100 18 9 9 0 000-18zM3 12h18M12 3c3 3 3 15 0 18M12 3c-3 3-3 15 0 18',

@@ -1,6 +1,6 @@
 // The images on the nodes: download one, or upload an archive where there is no registry.
 
-import { lines, query, send } from './api.js';
+import { lines, query, routed, send } from './api.js';
 import { h } from './dom.js';
 import { bytes, compare } from './format.js';
 import { pathOf, resourceOf } from './kinds.js';
@@ -105,7 +105,7 @@ function progressOf(node, say) {
 function sendArchive(path, file, node, say) {
   return new Promise((done, fail) => {
     const request = new XMLHttpRequest();
-    request.open('POST', path);
+    request.open('POST', routed(path));
     if (session.token) request.setRequestHeader('Authorization', `Bearer ${session.token}`);
     request.setRequestHeader('Content-Type', 'application/x-tar');
     request.upload.onprogress = (event) => say(`${node}: ${t.uploading(Math.round((event.loaded / event.total) * 100))}`);

@@ -1,5 +1,6 @@
 // The lists of pods, workloads, nodes, Services and volumes.
 
+import { siteName } from './api.js';
 import { looksIll } from './causes.js';
 import { h } from './dom.js';
 import { age, compare, quantity } from './format.js';
@@ -13,7 +14,7 @@ import { column, columnsOf, sorted, table } from './table.js';
 import { addressOf, portsOf } from './web_links.js';
 import { texts as t } from './texts.js';
 
-const STORED = 'coracle.namespace';
+const STORED = `coracle.namespace.${siteName ?? ''}`;
 
 /** The namespace that lists are limited to; empty: all. Somebody may have rights in one only. */
 export function namespace() {

@@ -1,165 +1,72 @@
-// The log of a container, live. A flood of lines neither fills the memory nor stops the page.
+// The pages with the log of a pod, and with those of a whole application.
 
-import { query, send } from './api.js';
 import { h } from './dom.js';
-import { printable } from './format.js';
+import { compare } from './format.js';
 import { pathOf, resourceOf } from './kinds.js';
+import { LogView } from './log_view.js';
 import { title } from './object.js';
 import { button } from './parts.js';
 import { texts as t } from './texts.js';
 
-const LINES_MAX = 1000;
-const LINE_CHARS_MAX = 4000;
-const TAIL = 300;
-const DRAW_MS = 200;
-// More than this between two drawings is a flood. Reading no further makes the server wait.
-const BURST_BYTES = 32 * 1024;
-// After so many bursts without a pause the log is read from its end again.
-const BURSTS_MAX = 15;
-const RETRY_MS = 2000;
+// Each is a request, and a hub passes 48 on to one site.
+const SOURCES_MAX = 24;
+
+const statusesOf = ({ status = {} }) => [...(status.containerStatuses ?? []), ...(status.initContainerStatuses ?? [])];
 
 export function log(page, target) {
   const { namespace, name } = target;
   const pods = page.follow(pathOf(resourceOf('Pod'), namespace), { fields: `metadata.name=${name}` });
+  const view = new LogView(page, name);
   const { state } = page;
+  const change = (field, value) => ((state[field] = value), page.update());
+
   return () => {
     const pod = pods.all[0];
-    const containers = pod ? [...pod.spec.containers, ...(pod.spec.initContainers ?? [])].map((one) => one.name) : [];
-    const container = state.container ?? containers[0];
-    const status = [...(pod?.status.containerStatuses ?? []), ...(pod?.status.initContainerStatuses ?? [])].find((one) => one.name === container);
-    const change = (name, value) => () => ((state[name] = value), page.update());
+    if (!pod) return [title(target), h('p', { class: 'quiet', key: 'empty' }, pods.error?.message ?? (pods.loaded ? t.notFound : t.loading))];
+
+    const containers = [...pod.spec.containers, ...(pod.spec.initContainers ?? [])].map((one) => one.name);
+    const { container = containers[0], previous = false } = state;
+    const restarts = statusesOf(pod).find((one) => one.name === container)?.restartCount;
+    // Another container, or its next start, is another log.
+    const source = { id: [pod.metadata.uid, container, previous, restarts].join(), namespace, name, container, previous };
     return [
       title(target),
-      h('div', { class: 'filter', key: 'choices' },
-        containers.length > 1 && h('select', { 'aria-label': t.container, value: container, onchange: (event) => change('container', event.target.value)() },
+      view.draw([source], [
+        containers.length > 1 && h('select', { key: 'container', 'aria-label': t.container, value: container, onchange: (event) => change('container', event.target.value) },
           containers.map((one) => h('option', { key: one, value: one }, one))),
-        (status?.restartCount > 0 || state.previous) && button(t.previous, change('previous', !state.previous), { 'aria-pressed': String(Boolean(state.previous)), key: 'previous' }),
-        button(t.wrap, change('unwrapped', !state.unwrapped), { 'aria-pressed': String(!state.unwrapped), key: 'wrap' })),
-      container && h('div', {
-        // Another container, or its next start, is another log.
-        key: `${container} ${Boolean(state.previous)} ${status?.restartCount}`, class: `log ${state.unwrapped ? '' : 'wrapped'}`,
-        mount: (node) => followLog(node, pathOf(resourceOf('Pod'), namespace, name, 'log'), { container, previous: state.previous || undefined }),
-      }),
-      !pod && h('p', { class: 'quiet', key: 'empty' }, pods.error?.message ?? (pods.loaded ? t.notFound : t.loading)),
+        (restarts > 0 || previous) && button(t.previous, () => change('previous', !previous), { 'aria-pressed': String(previous), key: 'previous' }),
+      ]),
     ];
   };
 }
 
-/** Shows a log in `node` until the returned function is called. */
-function followLog(node, path, choice) {
-  const area = document.createElement('div');
-  const note = document.createElement('p');
-  const newest = document.createElement('button');
-  area.className = 'lines';
-  area.tabIndex = 0;
-  area.setAttribute('role', 'log');
-  // A screen reader would never come to an end.
-  area.setAttribute('aria-live', 'off');
-  area.setAttribute('aria-label', t.log);
-  note.className = 'quiet';
-  note.textContent = t.loading;
-  newest.className = 'newest';
-  newest.textContent = t.toNewest;
-  newest.hidden = true;
-  node.append(note, area, newest);
+/** The newest run of each container that has run. */
+function sourcesOf({ metadata: { uid, namespace, name, labels }, status }) {
+  const started = statusesOf({ status }).filter((one) => one.containerID || one.lastState?.terminated);
+  const [workload] = name.split(`-${labels?.['pod-template-hash']}-`);
+  return started.map((one) => ({
+    id: [uid, one.name, one.restartCount].join(), namespace, name, container: one.name, workload, isRunning: Boolean(one.state?.running),
+    label: started.length > 1 && one.name !== workload ? `${workload}/${one.name}` : workload,
+  }));
+}
 
-  const leaving = new AbortController();
-  let waiting = [];
-  let hidden = 0;
-  let said;
-  let atEnd = true;
-  let frame;
-  area.onscroll = () => {
-    atEnd = area.scrollTop + area.clientHeight >= area.scrollHeight - 40;
-    newest.hidden = atEnd;
-  };
-  newest.onclick = () => (area.scrollTop = area.scrollHeight);
+export function applicationLog(page, namespace) {
+  const pods = page.follow(pathOf(resourceOf('Pod'), namespace));
+  const { state } = page;
+  const view = new LogView(page, namespace, { keepsLines: true });
+  const choose = (event) => ((state.workload = event.target.value), view.clear(), page.update());
 
-  const draw = () => {
-    frame = undefined;
-    const lines = waiting.slice(-LINES_MAX);
-    hidden += waiting.length - lines.length;
-    waiting = [];
-    const added = document.createDocumentFragment();
-    for (const line of lines) {
-      const row = document.createElement('div');
-      row.textContent = line || ' ';
-      added.append(row);
-    }
-    area.append(added);
-    while (area.childElementCount > LINES_MAX) {
-      area.firstElementChild.remove();
-      hidden += 1;
-    }
-    if (atEnd) area.scrollTop = area.scrollHeight;
-    if (hidden && !said) note.textContent = t.logSkipped(hidden);
-  };
-  const add = (line) => {
-    const text = line.length > LINE_CHARS_MAX ? `${line.slice(0, LINE_CHARS_MAX)} …` : line;
-    waiting.push(printable(text));
-    if (waiting.length > 2 * LINES_MAX) {
-      hidden += LINES_MAX;
-      waiting.splice(0, LINES_MAX);
-    }
-    frame ??= setTimeout(draw, DRAW_MS);
-  };
-  const say = (text) => {
-    said = text;
-    note.textContent = text || (hidden ? t.logSkipped(hidden) : '');
-  };
-
-  const read = async () => {
-    const values = { ...choice, follow: choice.previous ? undefined : true, tailLines: TAIL };
-    const response = await send(`${path}${query(values)}`, { signal: leaving.signal, accept: '*/*' });
-    const reader = response.body.getReader();
-    const decoder = new TextDecoder();
-    let rest = '';
-    let burst = 0;
-    let bursts = 0;
-    let since = Date.now();
-    say('');
-    for (;;) {
-      const { done, value } = await reader.read();
-      if (done) break;
-      const parts = (rest + decoder.decode(value, { stream: true })).split('\n');
-      rest = parts.pop().slice(-2 * LINE_CHARS_MAX);
-      parts.forEach(add);
-      burst += value.length;
-      if (Date.now() - since > DRAW_MS) [burst, since, bursts] = [0, Date.now(), 0];
-      if (burst < BURST_BYTES) continue;
-      bursts += 1;
-      if (bursts > BURSTS_MAX) {
-        await reader.cancel();
-        return 'flood';
-      }
-      await new Promise((next) => setTimeout(next, DRAW_MS));
-      [burst, since] = [0, Date.now()];
-    }
-    if (rest) add(rest);
-    return 'end';
-  };
-  (async () => {
-    while (!leaving.signal.aborted) {
-      try {
-        if ((await read()) === 'end') {
-          if (!area.childElementCount && !waiting.length) return say(t.emptyLog);
-          return say(choice.previous ? '' : t.logEnded);
-        }
-        add(`… ${t.logFlood} …`);
-      } catch (error) {
-        if (leaving.signal.aborted) return;
-        say(error.message);
-        if (error.code && error.code < 500 && error.code !== 400) return;
-        // The next answer begins with the same lines.
-        area.replaceChildren();
-        waiting = [];
-      }
-      // The container may be starting.
-      await new Promise((next) => setTimeout(next, RETRY_MS));
-    }
-  })();
   return () => {
-    leaving.abort();
-    clearTimeout(frame);
+    const all = pods.all.flatMap(sourcesOf).sort((a, b) => b.isRunning - a.isRunning || compare(a.id, b.id));
+    const names = [...new Set(all.map(({ workload }) => workload))].sort(compare);
+    const chosen = all.filter(({ workload }) => !state.workload || workload === state.workload);
+    return [
+      title({ kind: t.logs, name: namespace }),
+      pods.error && h('p', { class: 'bad', key: 'error' }, pods.error.message),
+      chosen.length > SOURCES_MAX && h('p', { class: 'banner', key: 'limit' }, t.tooManyLogs(SOURCES_MAX, chosen.length)),
+      view.draw(chosen.slice(0, SOURCES_MAX),
+        h('select', { key: 'workload', 'aria-label': t.services, value: state.workload ?? '', onchange: choose },
+          h('option', { key: '', value: '' }, t.allServices), names.map((name) => h('option', { key: name, value: name }, name)))),
+    ];
   };
 }

@@ -2,16 +2,19 @@
 
 import { maySet, remove, replacePod, scale, workloadActions } from './actions.js';
 import { labelsOf, may } from './api.js';
+import { originOf, sourceOf } from './origin.js';
 import { podProblems, problemOf } from './causes.js';
+import { containerSettings } from './container_settings.js';
 import { edit } from './edit.js';
 import { h } from './dom.js';
-import { age, compare } from './format.js';
+import { age, bytes, compare } from './format.js';
 import { icon } from './icons.js';
 import { kindOf, linkTo, linkToKind, pathOf, resourceOf } from './kinds.js';
 import { podRows } from './lists.js';
 import { log } from './log.js';
 import { nodeDetails } from './node.js';
 import { button, facts, labelList, link, memo, outside, problemCard, prose, section } from './parts.js';
+import { followLoads, loadOf } from './pod_load.js';
 import { followStatus, judgeObject } from './status.js';
 import { terminal } from './terminal.js';
 import { texts as t } from './texts.js';
@@ -58,7 +61,7 @@ export function object(page) {
       content,
       section(t.events, eventList(events)),
       section(t.details, facts([
-        [t.namespace, namespace], [t.created, `${new Date(metadata.creationTimestamp).toLocaleString()} (${age(metadata.creationTimestamp)})`],
+        [t.namespace, namespace && h('a', { href: `#/application/${encodeURIComponent(namespace)}` }, namespace)], [t.created, `${new Date(metadata.creationTimestamp).toLocaleString()} (${age(metadata.creationTimestamp)})`],
         [t.owner, owner && (linkToKind(owner.kind, { namespace, name: owner.name }) ? h('a', { href: linkToKind(owner.kind, { namespace, name: owner.name }) }, owner.name) : owner.name)],
       ]), labelList(metadata)),
     ];
@@ -100,6 +103,7 @@ function workload(page, target) {
   // What is wrong with the pods, looked up again when they change.
   const look = memo((all, changes) => podProblems([...all.values()]).then(([first]) => ((problem = first), page.update())));
   maySet(kind, namespace).then((allowed) => ((canScale.value = allowed), page.update()));
+  may('patch', 'apps', target.resource.plural, namespace).then((allowed) => ((page.state.mayChange = allowed), page.update()));
   return (current, cluster) => {
     if (generation !== current.metadata.generation) {
       // Another version may be the previous one now.
@@ -115,7 +119,8 @@ function workload(page, target) {
       if (await scale(target, wanted)) delete page.state.replicas;
       page.update();
     };
-    const images = (current.spec.template?.spec.containers ?? []).map((container) => container.image);
+    const containers = current.spec.template?.spec.containers ?? [];
+    const isChangeable = page.state.mayChange && !['Job', 'ReplicaSet'].includes(kind) && !originOf(current);
     return {
       actions: [actions, problem?.hasLog && link(t.log, linkToKind('Pod', problem.object, 'log'))],
       content: [
@@ -128,7 +133,8 @@ function workload(page, target) {
           wanted !== replicas && button(t.apply, submit, { look: 'primary', key: 'apply' }),
           h('span', { class: 'quiet' }, t.ready(current.status?.readyReplicas ?? 0, replicas))),
         pods.draw(),
-        images.length > 0 && section(t.image, h('p', { class: 'code' }, images.join(', '))),
+        isChangeable ? containerSettings(page, target, containers) : section(t.image, h('p', { class: 'code' }, containers.map(({ image }) => image).join(', '))),
+        h('p', { class: 'quiet', key: 'source' }, prose(sourceOf([current]))),
       ],
     };
   };
@@ -138,8 +144,10 @@ function pod(page, target) {
   const rights = {};
   may('create', '', 'pods/exec', target.namespace).then((allowed) => ((rights.exec = allowed), page.update()));
   may('delete', '', 'pods', target.namespace).then((allowed) => ((rights.delete = allowed), page.update()));
+  followLoads(page, target.namespace);
   return (current, cluster) => {
     const { metadata, spec, status } = current;
+    const load = loadOf(current);
     // A failed pod that its controller has replaced is no problem of the cluster, but its own page explains it.
     const problem = (!cluster || (status.phase === 'Failed' && metadata.ownerReferences)) && problemOf(current);
     const owned = metadata.ownerReferences?.some((owner) => owner.controller && owner.kind !== 'Node');
@@ -162,6 +170,7 @@ function pod(page, target) {
         }))),
         facts([
           [t.node, spec.nodeName && h('a', { href: linkToKind('Node', { name: spec.nodeName }) }, spec.nodeName)], [t.address, status.podIP],
+          [t.processor, load && `${Math.round(load.cpu * 1000)}m`], [t.memory, load && bytes(load.memory)],
         ]),
       ],
     };

@@ -9,7 +9,7 @@ import { icon } from './icons.js';
 import { linkToKind, pathOf, resourceOf } from './kinds.js';
 import { byName, describeNode, emptyText, namespace } from './lists.js';
 import { figures, nodeColumns, roles } from './node_load.js';
-import { button, isWide, link, objectName, problemCard, prose, section } from './parts.js';
+import { aboutObject, button, isWide, link, problemCard, prose, section } from './parts.js';
 import { clusterStatus, isComplete } from './status.js';
 import { columnsOf, sorted, table } from './table.js';
 import { texts as t } from './texts.js';
@@ -102,7 +102,7 @@ export function overview(page) {
           running !== undefined && nodes.loaded && h('p', {}, t.summary(nodes.items.size, running)))),
       isWide() ? desk(problems ?? []) : phone(urgent ?? [], others ?? []),
       progress.length > 0 && section(t.inProgress,
-        progress.slice(0, PROBLEMS_SHOWN).map(({ object, title }) => h('p', { class: 'quiet' }, `${objectName(object)}: ${title}`)),
+        progress.slice(0, PROBLEMS_SHOWN).map(({ object, title }) => h('p', { class: 'quiet' }, aboutObject(object, title))),
         progress.length > PROBLEMS_SHOWN && h('p', { class: 'quiet' }, t.moreProblems(progress.length - PROBLEMS_SHOWN))),
       status && h('p', { class: 'quiet', key: 'dates' },
         [status.release && t.release(status.release), status.lastSnapshot && t.lastSnapshot(age(status.lastSnapshot)), status.certificatesExpire && t.certificates(new Date(status.certificatesExpire).toLocaleDateString())].filter(Boolean).join(' · ')),
@@ -128,15 +128,16 @@ function card(problem, { title, buttons = [] } = {}) {
   return problemCard(title ? { ...problem, title } : problem, { href, key: keyOf(problem), buttons: [buttons, href && link(t.details, href)] });
 }
 
-/** A problem in two lines, which open to its card. */
+/** A problem's object, title and first reason, which open to the rest of its card. */
 function line(problem, mends) {
-  const { severity, object, reasons, fix, silencedUntil } = problem;
+  const { severity, object, reasons: [reason, ...reasons], silencedUntil } = problem;
   const title = mends?.title ?? problem.title;
   return h('details', { class: `problem ${severity}`, key: keyOf(problem) },
     h('summary', {}, icon('bad'),
-      h('strong', {}, prose(silencedUntil ? t.silenced(title) : title)),
-      h('span', { class: 'quiet' }, object && `${objectName(object)} · `, prose(reasons[0] ?? fix[0]?.advice))),
-    card(problem, mends));
+      h('span', {},
+        aboutObject(object, silencedUntil ? t.silenced(title) : title), ' ',
+        reason && h('span', { class: 'quiet' }, prose(reason)))),
+    card({ ...problem, title: undefined, reasons }, { buttons: mends?.buttons }));
 }
 
 /** The buttons that may mend a problem, the most helpful first, and a title for people who know no Kubernetes. */

@@ -42,19 +42,27 @@ export function labelList({ labels }) {
   return labels && h('ul', { class: 'labels', 'aria-label': t.labels }, Object.entries(labels).map(([key, value]) => h('li', { key }, `${key}=${value}`)));
 }
 
-export function objectName({ kind, name, namespace }) {
+function objectName({ kind, name, namespace }) {
   return [t.kinds[kind] ?? kind, name, namespace && t.inNamespace(namespace)].filter(Boolean).join(' ');
+}
+
+/** A sentence that begins with the object's full name, and does not repeat it. */
+export function aboutObject(object, title) {
+  if (!object) return prose(title);
+  const start = [`${object.kind} ${object.name}`, object.name].find((name) => title.startsWith(`${name} `) || title.startsWith(`${name}: `));
+  const rest = (start ? title.slice(start.length) : `: ${title}`).replace(/[^.!?]$/, '$&.');
+  return [h('strong', {}, objectName(object)), prose(rest)];
 }
 
 const AFFECTED_SHOWN = 5;
 
-/** What is wrong with an object, why, and what to do; then buttons. */
+/** What is wrong with an object, why, and what to do; then buttons. Without a `title`, the object is not named either. */
 export function problemCard(problem, { href, key, buttons } = {}) {
   const { severity, object, title, reasons, fix, said, more, affected = [], silencedUntil } = problem;
   const commands = fix.map((step) => step.command).filter(Boolean);
   return h('article', { class: `card problem ${severity}`, key },
-    h('h2', {}, icon('bad'), h(href ? 'a' : 'span', { href }, prose(title))),
-    object && h('p', { class: 'quiet' }, objectName(object)),
+    title && object && h('p', { class: 'quiet' }, objectName(object)),
+    title && h('h2', {}, icon('bad'), h(href ? 'a' : 'span', { href }, prose(title))),
     reasons.map((reason) => h('p', {}, prose(reason))),
     affected.length > 0 && h('p', { class: 'quiet' }, t.affects(affected.slice(0, AFFECTED_SHOWN).map(objectName), affected.length - AFFECTED_SHOWN)),
     silencedUntil && h('p', { class: 'quiet' }, t.silencedUntil(new Date(silencedUntil).toLocaleString())),

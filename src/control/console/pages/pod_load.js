@@ -1,4 +1,4 @@
-// The pods' load, as columns of a table. Its history is in this tab's memory, from the time that a table was open.
+// The pods' load. Its history is in this tab's memory, from the time that a page showed it.
 
 import { get } from './api.js';
 import { h } from './dom.js';
@@ -26,19 +26,26 @@ function record(pod) {
   return [idOf(pod), { cpu, memory: sum('memory'), minute, history: [...earlier, cpu].slice(-SAMPLES_MAX) }];
 }
 
-export function loadColumns(page, namespace) {
+/** Keeps the loads of a namespace's pods current, while `isShown` holds. */
+export function followLoads(page, namespace, isShown = () => true) {
   const look = async () => {
-    if (!isWide()) return;
-    // Without an answer the columns are empty.
+    if (!isShown()) return;
+    // Without an answer no load is shown.
     const { items = [] } = await get(pathOf(METRICS, namespace)).catch(() => ({}));
     loads = new Map(items.map(record));
     page.update();
   };
   look();
   page.every(REFRESH_MS, look);
+}
+
+export const loadOf = (pod) => loads.get(idOf(pod));
+
+export function loadColumns(page, namespace) {
+  followLoads(page, namespace, isWide);
   return [
-    column(t.processor, (pod) => loads.get(idOf(pod))?.cpu, (pod, cpu) =>
-      cpu !== undefined && h('span', { class: 'trend' }, graph(loads.get(idOf(pod)).history, t.lastHour), `${Math.round(cpu * 1000)}m`)),
-    column(t.memory, (pod) => loads.get(idOf(pod))?.memory, (pod, memory) => memory !== undefined && bytes(memory)),
+    column(t.processor, (pod) => loadOf(pod)?.cpu, (pod, cpu) =>
+      cpu !== undefined && h('span', { class: 'trend' }, graph(loadOf(pod).history, t.lastHour), `${Math.round(cpu * 1000)}m`)),
+    column(t.memory, (pod) => loadOf(pod)?.memory, (pod, memory) => memory !== undefined && bytes(memory)),
   ];
 }

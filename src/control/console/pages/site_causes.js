@@ -2,10 +2,9 @@
 // user's own rights, so each field becomes bounded text.
 
 import { get } from './api.js';
-import { h } from './dom.js';
 import { printable } from './format.js';
 import { pathOf, resourceOf } from './kinds.js';
-import { memo, section } from './parts.js';
+import { memo } from './parts.js';
 import { texts as t } from './texts.js';
 
 const ITEMS_MAX = 20;
@@ -13,6 +12,12 @@ const CHARS_MAX = 500;
 
 const items = (value) => (Array.isArray(value) ? value.slice(0, ITEMS_MAX).filter(Boolean) : []);
 const text = (value) => (typeof value === 'string' ? printable(value.slice(0, CHARS_MAX)) : '');
+
+/** As a report writes it. */
+function reportedName(object) {
+  const [kind, name, namespace] = [object?.kind, object?.name, object?.namespace].map(text);
+  return kind && `${kind.toLowerCase()}/${name}${['', 'default'].includes(namespace) ? '' : ` in namespace ${namespace}`}`;
+}
 
 async function readLogs(proxy, number) {
   const evidence = await get(`${proxy}/coracle/release/logs`).catch((error) => {
@@ -29,7 +34,9 @@ async function read(name, undone) {
   const proxy = pathOf(resourceOf('Site'), undefined, name, 'proxy');
   try {
     const status = await get(`${proxy}/coracle/status`);
-    const problems = items(status.problems).map(({ title, reasons, fix }) => ({
+    const problems = items(status.problems).map(({ code, object, title, reasons, fix }) => ({
+      code,
+      object: reportedName(object),
       title: text(title),
       lines: [...items(reasons), ...items(fix).map((step) => step.advice)].map(text).filter(Boolean),
     }));
@@ -39,16 +46,13 @@ async function read(name, undone) {
   }
 }
 
-/** Returns a function that draws the causes of a Site. It asks only when that changes, because the link may be metered. */
+/** Returns a function that gives what is known of a Site's causes. It asks only when that changes, because the link may be metered. */
 export function siteCauses(page) {
-  let found;
+  let found = {};
   const refresh = memo((name, undone) => read(name, undone).then((result) => ((found = result), page.update())));
 
   return ({ metadata, status }) => {
     refresh(metadata.name, status.report.release?.undone?.number, metadata.resourceVersion);
-    return found && section(t.siteCauses,
-      found.failure && h('p', { class: 'quiet' }, found.failure),
-      found.problems?.map(({ title, lines }) => h('blockquote', {}, h('q', {}, title), lines.map((line) => h('p', { class: 'quiet' }, line)))),
-      found.logs?.map(({ title, lines }) => h('blockquote', {}, h('p', {}, title), h('pre', {}, h('code', {}, lines)))));
+    return found;
   };
 }

@@ -1,6 +1,6 @@
 // A hub's sites: their list with the rollouts, and the page of one site. Whatever a site says is shown as a quotation.
 
-import { get, may, mayCall, patch, send } from './api.js';
+import { consoleOf, get, may, mayCall, patch, send } from './api.js';
 import { h } from './dom.js';
 import { age, duration, printable } from './format.js';
 import { icon } from './icons.js';
@@ -213,10 +213,10 @@ export function site(page) {
       summary.silencedUntil && h('p', { class: 'quiet', key: 'silenced' }, t.silencedUntil(new Date(summary.silencedUntil).toLocaleString())),
       h('div', { class: 'actions', key: 'actions' },
         mayApprove && ['Pending', 'Restored'].includes(spec.approval) && button(t.approve, () => approve(current), { look: 'primary', key: 'approve' }),
+        spec.approval === 'Approved' && ['view', 'admin'].includes(status?.access?.toLowerCase()) && link(t.openSite, consoleOf(name, 'applications'), 'button primary'),
         link(mayChange ? t.edit : 'YAML', linkToKind('Site', metadata, 'edit')),
         mayApprove && spec.approval !== 'Revoked' && button(t.revoke, () => revoke(current), { look: 'danger', key: 'revoke' })),
-      summary.problems.length > 0 && section(t.siteSays, quotations(summary)),
-      summary.problems.length > 0 && causes(current),
+      summary.problems.length > 0 && section(t.siteSays, quotations(summary, causes(current))),
       section(t.details, facts([
         [t.clones, conditionOf(current, 'Cloned')?.message], [t.clock, summary.clock],
         [t.lastContact, summary.contact], [t.releaseColumn, summary.release], [t.version, summary.version],
@@ -227,13 +227,25 @@ export function site(page) {
   };
 }
 
-function quotations({ problems, urgentCount, watchCount }) {
+/** The report's problems, each with its causes if the site has told them. */
+function quotations({ problems, urgentCount, watchCount }, { failure, problems: explained = [], logs = [] }) {
   const more = urgentCount + watchCount - problems.length;
+  const paragraphs = (lines = []) => lines.map((line) => h('p', {}, line));
+  // A report has its own wording of a title.
+  const unreported = [...explained];
+  const causes = problems.map(({ code, object = '' }) => {
+    const index = unreported.findIndex((other) => other.code === code && other.object === object);
+    return index < 0 ? undefined : unreported.splice(index, 1)[0].lines;
+  });
   return [
-    problems.map((problem) => h('blockquote', { class: problem.urgent ? 'act' : 'watch' },
+    problems.map((problem, index) => h('blockquote', { class: problem.urgent ? 'act' : 'watch' },
+      h('p', { class: 'quiet' }, printable([problem.object, problem.code, t.siteSeverity(problem)].filter(Boolean).join(' · '))),
       h('q', {}, printable(problem.title)),
-      h('p', { class: 'quiet' }, printable([problem.code, t.siteSeverity(problem), problem.object].filter(Boolean).join(' · '))))),
-    more > 0 && h('p', { class: 'quiet' }, t.moreProblems(more)),
+      paragraphs(causes[index]))),
+    unreported.map(({ title, lines }) => h('blockquote', {}, h('q', {}, title), paragraphs(lines))),
+    more > unreported.length && h('p', { class: 'quiet' }, t.moreProblems(more - unreported.length)),
+    logs.map(({ title, lines }) => h('blockquote', {}, h('p', {}, title), h('pre', {}, h('code', {}, lines)))),
+    failure && h('p', { class: 'quiet' }, failure),
   ];
 }
 

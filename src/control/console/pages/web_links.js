@@ -1,5 +1,6 @@
 // The addresses that lead to a Service or through an Ingress from outside.
 
+import { siteName } from './api.js';
 import { texts as t } from './texts.js';
 
 const LINKS_MAX = 20;
@@ -29,7 +30,7 @@ function endpoints({ spec = {}, status }) {
   // The node that served this page has every node port too.
   return (spec.ports ?? []).flatMap((port) => [
     ...hosts.map((host) => ({ port, address: `${bracketed(host)}:${port.port}` })),
-    ...(spec.type === 'NodePort' ? [{ port, address: `${location.hostname}:${port.nodePort}` }] : []),
+    ...(spec.type === 'NodePort' && !siteName ? [{ port, address: `${location.hostname}:${port.nodePort}` }] : []),
   ]);
 }
 
@@ -64,7 +65,9 @@ function bracketed(address) {
 
 function isWebAddress(text) {
   try {
-    return /^https?:$/.test(new URL(text).protocol);
+    const { protocol, origin } = new URL(text);
+    // The browser would send the user's client certificate to the API.
+    return /^https?:$/.test(protocol) && origin !== location.origin;
   } catch {
     return false;
   }
