@@ -1,5 +1,6 @@
 //! The console in a real browser.
 
+mod applications;
 mod browser;
 mod sites;
 
@@ -8,12 +9,15 @@ use crate::common::eventually;
 use crate::common::host::require_programs;
 use crate::common::seen;
 use crate::lab::Lab;
+use applications::{a_device_stays_signed_in_until_it_is_revoked, a_phone_works_with_applications};
 use browser::Browser;
 use serde_json::json;
 use sites::a_hub_shows_approves_and_revokes_sites;
 
 tests![
     a_phone_mends_a_deployment,
+    a_phone_works_with_applications,
+    a_device_stays_signed_in_until_it_is_revoked,
     a_desk_shows_seven_problems_and_tables,
     a_hub_shows_approves_and_revokes_sites
 ];
@@ -197,7 +201,7 @@ fn markup_stays_text(browser: &Browser, lab: &Lab) {
         assert!(browser.evaluate("window.hacked").is_null());
     };
     browser.press("Overview");
-    see_as_text("odd cannot start");
+    see_as_text("Pod odd in default cannot start");
     browser.press("More");
     browser.press("Pods");
     browser.press("odd");

@@ -28,7 +28,7 @@ const FLAGS: &[&str] = &[
 const PRESS: &str = r"(() => {
     const fits = (one) => {
         const title = one.querySelector('.title')?.innerText;
-        return one.offsetParent && (one.ariaLabel === LABEL || one.innerText.trim() === LABEL || title?.startsWith(LABEL));
+        return one.offsetParent && !one.disabled && (one.ariaLabel === LABEL || one.innerText.trim() === LABEL || title?.startsWith(LABEL));
     };
     const found = [...document.querySelectorAll('button, a')].filter(fits).at(-1);
     found?.click();
@@ -169,6 +169,13 @@ impl Browser {
             bytes.unwrap(),
         )
         .unwrap();
+    }
+
+    pub fn download_to(&self, directory: &std::path::Path) {
+        self.call(
+            "Browser.setDownloadBehavior",
+            json!({"behavior": "allow", "downloadPath": directory}),
+        );
     }
 
     /// Types into the element that has the focus.

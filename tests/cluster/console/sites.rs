@@ -51,6 +51,7 @@ pub fn a_hub_shows_approves_and_revokes_sites() {
     browser.see("IngressBackendMissing · silenced");
 
     an_administrator_pauses_and_resumes(&browser, &lab);
+    the_pages_open_for_a_site(&browser, &lab, site);
     a_site_viewer_lands_on_the_sites(&browser, &lab);
     a_viewer_sorts_and_searches(&browser, &lab);
 
@@ -143,6 +144,49 @@ fn an_administrator_pauses_and_resumes(browser: &Browser, lab: &Lab) {
     assert!(!is_paused());
 }
 
+/// The site allows only `view`, also to the hub's administrator.
+fn the_pages_open_for_a_site(browser: &Browser, lab: &Lab, site: usize) {
+    let directory = tempfile::tempdir().unwrap();
+    let archive = directory.path().join("busybox.tar");
+    crate::busybox::write_archive(&archive);
+    let node = &lab.nodes[site];
+    node.coracle(&["image", "import", archive.to_str().unwrap()])
+        .must();
+    let script = format!("echo '{MARKUP}'; exec sleep 9999");
+    node.kubectl(&[
+        "create",
+        "deployment",
+        "cash",
+        "--image",
+        crate::busybox::IMAGE,
+        "--",
+        "sh",
+        "-c",
+        &script,
+    ])
+    .must();
+
+    browser.press("Sites");
+    browser.press("shop");
+    browser.press("Open this site");
+    browser.see("You see site shop");
+    browser.press("default");
+    browser.see("1 of 1 ready");
+    assert!(!browser.text().contains("Restart"), "{}", browser.text());
+    browser.press("Logs");
+    browser.see(&format!("cash | {MARKUP}"));
+    assert_eq!(
+        browser.evaluate("document.querySelectorAll('body img').length"),
+        0
+    );
+
+    // A site could link to an object with such names.
+    browser.evaluate("location.hash = '#/object/../../../../x'");
+    browser.see("This is not the name of an object");
+    browser.press("Back to the hub");
+    browser.see("Fingerprint");
+}
+
 fn a_site_viewer_lands_on_the_sites(browser: &Browser, lab: &Lab) {
     let hub = &lab.nodes[0];
     let kubectl = |line: &str| {
@@ -164,8 +208,9 @@ fn a_site_viewer_lands_on_the_sites(browser: &Browser, lab: &Lab) {
     assert!(!browser.text().contains("Pause rollouts"));
 
     browser.press("shop");
-    browser.see("Causes, in the site");
-    assert_eq!(browser.text().matches("Ingress till leads to").count(), 2);
+    let has_causes = "Boolean(document.querySelector('blockquote q + p'))";
+    assert!(eventually(|| seen(browser.evaluate(has_causes)) == true));
+    assert_eq!(browser.text().matches("Ingress till leads to").count(), 1);
 }
 
 fn a_viewer_sorts_and_searches(browser: &Browser, lab: &Lab) {

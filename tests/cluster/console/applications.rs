@@ -1,0 +1,282 @@
+//! The daily work with applications, and browsers that stay signed in.
+
+use super::{Browser, MARKUP};
+use crate::busybox;
+use crate::common::host::require_programs;
+use crate::common::{TestNode, eventually, seen};
+use crate::lab::Lab;
+use serde_json::json;
+
+const SHOP: &str = r#"
+name: shop
+x-common: &common {image: "test.local/busybox:1", init: true, volumes: ["data:/v"], stop_grace_period: 20s}
+services:
+  db:
+    <<: *common
+    restart: always
+    command: [sh, -c, 'trap "echo db >> /v/stops; exit" TERM; echo "db says MARKUP"; sleep 9999 & wait']
+  migrate:
+    <<: *common
+    command: [sh, -c, 'echo run >> /v/runs; echo migrated']
+  web:
+    <<: *common
+    restart: always
+    ports: ["8080:80"]
+    command: [sh, -c, 'trap "sleep 2; echo web >> /v/stops; exit" TERM; echo web is up; httpd -f & wait']
+    depends_on: {db: {condition: service_started}, migrate: {condition: service_completed_successfully}}
+volumes: {data: {}}
+"#;
+
+const MANIFESTS: &str = "\u{feff}---\r\n# Only a comment.\r\n---\r\napiVersion: apps/v1\r\nkind: Deployment\r\nmetadata:\r\n  labels:\r\n    name: other\r\n  name: 'blog' # Its name.\r\n\
+    spec: {replicas: 1, selector: {matchLabels: {app: blog}}, template: {metadata: {labels: {app: blog}},\r\n  \
+    spec: {containers: [{name: main, image: coracle.local/hello, env: [{name: TOWN, value: Ely}]}]}}}\r\n---\r\n\
+    apiVersion: v1\r\nkind: Secret\r\nmetadata: {labels: {name: other}, name: login}\r\nstringData: {password: first-word}\r\n---\r\n";
+
+fn link(node: &TestNode, options: &[&str]) -> String {
+    let printed = node.coracle(&[&["console"], options].concat()).must();
+    printed.stdout.trim().to_owned()
+}
+
+fn fill(browser: &Browser, selector: &str, text: &str) {
+    let script = format!(
+        "(() => {{ const field = document.querySelector({}); field.value = {}; return field.dispatchEvent(new Event('input')); }})()",
+        json!(selector),
+        json!(text)
+    );
+    assert!(
+        eventually(|| seen(browser.evaluate(&script)) == true),
+        "{}",
+        browser.text()
+    );
+}
+
+fn confirm(browser: &Browser, action: &str) {
+    browser.press(action);
+    browser.see(&format!("{action} shop?"));
+    browser.press(action);
+}
+
+pub fn a_phone_works_with_applications() {
+    require_programs(&["chromium"]);
+    let mut lab = Lab::cluster(1, 0);
+    let phone = lab.add_node();
+    let (browser, node) = (Browser::start(&lab.network_namespace(phone)), &lab.nodes[0]);
+    let directory = tempfile::tempdir().unwrap();
+    let [archive, file] = ["busybox.tar", "compose.yaml"].map(|name| directory.path().join(name));
+    busybox::write_archive(&archive);
+    std::fs::write(&file, SHOP.replace("MARKUP", MARKUP)).unwrap();
+    node.coracle(&["image", "import", archive.to_str().unwrap()])
+        .must();
+    node.coracle(&["compose", "-f", file.to_str().unwrap(), "up", "-d"])
+        .must();
+
+    browser.resize(390, 844);
+    browser.open(&link(node, &["--admin"]));
+    browser.press("Apps");
+    browser.press("shop");
+    for text in [
+        ":8080/",
+        "m CPU",
+        "has ended",
+        "no backup is set up",
+        "Lasting changes belong in the Compose file",
+    ] {
+        browser.see(text);
+    }
+    assert_eq!(
+        browser.evaluate("document.documentElement.scrollWidth <= innerWidth"),
+        true
+    );
+
+    logs_stand_together(&browser);
+    stops_in_order_and_repeats_no_one_shot(&browser, node);
+    pastes_manifests(&browser, node);
+
+    // A viewer has neither the buttons nor the rights.
+    browser.open(&link(node, &[]));
+    browser.press("Apps");
+    browser.press("shop");
+    browser.see("m CPU");
+    assert!(!browser.text().contains("Stop"), "{}", browser.text());
+    browser.evaluate("location.hash = '#/paste/news'");
+    fill(&browser, "#manifests", MANIFESTS);
+    browser.press("Preview");
+    browser.see("cannot patch resource \"deployments\"");
+    browser.see("cannot get resource \"secrets\"");
+    browser.assert_without_exceptions();
+}
+
+fn logs_stand_together(browser: &Browser) {
+    browser.press("Logs");
+    for line in [
+        &format!("db | db says {MARKUP}"),
+        "migrate | migrated",
+        "web | web is up",
+    ] {
+        browser.see(line);
+    }
+    let text = browser.text();
+    assert!(text.find("migrated") < text.find("web is up"), "{text}");
+    assert_eq!(
+        browser.evaluate("document.querySelectorAll('body img').length"),
+        0
+    );
+
+    fill(browser, "input[type=search]", "MIGRATED");
+    browser.press("Times");
+    let is_one_timed_line =
+        r"/^\d[^\n]+ migrate \| migrated$/.test(document.querySelector('.lines').innerText)";
+    assert!(
+        eventually(|| seen(browser.evaluate(is_one_timed_line)) == true),
+        "{}",
+        browser.text()
+    );
+
+    let downloads = tempfile::tempdir().unwrap();
+    browser.download_to(downloads.path());
+    browser.press("Download");
+    let saved = || std::fs::read_to_string(downloads.path().join("shop.log")).unwrap_or_default();
+    assert!(eventually(|| seen(saved()).contains("Z web | web is up\n")));
+    browser.press("Back");
+}
+
+fn stops_in_order_and_repeats_no_one_shot(browser: &Browser, node: &TestNode) {
+    let read = |file: &str| {
+        node.coracle(&["-n=shop", "exec", "deployment/web", "--", "cat", file])
+            .stdout
+    };
+    let pods = || {
+        node.kubectl(&["-n=shop", "get", "pods", "-o=name"])
+            .must()
+            .stdout
+    };
+
+    confirm(browser, "Stop");
+    assert!(eventually(|| seen(pods()).is_empty()));
+    assert!(eventually(|| seen(browser.text())
+        .matches("stopped ·")
+        .count()
+        == 3));
+    browser.press("Start");
+    assert!(eventually(|| seen(read("/v/stops")) == "web\ndb\n"));
+
+    browser.see("has ended");
+    assert!(eventually(|| seen(browser.text())
+        .matches("1 of 1 ready")
+        .count()
+        == 2));
+    let before = pods();
+    confirm(browser, "Restart");
+    let is_replaced = |pod: &str| before.contains(pod) == pod.contains("migrate");
+    assert!(eventually(
+        || seen(pods()).lines().all(is_replaced) && read("/v/stops").lines().count() == 4
+    ));
+    assert_eq!(read("/v/runs"), "run\n");
+}
+
+fn pastes_manifests(browser: &Browser, node: &TestNode) {
+    browser.press("Apps");
+    browser.press("Paste manifests");
+    fill(browser, "#namespace", "news");
+    fill(browser, "#manifests", SHOP);
+    browser.press("Preview");
+    browser.see("is a Compose file");
+
+    fill(browser, "#manifests", MANIFESTS);
+    browser.press("Preview");
+    browser.see("Secret login in news will be created");
+    node.kubectl(&["get", "namespace", "news"])
+        .must_fail_with("not found");
+    browser.press("Apply");
+    browser.see("Secret login in news is applied");
+
+    fill(
+        browser,
+        "#manifests",
+        &MANIFESTS
+            .replace("replicas: 1", "replicas: 2")
+            .replace("first-word", "second-word"),
+    );
+    browser.press("Preview");
+    browser.see("spec.replicas: 1 → 2");
+    browser.see("data.password: ••• → •••");
+    assert_eq!(
+        node.value("news", "deployment/blog", "{.spec.replicas}"),
+        "1"
+    );
+    browser.press("Apply");
+    browser.press("Open news");
+    browser.see("2 of 2 ready");
+
+    browser.press("blog");
+    fill(browser, "input[name='$TOWN']", "Hull");
+    fill(browser, "input[name=image]", "test.local/busybox:1");
+    browser.press("Save");
+    let settings = "{.spec.template.spec.containers[0].image} {.spec.template.spec.containers[0].env[0].value}";
+    node.wait_for(
+        "news",
+        "deployment/blog",
+        settings,
+        "test.local/busybox:1 Hull",
+    );
+}
+
+pub fn a_device_stays_signed_in_until_it_is_revoked() {
+    require_programs(&["chromium"]);
+    let mut lab = Lab::cluster(1, 1);
+    let phone = lab.add_node();
+    let (browser, node) = (Browser::start(&lab.network_namespace(phone)), &lab.nodes[0]);
+    let [server, agent] = [0, 1].map(|node| lab.address(node).to_string());
+    let device = link(node, &["--device=phone", "--admin"]);
+    let (page, _) = device.split_once('#').unwrap();
+    let open_as_new_tab = |address: &str| {
+        browser.evaluate("sessionStorage.clear()");
+        browser.open(address);
+    };
+
+    browser.open(&link(node, &["--admin"]));
+    browser.see("Workloads");
+    open_as_new_tab(page);
+    browser.see("Or paste a token");
+
+    browser.open(&device);
+    browser.see("Workloads");
+    open_as_new_tab(page);
+    browser.see("Workloads");
+    node.coracle(&["console", "devices"])
+        .must_say("phone   console-admin   20");
+    node.coracle(&["console", "--device=phone"])
+        .must_fail_with("console revoke phone");
+
+    // The agent is another origin. What the browser sends from there has no token.
+    open_as_new_tab(&page.replace(&server, &agent));
+    browser.see("Or paste a token");
+    let namespaces = page.replace("console/", "api/v1/namespaces");
+    let forged = json!({"method": "POST", "mode": "no-cors", "credentials": "include", "body": r#"{"metadata": {"name": "forged"}}"#});
+    // This page has no security policy that would stop the request.
+    browser.open(&page.replace(&server, &agent).replace("console/", "version"));
+    browser.see("gitVersion");
+    browser.evaluate(&format!(
+        "fetch({}, {forged}).then(() => (window.isSent = true))",
+        json!(namespaces)
+    ));
+    assert!(eventually(
+        || seen(browser.evaluate("window.isSent")) == true
+    ));
+    node.kubectl(&["get", "namespace", "forged"])
+        .must_fail_with("not found");
+
+    // Its open lists end too.
+    browser.open(&format!("{page}#/workloads"));
+    browser.see("All namespaces");
+    node.coracle(&["console", "revoke", "phone"]).must();
+    browser.see("You are signed out");
+    open_as_new_tab(page);
+    browser.see("You are signed out");
+
+    // Another device of the same name does not let the old one in.
+    link(node, &["--device=phone"]);
+    browser.open(&device);
+    browser.see("You are signed out");
+    browser.assert_without_exceptions();
+}
