@@ -33,6 +33,9 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
         certificate(&lab.nodes[0].data_dir().join("pki"), "admin"),
         bearer(of_account.stdout.trim()),
     ];
+    let link = lab.nodes[0].coracle(&["console", "--device=phone"]).must();
+    let of_device = [bearer(link.stdout.trim().split_once("#device=").unwrap().1)];
+    kubectl_with(&lab, 0, &of_device[0], WHO).must();
     let used = join_tokens(&lab, 0).remove(0);
     lab.token(&[]);
     let directory = tempfile::tempdir().unwrap();
@@ -53,6 +56,7 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
     restore(&lab, new, &snapshot, &["--stolen=typo"]).must_fail_with("has no node typo");
     restore(&lab, new, &snapshot, &[])
         .must_say("Warning")
+        .must_say("Device phone is signed out")
         .must_say(&format!("node {server} (server)"))
         .must_say(&format!("node {agent} (agent)"))
         .must_say(&format!("join token {used}"));
@@ -76,6 +80,7 @@ fn a_restore_keeps_out_stolen_nodes_and_revoked_tokens() {
     );
     lab.nodes[new].up();
     assert_accepted(&lab, &of_agent, false);
+    assert_accepted(&lab, &of_device, false);
     assert_accepted(&lab, &of_server, true);
     let left = join_tokens(&lab, new);
     assert!(left.len() == 1 && !left.contains(&used), "{left:?}");

@@ -10,18 +10,13 @@ use coracle_kubectl::print::table::render;
 use coracle_kubectl::print::table_args::{TableArgs, print_json};
 use coracle_object::json_fields::text;
 use coracle_object::time::unix_seconds;
+use coracle_records::console_device::{PREFIX, SECRET_TYPE};
 use data_encoding::BASE64;
 use http::Method;
 use jiff::SignedDuration;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// The token of a device that stays signed in to the console is bound to this Secret.
-/// - On: Secret in `kube-system` (type)
-/// - Set by: `coracle console --device`; editor
-/// - Section: Names that Coracle sets
-const SECRET_TYPE: &str = "coracle.dev/console-device";
-const PREFIX: &str = "console-device-";
 const NAME_BYTES_MAX: usize = 63;
 /// The API issues no shorter token.
 const SECONDS_MIN: i64 = 600;
@@ -94,15 +89,17 @@ async fn all(client: &Client) -> Result<Vec<Device>, anyhow::Error> {
         .collect())
 }
 
-/// Returns the `boundObjectRef` of the new device's token. Expired devices make room.
+/// Returns the `boundObjectRef` of the new device's token. It replaces an expired device of its name. The others stay,
+/// because the clock may be ahead.
 pub async fn register(
     client: &Client,
     name: &str,
     account: &str,
     seconds: i64,
 ) -> Result<Value, anyhow::Error> {
-    for expired in all(client).await?.iter().filter(|device| device.expired) {
-        coracle_client::optional(remove(client, &expired.name).await)?;
+    let is_replaced = |device: &Device| device.name == name && device.expired;
+    if all(client).await?.iter().any(is_replaced) {
+        coracle_client::optional(remove(client, name).await)?;
     }
 
     let expires = server_time::ask(client)

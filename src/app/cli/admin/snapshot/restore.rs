@@ -129,6 +129,11 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
     for name in &revocations.stolen {
         println!("Node {name} is removed.");
     }
+    for name in &access.devices {
+        println!(
+            "Device {name} is signed out: `coracle console --device {name}` makes a new link."
+        );
+    }
     if access.has_new_authority {
         println!(
             "The cluster has a new certificate authority, and accepts no node, kubeconfig or token of the old one. After the start, print a \

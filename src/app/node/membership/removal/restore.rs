@@ -1,4 +1,4 @@
-//! Keeps nodes and join tokens of a snapshot out of the cluster that is restored from it.
+//! Keeps nodes, join tokens and console devices of a snapshot out of the cluster that is restored from it.
 //!
 //! A snapshot does not know what was removed or revoked after it. All changes are made before the restored server first
 //! starts, so that it never accepts the old credentials.
@@ -16,6 +16,7 @@ use coracle_mesh::join::Role;
 use coracle_mesh::token_keys::TokenKeys;
 use coracle_mesh::{PeerId, TimeFloor};
 use coracle_object::json_fields::{Fields, FieldsMut, text};
+use coracle_records::console_device;
 use coracle_records::join_token::JoinToken;
 use coracle_snapshots::Amendments;
 use k8s_openapi::api::core::v1::Secret;
@@ -41,6 +42,8 @@ pub struct SnapshotAccess {
     pub nodes: BTreeMap<String, (Role, PeerId)>,
     /// By store key.
     pub tokens: BTreeMap<String, JoinToken>,
+    /// The console devices. Every restore signs them out: any may have been revoked since, and a new link needs no visit.
+    pub devices: Vec<String>,
     /// Whether the authority and the signing key for service account tokens are replaced.
     pub has_new_authority: bool,
     pub hub: HubSnapshot,
@@ -106,6 +109,11 @@ impl SnapshotAccess {
         } else if let Some(name) = key.strip_prefix("secrets/kube-system/") {
             if [AUTHORITY.name, TOKEN_KEYS.name].contains(&name) {
                 self.key_secrets.push(key.to_owned());
+            } else if let Some(device) = name.strip_prefix(console_device::PREFIX)
+                && text(&object()?, "/type") == console_device::SECRET_TYPE
+            {
+                self.devices.push(device.to_owned());
+                self.omitted.insert(key.to_owned());
             } else if name == secret::NAME
                 || text(&object()?, "/type") == coracle_records::join_token::TYPE
             {
