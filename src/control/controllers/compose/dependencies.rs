@@ -101,20 +101,21 @@ fn current_pods<'a>(
                 && has_template(set, &deployment.spec.template)
         })
     };
-    let has_ready_node = |pod: &PodView| {
-        let name = pod.spec.node_name.clone().unwrap_or_default();
-        state
-            .nodes
-            .get(&(String::new(), name))
-            .is_some_and(|node| readiness(node) == "True")
-    };
 
     let service = packed.identity.name.as_deref().unwrap_or_default();
     let pods = state.pods.with_labels(namespace, [(SERVICE, service)]);
-    pods.filter(|pod| pod.is_active() && has_ready_node(pod) && is_up_to_date(pod))
+    pods.filter(|pod| pod.is_active() && has_ready_node(state, pod) && is_up_to_date(pod))
         .filter(|pod| Stop::of(&pod.metadata).is_none())
         .map(AsRef::as_ref)
         .collect()
+}
+
+pub fn has_ready_node(state: &ClusterState, pod: &PodView) -> bool {
+    let name = pod.spec.node_name.clone().unwrap_or_default();
+    state
+        .nodes
+        .get(&(String::new(), name))
+        .is_some_and(|node| readiness(node) == "True")
 }
 
 fn satisfies(state: &ClusterState, pod: &PodView, dependency: &Dependency) -> bool {

@@ -61,7 +61,6 @@ pub fn in_progress<'a>(state: &'a ClusterState, pod: &'a PodView) -> Option<&'a 
 /// Scales the Deployment down when the last of its stopped pods has ended.
 pub fn scale_down(state: &ClusterState, pod: &PodView) -> Option<Action> {
     let packed = deployment(state, pod)?;
-    let replicas = packed.replicas.filter(|replicas| *replicas > 0)?;
     let generation = packed.identity.generation?;
     let current: Vec<&PodView> = stopped(state, pod)
         .filter(|(_, stop)| stop.generation == Some(generation))
@@ -69,15 +68,19 @@ pub fn scale_down(state: &ClusterState, pod: &PodView) -> Option<Action> {
         .collect();
     let is_first = current.first()?.metadata.uid == pod.metadata.uid;
 
-    (is_first && current.iter().all(|other| other.is_finished())).then(|| {
-        Action::PatchKeepingManagers {
-            target: Target::of::<Deployment>(&packed.identity),
-            resource_version: packed.identity.resource_version.clone(),
-            patch: json!({
-                "metadata": {"annotations": {STOPPED_REPLICAS: replicas.to_string()}},
-                "spec": {"replicas": 0},
-            }),
-        }
+    (is_first && current.iter().all(|other| other.is_finished())).then(|| scale_to_zero(packed))?
+}
+
+/// `None`: it has no replicas.
+pub fn scale_to_zero(packed: &PackedDeployment) -> Option<Action> {
+    let replicas = packed.replicas.filter(|replicas| *replicas > 0)?;
+    Some(Action::PatchKeepingManagers {
+        target: Target::of::<Deployment>(&packed.identity),
+        resource_version: packed.identity.resource_version.clone(),
+        patch: json!({
+            "metadata": {"annotations": {STOPPED_REPLICAS: replicas.to_string()}},
+            "spec": {"replicas": 0},
+        }),
     })
 }
 

@@ -374,3 +374,57 @@ fn a_stopped_pod_goes_when_its_service_changes() {
         );
     }
 }
+
+#[test]
+fn a_stop_request_ends_pods_unless_it_is_outdated() {
+    use coracle_records::compose_control::STOP_REQUEST;
+    let lost = json!({"status": {"conditions": []}});
+    for (change, expected) in [
+        (json!({}), "ends the pod"),
+        (
+            json!({"shop": annotated(RECORD, &json!(1))}),
+            "ends the pod",
+        ),
+        (json!({"pi": lost}), "scales down"),
+        (json!({"db": {"spec": {"replicas": 0}}}), "is removed"),
+        (json!({"db": {"metadata": {"generation": 3}}}), "is removed"),
+        (json!({"db": {"metadata": {"uid": "new"}}}), "is removed"),
+        (
+            json!({"shop": annotated(STOP_REQUEST, &json!(1))}),
+            "is removed",
+        ),
+        (
+            json!({"shop": annotated(RECORD, &json!({}))}),
+            "waits for the record",
+        ),
+    ] {
+        let mut project = json!({
+            "shop": annotated(RECORD, &record("db", "db:16", "db@sha256:1")),
+            "db": {"metadata": {"generation": 2}, "spec": {"replicas": 1}},
+        });
+        json_patch::merge(
+            &mut project["shop"],
+            &annotated(STOP_REQUEST, &json!({"db": 2})),
+        );
+        json_patch::merge(&mut project, &change);
+
+        let outcome = match reconcile(&project).as_slice() {
+            [Action::StrategicPatch { patch, .. }]
+                if patch["spec"]["activeDeadlineSeconds"] == 1 =>
+            {
+                "ends the pod"
+            }
+            [Action::PatchKeepingManagers { patch, .. }] if patch["spec"]["replicas"] == 0 => {
+                "scales down"
+            }
+            [Action::Patch { patch, .. }]
+                if patch["metadata"]["annotations"] == json!({STOP_REQUEST: null}) =>
+            {
+                "is removed"
+            }
+            [Action::Patch { .. }] => "waits for the record",
+            other => panic!("{change}: {other:?}"),
+        };
+        assert_eq!(outcome, expected, "{change}");
+    }
+}
