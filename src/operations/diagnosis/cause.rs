@@ -57,8 +57,9 @@ impl Cause {
     /// An empty message adds nothing.
     pub fn said(mut self, message: &str) -> Cause {
         let line = message.replace(char::is_control, " ");
-        let line: String = line.chars().take(MESSAGE_CHARS_MAX).collect();
-        line.trim().clone_into(&mut self.message);
+        let mut letters = line.trim().chars();
+        self.message = letters.by_ref().take(MESSAGE_CHARS_MAX).collect();
+        self.message.extend(letters.next().map(|_| '…'));
         self
     }
 
