@@ -19,7 +19,7 @@ mod single;
 mod tests;
 mod workload;
 
-pub use pod::{is_finished_batch, keeps_ending};
+pub use pod::{first_initialisation, is_finished_batch, keeps_ending};
 
 use coracle_object::json_fields::{present, text};
 use serde_json::Value;

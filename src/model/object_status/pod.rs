@@ -141,6 +141,14 @@ pub fn keeps_ending(pod: &Value) -> bool {
     })
 }
 
+/// The status of a running init container that has never succeeded, so that nobody knows how long it needs.
+pub fn first_initialisation(pod: &Value) -> Option<&Value> {
+    let running = containers(pod)
+        .find(|container| container.is_init && present(container.status, "/state/running"))?;
+    let has_succeeded = text(running.status, "/lastState/terminated/reason") == "Completed";
+    (!has_succeeded && !runs_to_completion(pod)).then_some(running.status)
+}
+
 /// Only a readiness probe keeps the pod unready, and it has not succeeded since its container started.
 fn has_never_been_ready(pod: &Value, now: i64) -> bool {
     let unready = age(condition(pod, "Ready"), "/lastTransitionTime", now);

@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 
 /// Values of a label, or nodes, that a message lists.
 const LISTED_MAX: usize = 5;
+/// How long an init container may leave visitors without an answer. Other pods have longer.
+const INITIALISATION_SECONDS: i64 = 180;
 
 /// A problem that makes further checks of its ports pointless.
 pub fn problem(facts: &Facts, service: &Service) -> Option<Problem> {
@@ -72,12 +74,47 @@ pub fn problem(facts: &Facts, service: &Service) -> Option<Problem> {
         return Some(problem(Code::PodsNotReady, cause).depending_on(service.workload_names()));
     }
 
+    if let Some(cause) = stalled_initialisation(facts, service) {
+        return Some(problem(Code::PodsNotReady, cause).depending_on(service.workload_names()));
+    }
+
     let is_waiting = service.waits_for_pods() || service.is_scaled_to_zero() && facts.is_thorough;
     is_waiting.then(|| {
         problem(Code::PodsNotReady, no_ready_pod(service))
             .depending_on(service.workload_names())
             .early_if(true)
     })
+}
+
+/// Visitors get errors because of an init container, and no pod that it might wait for is still on its way.
+fn stalled_initialisation(facts: &Facts, service: &Service) -> Option<Cause> {
+    let has_visitors = service.is_exposed || service.ports.iter().any(|port| port.is_backend);
+    let mut pods = service.pods.iter().filter(|pod| !pod.is_ignored);
+    let (pod, init) = pods.find_map(|pod| Some((pod, pod.initialisation.as_ref()?)))?;
+    if !has_visitors
+        || !service.waits_for_pods()
+        || facts.is_within(INITIALISATION_SECONDS, init.started)
+    {
+        return None;
+    }
+
+    let mut neighbours = (facts.routing.pods.iter()).filter(|other| {
+        other.workload.namespace == service.name.namespace && other.workload != pod.workload
+    });
+    if neighbours
+        .any(|other| !other.is_ready || facts.is_within(INITIALISATION_SECONDS, other.started))
+    {
+        return None;
+    }
+
+    let cause = Cause::new(format!("Service {} has no ready pod", service.name.name))
+        .because(format!(
+            "init container {:?} of pod {} has run for over {} minutes, and nothing else in its namespace is starting",
+            init.container, pod.name, INITIALISATION_SECONDS / 60
+        ))
+        .mend("read in its log what it waits for, and check the names in its command")
+        .command(service.command(&format!("logs {} -c {}", pod.name, init.container)));
+    Some(cause)
 }
 
 fn selector(service: &Service) -> String {

@@ -38,12 +38,20 @@ pub struct Pod {
     pub is_ready: bool,
     /// Its program ends with code 0 after short runs, which its workload does not count as a failure.
     pub keeps_ending: bool,
+    pub initialisation: Option<Initialisation>,
     pub is_ignored: bool,
     pub is_on_host_network: bool,
     /// When it became ready, or its newest container started.
     pub started: i64,
     /// Each container has a readiness or startup probe, so a ready pod has finished starting.
     pub is_probed: bool,
+}
+
+/// The first run of an init container.
+#[derive(Debug)]
+pub struct Initialisation {
+    pub container: String,
+    pub started: i64,
 }
 
 #[derive(Debug)]
@@ -94,6 +102,12 @@ impl Pod {
             ports: ports.collect(),
             is_ready: text(ready, "/status") == "True",
             keeps_ending: coracle_object_status::keeps_ending(pod),
+            initialisation: coracle_object_status::first_initialisation(pod).map(|status| {
+                Initialisation {
+                    container: text(status, "/name").to_owned(),
+                    started: time_at(status, "/state/running/startedAt"),
+                }
+            }),
             is_ignored: is_ignored(pod),
             is_on_host_network: boolean(pod, "/spec/hostNetwork"),
             started: starts.fold(time_at(ready, "/lastTransitionTime"), i64::max),

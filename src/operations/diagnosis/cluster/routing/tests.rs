@@ -88,7 +88,9 @@ fn check(patch: Value, want: &str) {
         ..Facts::default()
     };
     facts.routing.add_service(&site["service"]);
-    facts.routing.add_pod(&site["pod"]);
+    for pod in ["pod", "neighbour"].iter().filter_map(|key| site.get(key)) {
+        facts.routing.add_pod(pod);
+    }
     facts.routing.add_workload("Deployment", &site["workload"]);
     facts.add_slice(&site["slice"]);
     for ingress in ["ingress", "second"].iter().filter_map(|key| site.get(key)) {
@@ -429,4 +431,29 @@ fn a_program_that_a_service_needs_must_not_end_at_once() {
         json!({"pod": pod}),
         "PodsNotReady Act, IngressUnavailable Act",
     );
+}
+
+#[test]
+fn an_init_container_may_keep_visitors_waiting_for_three_minutes() {
+    let initialising = |started: &str, last_end: &str| {
+        let init = json!({"state": {"running": {"startedAt": started}}, "lastState": {"terminated": {"reason": last_end}}});
+        json!({"status": {"conditions": [], "initContainerStatuses": [init]}})
+    };
+    let stalled = initialising("2029-12-31T23:56:00Z", "");
+    check(
+        json!({"pod": stalled}),
+        "PodsNotReady Act, IngressUnavailable Act",
+    );
+    check(
+        json!({"pod": stalled, "ingress": null}),
+        "PodsNotReady Early",
+    );
+
+    for harmless in [
+        json!({"pod": initialising("2029-12-31T23:58:00Z", "")}),
+        json!({"pod": initialising("2029-12-31T23:56:00Z", "Completed")}),
+        json!({"pod": stalled, "neighbour": {"metadata": {"namespace": "a", "name": "late-database"}}}),
+    ] {
+        check(harmless, "PodsNotReady Early, IngressUnavailable Early");
+    }
 }
