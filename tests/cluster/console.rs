@@ -9,7 +9,10 @@ use crate::common::eventually;
 use crate::common::host::require_programs;
 use crate::common::seen;
 use crate::lab::Lab;
-use applications::{a_device_stays_signed_in_until_it_is_revoked, a_phone_works_with_applications};
+use applications::{
+    a_device_stays_signed_in_until_it_is_revoked, a_phone_works_with_applications,
+    a_wide_window_works_with_applications_through_an_agent,
+};
 use browser::Browser;
 use serde_json::json;
 use sites::a_hub_shows_approves_and_revokes_sites;
@@ -17,6 +20,7 @@ use sites::a_hub_shows_approves_and_revokes_sites;
 tests![
     a_phone_mends_a_deployment,
     a_phone_works_with_applications,
+    a_wide_window_works_with_applications_through_an_agent,
     a_device_stays_signed_in_until_it_is_revoked,
     a_desk_shows_seven_problems_and_tables,
     a_hub_shows_approves_and_revokes_sites

@@ -18,10 +18,15 @@ services:
   migrate:
     <<: *common
     command: [sh, -c, 'echo run >> /v/runs; echo migrated']
+  restore:
+    <<: *common
+    profiles: [tools]
+    command: [sh, -c, 'echo run >> /v/restores']
   web:
     <<: *common
     restart: always
     ports: ["8080:80"]
+    environment: {TOWN: Ely, PASSWORD: sesame}
     command: [sh, -c, 'trap "sleep 2; echo web >> /v/stops; exit" TERM; echo web is up; httpd -f & wait']
     depends_on: {db: {condition: service_started}, migrate: {condition: service_completed_successfully}}
 volumes: {data: {}}
@@ -56,22 +61,51 @@ fn confirm(browser: &Browser, action: &str) {
     browser.press(action);
 }
 
+fn in_web(node: &TestNode, command: &[&str]) -> String {
+    let exec = ["-n=shop", "exec", "deployment/web", "--"];
+    node.coracle(&[&exec, command].concat()).stdout
+}
+
 pub fn a_phone_works_with_applications() {
+    works_with_applications(390, 844, 0);
+}
+
+pub fn a_wide_window_works_with_applications_through_an_agent() {
+    works_with_applications(1360, 800, 1);
+}
+
+/// The browser opens the last node.
+fn works_with_applications(width: u32, height: u32, agents: usize) {
     require_programs(&["chromium"]);
-    let mut lab = Lab::cluster(1, 0);
+    let mut lab = Lab::cluster(1, agents);
     let phone = lab.add_node();
     let (browser, node) = (Browser::start(&lab.network_namespace(phone)), &lab.nodes[0]);
     let directory = tempfile::tempdir().unwrap();
     let [archive, file] = ["busybox.tar", "compose.yaml"].map(|name| directory.path().join(name));
     busybox::write_archive(&archive);
     std::fs::write(&file, SHOP.replace("MARKUP", MARKUP)).unwrap();
-    node.coracle(&["image", "import", archive.to_str().unwrap()])
-        .must();
-    node.coracle(&["compose", "-f", file.to_str().unwrap(), "up", "-d"])
-        .must();
+    let import = || {
+        for target in &lab.nodes[..=agents] {
+            node.coracle(&[
+                "image",
+                "import",
+                "--node",
+                &target.name,
+                archive.to_str().unwrap(),
+            ])
+            .must();
+        }
+    };
+    let up = || {
+        node.coracle(&["compose", "-f", file.to_str().unwrap(), "up", "-d"])
+            .must()
+    };
+    import();
+    up();
 
-    browser.resize(390, 844);
-    browser.open(&link(node, &["--admin"]));
+    let [first, last] = [0, agents].map(|node| lab.address(node).to_string());
+    browser.resize(width, height);
+    browser.open(&link(node, &["--admin"]).replace(&first, &last));
     browser.press("Apps");
     browser.press("shop");
     for text in [
@@ -90,6 +124,42 @@ pub fn a_phone_works_with_applications() {
 
     logs_stand_together(&browser);
     stops_in_order_and_repeats_no_one_shot(&browser, node);
+    changes_a_variable(&browser, node);
+    up();
+    assert!(eventually(
+        || seen(in_web(node, &["env"])).contains("TOWN=Ely\n")
+    ));
+
+    node.coracle(&[
+        "compose",
+        "-f",
+        file.to_str().unwrap(),
+        "up",
+        "--wait",
+        "restore",
+    ])
+    .must();
+    browser.see("restore");
+    confirm(&browser, "Update");
+    browser.see("No service that has run has a newer image");
+    busybox::write_archive_marked(&archive, "newer");
+    import();
+    // As after a failover: the one-shot's next pod does not run.
+    let migration = ["-n=shop", "pods", "-l=coracle.dev/compose-service=migrate"];
+    node.kubectl(&[&["delete"][..], &migration].concat()).must();
+    assert!(eventually(|| seen(
+        node.kubectl(&[&["get"][..], &migration].concat()).stdout
+    )
+    .contains("Completed")));
+    let runs = in_web(node, &["cat", "/v/runs"]);
+    confirm(&browser, "Update");
+    browser.see("Newer images for: db, migrate, web.");
+    assert!(eventually(
+        || seen(in_web(node, &["cat", "/etc/mark"])) == "newer"
+    ));
+    assert_eq!(in_web(node, &["cat", "/v/runs"]), format!("{runs}run\n"));
+    assert_eq!(in_web(node, &["cat", "/v/restores"]), "run\n");
+
     pastes_manifests(&browser, node);
 
     // A viewer has neither the buttons nor the rights.
@@ -141,18 +211,27 @@ fn logs_stand_together(browser: &Browser) {
 }
 
 fn stops_in_order_and_repeats_no_one_shot(browser: &Browser, node: &TestNode) {
-    let read = |file: &str| {
-        node.coracle(&["-n=shop", "exec", "deployment/web", "--", "cat", file])
-            .stdout
-    };
+    let read = |file: &str| in_web(node, &["cat", file]);
     let pods = || {
-        node.kubectl(&["-n=shop", "get", "pods", "-o=name"])
-            .must()
-            .stdout
+        node.kubectl(&[
+            "-n=shop",
+            "get",
+            "pods",
+            "-o=name",
+            "--field-selector=status.phase!=Failed,status.phase!=Succeeded",
+        ])
+        .must()
+        .stdout
     };
 
     confirm(browser, "Stop");
+    browser.see("shop stops.");
+    let page = browser.evaluate("location.href");
+    browser.open("about:blank");
     assert!(eventually(|| seen(pods()).is_empty()));
+    node.coracle(&["compose", "-p=shop", "logs"])
+        .must_say("web is up");
+    browser.open(page.as_str().unwrap());
     assert!(eventually(|| seen(browser.text())
         .matches("stopped ·")
         .count()
@@ -172,6 +251,21 @@ fn stops_in_order_and_repeats_no_one_shot(browser: &Browser, node: &TestNode) {
         || seen(pods()).lines().all(is_replaced) && read("/v/stops").lines().count() == 4
     ));
     assert_eq!(read("/v/runs"), "run\n");
+}
+
+fn changes_a_variable(browser: &Browser, node: &TestNode) {
+    browser.press("web");
+    browser.see("Show variables");
+    assert!(!browser.text().contains("PASSWORD"), "{}", browser.text());
+    browser.press("Show variables");
+    fill(browser, "input[name='$TOWN']", "Köln $(PASSWORD)");
+    browser.press("Save");
+
+    assert!(eventually(
+        || seen(in_web(node, &["env"])).contains("TOWN=Köln $(PASSWORD)\n")
+    ));
+    assert!(in_web(node, &["env"]).contains("PASSWORD=sesame\n"));
+    browser.press("Back");
 }
 
 fn pastes_manifests(browser: &Browser, node: &TestNode) {

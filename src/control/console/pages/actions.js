@@ -4,6 +4,7 @@ import { get, getLocal, labelsOf, may, patch, query, send } from './api.js';
 import { pathOf, resourceOf } from './kinds.js';
 import { ask, attempt, button } from './parts.js';
 import { texts as t } from './texts.js';
+import { restartPatch } from './workloads.js';
 
 const ROLLED_OUT = ['Deployment', 'StatefulSet', 'DaemonSet'];
 const SCALED = ['Deployment', 'StatefulSet', 'ReplicaSet'];
@@ -14,13 +15,7 @@ const path = ({ kind, namespace, name }, part) => pathOf(resourceOf(kind), names
 
 export async function restart(object) {
   if (!(await ask(t.sureRestart(object.name), t.sureRestartWhy, t.restart))) return;
-  await attempt(() => restartNow(object), t.restarted(object.name));
-}
-
-export function restartNow(object) {
-  // The annotation of `kubectl rollout restart`.
-  const annotations = { 'kubectl.kubernetes.io/restartedAt': new Date().toISOString() };
-  return patch(path(object), { spec: { template: { metadata: { annotations } } } });
+  await attempt(() => patch(path(object), restartPatch()), t.restarted(object.name));
 }
 
 export function scale(object, replicas) {

@@ -71,7 +71,7 @@ export function getLocal(path) {
   return get(`${path}${path.includes('?') ? '&' : '?'}resourceVersion=0`);
 }
 
-const PATCH_TYPES = {
+export const PATCH_TYPES = {
   merge: 'application/merge-patch+json',
   json: 'application/json-patch+json',
   strategic: 'application/strategic-merge-patch+json',

@@ -1,89 +1,71 @@
-// Restarts, stops and starts all workloads of an application. `coracle compose` reads and writes the same annotations.
+// Restarts, stops, starts and updates all workloads of an application. `coracle compose` reads and writes the same annotations.
 
-import { get, patch } from './api.js';
-import { restartNow } from './actions.js';
+import { patch } from './api.js';
+import { patchOf, requireCurrentServer, writeAll } from './batch.js';
+import { pullableContainers, updateImages } from './image_update.js';
 import { pathOf, resourceOf } from './kinds.js';
-import { annotation, originOf } from './origin.js';
+import { annotation, isOfCompose, originOf } from './origin.js';
 import { ask, attempt, button } from './parts.js';
 import { texts as t } from './texts.js';
+import { COMPOSE_OPTIONS, ROLE, RUN, STOP_REQUEST, dependenciesFirst, readAgain, restartPatch } from './workloads.js';
 
 const STOPPED_REPLICAS = 'coracle.dev/compose-replicas';
 const NEVER_STARTED = 'coracle.dev/compose-created';
-const STOPPED_FOR = 'coracle.dev/stopped-for';
-const COMPOSE_OPTIONS = 'coracle.dev/compose';
-const POLL_MS = 500;
-// Beyond a pod's grace period. Its node may be off.
-const STOP_MS = 15000;
 
-const path = ({ kind, metadata }) => pathOf(resourceOf(kind), metadata.namespace, metadata.name);
+const isRunning = ({ spec }) => spec.replicas > 0;
 const isStopped = (workload) => workload.spec.replicas === 0 && Number(annotation(workload, STOPPED_REPLICAS)) > 0 && !annotation(workload, NEVER_STARTED);
 
-/** Fails if somebody else has changed the workload meanwhile. */
-function setReplicas(workload, replicas) {
-  const { name, resourceVersion } = workload.metadata;
-  if (annotation(workload, STOPPED_FOR)) throw new Error(t.beingCopied(name));
+function scaling(workload, replicas) {
   const annotations = { [STOPPED_REPLICAS]: replicas ? null : String(workload.spec.replicas) };
-  return patch(path(workload), { metadata: { resourceVersion, annotations }, spec: { replicas } });
+  return patchOf(workload, { metadata: { annotations }, spec: { replicas } });
 }
 
-/** Calls `change` with the workload as it is now, and again after a conflict. */
-async function withCurrent(workload, change) {
-  for (let tries = 1; ; tries += 1) {
-    try {
-      return await change({ ...(await get(path(workload))), kind: workload.kind });
-    } catch (error) {
-      if (error.code !== 409 || tries === 5) throw error;
-    }
+/** The leader stops Compose services, in order and with their logs. */
+async function stop(namespace, workloads) {
+  const running = (await readAgain(workloads)).filter(isRunning);
+  const generations = running.filter(isOfCompose).map(({ metadata }) => [metadata.uid, metadata.generation]);
+  if (generations.length) {
+    await requireCurrentServer(namespace);
+    const annotations = { [STOP_REQUEST]: JSON.stringify(Object.fromEntries(generations)) };
+    await patch(pathOf(resourceOf('Namespace'), undefined, namespace), { metadata: { annotations } });
   }
+  await writeAll(namespace, running.filter((one) => !isOfCompose(one)).map((one) => scaling(one, 0)));
 }
 
-function dependenciesOf({ spec }) {
-  return (JSON.parse(annotation(spec.template, COMPOSE_OPTIONS) ?? '{}').dependsOn ?? []).map(({ deployment }) => deployment);
+async function start(namespace, workloads) {
+  const stopped = dependenciesFirst(await readAgain(workloads)).filter(isStopped);
+  await writeAll(namespace, stopped.map((one) => scaling(one, Number(annotation(one, STOPPED_REPLICAS)))));
 }
 
-/** Dependants stop before their dependencies, so that they can still save their work. */
-async function stop(workloads, podsOf) {
-  let rest = workloads;
-  while (rest.length) {
-    const needed = rest.flatMap(dependenciesOf);
-    const free = rest.filter(({ metadata }) => !needed.includes(metadata.name));
-    const wave = free.length ? free : rest;
-    rest = rest.filter((one) => !wave.includes(one));
-
-    for (const one of wave) await withCurrent(one, (current) => current.spec.replicas > 0 && setReplicas(current, 0));
-    const grace = Math.max(...wave.map(({ spec }) => spec.template.spec.terminationGracePeriodSeconds ?? 0));
-    const deadline = Date.now() + grace * 1000 + STOP_MS;
-    while (rest.length && wave.flatMap(podsOf).some(isRunning) && Date.now() < deadline) await new Promise((next) => setTimeout(next, POLL_MS));
-  }
-}
-
-async function start(workloads) {
-  for (const one of workloads) {
-    await withCurrent(one, (current) => isStopped(current) && setReplicas(current, Number(annotation(current, STOPPED_REPLICAS))));
-  }
-}
-
-const isRunning = (pod) => Boolean(pod.status?.containerStatuses?.some(({ state }) => state?.running));
 /** Its containers have ended, and wait for no restart. */
 export const hasEnded = (pod) => pod.status?.containerStatuses?.length > 0 && pod.status.containerStatuses.every(({ state }) => state?.terminated);
 
-/** `workloads` have their `kind`, and `podsOf` gives the present pods of one. */
-export function applicationActions(name, workloads, podsOf) {
+/** `workloads` have their `kind`, and `podsOf` gives the present pods of one. A pull keeps its `progress` in the page's state. */
+export function applicationActions(page, name, workloads, podsOf) {
   // A restart would run a migration again.
-  const isOneShot = (one) => annotation(one, 'coracle.dev/compose-role') === 'one-shot'
-    || (!annotation(one, 'coracle.dev/compose-role') && annotation(one.spec.template, COMPOSE_OPTIONS) && podsOf(one).some(hasEnded));
+  const isOneShot = (one) => annotation(one, ROLE) === 'one-shot'
+    || (!annotation(one, ROLE) && annotation(one.spec.template, COMPOSE_OPTIONS) && podsOf(one).some(hasEnded));
   const restartable = workloads.filter((one) => one.spec.replicas !== 0 && !isOneShot(one));
+  const changeable = workloads.some(originOf) ? [] : workloads;
   // Each new pod of a one-shot from 0.3.0 runs it again, so it keeps its pod.
-  const own = workloads.some(originOf) ? [] : workloads.filter((one) => annotation(one, 'coracle.dev/compose-run') || !isOneShot(one) || isStopped(one));
-  const [running, stopped] = [own.filter(({ spec }) => spec.replicas > 0), own.filter(isStopped)];
+  const stoppable = changeable.filter((one) => isRunning(one) && (annotation(one, RUN) || !isOneShot(one)));
 
-  const restartAll = async () => {
-    for (const { kind, metadata } of restartable) await restartNow({ kind, ...metadata });
+  const { mayAdminister } = page.state;
+  const restart = () => writeAll(name, dependenciesFirst(restartable).map((one) => patchOf(one, restartPatch())));
+  const say = (text) => ((page.state.progress = text), page.update());
+  const update = () => {
+    // A one-shot that no service needs may be of a profile that restores a backup.
+    const needed = dependenciesFirst(changeable, changeable.filter((one) => !isOneShot(one)));
+    say(t.loading);
+    return updateImages(name, needed, say).finally(() => say(undefined));
   };
   const confirmed = (question, why, label, action, success) => async () => (await ask(question, why, label)) && attempt(action, success);
   return [
-    stopped.length > 0 && button(t.start, () => attempt(() => start(stopped), t.started(name)), { key: 'start' }),
-    restartable.length > 0 && button(t.restart, confirmed(t.sureRestart(name), t.sureRestartAllWhy, t.restart, restartAll, t.restarted(name)), { key: 'restart' }),
-    running.length > 0 && button(t.stop, confirmed(t.sureStop(name), t.sureStopWhy, t.stop, () => stop(running, podsOf), t.stopped(name)), { key: 'stop', look: 'danger' }),
+    changeable.some(isStopped) && button(t.start, () => attempt(() => start(name, changeable), t.started(name)), { key: 'start' }),
+    restartable.length > 0 && button(t.restart, confirmed(t.sureRestart(name), t.sureRestartAllWhy, t.restart, restart, t.restarted(name)), { key: 'restart' }),
+    mayAdminister && changeable.flatMap(pullableContainers).length > 0
+      && button(t.update, confirmed(t.sureUpdate(name), t.sureUpdateWhy, t.update, update, t.updated), { key: 'update', disabled: Boolean(page.state.progress) }),
+    stoppable.length > 0 && (mayAdminister || !stoppable.some(isOfCompose))
+      && button(t.stop, confirmed(t.sureStop(name), stoppable.every(isOfCompose) ? t.sureStopComposeWhy : t.sureStopWhy, t.stop, () => stop(name, stoppable), t.stopped(name)), { key: 'stop', look: 'danger' }),
   ];
 }

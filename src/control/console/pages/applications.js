@@ -14,6 +14,7 @@ import { followLoads, loadOf } from './pod_load.js';
 import { followStatus, isComplete, judgeObject } from './status.js';
 import { texts as t } from './texts.js';
 import { addressOf, webLinks } from './web_links.js';
+import { isFinished, selectPods } from './workloads.js';
 
 const KINDS = ['Deployment', 'StatefulSet', 'DaemonSet'];
 
@@ -67,12 +68,9 @@ export function application(page) {
   const followed = followStatus(page);
   followLoads(page, namespace);
   may('patch', 'apps', 'deployments', namespace).then((allowed) => ((page.state.mayChange = allowed), page.update()));
+  may('patch', '', 'namespaces', namespace).then((allowed) => ((page.state.mayAdminister = allowed), page.update()));
 
-  const podsOf = ({ spec }) => {
-    const wanted = Object.entries(spec.selector?.matchLabels ?? {});
-    const isIts = ({ metadata, status }) => wanted.every(([key, value]) => metadata.labels?.[key] === value) && !['Failed', 'Succeeded'].includes(status?.phase);
-    return wanted.length ? collections.Pod.all.filter(isIts) : [];
-  };
+  const podsOf = (workload) => selectPods(workload, collections.Pod.all).filter((pod) => !isFinished(pod));
 
   return () => {
     const { status } = followed;
@@ -88,13 +86,15 @@ export function application(page) {
       title({ kind: isCompose ? t.composeProject : t.namespace, name: namespace }, state),
       h('div', { class: 'actions', key: 'actions' },
         link(t.logs, linkTo('application', namespace, 'log'), 'button primary'),
-        mayChange && collections.Pod.loaded && applicationActions(namespace, workloads, podsOf),
+        mayChange && collections.Pod.loaded && applicationActions(page, namespace, workloads, podsOf),
         mayChange && !isCompose && link(t.paste, linkTo('paste', namespace))),
+      page.state.progress && h('p', { class: 'banner', role: 'status', key: 'progress' }, page.state.progress),
       failed && h('p', { class: 'banner bad', key: 'error' }, failed.error.message),
       problems.map((problem, index) => problemCard(problem, { key: `problem ${index}` })),
       links.length > 0 && section(t.openLink, links),
       section(t.services,
         listed.length > 0 && rows(listed, (workload) => describeWorkload(workload, podsOf(workload), status), 'services'),
+        page.state.loadError && h('p', { class: 'quiet', key: 'load' }, t.loadUnknown(page.state.loadError)),
         !failed && emptyText(collections.Deployment, listed.length)),
       claims.length > 0 && section(t.backups, facts(claims.map(({ metadata }) => [metadata.name, lastBackupOf(metadata, status)]))),
       listed.length > 0 && h('p', { class: 'quiet', key: 'source' }, prose(sourceOf(listed))),
@@ -121,15 +121,15 @@ function addresses(objects) {
 function describeWorkload(workload, pods, cluster) {
   const { kind, metadata, spec, status = {} } = workload;
   const { state } = judgeObject(cluster, kind, workload);
-  const isFinished = state === 'good' && pods.length > 0 && pods.every(hasEnded);
+  const isDone = state === 'good' && pods.length > 0 && pods.every(hasEnded);
   const loads = pods.map(loadOf).filter(Boolean);
   const sum = (name) => loads.reduce((total, load) => total + load[name], 0);
 
   const readiness = t.ready(status.readyReplicas ?? status.numberReady ?? 0, spec.replicas ?? status.desiredNumberScheduled ?? 0);
-  const progress = spec.schedule ?? (spec.replicas === 0 ? t.isStopped : isFinished ? t.states.terminated : readiness);
+  const progress = spec.schedule ?? (spec.replicas === 0 ? t.isStopped : isDone ? t.states.terminated : readiness);
   return {
-    key: metadata.uid, href: linkToKind(kind, metadata), state: isFinished ? 'off' : state, title: metadata.name,
+    key: metadata.uid, href: linkToKind(kind, metadata), state: isDone ? 'off' : state, title: metadata.name,
     detail: [progress, ...(spec.template?.spec.containers ?? []).map(({ image }) => image)].join(' · '),
-    side: loads.length > 0 && !isFinished && t.load(Math.round(sum('cpu') * 1000), bytes(sum('memory'))),
+    side: loads.length > 0 && !isDone && t.load(Math.round(sum('cpu') * 1000), bytes(sum('memory'))),
   };
 }

@@ -1,6 +1,6 @@
 // The images on the nodes: download one, or upload an archive where there is no registry.
 
-import { lines, query, routed, send } from './api.js';
+import { get, lines, query, routed, send } from './api.js';
 import { h } from './dom.js';
 import { bytes, compare } from './format.js';
 import { pathOf, resourceOf } from './kinds.js';
@@ -9,6 +9,17 @@ import { session } from './session.js';
 import { texts as t } from './texts.js';
 
 const proxy = (node, part) => `${pathOf(resourceOf('Node'), undefined, node, 'proxy')}/images${part ? `/${part}` : ''}`;
+
+export const imagesOf = (node) => get(proxy(node));
+
+/** Returns the image. `say` gets each step. */
+export async function pullImage(node, parameters, say) {
+  say(`${node}: …`);
+  const answer = await send(`${proxy(node, 'pull')}${query(parameters)}`, { method: 'POST' });
+  const progress = progressOf(node, say);
+  for await (const line of lines(answer)) progress.read(line);
+  return progress.end();
+}
 
 export function images(page) {
   const nodes = page.follow(pathOf(resourceOf('Node')), { rows: true });
@@ -19,7 +30,7 @@ export function images(page) {
   const found = new Map();
   const list = async (node) => {
     found.set(node, undefined);
-    found.set(node, await send(proxy(node)).then((answer) => answer.json(), (error) => error));
+    found.set(node, await imagesOf(node).catch((error) => error));
     page.update();
   };
   const say = (text) => ((state.progress = text), page.update());
@@ -35,13 +46,7 @@ export function images(page) {
   const pull = (event) => {
     event.preventDefault();
     const reference = new FormData(event.target).get('reference').trim();
-    if (reference) onEach(async (node) => {
-      say(`${node}: …`);
-      const answer = await send(`${proxy(node, 'pull')}${query({ reference })}`, { method: 'POST' });
-      const progress = progressOf(node, say);
-      for await (const line of lines(answer)) progress.read(line);
-      progress.end();
-    });
+    if (reference) onEach((node) => pullImage(node, { reference }, say));
   };
   const upload = (event) => {
     const [file] = event.target.files;
@@ -83,20 +88,21 @@ function contents(answer) {
 /** Reads the lines of a node's progress report; `say` gets each step. */
 function progressOf(node, say) {
   const layers = new Map();
-  let complete = false;
+  let image;
   return {
     read(line) {
       if (!line.trim()) return;
       const event = JSON.parse(line);
       if (event.phase === 'error') throw new Error(event.message);
-      complete ||= event.phase === 'done';
+      if (event.phase === 'done') image = event.image;
       if (event.phase !== 'layer') return;
       layers.set(event.digest, event);
       const sum = (name) => [...layers.values()].reduce((all, layer) => all + layer[name], 0);
       say(`${node}: ${bytes(sum('done_bytes'))} / ${bytes(sum('total_bytes'))}`);
     },
     end() {
-      if (!complete) throw new Error(t.incomplete);
+      if (!image) throw new Error(t.incomplete);
+      return image;
     },
   };
 }

@@ -6,6 +6,7 @@ const GROUPS = {
   Namespace: ['', 'v1', 'namespaces'],
   Service: ['', 'v1', 'services'],
   Event: ['', 'v1', 'events'],
+  Secret: ['', 'v1', 'secrets'],
   PersistentVolumeClaim: ['', 'v1', 'persistentvolumeclaims'],
   PersistentVolume: ['', 'v1', 'persistentvolumes'],
   Deployment: ['apps', 'v1', 'deployments'],

@@ -133,7 +133,7 @@ function workload(page, target) {
           wanted !== replicas && button(t.apply, submit, { look: 'primary', key: 'apply' }),
           h('span', { class: 'quiet' }, t.ready(current.status?.readyReplicas ?? 0, replicas))),
         pods.draw(),
-        isChangeable ? containerSettings(page, target, containers) : section(t.image, h('p', { class: 'code' }, containers.map(({ image }) => image).join(', '))),
+        isChangeable ? containerSettings(page, { ...current, kind }) : section(t.image, h('p', { class: 'code' }, containers.map(({ image }) => image).join(', '))),
         h('p', { class: 'quiet', key: 'source' }, prose(sourceOf([current]))),
       ],
     };

@@ -26,12 +26,12 @@ function record(pod) {
   return [idOf(pod), { cpu, memory: sum('memory'), minute, history: [...earlier, cpu].slice(-SAMPLES_MAX) }];
 }
 
-/** Keeps the loads of a namespace's pods current, while `isShown` holds. */
+/** Keeps the loads of a namespace's pods current, while `isShown` holds. A failure is the `loadError` of the page's state. */
 export function followLoads(page, namespace, isShown = () => true) {
   const look = async () => {
     if (!isShown()) return;
-    // Without an answer no load is shown.
-    const { items = [] } = await get(pathOf(METRICS, namespace)).catch(() => ({}));
+    const { items = [], message } = await get(pathOf(METRICS, namespace)).catch((error) => error);
+    page.state.loadError = message;
     loads = new Map(items.map(record));
     page.update();
   };
