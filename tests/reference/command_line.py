@@ -2,7 +2,6 @@
 
 import re
 import subprocess
-from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -31,7 +30,6 @@ class Flag:
 @dataclass
 class Help:
     verbs: dict[str, str]
-    needs_verb: bool
     arguments: list[str]
     flags: list[Flag]
 
@@ -44,8 +42,7 @@ def read_help(binary: Path, *verbs: str) -> Help:
     if result.returncode != 0 or "Usage:" not in result.stdout:
         raise GenerationError(f"`{' '.join(command)}` printed no help (exit code {result.returncode}) {result.stderr}")
 
-    needs_verb = re.search(r"^Usage: .*<COMMAND>$", result.stdout, re.MULTILINE) is not None
-    parsed = Help(verbs={}, needs_verb=needs_verb, arguments=[], flags=[])
+    parsed = Help(verbs={}, arguments=[], flags=[])
     for section in re.split(r"\n(?=\S)", result.stdout):
         for head, lines in ENTRY.findall(section):
             syntax = re.sub("[<>]", "", head)
@@ -60,32 +57,26 @@ def read_help(binary: Path, *verbs: str) -> Help:
     return parsed
 
 
-def own_rows(binary: Path, verbs: list[str], summary: str) -> Iterator[Row]:
-    """The row of a command, and those of its subcommands."""
+def subcommands(binary: Path, verbs: list[str], summary: str) -> list[str]:
+    """Fails if the command, or one below it, has no help text."""
     if not summary:
         raise GenerationError(f"`coracle {' '.join(verbs)}` has no help text")
 
-    command = read_help(binary, *verbs)
-    if not command.needs_verb:
-        global_flags = read_help(binary).flags
-        flags = ", ".join(f"`{flag.name}`" for flag in command.flags if flag not in global_flags)
-        if verbs in (["up"], ["join"]):
-            flags = "See [Configuration](configuration.md#coracle-up)"
-        yield Row(verbs[0], [f"`{' '.join(verbs + command.arguments)}`", summary, flags])
-
-    for verb, text in command.verbs.items():
-        yield from own_rows(binary, [*verbs, verb], text)
+    below = read_help(binary, *verbs).verbs
+    return [f"{verb} {'|'.join(subcommands(binary, [*verbs, verb], text))}".strip() for verb, text in below.items()]
 
 
 def commands(binary: Path) -> list[Table]:
-    own = Table("commands", ["Command", "What it does", "Flags"], [])
+    own = Table("commands", ["Command", "What it does", "Subcommands"], [])
     kubectl = Table("kubectl", ["Command"], [])
     for verb, summary in sorted(read_help(binary).verbs.items()):
         if KUBECTL_VERBS.fullmatch(verb):
             syntax = f"{verb} {'|'.join(read_help(binary, verb).verbs)}".strip()
             kubectl.rows.append(Row(verb, [f"`{syntax}`"]))
         else:
-            own.rows.extend(own_rows(binary, [verb], summary))
+            syntax = " ".join([verb, *read_help(binary, verb).arguments])
+            below = ", ".join(f"`{name}`" for name in subcommands(binary, [verb], summary))
+            own.rows.append(Row(verb, [f"`{syntax}`", summary, below]))
     return [own, kubectl]
 
 
