@@ -11,23 +11,26 @@ from pathlib import Path
 
 import command_line
 import doc_comments
-from pages import GenerationError, fill
+from pages import GenerationError, Table, fill
 
 ROOT = Path(__file__).resolve().parents[2]
+RECORDS = ROOT / "src/model/records/README.md"
 
 
 def generate(binary: Path) -> dict[Path, str]:
     files = sorted(ROOT.glob("src/**/*.rs"))
     sources = {file.relative_to(ROOT): file.read_text("utf-8") for file in files}
+    names = doc_comments.annotations(sources)
+    records = Table(names.name, names.columns, names.take("Names that Coracle sets"))
     tables = {
         "problem-codes.md": [doc_comments.problem_codes(sources)],
-        "annotations.md": [doc_comments.annotations(sources)],
+        "annotations.md": [names],
         "ingress-annotations.md": [doc_comments.ingress_annotations(sources)],
         "commands.md": command_line.commands(binary),
         "configuration.md": [command_line.node_flags(binary)],
     }
     pages = [ROOT / "docs/reference" / name for name in tables]
-    return {page: fill(page, tables[page.name]) for page in pages}
+    return {page: fill(page, tables[page.name]) for page in pages} | {RECORDS: fill(RECORDS, [records])}
 
 
 def main() -> None:
