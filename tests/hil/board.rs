@@ -18,7 +18,8 @@ const SHELL_FUNCTIONS: &str = concat!(
 /// Reads a script from standard input and runs it as root, with no input of its own.
 const SHELL: &str = "mkdir -p /var/tmp/coracle-hil; script=$(cat); [ \"$(id -u)\" = 0 ] || sudo='sudo -n'; $sudo sh -c \"$script\" < /dev/null";
 /// How long a board may take to boot and accept SSH.
-const BOOT_PATIENCE: Duration = Duration::from_mins(3);
+const BOOT_TIMEOUT: Duration = Duration::from_mins(5);
+const LOGIN_ADVICE: &str = "`ssh USER@HOST sudo -n true` must work without a question: see docs/develop/testing.md#tests-on-boards";
 
 pub struct Board {
     pub entry: Entry,
@@ -39,7 +40,7 @@ impl Board {
         board.await_answer()?;
         let machine = board.sh("uname -m").stdout;
         let arch = match machine.trim() {
-            "armv7l" => "armv7",
+            "armv7l" | "armv8l" => "armv7",
             "armv6l" => "armv6",
             other => other,
         };
@@ -55,12 +56,21 @@ impl Board {
             if tried.ok {
                 return Ok(());
             }
-            if start.elapsed() > BOOT_PATIENCE {
-                let (name, patience) = (&self.entry.name, BOOT_PATIENCE.as_secs());
+            if tried.stderr.contains("sudo:")
+                || tried.stderr.contains("Host key verification failed")
+            {
+                return Err(format!(
+                    "{}: {}\n{LOGIN_ADVICE}",
+                    self.entry.name,
+                    tried.stderr.trim()
+                ));
+            }
+            if start.elapsed() > BOOT_TIMEOUT {
+                let (name, seconds) = (&self.entry.name, BOOT_TIMEOUT.as_secs());
                 let message = tried.stderr.trim();
                 let console = self.console();
                 return Err(format!(
-                    "{name} does not answer within {patience} s: {message}\n{console}"
+                    "{name} does not answer within {seconds} s: {message}\n{LOGIN_ADVICE}\n{console}"
                 ));
             }
             std::thread::sleep(Duration::from_millis(500));
@@ -142,6 +152,33 @@ impl Board {
         let forward = format!("127.0.0.1:{here}:127.0.0.1:{port}");
         run(&mut self.ssh_with(&["-O", "forward", "-L", &forward])).must();
         here
+    }
+
+    /// Whether it has a node's data or settings, which the removal at the end would delete.
+    pub fn is_node(&self) -> bool {
+        self.output_of("if [ -e /var/lib/coracle ] || [ -e /etc/coracle ]; then echo yes; fi")
+            == "yes"
+    }
+
+    pub fn reboot(&self) {
+        const BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
+        let before = self.output_of(BOOT_ID);
+        // The connection may end before the command does.
+        let _ = self.sh("reboot");
+
+        let start = Instant::now();
+        loop {
+            let now = self.sh(BOOT_ID);
+            if now.ok && now.stdout.trim() != before {
+                return;
+            }
+            assert!(
+                start.elapsed() < BOOT_TIMEOUT,
+                "it has not come back from a reboot: {}",
+                now.stderr
+            );
+            std::thread::sleep(Duration::from_secs(2));
+        }
     }
 
     /// Cuts the board's power without a shutdown.

@@ -63,7 +63,7 @@ traces() {
 # Bytes written to the disk with the root file system since the board booted.
 bytes_written() {
   device=$(awk '$5 == "/" { print $3; exit }' /proc/self/mountinfo)
-  awk -v device="$device" '$1 ":" $2 == device { print $10 * 512 }' /proc/diskstats
+  awk -v device="$device" '$1 ":" $2 == device { printf "%.0f\n", $10 * 512 }' /proc/diskstats
 }
 rss_kib() {
   for process in $(node_process); do sed -n 's/^VmRSS:[^0-9]*\([0-9]*\).*/\1/p' "/proc/$process/status"; done

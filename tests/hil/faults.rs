@@ -119,7 +119,7 @@ fn memory_pressure(lab: &Lab, number: usize) -> String {
     let name = &board.entry.name;
     let before = board.output_of("node_process");
     let greedy = format!("greedy-{name}");
-    let manifest = pods::manifest(&greedy, name, "/bin/tail, /dev/zero");
+    let manifest = pods::manifest(&greedy, board, "/bin/tail, /dev/zero");
     board.output_of(&format!("coracle apply -f - <<'POD'\n{manifest}POD"));
     board.output_of(&format!(
         "ended() {{ coracle get pod {greedy} --no-headers | grep -qE 'OOMKilled|Evicted|Error'; }}\n\

@@ -5,6 +5,7 @@ use crate::inventory::{Boards, reports};
 use crate::report::{self, Outcome, Row};
 use crate::{Case, ran};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,10 +25,20 @@ impl Lab {
     pub fn open(found: Boards) -> Result<Lab, String> {
         let boards = found.entries.iter().cloned().map(Board::open);
         let boards = boards.collect::<Result<Vec<_>, _>>()?;
+        if std::env::var_os("HIL_RESET").is_none()
+            && let Some(used) = boards.iter().find(|board| board.is_node())
+        {
+            return Err(format!(
+                "{} is already a node; set HIL_RESET=1 to delete it with all its data first",
+                used.entry.name
+            ));
+        }
+
         let mut archs: Vec<_> = boards.iter().map(|board| board.arch.as_str()).collect();
         archs.sort_unstable();
         archs.dedup();
         for arch in archs {
+            ensure_built(arch)?;
             let packed = ran::run(Command::new("cross/package.sh").arg(arch));
             if !packed.ok {
                 return Err(packed.stderr);
@@ -91,7 +102,7 @@ impl Lab {
         board.sh(function).stdout.trim().parse().ok()
     }
 
-    /// Prints the table and writes the JUnit report.
+    /// Prints the table and writes the reports.
     pub fn report(&self) {
         let rows = self.rows.lock().unwrap();
         println!("{}", report::table(&rows));
@@ -100,5 +111,28 @@ impl Lab {
             Ok(()) => println!("JUnit report: {}", path.display()),
             Err(error) => eprintln!("{}: {error}", path.display()),
         }
+
+        let path = reports().join("report.md");
+        match std::fs::write(&path, report::document(&rows)) {
+            Ok(()) => println!(
+                "The report to send is {}. Read it first: it has addresses and names.",
+                path.display()
+            ),
+            Err(error) => eprintln!("{}: {error}", path.display()),
+        }
+    }
+}
+
+fn ensure_built(arch: &str) -> Result<(), String> {
+    let binaries = ["coracle", "coracle-witness"].map(|name| format!("dist/{name}-{arch}"));
+    if binaries.iter().all(|binary| Path::new(binary).exists()) {
+        println!("Testing {}. Delete it for a new build.", binaries[0]);
+        return Ok(());
+    }
+
+    match Command::new("cross/build.sh").arg(arch).status() {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(format!("the build for {arch} has failed: {status}")),
+        Err(error) => Err(format!("cannot run cross/build.sh: {error}")),
     }
 }

@@ -15,6 +15,10 @@ pub const TEARDOWN: &[Case] = &[
     Case::new("upgrade", upgrade),
     Case {
         always: true,
+        ..Case::new("report", report)
+    },
+    Case {
+        always: true,
         ..Case::new("uninstall", uninstall)
     },
 ];
@@ -30,13 +34,8 @@ fn package(arch: &str) -> PathBuf {
 
 fn install(lab: &Lab, number: usize) -> String {
     let board = &lab.boards[number];
-    if board.sh("[ -e /var/lib/coracle ]").ok {
-        // A node of an interrupted run, or one that somebody uses.
-        assert!(
-            std::env::var_os("HIL_RESET").is_some(),
-            "{} is already a node; set HIL_RESET=1 to delete it with all its data first",
-            board.entry.name
-        );
+    // Only with `HIL_RESET`.
+    if board.is_node() {
         board.output_of("coracle reset --force");
     }
     board.output_of("traces > before");
@@ -46,7 +45,17 @@ fn install(lab: &Lab, number: usize) -> String {
 }
 
 fn doctor(lab: &Lab, number: usize) -> String {
-    let output = lab.boards[number].output_of("coracle doctor --fix");
+    let board = &lab.boards[number];
+    // Raspberry Pi OS comes without the memory cgroup.
+    let first = board.sh("coracle doctor --fix").stdout;
+    if first
+        .lines()
+        .any(|line| line.starts_with("FAIL") && line.ends_with(": reboot"))
+    {
+        board.reboot();
+    }
+
+    let output = board.output_of("coracle doctor --fix");
     let warnings = output.lines().filter(|line| line.starts_with("warn"));
     format!("{} warnings", warnings.count())
 }
@@ -87,6 +96,11 @@ fn upgrade(lab: &Lab, number: usize) -> String {
         "the pod's container was restarted"
     );
     output.lines().last().unwrap_or_default().to_owned()
+}
+
+/// The board's model, system and logs, while they are still there.
+fn report(lab: &Lab, number: usize) -> String {
+    lab.boards[number].output_of("coracle report -")
 }
 
 fn uninstall(lab: &Lab, number: usize) -> String {

@@ -1,17 +1,6 @@
 //! Hardware in the loop: a cluster on real or emulated boards that are reached by SSH, from installation to removal.
 //!
-//! ```text
-//! HIL_BOARDS=pi@192.168.1.21,pi@192.168.1.22 cargo test --test hil
-//! HIL_BOARDS=boards.toml cargo test --test hil           with commands that switch power and cables: see inventory.rs
-//! HIL_BOARDS=emulated cargo test --test hil              two aarch64 and one armv7; others: emulated:aarch64,aarch64
-//! HIL_POWER_CUTS=20                                      power cuts for each board; default 1
-//! HIL_RESET=1                                            also use boards that are already nodes, and delete all their
-//! data
-//! ```
-//!
-//! Boards get `dist/coracle-<arch>`, built by `cross/build.sh`. The test machine needs ssh and kubectl. **At the end
-//! Coracle and its data are removed from the boards.** The results are printed as a table and written to
-//! `target/hil/junit.xml`.
+//! `./dev test-board` runs it. docs/develop/testing.md#tests-on-boards has its variables and needs.
 
 #![allow(clippy::indexing_slicing, clippy::string_slice, clippy::unwrap_used)]
 

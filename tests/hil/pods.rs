@@ -16,7 +16,8 @@ pub const CASES: &[Case] = &[
 
 /// A pod for one board that mounts the board's own programs, so that it needs no image. It serves a web page, unless
 /// `command` is set: that runs once.
-pub fn manifest(name: &str, node: &str, command: &str) -> String {
+pub fn manifest(name: &str, board: &Board, command: &str) -> String {
+    let node = &board.entry.name;
     // With a memory request the pod is not BestEffort, so it may start although the board still reports memory
     // pressure.
     let (restarts, resources) = if command.is_empty() {
@@ -24,12 +25,17 @@ pub fn manifest(name: &str, node: &str, command: &str) -> String {
     } else {
         ("Never", "")
     };
-    let directories = ["bin", "lib", "usr"];
+    let mut directories = vec!["bin", "lib", "usr"];
+    directories.extend((board.arch == "x86_64").then_some("lib64"));
     let mounts = directories
+        .iter()
         .map(|it| format!("{{name: {it}, mountPath: /{it}, readOnly: true}}"))
+        .collect::<Vec<_>>()
         .join(", ");
     let volumes = directories
+        .iter()
         .map(|it| format!("{{name: {it}, hostPath: {{path: /{it}}}}}"))
+        .collect::<Vec<_>>()
         .join(", ");
     format!(
         "apiVersion: v1
@@ -50,7 +56,7 @@ spec:
 pub fn pod(lab: &Lab, number: usize) -> String {
     let board = &lab.boards[number];
     let name = &board.entry.name;
-    let manifest = manifest(&format!("on-{name}"), name, "");
+    let manifest = manifest(&format!("on-{name}"), board, "");
     board.output_of(&format!(
         "coracle delete pod on-{name} --ignore-not-found\ncoracle apply -f - <<'POD'\n{manifest}POD\n\
          coracle wait --for=condition=Ready pod/on-{name} --timeout=120s || {{ coracle describe pod on-{name}; exit 1; }}"
@@ -103,7 +109,7 @@ fn reached_from_all(lab: &Lab, number: usize) -> String {
     for board in &lab.boards {
         let from = &board.entry.name;
         let page = board.output_of(&format!(
-            "coracle exec on-{from} -- /bin/sh -c 'timeout 20 wget -q -O - http://{address}:8080/'"
+            "coracle exec on-{from} -- /bin/sh -c 'export PATH=/bin:/usr/bin; timeout 20 wget -q -O - http://{address}:8080/'"
         ));
         let host = format!("on-{}", lab.boards[number].entry.name);
         assert!(page.contains(&host), "from {from}: {page}");

@@ -1,4 +1,4 @@
-//! The results of a run, as a table and as a JUnit report.
+//! The results of a run, as a table, as a document to send and as a JUnit report.
 
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use std::fmt::Write;
@@ -70,6 +70,19 @@ pub fn table(rows: &[Row]) -> String {
         );
     }
     table
+}
+
+/// The table, and each note that is longer than its cell.
+pub fn document(rows: &[Row]) -> String {
+    let mut text = format!("# Tests on boards\n{}", table(rows));
+    for row in rows.iter().filter(|row| row.note.contains('\n')) {
+        let _ = writeln!(
+            text,
+            "\n## {}: {}\n\n````text\n{}\n````",
+            row.board, row.case, row.note
+        );
+    }
+    text
 }
 
 /// Writes a JUnit report with a suite for each case and a test case for each board.
