@@ -4,6 +4,8 @@
 #   cross/board/lab.sh start [ARCH…]              default: aarch64 aarch64 armv7; prints the path of the inventory file
 #   cross/board/lab.sh stop
 #   cross/board/lab.sh on|off|plug|unplug NUMBER  switches one board's power, or its network cable
+#   cross/board/lab.sh run NUMBER SCRIPT          runs it on that board, as root
+#   cross/board/lab.sh forward NUMBER PORT        leads that port of 127.0.0.1 to the board, until its power is cut
 #
 # Each has BOARD_MEMORY (default 512M), its own disk, and an SSH server on a port of 127.0.0.1. Needs dist/coracle-<arch> and ssh-keygen.
 # LAB_FILES is a directory with more files for the disks.
@@ -33,12 +35,17 @@ off() {
   rm -f "$lab/$1/pid"
 }
 
-# cable NUMBER on|off
-cable() {
+# monitor NUMBER COMMAND ARGUMENT…
+monitor() {
   exec 3<> "/dev/tcp/127.0.0.1/$(monitor_port "$1")"
-  echo "set_link plug $2" >&3
+  echo "${*:2}" >&3
   # The monitor echoes the command once it has read it.
-  timeout 5 grep -q -m 1 'set_link' <&3
+  timeout 5 grep -q -m 1 "$2" <&3
+}
+
+run() {
+  ssh -q -p "$(ssh_port "$1")" -i "$lab/key" -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o ConnectTimeout=30 \
+    -o ServerAliveInterval=30 root@127.0.0.1 "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin; $2"
 }
 
 stop() {
@@ -87,7 +94,9 @@ case "${1:-} $#" in
   stop\ 1) stop ;;
   on\ 2) on "$2" ;;
   off\ 2) off "$2" ;;
-  plug\ 2) cable "$2" on ;;
-  unplug\ 2) cable "$2" off ;;
+  plug\ 2) monitor "$2" set_link plug on ;;
+  unplug\ 2) monitor "$2" set_link plug off ;;
+  forward\ 3) monitor "$2" hostfwd_add out "tcp:127.0.0.1:$3-:$3" ;;
+  run\ 3) run "$2" "$3" ;;
   *) sed -n '2,/^set/s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
 esac

@@ -13,10 +13,7 @@ fail() {
   for board in 1 2 3; do on "$board" tail /tmp/up.log || true; done
   exit 1
 }
-on() {
-  ssh -q -p $((22000 + $1)) -i "$lab/key" -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o ConnectTimeout=30 \
-    -o ServerAliveInterval=30 root@127.0.0.1 "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin; ${*:2}"
-}
+on() { cross/board/lab.sh run "$1" "${*:2}"; }
 eventually() {
   local end=$((SECONDS + 900))
   until "$@" > "$lab/said" 2>&1; do

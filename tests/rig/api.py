@@ -10,9 +10,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
-from board import Board
 from checks import CheckError, eventually
 
 CORE = "/api/v1/namespaces/default"
@@ -24,6 +23,14 @@ IDLE_SECONDS_MAX = 8
 X509_V_FLAG_NO_CHECK_TIME = 0x200000
 
 Json = dict[str, Any]
+
+
+class Server(Protocol):
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def address(self) -> str: ...
 
 
 class StatusError(CheckError):
@@ -50,7 +57,7 @@ def is_ready(item: Json) -> bool:
 class Api(threading.local):
     """The API at one board. Each thread keeps its connection, because a handshake costs more than a request."""
 
-    def __init__(self, board: Board, tls: ssl.SSLContext, timeout: float) -> None:
+    def __init__(self, board: Server, tls: ssl.SSLContext, timeout: float) -> None:
         self.board = board
         self._tls = tls
         self._timeout = timeout

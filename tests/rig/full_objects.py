@@ -142,7 +142,7 @@ def store_data(api: Api, rng: random.Random, percent: int = 100) -> None:
         api.ensure(collection(chart, "secrets"), release)
 
 
-def fill(api: Api, percent: int = 100) -> list[str]:
+def create_all(api: Api, percent: int = 100) -> list[str]:
     """Creates the objects, and returns the paths of the custom resources."""
     rng = random.Random(0)
     create_namespaces(api)
@@ -150,6 +150,11 @@ def fill(api: Api, percent: int = 100) -> list[str]:
         deploy(api, number)
     resources = define_all(api, definition_specs(rng, percent))
     store_data(api, rng, percent)
+    return resources
 
+
+def fill(api: Api, percent: int = 100) -> list[str]:
+    """Like `create_all`, and waits for the pods."""
+    resources = create_all(api, percent)
     eventually(lambda: require_ready_pods(api, len(share(DEPLOYMENTS, percent)) * REPLICAS))
     return resources
