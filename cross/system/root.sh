@@ -12,7 +12,7 @@ directory=$1
 shift
 files=$(dirname "$0")/files root=$directory/root card=$directory/card.img
 packages=(systemd-sysv systemd-zram-generator udev dbus network-manager wpasupplicant avahi-daemon nftables iproute2 curl e2fsprogs
-  cloud-init cloud-guest-utils netplan.io openssh-server login sudo linux-image-cloud-amd64 "$@")
+  cloud-init cloud-guest-utils netplan.io openssh-server login sudo iputils-ping wget linux-image-cloud-amd64 "$@")
 BOOT_MIB=512
 # Enough for cross/image.sh to add a debug build.
 FREE_MIB=500

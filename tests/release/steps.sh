@@ -324,6 +324,12 @@ check_board_volumes() {
   privileged cross/board/volumes.sh
 }
 
+step board-full armv7 "a direct bind and the full cluster's objects on a 32-bit server of 512 MiB, with power cuts"
+check_board_full() {
+  install_packages "${BOARD_PACKAGES[@]}" openssh-client python3
+  cross/board/full_server.py
+}
+
 step hil 'aarch64 armv7' 'installation, faults and removal on three emulated boards, over SSH' tests/hil
 check_hil() {
   install_packages "${BOARD_PACKAGES[@]}" openssh-client
@@ -337,6 +343,14 @@ check_system() { on_emulated_system cross/system/test.sh; }
 
 step system-readme x86_64 "the README's steps for a board, with the defaults of Raspberry Pi OS" README.md docs
 check_system_readme() { on_emulated_system cross/system/readme.sh; }
+
+step first-board x86_64 "the README's command for the first real board, with those defaults" README.md tests/hil
+check_first_board() {
+  install_for_boards
+  cargo test --locked --no-run --test hil
+  trap 'as_root chown -R "$UID" dist target/hil' EXIT
+  on_emulated_system cross/system/first_board.sh
+}
 
 step system-cards x86_64 'two identical SD cards with those defaults join a server'
 check_system_cards() { on_emulated_system cross/system/cards.sh; }

@@ -222,6 +222,13 @@ install_python_linters() {
   echo "${PYTHON_LINTERS[*]}" > "$tools/versions"
 }
 
+# For tests/hil, which builds the binaries that it lacks.
+install_for_boards() {
+  install_packages "${BUILD_PACKAGES[@]}" "${CROSS_PACKAGES[@]}" openssh-client qemu-user-static
+  install_rust
+  install_kubectl
+}
+
 install_for_applications() {
   has micromamba || fail "install micromamba, which gets Argo CD, Traefik and Prometheus from conda-forge"
   install_packages "${BUILD_PACKAGES[@]}" "${NODE_PACKAGES[@]}" debian-archive-keyring e2fsprogs iproute2 mmdebstrap python3-venv
