@@ -7,7 +7,7 @@ use axum::body::Body;
 use http::{Request, header};
 use serde::{Deserialize, Serialize};
 
-/// A `PATCH` of an object in the batch's namespace, or its `DELETE`.
+/// A `PATCH` or `DELETE` of the batch's namespace, or of an object in it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Write {

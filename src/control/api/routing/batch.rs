@@ -113,12 +113,17 @@ async fn read_writes(body: Body, namespace: &str) -> ApiResult<Vec<Write>> {
     }
 }
 
+/// The Namespace itself counts, because it holds a Compose project's record.
 fn is_object_in(uri: &str, namespace: &str) -> bool {
     match uri.parse::<Uri>().map(|uri| Target::parse(uri.path())) {
         Ok(Target::Resource(path)) => {
-            path.namespace.as_deref() == Some(namespace)
-                && path.name.is_some()
-                && path.subresource.is_none()
+            let is_namespace = path.group.is_empty() && path.resource == "namespaces";
+            let place = if is_namespace {
+                &path.name
+            } else {
+                &path.namespace
+            };
+            place.as_deref() == Some(namespace) && path.name.is_some() && path.subresource.is_none()
         }
         _ => false,
     }

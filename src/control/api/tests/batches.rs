@@ -56,9 +56,17 @@ async fn a_batch_stays_with_the_objects_of_its_namespace() {
         MAPS,
         "/api/v1/namespaces/kube-system/configmaps/a",
         "/api/v1/namespaces/default/pods/a/proxy",
-        "/api/v1/nodes/a",
+        "/api/v1/namespaces/kube-system",
+        "/api/v1/namespaces/default/finalize",
+        "/api/v1/nodes/default",
         "/coracle/batch/default",
     ] {
         server.request_error(BATCH, json!([patch(uri)]), 400).await;
     }
+
+    let mut own = patch("/api/v1/namespaces/default");
+    own["body"] = json!(r#"{"metadata": {"labels": {"a": "changed"}}}"#);
+    server.request_ok(BATCH, json!([own])).await;
+    let (_, namespace) = server.get("/api/v1/namespaces/default").await;
+    assert_eq!(namespace["metadata"]["labels"]["a"], "changed");
 }
