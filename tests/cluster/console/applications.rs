@@ -22,6 +22,9 @@ services:
     <<: *common
     profiles: [tools]
     command: [sh, -c, 'echo run >> /v/restores']
+  seed:
+    <<: *common
+    command: [echo, seeded]
   web:
     <<: *common
     restart: always
@@ -59,6 +62,11 @@ fn confirm(browser: &Browser, action: &str) {
     browser.press(action);
     browser.see(&format!("{action} shop?"));
     browser.press(action);
+}
+
+fn see_services(browser: &Browser, count: usize, state: &str) {
+    let shown = || seen(browser.text()).matches(state).count();
+    assert!(eventually(|| shown() == count), "{state}");
 }
 
 fn in_web(node: &TestNode, command: &[&str]) -> String {
@@ -141,7 +149,7 @@ fn works_with_applications(width: u32, height: u32, agents: usize) {
     .must();
     browser.see("restore");
     confirm(&browser, "Update");
-    browser.see("No service that has run has a newer image");
+    browser.see("No running service has a newer image");
     busybox::write_archive_marked(&archive, "newer");
     import();
     // As after a failover: the one-shot's next pod does not run.
@@ -152,6 +160,14 @@ fn works_with_applications(width: u32, height: u32, agents: usize) {
     )
     .contains("Completed")));
     let runs = in_web(node, &["cat", "/v/runs"]);
+
+    node.coracle(&["compose", "-p=shop", "stop", "db", "seed"])
+        .must();
+    see_services(&browser, 2, "stopped ·");
+    confirm(&browser, "Update");
+    browser.see("db is stopped or has not run");
+    node.coracle(&["compose", "-p=shop", "start", "db"]).must();
+    see_services(&browser, 1, "stopped ·");
     confirm(&browser, "Update");
     browser.see("Newer images for: db, migrate, web.");
     assert!(eventually(
@@ -232,21 +248,16 @@ fn stops_in_order_and_repeats_no_one_shot(browser: &Browser, node: &TestNode) {
     node.coracle(&["compose", "-p=shop", "logs"])
         .must_say("web is up");
     browser.open(page.as_str().unwrap());
-    assert!(eventually(|| seen(browser.text())
-        .matches("stopped ·")
-        .count()
-        == 3));
+    see_services(browser, 4, "stopped ·");
     browser.press("Start");
     assert!(eventually(|| seen(read("/v/stops")) == "web\ndb\n"));
 
-    browser.see("has ended");
-    assert!(eventually(|| seen(browser.text())
-        .matches("1 of 1 ready")
-        .count()
-        == 2));
+    see_services(browser, 2, "has ended");
+    see_services(browser, 2, "1 of 1 ready");
     let before = pods();
     confirm(browser, "Restart");
-    let is_replaced = |pod: &str| before.contains(pod) == pod.contains("migrate");
+    let is_one_shot = |pod: &str| pod.contains("migrate") || pod.contains("seed");
+    let is_replaced = |pod: &str| before.contains(pod) == is_one_shot(pod);
     assert!(eventually(
         || seen(pods()).lines().all(is_replaced) && read("/v/stops").lines().count() == 4
     ));

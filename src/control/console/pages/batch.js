@@ -2,7 +2,6 @@
 
 import { PATCH_TYPES, get, send } from './api.js';
 import { pathOf, resourceOf } from './kinds.js';
-import { texts as t } from './texts.js';
 
 export const pathOfObject = ({ kind, metadata }) => pathOf(resourceOf(kind), metadata.namespace, metadata.name);
 
@@ -14,22 +13,15 @@ export function deletionOf(object) {
   return { isDeletion: true, isOptional: true, uri: pathOfObject(object), contentType: 'application/json', body: '{}' };
 }
 
-/** `undefined`: the server is older than 0.4.0, as that of a site may be. */
-function sendBatch(namespace, writes) {
-  return get(`/coracle/batch/${encodeURIComponent(namespace)}`, { method: 'POST', body: writes }).catch((error) => {
-    if (error.code !== 404) throw error;
-  });
-}
+// The user may not patch Deployments; the server is older than 0.4.0, as that of a site may be; it is busy with other batches.
+const REFUSALS = [403, 404, 429];
 
-/** The first failure ends the batch, and nothing is undone. */
+/** The first failure ends the batch, and nothing is undone. If the server takes no batch, the page sends each write. */
 export async function writeAll(namespace, writes) {
-  const outcome = await sendBatch(namespace, writes);
+  const outcome = await get(`/coracle/batch/${encodeURIComponent(namespace)}`, { method: 'POST', body: writes }).catch((error) => {
+    if (!REFUSALS.includes(error.code)) throw error;
+  });
   if (outcome?.failure) throw new Error(outcome.failure.message);
   if (outcome) return;
   for (const { isDeletion, uri, contentType, body } of writes) await send(uri, { method: isDeletion ? 'DELETE' : 'PATCH', type: contentType, body });
-}
-
-/** An older leader would act on a new annotation only after its upgrade. */
-export async function requireCurrentServer(namespace) {
-  if (!(await sendBatch(namespace, []))) throw new Error(t.needsUpgrade);
 }

@@ -6,7 +6,7 @@ import { h } from './dom.js';
 import { annotation, isOfCompose } from './origin.js';
 import { ask, attempt, button, section } from './parts.js';
 import { texts as t } from './texts.js';
-import { ROLE, newRun } from './workloads.js';
+import { RUN, newRun } from './workloads.js';
 
 // A new value replaces the pods. So does the next `compose up`, which brings back the file's variables.
 const CHECKSUM = 'coracle.dev/compose-checksum';
@@ -64,8 +64,9 @@ export function containerSettings(page, workload) {
     });
     const save = async (event) => {
       event.preventDefault();
-      if (annotation(workload, ROLE) === 'one-shot' && !(await ask(t.sureRun(workload.metadata.name), t.sureRunWhy, t.save))) return;
-      const changed = variables.filter(({ name }) => draft.has(`$${name}`)).map((one) => ({ ...one, value: draft.get(`$${one.name}`) }));
+      // Every service that may be a one-shot has a run.
+      if (annotation(workload, RUN) && !(await ask(t.sureRun(workload.metadata.name), t.sureRunWhy, t.save))) return;
+      const changed = variables.filter(({ name, value }) => (draft.get(`$${name}`) ?? value) !== value).map((one) => ({ ...one, value: draft.get(`$${one.name}`) }));
       const writes = writesOf(workload, container, draft.get('image')?.trim(), changed);
       if (await attempt(() => writeAll(workload.metadata.namespace, writes), t.saved)) {
         drafts.delete(container.name);

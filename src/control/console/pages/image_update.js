@@ -1,15 +1,14 @@
 // Pulls an application's images again, and replaces the pods whose image has changed. No pod changes unless all pulls succeed.
 
-import { get, patch } from './api.js';
-import { deletionOf, patchOf, requireCurrentServer, writeAll } from './batch.js';
+import { get } from './api.js';
+import { deletionOf, patchOf, writeAll } from './batch.js';
 import { imagesOf, pullImage } from './images.js';
 import { pathOf, resourceOf } from './kinds.js';
 import { annotation, isOfCompose } from './origin.js';
 import { texts as t } from './texts.js';
-import { RUN, STOP_REQUEST, dependenciesFirst, isFinished, newRun, readAgain, restartPatch, selectPods } from './workloads.js';
+import { ROLE, RUN, STOP_REQUEST, isFinished, isRunning, newRun, readAgain, requireCurrentServers, restartPatch, selectPods } from './workloads.js';
 
 const RECORD = 'coracle.dev/compose-record';
-const CONFLICTS_MAX = 5;
 
 /** A digest never moves, and a built-in image is the node's own binary. */
 const canPull = ({ image, imagePullPolicy }) => imagePullPolicy !== 'Never' && !/@|^sha256:|^coracle\.local\//.test(image);
@@ -20,14 +19,12 @@ const isImage = (image, id) => id.endsWith(image.id) || image.digests.includes(i
 
 /** One entry for each container of a pod that has a node. */
 function usesOf(workload, pods) {
-  const own = selectPods(workload, pods).filter(({ metadata, spec }) => spec.nodeName && !metadata.deletionTimestamp);
-  const active = own.filter((pod) => !isFinished(pod));
-  // A stopped Compose service counts, because its next pod gets its files.
-  return (active.length || !isOfCompose(workload) ? active : own).flatMap(({ spec, status }) => pullableContainers(workload).flatMap(({ name, image }) => {
+  const active = selectPods(workload, pods).filter((pod) => pod.spec.nodeName && !pod.metadata.deletionTimestamp && !isFinished(pod));
+  return active.flatMap(({ spec, status }) => pullableContainers(workload).flatMap(({ name, image }) => {
     const named = (...lists) => lists.flat().find((one) => one?.name === name);
     // After a failover, the pod of a finished one-shot has its recorded image, and has not run.
     const id = named(status.initContainerStatuses, status.containerStatuses)?.imageID || named(spec.initContainers, spec.containers)?.image;
-    return id?.includes('sha256:') ? [{ workload, reference: image, id, node: spec.nodeName }] : [];
+    return id?.includes('sha256:') ? [{ workload, container: name, reference: image, id, node: spec.nodeName }] : [];
   }));
 }
 
@@ -50,23 +47,26 @@ async function pullAll(uses, say) {
   }
 }
 
-/** The leader gives a Compose project's new pods the images of its record. */
-async function recordImages(namespace, uses, tries = 1) {
-  const path = pathOf(resourceOf('Namespace'), undefined, namespace);
-  const live = await get(path);
+/** The leader gives a Compose project's new pods the images of its record. Other services keep theirs, also of the same tag. */
+async function recordOf(namespace, uses) {
+  const live = await get(pathOf(resourceOf('Namespace'), undefined, namespace));
   if (annotation(live, STOP_REQUEST)) throw new Error(t.isStopping);
   const record = JSON.parse(annotation(live, RECORD) ?? '{}');
   for (const entry of record.images ?? []) {
-    const { newest } = uses.find(({ reference }) => reference === entry.reference) ?? {};
+    const { newest } = uses.find(({ container, reference }) => container === entry.container && reference === entry.reference) ?? {};
     const repository = `${entry.pinned.split('@')[0]}@`;
     if (newest) entry.pinned = newest.digests.find((digest) => digest.startsWith(repository)) ?? newest.digests[0] ?? `${repository}${newest.id}`;
   }
 
   const metadata = { resourceVersion: live.metadata.resourceVersion, annotations: { [RECORD]: JSON.stringify(record) } };
-  await patch(path, { metadata }).catch((error) => {
-    if (error.code !== 409 || tries === CONFLICTS_MAX) throw error;
-    return recordImages(namespace, uses, tries + 1);
-  });
+  return patchOf({ ...live, kind: 'Namespace' }, { metadata });
+}
+
+/** A migration must not run without its database, nor its dependant be updated without it. */
+function requireStarted(workloads, uses) {
+  const hasRun = (one) => !pullableContainers(one).length || uses.some(({ workload }) => workload.metadata.uid === one.metadata.uid);
+  const missing = workloads.find((one) => !isRunning(one) || (annotation(one, ROLE) === 'one-shot' && !hasRun(one)));
+  if (missing) throw new Error(t.startFirst(missing.metadata.name));
 }
 
 /** As with `compose up --pull always`, the template stays, and a one-shot runs again with its new image. */
@@ -76,19 +76,24 @@ function replacementOf(workload, pods) {
   return [...run, ...selectPods(workload, pods).map((pod) => deletionOf({ ...pod, kind: 'Pod' }))];
 }
 
-/** Returns the names of the workloads that get new pods. `say` gets the progress. */
+/** `workloads` have their dependencies first. Returns the names of those that get new pods. `say` gets the progress. */
 export async function updateImages(namespace, workloads, say) {
   const readPods = async () => (await get(pathOf(resourceOf('Pod'), namespace))).items;
-  await requireCurrentServer(namespace);
+  await requireCurrentServers();
   const before = await readPods();
   const uses = workloads.flatMap((workload) => usesOf(workload, before));
   if (!uses.length) throw new Error(t.nothingToPull);
+  requireStarted(workloads, uses);
   await pullAll(uses, say);
 
+  const current = await readAgain(workloads);
+  requireStarted(current, uses);
   const outdated = uses.filter(({ id, newest }) => !isImage(newest, id));
-  const changed = await readAgain(dependenciesFirst(workloads).filter((workload) => outdated.some((use) => use.workload === workload)));
-  if (changed.some(isOfCompose)) await recordImages(namespace, outdated);
+  const changed = current.filter(({ metadata }) => outdated.some(({ workload }) => workload.metadata.uid === metadata.uid));
   const pods = await readPods();
-  await writeAll(namespace, changed.flatMap((workload) => replacementOf(workload, pods)));
+
+  // In one batch, so that no new image is recorded without its migration.
+  const record = changed.some(isOfCompose) ? [await recordOf(namespace, outdated)] : [];
+  await writeAll(namespace, [...record, ...changed.flatMap((workload) => replacementOf(workload, pods))]);
   return changed.map(({ metadata }) => metadata.name);
 }

@@ -2,6 +2,7 @@
 
 import { get } from './api.js';
 import { pathOfObject } from './batch.js';
+import { pathOf, resourceOf } from './kinds.js';
 import { annotation } from './origin.js';
 import { texts as t } from './texts.js';
 
@@ -21,6 +22,12 @@ export async function readAgain(workloads) {
   return current;
 }
 
+/** Any server may lead, and an older one would act on a new annotation only after its upgrade. */
+export async function requireCurrentServers() {
+  const { items } = await get(`${pathOf(resourceOf('Node'))}?labelSelector=node-role.kubernetes.io/control-plane`);
+  if (items.some(({ status }) => /coracle0\.[0-3]\./.test(status.nodeInfo?.kubeletVersion))) throw new Error(t.needsUpgrade);
+}
+
 /** The patch of `kubectl rollout restart`. */
 export function restartPatch() {
   const annotations = { 'kubectl.kubernetes.io/restartedAt': new Date().toISOString() };
@@ -32,6 +39,7 @@ export function selectPods({ spec }, pods) {
   return wanted.length ? pods.filter(({ metadata }) => wanted.every(([key, value]) => metadata.labels?.[key] === value)) : [];
 }
 
+export const isRunning = ({ spec }) => spec.replicas !== 0;
 export const isFinished = ({ status }) => ['Failed', 'Succeeded'].includes(status?.phase);
 
 /** `roots` and what they need, in the order of changes: a stopped or outdated dependency would count for a new dependant. */
