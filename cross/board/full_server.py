@@ -35,7 +35,7 @@ services:
     - /bin/busybox
     - sh
     - -c
-    - while read row < /proc/sys/kernel/random/uuid; do echo $$row >> /data/rows; sync; echo $$row; sleep 1; done
+    - while read row < /proc/sys/kernel/random/uuid; do echo $$row >> /data/rows; sync /data/rows; echo $$row; sleep 1; done
 """
 COMPOSE = "coracle compose -f /root/shop/compose.yaml"
 
@@ -85,9 +85,11 @@ def cut_power() -> None:
     await_new_rows()
     acknowledged = set(on_board("coracle -n shop logs deployment/till").split())
     require(acknowledged, "the service has acknowledged no row")
+    last_write = on_board(f"coracle -n kube-system create configmap cut-{len(acknowledged)} -o name").strip()
     lab("off 1")
     lab("on 1")
     start_node()
+    on_board(f"coracle -n kube-system get {last_write}")
 
     await_new_rows()
     lost = acknowledged - stored_rows()
