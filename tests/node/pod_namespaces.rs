@@ -62,34 +62,44 @@ fn containers_share_processes() {
         output.matches("sleep 3222").count() == 1 && output.matches("sleep 3333").count() == 1
     });
     assert!(one_each, "{output}");
-    // When the shim dies, all processes of the namespace die, also those that only its first process keeps alive.
+
     let uid = node.value(space, "pod/two", "{.metadata.uid}");
     let file = node.run_dir().join("pods").join(&uid).join("shim.pid");
-    let file = if file.exists() {
-        file
-    } else {
-        node.run_dir().join(&uid).join("shim.pid")
-    };
     let shim = std::fs::read_to_string(&file).expect("the shim's pid");
-    let children = format!("/proc/{shim}/task/{shim}/children");
-    let init = std::fs::read_to_string(children)
-        .expect("children")
-        .split_whitespace()
-        .find(|pid| {
-            std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|n| n == "pod-init\n")
-        })
-        .map(str::to_owned)
-        .expect("the first process");
-    nix::sys::signal::kill(
-        nix::unistd::Pid::from_raw(shim.trim().parse().expect("a number")),
-        nix::sys::signal::Signal::SIGKILL,
-    )
-    .expect("kill");
+
+    // The namespace ends with its first process, and the containers return in a new one.
+    kill(&pod_init_of(&shim));
+    let restarts = "{.status.containerStatuses[?(@.ready==true)].restartCount}";
+    node.wait_for(space, "pod/two", restarts, "1 2");
+    let processes = exec(&node, space, "two", "first", "cat /proc/1/comm; ps -o args");
+    assert!(
+        processes.starts_with("pod-init\n") && processes.contains("sleep 3333"),
+        "{processes}"
+    );
+
+    // When the shim dies, all processes of the namespace die, also those that only its first process keeps alive.
+    let init = pod_init_of(&shim);
+    kill(&shim);
     assert!(eventually(|| !std::path::Path::new(&format!(
         "/proc/{init}"
     ))
     .exists()));
     node.kubectl(&["-n", space, "delete", "pod", "two"]).must();
+}
+
+fn pod_init_of(shim: &str) -> String {
+    let is_init = |pid: &&str| {
+        std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "pod-init\n")
+    };
+    let children = std::fs::read_to_string(format!("/proc/{shim}/task/{shim}/children"));
+    let children = children.expect("children");
+    let init = children.split_whitespace().find(is_init);
+    init.expect("the first process").to_owned()
+}
+
+fn kill(pid: &str) {
+    let pid = nix::unistd::Pid::from_raw(pid.trim().parse().expect("a number"));
+    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).expect("kill");
 }
 
 fn host_namespaces() {

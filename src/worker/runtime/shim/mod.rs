@@ -130,11 +130,6 @@ fn create_server(directory: &Path) -> Result<server::Server, String> {
         .map_err(|e| at("its mount namespace", &e))?
         .into();
     namespaces::create(&config.spec, directory)?;
-    let pod_init = if config.spec.share_process_namespace && !config.spec.host_pid {
-        Some(pod_init::start(directory)?)
-    } else {
-        None
-    };
     let signals = sys::child_signals().map_err(|e| at("signalfd", &e))?;
     let socket = directory.join(SOCKET_FILE);
     let _ = std::fs::remove_file(&socket);
@@ -152,7 +147,6 @@ fn create_server(directory: &Path) -> Result<server::Server, String> {
         layout,
         listener,
         signals,
-        pod_init,
         host_mounts,
     ))
 }

@@ -26,21 +26,19 @@ pub fn start(directory: &Path) -> Result<i32, String> {
     // SAFETY: the shim has a single thread.
     #[expect(unsafe_code)]
     let forked = unsafe { sys::fork() };
-    let forked = forked.map_err(|e| failed("fork", &e))?;
-    let Some(pid) = forked else {
-        let ended = run_init(&root);
-        sys::exit_now(i32::from(ended.is_err()));
+    let started = match forked {
+        Ok(Some(pid)) => Ok(pid),
+        Ok(None) => sys::exit_now(i32::from(run_init(&root).is_err())),
+        Err(e) => Err(failed("fork", &e)),
     };
-    // Later children of the shim get its own namespace again.
+    // Later children of the shim get its own namespace again, also after a failure.
     setns(own, CloneFlags::CLONE_NEWPID).map_err(|e| failed("setns", &e))?;
-    Ok(pid)
+    started
 }
 
 fn run_init(root: &Path) -> nix::Result<()> {
     prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?;
     let _ = prctl::set_name(c"pod-init");
-    // The node process waits until the shim's standard output is closed.
-    sys::detach_standard_streams().map_err(|_| nix::Error::EIO)?;
     // SAFETY: this process never returns to code that owns one.
     #[expect(unsafe_code)]
     let _ = unsafe { sys::close_inherited() };

@@ -52,6 +52,9 @@ impl Server {
                 self.send(client, &FromShim::ExecExited { code });
             } else if let Some(at) = self.containers.iter().position(|c| c.pid == Some(pid)) {
                 self.container_exited(at, code, signal);
+            } else if self.pod_init == Some(pid) {
+                // Its ID may soon be that of a process on the host.
+                self.pod_init = None;
             } else if !self.launches.is_empty() {
                 self.unmatched_exits.push_back((pid, code, signal));
             }

@@ -7,6 +7,7 @@ use crate::protocol::Response;
 use crate::shim::clients::STREAMS;
 use crate::shim::container::{Container, create_streams};
 use crate::shim::launch::{self, LaunchProcess, LaunchResult, StartedProcess};
+use crate::shim::pod_init;
 use crate::spec::PidNamespace;
 use crate::types::{ContainerSpec, ContainerState, ContainerStatus, ExecSpec, Exit, RunId};
 use nix::mount::{MntFlags, umount2};
@@ -79,7 +80,9 @@ impl Server {
             oci_runtime: spec.oci_runtime.clone(),
             console: None,
         };
-        let child = self.fork_container(&mut container, &spec);
+        let child = self
+            .ensure_pod_init()
+            .and_then(|()| self.fork_container(&mut container, &spec));
         self.containers.push(container);
         match child {
             Ok(child) => {
@@ -95,6 +98,15 @@ impl Server {
                 self.reply(client, message, Response::Failed(text));
             }
         }
+    }
+
+    /// A shared PID namespace ends with its first process, so the next container needs a new one.
+    fn ensure_pod_init(&mut self) -> Result<(), String> {
+        let pod = &self.config.spec;
+        if pod.share_process_namespace && !pod.host_pid && self.pod_init.is_none() {
+            self.pod_init = Some(pod_init::start(&self.directory)?);
+        }
+        Ok(())
     }
 
     fn add_launch(

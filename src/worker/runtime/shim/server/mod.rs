@@ -41,7 +41,7 @@ pub struct Server {
     /// Process IDs of execs, with the client that waits for each.
     execs: Vec<(i32, u64)>,
     unmatched_exits: VecDeque<(i32, i32, Option<i32>)>,
-    /// First process of the PID namespace that the pod's containers share, if they do.
+    /// First process of the PID namespace that the pod's containers share, while it runs.
     pod_init: Option<i32>,
     attached: Vec<AttachedClient>,
     /// Clients whose execs are killed when they disconnect.
@@ -75,7 +75,6 @@ impl Server {
         layout: Layout,
         listener: UnixListener,
         signals: SignalFd,
-        pod_init: Option<i32>,
         host_mounts: OwnedFd,
     ) -> Server {
         Server {
@@ -91,7 +90,7 @@ impl Server {
             launches: Vec::new(),
             execs: Vec::new(),
             unmatched_exits: VecDeque::new(),
-            pod_init,
+            pod_init: None,
             attached: Vec::new(),
             tethered: Vec::new(),
             is_terminating: false,
