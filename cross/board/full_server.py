@@ -35,7 +35,8 @@ services:
     - /bin/busybox
     - sh
     - -c
-    - while read row < /proc/sys/kernel/random/uuid; do echo $$row >> /data/rows; sync /data/rows; echo $$row; sleep 1; done
+    - while read row < /proc/sys/kernel/random/uuid; do
+      echo $$row >> /data/rows; sync /data/rows; echo $$row; sleep 1; done
 """
 COMPOSE = "coracle compose -f /root/shop/compose.yaml"
 
