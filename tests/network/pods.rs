@@ -1,8 +1,12 @@
 //! Addresses and interfaces of pods, their routes to each other and to the outside, and the cleanup.
 
 use super::lab::{Sandbox, config, host_state, in_own_namespace, outside, shell};
+use crate::common::background::Background;
+use crate::common::eventually;
 use coracle_network::{Network, NetworkConfig};
+use std::fs::File;
 use std::net::Ipv4Addr;
+use std::process::Command;
 
 #[test]
 #[ignore = "needs namespaces, busybox, ip and nft"]
@@ -133,6 +137,34 @@ fn remove_all_leaves_the_host_as_it_was_as_root() {
         assert!(!dir.path().join("leases").exists());
         Network::remove_all(&config(&dir)).await.unwrap();
         assert_eq!(host_state(), before);
+    });
+}
+
+#[test]
+#[ignore = "needs namespaces, busybox, ip and nft"]
+fn remove_all_leaves_no_overlay_device_without_its_bridge_as_root() {
+    in_own_namespace(|| async {
+        let dir = tempfile::tempdir().unwrap();
+        drop(Network::open(config(&dir)).await.unwrap());
+        shell("ip tuntap add cor0vx mode tun").unwrap();
+
+        let path = dir.path().join("events");
+        let mut monitor = Command::new("ip");
+        monitor.args(["-o", "monitor", "link"]);
+        let _monitor = Background::spawn(monitor.stdout(File::create(&path).unwrap()));
+        let events = || std::fs::read_to_string(&path).unwrap();
+        assert!(eventually(|| {
+            shell("ip link set cor0vx up && ip link set cor0vx down").unwrap();
+            !events().is_empty()
+        }));
+
+        Network::remove_all(&config(&dir)).await.unwrap();
+        let deleted = || -> Vec<String> {
+            let name = |line: &str| Some(line.strip_prefix("Deleted ")?.split(": ").nth(1)?.into());
+            events().lines().filter_map(name).collect()
+        };
+        assert!(eventually(|| deleted().len() >= 2));
+        assert_eq!(deleted(), ["cor0vx", "cor0"]);
     });
 }
 

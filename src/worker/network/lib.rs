@@ -462,10 +462,11 @@ impl Network {
     pub async fn remove_all(config: &NetworkConfig) -> Result<(), NetworkError> {
         let netlink = Netlink::open()?;
         let steps = [
+            // First, because without its bridge other nodes of this host would take it for a network of the host.
+            netlink.delete(&overlay::device_name(&config.bridge)).await,
             host_state::remove_recorded(&netlink, config).await,
             netlink.delete_group(config.pod_link_group()).await,
             netlink.delete(&config.bridge).await,
-            netlink.delete(&overlay::device_name(&config.bridge)).await,
             Network::remove_table(config).await,
             routing_rules::remove(&netlink, config).await,
             firewall::forward_policy::remove(config).await,
