@@ -82,16 +82,21 @@ fn means_another(process: i32, directory: &Path) -> bool {
     theirs.is_some() && theirs != identity(directory)
 }
 
-/// The processes that the node with this run directory has started with an internal verb.
+/// The processes that the node with this run directory has started with an internal verb, without their forks.
 pub fn children(verb: &str, run_dir: &Path) -> impl Iterator<Item = i32> {
-    all().filter(move |process| {
+    let has_arguments = |process: &i32| {
         let arguments = arguments(*process);
         arguments.get(1).is_some_and(|found| found == verb)
             && arguments
                 .iter()
                 .any(|argument| Path::new(argument).starts_with(run_dir))
-            && !means_another(*process, run_dir)
-    })
+    };
+
+    // A fork keeps the arguments, but may have a root directory that does not tell whose it is.
+    let found: Vec<i32> = all().filter(has_arguments).collect();
+    without_children(&found)
+        .into_iter()
+        .filter(move |process| !means_another(*process, run_dir))
 }
 
 /// The process that listens on a TCP port, in this network namespace.
@@ -197,5 +202,24 @@ mod tests {
         for mut node in nodes {
             node.wait().unwrap();
         }
+    }
+
+    #[test]
+    fn a_fork_of_a_shim_is_no_shim() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("shim"), "(echo; read line); exit").unwrap();
+        let mut shim = Command::new("sh")
+            .arg("shim")
+            .arg(directory.path())
+            .current_dir(&directory)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        shim.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+        let found: Vec<i32> = children("shim", directory.path()).collect();
+        assert_eq!(found, [shim.id() as i32]);
+        shim.wait().unwrap();
     }
 }

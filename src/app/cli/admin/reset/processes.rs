@@ -1,7 +1,7 @@
 //! Finds and stops a node's processes: the node itself, its shims, and all processes in its cgroups.
 
 use super::cgroups;
-use coracle_host::processes::{children, name_of};
+use coracle_host::processes::children;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill as send};
 use nix::unistd::Pid;
@@ -26,8 +26,7 @@ pub fn remaining(cgroup_root: &str, run_dir: &Path) -> Result<BTreeSet<i32>, any
                 .filter_map(|line| line.parse().ok())
                 .collect::<Vec<i32>>()
         });
-    // A pod's first process has its shim's arguments and ends with it. Its empty root does not tell whose it is.
-    let shims = children("shim", run_dir).filter(|process| name_of(*process) != "pod-init");
+    let shims = children("shim", run_dir);
     // Process 0 stands for a process outside this PID namespace.
     let own = std::process::id() as i32;
     let found = in_cgroups.chain(shims);
@@ -84,8 +83,7 @@ async fn wait_for_exit(process: i32, timeout: Duration) -> bool {
 mod tests {
     use super::*;
     use coracle_host::processes::{node_processes, processes_with_open_files, without_children};
-    use std::io::Read;
-    use std::process::{Command, Stdio};
+    use std::process::Command;
 
     #[tokio::test]
     async fn a_process_with_an_open_file_is_found_and_stopped() {
@@ -117,31 +115,5 @@ mod tests {
         node.wait().unwrap();
         shim.kill().unwrap();
         shim.wait().unwrap();
-    }
-
-    #[test]
-    fn the_first_process_of_a_pod_is_no_shim() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("shim"), "echo; read line").unwrap();
-        let mut processes = ["coracle", "pod-init"].map(|name| {
-            std::os::unix::fs::symlink("/bin/sh", dir.path().join(name)).unwrap();
-            let mut process = Command::new(dir.path().join(name))
-                .arg("shim")
-                .arg(dir.path())
-                .current_dir(&dir)
-                .stdin(Stdio::piped())
-                .stdout(Stdio::piped())
-                .spawn()
-                .unwrap();
-            let output = process.stdout.as_mut().unwrap();
-            output.read_exact(&mut [0]).unwrap();
-            process
-        });
-
-        let found = remaining("coracle-absent", dir.path()).unwrap();
-        assert_eq!(found, BTreeSet::from([processes[0].id() as i32]));
-        for process in &mut processes {
-            process.wait().unwrap();
-        }
     }
 }
