@@ -168,6 +168,7 @@ fn works_with_applications(width: u32, height: u32, agents: usize) {
     browser.see("db is stopped or has not run");
     node.coracle(&["compose", "-p=shop", "start", "db"]).must();
     see_services(&browser, 1, "stopped ·");
+    refuses_to_update_without_a_batch(&browser, node);
     confirm(&browser, "Update");
     browser.see("Newer images for: db, migrate, web.");
     assert!(eventually(
@@ -190,6 +191,22 @@ fn works_with_applications(width: u32, height: u32, agents: usize) {
     browser.see("cannot patch resource \"deployments\"");
     browser.see("cannot get resource \"secrets\"");
     browser.assert_without_exceptions();
+}
+
+/// Single writes could end after the new image is recorded, and before its migration is due.
+fn refuses_to_update_without_a_batch(browser: &Browser, node: &TestNode) {
+    let record = || node.value("shop", "namespace/shop", "{.metadata.annotations}");
+    let before = record();
+    // The answer of a server that is busy with other batches, once.
+    browser.evaluate(
+        "(() => { const real = fetch; window.fetch = async (path, options) => { \
+           if (!path.includes('/coracle/batch/')) return real(path, options); \
+           window.fetch = real; return new Response('too many batches', { status: 429 }); }; })()",
+    );
+
+    confirm(browser, "Update");
+    browser.see("too many batches");
+    assert_eq!(record(), before);
 }
 
 fn logs_stand_together(browser: &Browser) {

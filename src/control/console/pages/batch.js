@@ -16,12 +16,18 @@ export function deletionOf(object) {
 // The user may not patch Deployments; the server is older than 0.4.0, as that of a site may be; it is busy with other batches.
 const REFUSALS = [403, 404, 429];
 
-/** The first failure ends the batch, and nothing is undone. If the server takes no batch, the page sends each write. */
+/** The first failure ends the batch, and nothing is undone. */
+export async function writeBatch(namespace, writes) {
+  const { failure } = await get(`/coracle/batch/${encodeURIComponent(namespace)}`, { method: 'POST', body: writes });
+  if (failure) throw new Error(failure.message);
+}
+
+/** For writes that do no harm without the others. If the server takes no batch, the page sends each write. */
 export async function writeAll(namespace, writes) {
-  const outcome = await get(`/coracle/batch/${encodeURIComponent(namespace)}`, { method: 'POST', body: writes }).catch((error) => {
+  try {
+    return await writeBatch(namespace, writes);
+  } catch (error) {
     if (!REFUSALS.includes(error.code)) throw error;
-  });
-  if (outcome?.failure) throw new Error(outcome.failure.message);
-  if (outcome) return;
+  }
   for (const { isDeletion, uri, contentType, body } of writes) await send(uri, { method: isDeletion ? 'DELETE' : 'PATCH', type: contentType, body });
 }

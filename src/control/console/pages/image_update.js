@@ -1,7 +1,7 @@
 // Pulls an application's images again, and replaces the pods whose image has changed. No pod changes unless all pulls succeed.
 
 import { get } from './api.js';
-import { deletionOf, patchOf, writeAll } from './batch.js';
+import { deletionOf, patchOf, writeBatch } from './batch.js';
 import { imagesOf, pullImage } from './images.js';
 import { pathOf, resourceOf } from './kinds.js';
 import { annotation, isOfCompose } from './origin.js';
@@ -94,6 +94,6 @@ export async function updateImages(namespace, workloads, say) {
 
   // In one batch, so that no new image is recorded without its migration.
   const record = changed.some(isOfCompose) ? [await recordOf(namespace, outdated)] : [];
-  await writeAll(namespace, [...record, ...changed.flatMap((workload) => replacementOf(workload, pods))]);
+  await writeBatch(namespace, [...record, ...changed.flatMap((workload) => replacementOf(workload, pods))]);
   return changed.map(({ metadata }) => metadata.name);
 }
