@@ -3,7 +3,8 @@
 
 HOST=$(uname -m)
 SHIPPED=dist/coracle-$HOST
-ARCHITECTURES=(aarch64 armv7 armv6 riscv64 x86_64)
+# The manual calls riscv64 untested.
+ARCHITECTURES=(aarch64 armv7 armv6 x86_64)
 LAST_CHECKOUT=$STATE/last-release
 
 # These would make the scripts test something else.
@@ -395,7 +396,7 @@ check_small_board() {
     --memory 512M --clock guest --binary dist/coracle-x86_64 tests/release/debian/small_board.sh
 }
 
-step all-packages "${ARCHITECTURES[*]}" 'the archives and Debian packages of all architectures'
+step all-packages "${ARCHITECTURES[*]}" 'the archives and Debian packages of all architectures but riscv64'
 check_all_packages() {
   local arch
   install_packages file qemu-user-static
