@@ -90,6 +90,7 @@ export async function updateImages(namespace, workloads, say) {
   requireStarted(current, uses);
   const outdated = uses.filter(({ id, newest }) => !isImage(newest, id));
   const changed = current.filter(({ metadata }) => outdated.some(({ workload }) => workload.metadata.uid === metadata.uid));
+  if (!changed.length) return [];
   const pods = await readPods();
 
   // In one batch, so that no new image is recorded without its migration.
