@@ -80,7 +80,7 @@ pub fn crash_at(node: &mut TestNode, point: &str, act: impl FnOnce(&TestNode)) {
 
 /// Applies a manifest and ignores the result: the node can die before it answers. Its crash point proves that the pod
 /// was stored.
-fn apply_ignoring_result(node: &TestNode, manifest: &str) {
+pub fn apply_ignoring_result(node: &TestNode, manifest: &str) {
     node.kubectl_input(&["apply", "-f", "-"], manifest);
 }
 

@@ -2,7 +2,7 @@
 
 use crate::common::seen;
 use crate::common::{TestNode, eventually, run};
-use crate::crashes::crash_at;
+use crate::crashes::{apply_ignoring_result, crash_at};
 use crate::volumes::{apply, inside, output, pod, wait_inside};
 use crate::{import_busybox, namespace};
 use std::path::Path;
@@ -435,12 +435,12 @@ fn nothing_stays_mounted() {
                 "Running",
             );
             crash_at(&mut node, point, |node| {
-                node.kubectl(&["delete", "pod", &name, "--wait=false"])
-                    .must();
+                // The node can die before it answers.
+                node.kubectl(&["delete", "pod", &name, "--wait=false"]);
             });
         } else {
             crash_at(&mut node, point, |node| {
-                node.apply(&many_mounts(&name));
+                apply_ignoring_result(node, &many_mounts(&name));
             });
             node.wait_for(
                 "default",
