@@ -8,6 +8,7 @@ use crate::pki::kubeconfig::API_NAMES;
 use coracle_client::{Client, ClientError};
 use coracle_mesh::identity::{AUTHORITY_FILES, Authority, NodeSubject, collect_keys};
 use coracle_mesh::join::{JoinAuthority, JoinClaim, JoinResponse, MemberAddresses, Role};
+use coracle_mesh::time_floor::UnixSeconds;
 use coracle_mesh::{Mesh, PeerId, Reason, Refusal};
 use coracle_network::overlay::Mode;
 use coracle_object::names::check_subdomain;
@@ -166,7 +167,7 @@ impl JoinPolicy {
 
     /// The latest time that any server knows, so that all judge a token alike. New tokens count from it too.
     fn now(&self) -> Timestamp {
-        Timestamp::from_second(self.mesh.time().for_signing() as i64).unwrap_or(Timestamp::MAX)
+        end_of_second(self.mesh.time().for_signing())
     }
 
     /// Checks that the name is free. A name belongs to the first key that used it until its Node object is deleted.
@@ -216,6 +217,11 @@ impl JoinPolicy {
     }
 }
 
+/// Servers share their time in whole seconds, but a token expires within one. Rounding down would accept it for too long.
+fn end_of_second(second: UnixSeconds) -> Timestamp {
+    Timestamp::new(second as i64, 999_999_999).unwrap_or(Timestamp::MAX)
+}
+
 fn name_is_taken(name: &str) -> Refusal {
     let words = format!(
         "node {name} already exists; choose another name with --node-name, or, if that node is gone for good or was reset, first run `coracle node remove {name}` on a server"
@@ -258,6 +264,23 @@ fn busy(error: &ClientError) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_token_is_refused_in_the_second_in_which_it_expires() {
+        let token = JoinToken {
+            id: "abc123".to_owned(),
+            verifier: [0; 32],
+            role: "server".to_owned(),
+            expires: Some(Timestamp::from_millisecond(7_043).unwrap()),
+            uses_max: None,
+            admitted: Vec::new(),
+            description: String::new(),
+        };
+        let admits = |second| token.clone().admit(1, "server", end_of_second(second));
+
+        assert_eq!(admits(6), Ok(true));
+        assert!(admits(7).is_err());
+    }
 
     #[test]
     fn no_node_is_called_as_the_api_is() {
