@@ -24,14 +24,16 @@ on() {
     -netdev socket,id=wire,mcast=230.0.0.77:22200,localaddr=127.0.0.1 -device virtio-net-pci,id=plug,netdev=wire,romfile=,mac=52:54:00:c0:ac:0$1 \
     -monitor tcp:127.0.0.1:$(monitor_port "$1"),server,nowait"
   export BOARD_DEVICES
-  setsid cross/board/boot.sh "dist/coracle-$arch" cross/board/serve.sh "$(cat "$lab/memory")" >> "$board/console" 2>&1 < /dev/null &
+  setsid flock "$board/lock" cross/board/boot.sh "dist/coracle-$arch" cross/board/serve.sh "$(cat "$lab/memory")" \
+    >> "$board/console" 2>&1 < /dev/null &
 }
 
 off() {
   local pid
   pid=$(cat "$lab/$1/pid" 2>/dev/null) || return 0
   kill -9 "$pid" 2>/dev/null || true
-  while kill -0 "$pid" 2>/dev/null; do sleep 0.1; done
+  # boot.sh outlives qemu, to remove its temporary files.
+  flock "$lab/$1/lock" true
   rm -f "$lab/$1/pid"
 }
 
