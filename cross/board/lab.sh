@@ -24,7 +24,7 @@ on() {
     -netdev socket,id=wire,mcast=230.0.0.77:22200,localaddr=127.0.0.1 -device virtio-net-pci,id=plug,netdev=wire,romfile=,mac=52:54:00:c0:ac:0$1 \
     -monitor tcp:127.0.0.1:$(monitor_port "$1"),server,nowait"
   export BOARD_DEVICES
-  setsid flock "$board/lock" cross/board/boot.sh "dist/coracle-$arch" cross/board/serve.sh "$(cat "$lab/memory")" \
+  setsid flock --nonblock "$board/lock" cross/board/boot.sh "dist/coracle-$arch" cross/board/serve.sh "$(cat "$lab/memory")" \
     >> "$board/console" 2>&1 < /dev/null &
 }
 
@@ -33,7 +33,7 @@ off() {
   pid=$(cat "$lab/$1/pid" 2>/dev/null) || return 0
   kill -9 "$pid" 2>/dev/null || true
   # boot.sh outlives qemu, to remove its temporary files.
-  flock "$lab/$1/lock" true
+  flock --timeout 60 "$lab/$1/lock" true
   rm -f "$lab/$1/pid"
 }
 
