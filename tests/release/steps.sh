@@ -6,6 +6,8 @@ SHIPPED=dist/coracle-$HOST
 # The manual calls riscv64 untested.
 ARCHITECTURES=(aarch64 armv7 armv6 x86_64)
 LAST_CHECKOUT=$STATE/last-release
+# Only on request: some virtual machines have a /dev/kvm with which a guest hangs.
+if [ "${SYSTEM_ACCEL:-}" = kvm ]; then KVM=yes; else KVM=no; fi
 
 # These would make the scripts test something else.
 unset BOARD_ARCH BOARD_WORD BOARD_DISK BINARY INTO COMPRESSION CARGO_TARGET_DIR
@@ -382,7 +384,7 @@ check_debian_kernel() {
     program=$(compile_suite "$suite")
     # The guest lacks a compiler and git, which two tests need. The other skipped tests need a debug build's crash points.
     privileged "CORACLE_DEBIAN_ROOTS=${CORACLE_DEBIAN_ROOTS:-}" CORACLE_BIN=dist/coracle-x86_64 CORACLE_TESTS_STRICT=1 \
-      tests/release/debian/kernel.sh --clock guest --limit 12h "$program" --include-ignored --test-threads 2 \
+      tests/release/debian/kernel.sh --kvm $KVM --clock guest --limit 12h "$program" --include-ignored --test-threads 2 \
       --color never --skip demo_runs_with_each_installed_program --skip a_stamped_binary \
       --skip crashes::at_every_step --skip nothing_stays_mounted
   done
@@ -393,7 +395,7 @@ check_small_board() {
   install_packages debian-archive-keyring e2fsprogs mmdebstrap python3-venv qemu-system-x86
   install_kubectl
   privileged "CORACLE_DEBIAN_ROOTS=${CORACLE_DEBIAN_ROOTS:-}" CORACLE_BIN=dist/coracle-x86_64 tests/release/debian/kernel.sh \
-    --memory 512M --clock guest --binary dist/coracle-x86_64 tests/release/debian/small_board.sh
+    --kvm $KVM --memory 512M --clock guest --binary dist/coracle-x86_64 tests/release/debian/small_board.sh
 }
 
 step all-packages "${ARCHITECTURES[*]}" 'the archives and Debian packages of all architectures but riscv64'
