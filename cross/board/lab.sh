@@ -33,7 +33,7 @@ off() {
   pid=$(cat "$lab/$1/pid" 2>/dev/null) || return 0
   kill -9 "$pid" 2>/dev/null || true
   # boot.sh outlives qemu, to remove its temporary files.
-  flock --timeout 60 "$lab/$1/lock" true
+  flock --timeout 60 "$lab/$1/lock" true || { echo "lab: board $1 has not stopped within a minute" >&2; exit 1; }
   rm -f "$lab/$1/pid"
 }
 
