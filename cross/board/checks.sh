@@ -132,8 +132,8 @@ services:
     healthcheck: {test: [CMD, /coracle, hello, --say, well]}
 PROJECT
 compose() { coracle compose -f /root/shop/compose.yaml "$@" || failed "compose $1 ended with $?"; }
-# Without --binds it would ask, because the console is a terminal.
-compose up --binds copied --wait --wait-timeout 180
+# The console is a terminal, so this asks about the binds, and gets no answer.
+compose up --wait --wait-timeout 180
 limit=$(find /sys/fs/cgroup -path '*/pod*/*/memory.max' -exec grep -lx 50331648 {} + | grep '/pod[^/]*-[^/]*/[^/]*/memory.max$') ||
   failed "no container has memory.max 48 Mi"
 service=/proc/$(sort -n "${limit%/*}/cgroup.procs" | head -n 1)

@@ -1,8 +1,8 @@
 //! The direct binds of a Compose project: in its backups, and on their way into the claim and out of it.
 
 use crate::backups::RESTIC;
-use crate::common::host::{Need, require};
-use crate::common::{eventually, wait_for_output};
+use crate::common::host::{Need, require, require_programs};
+use crate::common::{eventually, program, run, wait_for_output};
 use crate::compose_board::Board;
 use serde_json::json;
 use std::fs;
@@ -10,8 +10,43 @@ use std::os::unix::fs::{MetadataExt, chown};
 
 tests![
     direct_binds_are_backed_up_and_restored_with_the_volumes,
-    binds_move_into_the_claim_and_back
+    binds_move_into_the_claim_and_back,
+    a_terminal_without_an_answer_gets_copied_binds
 ];
+
+fn a_terminal_without_an_answer_gets_copied_binds() {
+    require_programs(&["script"]);
+    let board = Board::start("/etc/os-release");
+    board.compose("down").must();
+
+    // What feeds the keyboard, how the command is started, whether it asks, and whether the binds are direct.
+    for (name, keyboard, start, asks, is_direct) in [
+        ("yes", "<<< y", "$UP", true, true),
+        ("no", "<<< n", "$UP", true, false),
+        ("closed", "< /dev/null", "$UP", true, false),
+        ("silent", "<> ../keyboard", "$UP", true, false),
+        ("job", "<<< y", "set -m; $UP & wait $!", false, false),
+    ] {
+        let line = format!(
+            "[ -p ../keyboard ] || mkfifo ../keyboard; timeout 120 script -qec '{start}' /dev/null {keyboard}"
+        );
+        let up = format!("{} compose -p {name} up -d", program().display());
+        let mut shell = board.command("bash");
+        let said = run(shell
+            .env("UP", up)
+            .env("SHELL", "/bin/bash")
+            .args(["-c", &line]))
+        .must();
+        assert_eq!(said.stdout.contains("[Y/n]"), asks, "{name}");
+
+        board
+            .compose(&format!("-p {name} exec app touch /data/{name}"))
+            .must();
+        let written = board.path(&format!("home/data/{name}"));
+        assert_eq!(written.exists(), is_direct, "{name}");
+        board.compose(&format!("-p {name} down")).must();
+    }
+}
 
 fn direct_binds_are_backed_up_and_restored_with_the_volumes() {
     let board = Board::start("documents");

@@ -1,12 +1,17 @@
 //! Decides whether a project's relative binds are direct or copied.
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{anyhow, bail};
 use coracle_compose::Project;
 use coracle_compose::translate::BindMode::{self, Copied, Direct};
 use coracle_object::json_fields::text;
-use std::io::{BufRead, IsTerminal, Read, Write};
+use nix::unistd::{getpgrp, tcgetpgrp};
+use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
+use std::time::Duration;
+use tokio::io::{Interest, unix::AsyncFd};
 
 const VARIABLE: &str = "CORACLE_COMPOSE_BINDS";
+/// 0.3.0 did not ask, and its scripts may run on a terminal at which nobody sits.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Situation {
@@ -32,10 +37,10 @@ pub struct Decision {
     pub is_default: bool,
 }
 
-/// `ask` returns `None` without a terminal.
-pub fn decide(
+/// `ask` is awaited only if the choice is open.
+pub async fn decide(
     situation: Situation,
-    ask: impl FnOnce() -> Result<Option<BindMode>, anyhow::Error>,
+    ask: impl Future<Output = Result<Option<BindMode>, anyhow::Error>>,
 ) -> Result<Decision, anyhow::Error> {
     let Situation {
         recorded,
@@ -49,7 +54,7 @@ pub fn decide(
         .or(flag)
         .or(answer.filter(|mode| is_on_board || *mode == Copied));
     if chosen.is_none() && has_binds && is_on_board && !replicates {
-        chosen = ask()?;
+        chosen = ask.await?;
     }
     let present = chosen.or(has_binds.then_some(Copied));
     let wanted = match flag {
@@ -84,34 +89,45 @@ pub fn answer(project: &Project) -> Result<Option<BindMode>, anyhow::Error> {
         .or(variable))
 }
 
-pub fn ask() -> Result<Option<BindMode>, anyhow::Error> {
-    let input = std::io::stdin();
-    if !input.is_terminal() || !std::io::stderr().is_terminal() {
+/// Returns `None` if nobody answers.
+pub async fn ask() -> Result<Option<BindMode>, anyhow::Error> {
+    // The kernel stops a background job that reads from its terminal.
+    let is_background = tcgetpgrp(stdin()).is_ok_and(|group| group != getpgrp());
+    if !stdin().is_terminal() || !stderr().is_terminal() || is_background {
         return Ok(None);
     }
     eprint!(
-        "Mount relative paths such as ./data directly, as Docker does? Otherwise they are copied into the project's claim. [Y/n] "
+        "Mount relative paths such as ./data directly, as Docker does? With no, or no answer in {} s, they are copied into \
+         the project's claim. [Y/n] ",
+        ANSWER_TIMEOUT.as_secs()
     );
-    std::io::stderr().flush()?;
+    stderr().flush()?;
 
+    // SAFETY: standard input stays open, with the same descriptor.
+    #[allow(unsafe_code)] // The event loop wants a promise about the descriptor.
+    let input = unsafe { AsyncFd::register_with_interest(stdin(), Interest::READABLE) }?;
     let mut line = String::new();
-    input.lock().take(16).read_line(&mut line)?;
-    let mode = match line.to_lowercase().trim() {
-        "" if line.is_empty() => None,
-        "" | "y" | "yes" => Some(Direct),
-        "n" | "no" => Some(Copied),
-        _ => None,
-    };
-    mode.context("nothing was changed; answer y or n, or use --binds")
-        .map(Some)
+    if let Ok(ready) = tokio::time::timeout(ANSWER_TIMEOUT, input.readable()).await {
+        ready?.get_inner().lock().take(16).read_line(&mut line)?;
+    }
+    if line.is_empty() {
+        eprintln!("(no answer)");
+        return Ok(None);
+    }
+
+    match line.to_lowercase().trim() {
+        "" | "y" | "yes" => Ok(Some(Direct)),
+        "n" | "no" => Ok(Some(Copied)),
+        _ => bail!("nothing was changed; answer y or n, or use --binds"),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn data_moves_only_on_request() {
+    #[tokio::test]
+    async fn data_moves_only_on_request() {
         let (direct, copied) = (Some(Direct), Some(Copied));
         let new = Situation {
             has_binds: true,
@@ -144,7 +160,7 @@ mod tests {
             (Situation { recorded: direct, flag: copied, ..remote }, None, None),
         ];
         for (situation, typed, expected) in table {
-            let decision = decide(situation, || Ok(typed)).ok();
+            let decision = decide(situation, async { Ok(typed) }).await.ok();
             assert_eq!(
                 decision.map(|decision| (decision.present, decision.wanted)),
                 expected,

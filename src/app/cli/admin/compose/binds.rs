@@ -76,7 +76,7 @@ impl Binds {
                 && (args.replicated.is_some()
                     || !is_replicated && present(&project.model, "/x-coracle/replicated")),
         };
-        let decision = bind_mode::decide(situation, bind_mode::ask)?;
+        let decision = bind_mode::decide(situation, bind_mode::ask()).await?;
 
         // Only a difference is recorded, so that the `admin` of a namespace need not write to it.
         flags.binds = decision
