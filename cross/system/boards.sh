@@ -115,7 +115,10 @@ power_on() {
 }
 
 # A request that has timed out still runs, so short timeouts would pile up on a slow board.
-has_booted() { on "$1" "[ \$(cat /proc/sys/kernel/random/boot_id) != '${2:-}' ] && systemctl is-active cloud-init.target" 60; }
+has_booted() {
+  on "$1" "[ \$(cat /proc/sys/kernel/random/boot_id) != '${2:-}' ]
+    if [ -e /usr/bin/cloud-init ]; then systemctl is-active cloud-init.target; else systemctl is-active multi-user.target; fi" 60
+}
 
 reboot_board() {
   local before

@@ -1,7 +1,9 @@
 #!/usr/bin/env bash
 # Makes a stock SD card image for emulated x86-64 boards: Debian 13 with the defaults of Raspberry Pi OS.
 #
-#   cross/system/root.sh DIRECTORY [PACKAGE…]     writes card.img, vmlinuz and initrd.img
+#   cross/system/root.sh DIRECTORY [--download PACKAGE] [PACKAGE…]     writes card.img, vmlinuz and initrd.img
+#
+# --download only puts the package and what it lacks into /var/cache/downloads.
 #
 # Every board is called raspberrypi, swaps to zram, and grows its root at the first boot. It has no login and no SSH until cloud-init
 # finds them on the boot partition, and sudo asks for a password. files/ has these settings.
@@ -10,6 +12,8 @@ set -euo pipefail
 umask 022
 directory=$1
 shift
+download=''
+[ "${1:-}" != --download ] || { download=$2; shift 2; }
 files=$(dirname "$0")/files root=$directory/root card=$directory/card.img
 packages=(systemd-sysv systemd-zram-generator udev dbus network-manager wpasupplicant avahi-daemon nftables iproute2 curl e2fsprogs
   cloud-init cloud-guest-utils netplan.io openssh-server login sudo iputils-ping wget linux-image-cloud-amd64 "$@")
@@ -20,12 +24,14 @@ FREE_MIB=500
 install_debian() {
   # Its mounts stay in a namespace. An initramfs with few modules boots sooner.
   # shellcheck disable=SC2016 # mmdebstrap's shell expands them.
-  unshare --mount mmdebstrap --quiet --variant=apt --mode=root --include="${packages[*]}" \
+  DOWNLOAD=$download unshare --mount mmdebstrap --quiet --variant=apt --mode=root --include="${packages[*]}" \
     --dpkgopt=force-unsafe-io --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
     --setup-hook='mkdir -p "$1/etc/initramfs-tools/conf.d" "$1/usr/share/initramfs-tools/modules.d" "$1/etc/postgresql-common/createcluster.d"
       printf "MODULES=list\nCOMPRESSLEVEL=1\nRESUME=none\n" > "$1/etc/initramfs-tools/conf.d/small"
       printf "virtio_pci\nvirtio_blk\next4\n" > "$1/usr/share/initramfs-tools/modules.d/card"
       echo "create_main_cluster = false" > "$1/etc/postgresql-common/createcluster.d/none.conf"' \
+    --customize-hook='[ -z "$DOWNLOAD" ] || { mkdir "$1/var/cache/downloads"
+      APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install --yes --download-only -o "Dir::Cache::archives=$1/var/cache/downloads" "$DOWNLOAD"; }' \
     --customize-hook='chroot "$1" useradd --create-home --groups sudo --shell /usr/sbin/nologin pi' \
     --customize-hook='[ ! -d "$1/usr/lib/postgresql" ] || chroot "$1" sh -ec "install -d -o postgres /srv/postgres
       setpriv --reuid postgres --regid postgres --clear-groups /usr/lib/postgresql/17/bin/initdb --no-sync --no-locale /srv/postgres" > /dev/null' \
@@ -40,7 +46,7 @@ configure() {
   chmod 600 "$root"/etc/netplan/*
   mkdir "$root/boot/firmware"
 
-  for unit in {ssh,docker,containerd,firewalld,postgresql}.service docker.socket apt-daily{,-upgrade}.timer; do
+  for unit in {ssh,docker,containerd,postgresql}.service docker.socket apt-daily{,-upgrade}.timer; do
     [ ! -e "$root/lib/systemd/system/$unit" ] || systemctl --quiet --root "$root" disable "$unit" 2> /dev/null
   done
   systemctl --quiet --root "$root" enable {control,rpi-resize,sshswitch}.service
@@ -61,7 +67,7 @@ write_card() {
   echo '# No settings.' | mcopy -i "$boot" - ::network-config
 }
 
-stamp="${packages[*]} $(find "$0" "$files" -type f -exec sha256sum {} + | sort | sha256sum)"
+stamp="${packages[*]} $download $(find "$0" "$files" -type f -exec sha256sum {} + | sort | sha256sum)"
 [ "$(cat "$directory/done" 2> /dev/null)" != "$stamp" ] || exit 0
 rm -rf --one-file-system "$directory"
 mkdir -p "$directory"

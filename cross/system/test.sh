@@ -8,7 +8,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 PATH=$PATH:/usr/sbin:/sbin
-arguments=("$@") boards=(1 2) root=$PWD/target/emulated-system/full packages=(docker.io apparmor ufw firewalld postgresql-17)
+arguments=("$@") boards=(1 2) root=$PWD/target/emulated-system/full
+packages=(--download firewalld docker.io apparmor ufw python3-firewall postgresql-17)
 [ "${1:-}" != --quick ] || { shift; boards=(1) root=$PWD/target/emulated-system/quick packages=(); }
 coracle=$(realpath "${1:-dist/coracle-x86_64}")
 if [ -z "${SYSTEM_ISOLATED:-}" ]; then
@@ -159,6 +160,8 @@ else
   firewall Docker 'systemctl enable --now docker' 'iptables -F FORWARD; systemctl restart docker' \
     'systemctl disable --now docker docker.socket containerd; iptables -P FORWARD ACCEPT'
   firewall ufw 'ufw --force enable' 'ufw reload' 'ufw disable'
+  # Debian's cloud-init conflicts with firewalld.
+  on_all 'dpkg --remove cloud-init; dpkg --install /var/cache/downloads/*.deb'
   firewall firewalld 'systemctl enable --now firewalld; timeout 200 sh -c "until firewall-cmd --state; do sleep 1; done"' \
     'firewall-cmd --reload' 'systemctl disable --now firewalld'
   postgres
