@@ -190,7 +190,7 @@ check_earlier_suites() {
   # 0.2.0's suites know only this path.
   [ -e /bin/busybox ] || install_with_apt busybox-static
   # Some tests need a debug build's crash points.
-  cargo build --locked --bins
+  cargo build --locked --package coracle --package coracle-workspace-hack --features coracle-cli/witness --bins
   tests/release/earlier_suites.sh build
   privileged_with_rust tests/release/earlier_suites.sh run "target/$(rustc --print host-tuple)/debug/coracle"
 }
