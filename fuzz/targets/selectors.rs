@@ -31,4 +31,5 @@ pub fn run(bytes: &[u8]) {
         assert_eq!(matches, selector.matches_object(&object), "{text:?}");
     }
     let _ = json_text::at(text.as_bytes(), "/a/b").and_then(json_text::string);
+    let _ = json_text::fields(text.as_bytes(), ["a", "b"]);
 }

@@ -65,15 +65,17 @@ impl Entry {
 fn summarize(row: &[u8]) -> Option<Bytes> {
     let (revision, created, object) = Row::split(row).ok()?;
     let mut json = Vec::new();
-    for name in FIELDS {
-        let Some(value) = json_text::field(object, name) else {
+    for (name, value) in FIELDS.into_iter().zip(json_text::fields(object, FIELDS)) {
+        let Some(value) = value else {
             continue;
         };
         if json.len() + value.len() > SUMMARY_BYTES_MAX {
             return None;
         }
         json.push(if json.is_empty() { b'{' } else { b',' });
-        json.extend([b"\"", name.as_bytes(), b"\":", value].concat());
+        for part in [b"\"", name.as_bytes(), b"\":", value] {
+            json.extend_from_slice(part);
+        }
     }
     json.first()?;
     json.push(b'}');

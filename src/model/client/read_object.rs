@@ -5,6 +5,7 @@ use coracle_containment::{Work, object_version};
 use coracle_object::json_text;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::DeserializeOwned;
+use std::borrow::Cow;
 
 /// An object that exists, but cannot be decoded or has crashed its reader. It has the fields that identify the object and
 /// tell of its deletion.
@@ -16,19 +17,24 @@ type Decode<'a> = dyn FnMut(&[u8]) -> Result<(), ClientError> + 'a;
 /// Names the reading of an object in a collection.
 pub struct Reading<'a> {
     pub work: Work,
+    pub resource_version: Option<Cow<'a, str>>,
     metadata: &'a [u8],
 }
 
 impl<'a> Reading<'a> {
     pub fn of(collection: &str, json: &'a [u8]) -> Reading<'a> {
         let metadata = json_text::field(json, "metadata").unwrap_or_default();
-        let text = |pointer| json_text::text(metadata, pointer);
+        let names = ["namespace", "name", "uid", "generation", "resourceVersion"];
+        let [namespace, name, uid, generation, revision] = json_text::fields(metadata, names);
+        let text = |value: Option<&'a [u8]>| value.and_then(json_text::string).unwrap_or_default();
+
+        let resource_version = revision.and_then(json_text::string);
         let version = object_version(
-            &text("/uid"),
-            number(metadata, "generation"),
-            &text("/resourceVersion"),
+            &text(uid),
+            number(generation),
+            resource_version.as_deref().unwrap_or_default(),
         );
-        let (namespace, name) = (text("/namespace"), path::encode(&text("/name")));
+        let (namespace, name) = (text(namespace), path::encode(&text(name)));
         let work = match collection.rsplit_once('/') {
             Some((group, plural)) if !namespace.is_empty() && !group.contains("/namespaces/") => {
                 Work::read(
@@ -38,7 +44,11 @@ impl<'a> Reading<'a> {
             }
             _ => Work::read(format_args!("{collection}/{name}"), &version),
         };
-        Reading { work, metadata }
+        Reading {
+            work,
+            resource_version,
+            metadata,
+        }
     }
 
     pub fn decode<K: DeserializeOwned>(&self, json: &[u8]) -> Result<K, Unreadable> {
@@ -85,10 +95,10 @@ impl<'a> Reading<'a> {
             name: text("name"),
             uid: text("uid"),
             resource_version: text("resourceVersion"),
-            generation: number(self.metadata, "generation"),
+            generation: number(field("generation")),
             deletion_timestamp: field("deletionTimestamp")
                 .and_then(|time| serde_json::from_slice(time).ok()),
-            deletion_grace_period_seconds: number(self.metadata, "deletionGracePeriodSeconds"),
+            deletion_grace_period_seconds: number(field("deletionGracePeriodSeconds")),
             ..ObjectMeta::default()
         }))
     }
@@ -108,8 +118,8 @@ fn normalized(json: &[u8]) -> Option<Vec<u8>> {
         .then(|| object.to_string().into_bytes())
 }
 
-fn number(object: &[u8], name: &str) -> Option<i64> {
-    serde_json::from_slice(json_text::field(object, name)?).ok()
+fn number(value: Option<&[u8]>) -> Option<i64> {
+    serde_json::from_slice(value?).ok()
 }
 
 /// The version by which the breaker of crash loops knows an object.

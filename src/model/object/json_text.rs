@@ -23,6 +23,25 @@ pub fn field<'j>(object: &'j [u8], name: &str) -> Option<&'j [u8]> {
     value(from_field(object, name)?)
 }
 
+/// The texts of several fields of an object, found in one pass.
+pub fn fields<'j, const N: usize>(object: &'j [u8], names: [&str; N]) -> [Option<&'j [u8]>; N] {
+    let mut found = [None; N];
+    let mut rest = after(object, b'{');
+    while found.contains(&None)
+        && let Some((key, from_value)) = rest.and_then(split_key)
+        && let Some(value) = value(from_value)
+    {
+        let key = string(key);
+        for (name, slot) in names.iter().zip(&mut found) {
+            if key.as_deref() == Some(name) {
+                slot.get_or_insert(value);
+            }
+        }
+        rest = after_token(from_value, value, b',');
+    }
+    found
+}
+
 /// The content of a value that is a string.
 pub fn string(value: &[u8]) -> Option<Cow<'_, str>> {
     let content = value.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
@@ -56,8 +75,8 @@ pub fn may_have_value(json: &[u8], text: &str) -> bool {
 fn from_field<'j>(object: &'j [u8], name: &str) -> Option<&'j [u8]> {
     let mut rest = after(object, b'{')?;
     loop {
-        let key = value(rest)?;
-        rest = after(rest.trim_ascii_start().get(key.len()..)?, b':')?;
+        let key;
+        (key, rest) = split_key(rest)?;
         let is_escaped = || key.contains(&b'\\');
         let content = key.get(1..key.len() - 1)?;
         // An escaped key is longer than what it stands for.
@@ -69,8 +88,19 @@ fn from_field<'j>(object: &'j [u8], name: &str) -> Option<&'j [u8]> {
         if is_it {
             return Some(rest);
         }
-        rest = after(rest.trim_ascii_start().get(value(rest)?.len()..)?, b',')?;
+        rest = after_token(rest, value(rest)?, b',')?;
     }
+}
+
+/// The key with which the text begins, and all text from its value on.
+fn split_key(json: &[u8]) -> Option<(&[u8], &[u8])> {
+    let key = value(json)?;
+    Some((key, after_token(json, key, b':')?))
+}
+
+/// All text after the `token` with which it begins, and after the separator.
+fn after_token<'j>(json: &'j [u8], token: &[u8], separator: u8) -> Option<&'j [u8]> {
+    after(json.trim_ascii_start().get(token.len()..)?, separator)
 }
 
 fn after(json: &[u8], expected: u8) -> Option<&[u8]> {
@@ -171,8 +201,19 @@ mod tests {
         }
 
         #[test]
+        fn finds_several_fields_as_it_finds_one(document in document(), other in TEXT) {
+            let mut keys = document.as_object().into_iter().flat_map(|object| object.keys());
+            let names = [keys.next_back(), Some(&other), keys.next()].map(|name| name.map_or("a", String::as_str));
+            for text in [format!("{document}"), format!("{document:#}")] {
+                let text = text.as_bytes();
+                prop_assert_eq!(fields(text, names), names.map(|name| field(text, name)));
+            }
+        }
+
+        #[test]
         fn other_text_does_not_panic(text in "[a\"\\\\{}\\[\\],: 1]{0,12}") {
             let _ = at(text.as_bytes(), "/a/a").and_then(string);
+            let _ = fields(text.as_bytes(), ["a", "aa"]);
         }
     }
 }

@@ -351,12 +351,14 @@ impl Informer {
 }
 
 fn read(collection: &str, line: &[u8], sink: &mut dyn ObjectSink) -> WatchLine {
-    let version = json_text::at(line, "/object/metadata/resourceVersion");
-    let version = version.and_then(json_text::string).map(Cow::into_owned);
     let event = match &*json_text::text(line, "/type") {
         "ADDED" | "MODIFIED" => EventType::Applied,
         "DELETED" => EventType::Deleted,
-        "BOOKMARK" => return WatchLine::Bookmark { version },
+        "BOOKMARK" => {
+            let version = json_text::at(line, "/object/metadata/resourceVersion");
+            let version = version.and_then(json_text::string).map(Cow::into_owned);
+            return WatchLine::Bookmark { version };
+        }
         "ERROR" if json_text::at(line, "/object/code") == Some(b"410") => {
             return WatchLine::Expired;
         }
@@ -377,6 +379,7 @@ fn read(collection: &str, line: &[u8], sink: &mut dyn ObjectSink) -> WatchLine {
         reading.work.forget();
     }
     reading.work.blame_what_follows();
+    let version = reading.resource_version.map(Cow::into_owned);
     WatchLine::Event { event, version }
 }
 
