@@ -182,6 +182,12 @@ mod tests {
         assert!(may_have_value(br#"{"path":"a\/b"}"#, "a/b"));
     }
 
+    #[test]
+    fn the_first_of_two_equal_keys_counts() {
+        let found = fields(br#"{"a":1,"a":2,"b":3}"#, ["a", "b"]);
+        assert_eq!(found, [Some(&b"1"[..]), Some(b"3")]);
+    }
+
     proptest! {
         #[test]
         fn finds_what_a_decoder_finds(document in document()) {
