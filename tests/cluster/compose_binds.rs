@@ -19,33 +19,36 @@ fn a_terminal_without_an_answer_gets_copied_binds() {
     let board = Board::start("/etc/os-release");
     board.compose("down").must();
 
-    // What feeds the keyboard, how the command is started, whether it asks, and whether the binds are direct.
-    for (name, keyboard, start, asks, is_direct) in [
-        ("yes", "<<< y", "$UP", true, true),
-        ("no", "<<< n", "$UP", true, false),
-        ("closed", "< /dev/null", "$UP", true, false),
-        ("silent", "<> ../keyboard", "$UP", true, false),
-        ("job", "<<< y", "set -m; $UP & wait $!", false, false),
-    ] {
+    // Each case is a project of its own. `keyboard` is a redirection, and `script` runs on the terminal.
+    let up = |name: &str, keyboard: &str, script: &str| {
         let line = format!(
-            "[ -p ../keyboard ] || mkfifo ../keyboard; timeout 120 script -qec '{start}' /dev/null {keyboard}"
+            "[ -p ../keyboard ] || mkfifo ../keyboard; timeout 120 script -qec '{script}' /dev/null {keyboard}"
         );
         let up = format!("{} compose -p {name} up -d", program().display());
         let mut shell = board.command("bash");
-        let said = run(shell
-            .env("UP", up)
-            .env("SHELL", "/bin/bash")
-            .args(["-c", &line]))
-        .must();
-        assert_eq!(said.stdout.contains("[Y/n]"), asks, "{name}");
+        shell.env("UP", up).env("SHELL", "/bin/bash");
+        let said = run(shell.args(["-c", &line])).must();
 
         board
             .compose(&format!("-p {name} exec app touch /data/{name}"))
             .must();
-        let written = board.path(&format!("home/data/{name}"));
-        assert_eq!(written.exists(), is_direct, "{name}");
+        let is_direct = board.path(&format!("home/data/{name}")).exists();
         board.compose(&format!("-p {name} down")).must();
-    }
+        match (said.stdout.contains("[Y/n]"), is_direct) {
+            (true, true) => "asked, direct",
+            (true, false) => "asked, copied",
+            (false, true) => "direct",
+            (false, false) => "copied",
+        }
+    };
+
+    assert_eq!(up("yes", "<<< yes", "$UP"), "asked, direct");
+    assert_eq!(up("no", "<<< n", "$UP"), "asked, copied");
+    assert_eq!(up("closed", "< /dev/null", "$UP"), "asked, copied");
+    assert_eq!(up("silent", "<> ../keyboard", "$UP"), "asked, copied");
+    assert_eq!(up("job", "<<< y", "set -m; $UP & wait $!"), "copied");
+    let reads_on = "read && $UP && read next && [ $next = second ]";
+    assert_eq!(up("pasted", r"<<< $'first\nsecond'", reads_on), "copied");
 }
 
 fn direct_binds_are_backed_up_and_restored_with_the_volumes() {

@@ -4,8 +4,11 @@ use anyhow::{anyhow, bail};
 use coracle_compose::Project;
 use coracle_compose::translate::BindMode::{self, Copied, Direct};
 use coracle_object::json_fields::text;
+use nix::sys::termios::{FlushArg, tcflush};
 use nix::unistd::{getpgrp, tcgetpgrp};
-use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
+use rustix::buffer::spare_capacity;
+use rustix::io::ioctl_fionread;
+use std::io::{IsTerminal, Write, stderr, stdin};
 use std::time::Duration;
 use tokio::io::{Interest, unix::AsyncFd};
 
@@ -91,14 +94,12 @@ pub fn answer(project: &Project) -> Result<Option<BindMode>, anyhow::Error> {
 
 /// Returns `None` if nobody answers.
 pub async fn ask() -> Result<Option<BindMode>, anyhow::Error> {
-    // The kernel stops a background job that reads from its terminal.
-    let is_background = tcgetpgrp(stdin()).is_ok_and(|group| group != getpgrp());
-    if !stdin().is_terminal() || !stderr().is_terminal() || is_background {
+    if !can_ask() {
         return Ok(None);
     }
     eprint!(
-        "Mount relative paths such as ./data directly, as Docker does? With no, or no answer in {} s, they are copied into \
-         the project's claim. [Y/n] ",
+        "Mount relative paths such as ./data directly, as Docker does? Otherwise, and after {} s without an answer, they are \
+         copied into the project's claim. [Y/n] ",
         ANSWER_TIMEOUT.as_secs()
     );
     stderr().flush()?;
@@ -106,20 +107,31 @@ pub async fn ask() -> Result<Option<BindMode>, anyhow::Error> {
     // SAFETY: standard input stays open, with the same descriptor.
     #[allow(unsafe_code)] // The event loop wants a promise about the descriptor.
     let input = unsafe { AsyncFd::register_with_interest(stdin(), Interest::READABLE) }?;
-    let mut line = String::new();
+    let mut line = Vec::with_capacity(16);
     if let Ok(ready) = tokio::time::timeout(ANSWER_TIMEOUT, input.readable()).await {
-        ready?.get_inner().lock().take(16).read_line(&mut line)?;
+        rustix::io::read(ready?.get_inner(), spare_capacity(&mut line))?;
+    } else {
+        // Half an answer must not reach the shell or a container.
+        tcflush(stdin(), FlushArg::TCIFLUSH)?;
     }
     if line.is_empty() {
         eprintln!("(no answer)");
         return Ok(None);
     }
 
-    match line.to_lowercase().trim() {
-        "" | "y" | "yes" => Ok(Some(Direct)),
-        "n" | "no" => Ok(Some(Copied)),
+    match line.to_ascii_lowercase().trim_ascii() {
+        b"" | b"y" | b"yes" => Ok(Some(Direct)),
+        b"n" | b"no" => Ok(Some(Copied)),
         _ => bail!("nothing was changed; answer y or n, or use --binds"),
     }
+}
+
+fn can_ask() -> bool {
+    // The kernel stops a background job that reads from its terminal.
+    let is_background = tcgetpgrp(stdin()).is_ok_and(|group| group != getpgrp());
+    // Input that is longer than any answer is the rest of a pasted script.
+    let has_script = ioctl_fionread(stdin()).is_ok_and(|bytes| bytes > "yes\n".len() as u64);
+    stdin().is_terminal() && stderr().is_terminal() && !is_background && !has_script
 }
 
 #[cfg(test)]
