@@ -1,4 +1,5 @@
 //! Decides whether a project's relative binds are direct or copied.
+#![allow(unsafe_code)] // The event loop wants a promise about the descriptor.
 
 use anyhow::{anyhow, bail};
 use coracle_compose::Project;
@@ -105,7 +106,6 @@ pub async fn ask() -> Result<Option<BindMode>, anyhow::Error> {
     stderr().flush()?;
 
     // SAFETY: standard input stays open, with the same descriptor.
-    #[allow(unsafe_code)] // The event loop wants a promise about the descriptor.
     let input = unsafe { AsyncFd::register_with_interest(stdin(), Interest::READABLE) }?;
     let mut line = Vec::with_capacity(16);
     if let Ok(ready) = tokio::time::timeout(ANSWER_TIMEOUT, input.readable()).await {
