@@ -1,9 +1,9 @@
 # shellcheck shell=bash
 # Makes the disk, kernel and initramfs for kernel.sh, with the functions of root.sh.
 
-GUEST_PACKAGES=(apparmor bind9-dnsutils busybox-static curl e2fsprogs file iproute2 iptables kmod mtools nftables openssl procps skopeo)
+GUEST_PACKAGES=(apparmor bind9-dnsutils busybox-static curl e2fsprogs file iproute2 iptables kmod mtools nftables openssl procps runc skopeo)
 # Only unpacked: the tests need their programs, but not their services.
-GUEST_SERVERS=(docker-registry prometheus)
+GUEST_SERVERS=(docker-registry prometheus promtool)
 
 # Runs in the new root, as does the next function. Installing the kernel's package would bring udev and build a large initramfs.
 unpack_kernel() {
