@@ -70,7 +70,7 @@ fn memory(rows: &mut Rows) {
         }
     }
     let what = "a server with 10 pods: anonymous memory, MiB";
-    rows.push(what, mebibytes.to_string(), "≤ 14");
+    rows.push(what, mebibytes.to_string(), "≤ 12");
 }
 
 /// A node that serves applications and checks them for alerts. Its shims count too.

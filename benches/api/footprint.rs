@@ -89,7 +89,7 @@ pub fn programs(servers: &[Server], rows: &mut Rows) {
         |_| "NOT BUILT: cross/build.sh aarch64".to_owned(),
         |file| gauge::mib(file.len()),
     );
-    rows.push("the binary for aarch64", board, "≤ 48 MiB");
+    rows.push("the binary for aarch64", board, "≤ 44 MiB");
 }
 
 pub async fn ten_thousand(servers: &[Server], rows: &mut Rows) {
