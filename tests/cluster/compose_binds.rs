@@ -22,7 +22,7 @@ fn a_terminal_without_an_answer_gets_copied_binds() {
     // Each case is a project of its own. `keyboard` is a redirection, and `script` runs on the terminal.
     let up = |name: &str, keyboard: &str, script: &str| {
         let line = format!(
-            "[ -p ../keyboard ] || mkfifo ../keyboard; timeout 120 script -qec '{script}' /dev/null {keyboard}"
+            "[ -p ../keyboard ] || mkfifo ../keyboard; timeout 120 script -qefc '{script}' ../{name}.screen {keyboard}"
         );
         let up = format!("{} compose -p {name} up -d", program().display());
         let mut shell = board.command("bash");
@@ -42,13 +42,22 @@ fn a_terminal_without_an_answer_gets_copied_binds() {
         }
     };
 
-    assert_eq!(up("yes", "<<< yes", "$UP"), "asked, direct");
-    assert_eq!(up("no", "<<< n", "$UP"), "asked, copied");
+    let answer = |name: &str, typed: &str| {
+        let prompt = format!("until grep -qs Y/n ../{name}.screen; do sleep 0.1; done");
+        let keyboard = format!("< <(timeout 120 sh -c '{prompt}' 2>&-; echo {typed})");
+        up(name, &keyboard, "$UP")
+    };
+
+    assert_eq!(answer("enter", ""), "asked, direct");
+    assert_eq!(answer("no", "n"), "asked, copied");
     assert_eq!(up("closed", "< /dev/null", "$UP"), "asked, copied");
     assert_eq!(up("silent", "<> ../keyboard", "$UP"), "asked, copied");
-    assert_eq!(up("job", "<<< y", "set -m; $UP & wait $!"), "copied");
-    let reads_on = "read && $UP && read next && [ $next = second ]";
-    assert_eq!(up("pasted", r"<<< $'first\nsecond'", reads_on), "copied");
+    assert_eq!(
+        up("job", "<> ../keyboard", "set -m; $UP & wait $!"),
+        "copied"
+    );
+    let reads_on = "read && $UP && read next && [ $next = ls ]";
+    assert_eq!(up("pasted", r"<<< $'first\nls'", reads_on), "copied");
 }
 
 fn direct_binds_are_backed_up_and_restored_with_the_volumes() {

@@ -129,8 +129,8 @@ pub async fn ask() -> Result<Option<BindMode>, anyhow::Error> {
 fn can_ask() -> bool {
     // The kernel stops a background job that reads from its terminal.
     let is_background = tcgetpgrp(stdin()).is_ok_and(|group| group != getpgrp());
-    // Input that is longer than any answer is the rest of a pasted script.
-    let has_script = ioctl_fionread(stdin()).is_ok_and(|bytes| bytes > "yes\n".len() as u64);
+    // Input that comes before the question is no answer, but the rest of a pasted script.
+    let has_script = ioctl_fionread(stdin()).is_ok_and(|bytes| bytes > 0);
     stdin().is_terminal() && stderr().is_terminal() && !is_background && !has_script
 }
 
