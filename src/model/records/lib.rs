@@ -11,6 +11,7 @@ pub mod compose_state;
 pub mod console_device;
 pub mod contention;
 pub mod generation;
+pub mod held_ports;
 pub mod join_token;
 pub mod replacement;
 pub mod server_options;

@@ -1,12 +1,13 @@
 //! Selects the addresses of a Service: one from the pool, or the nodes' own. Pure functions.
 
 use super::{
-    POOL, POOL_KEY, allocated_addresses, announcer, is_api_address, is_left_to_rival, is_ours,
-    sharing,
+    POOL, POOL_KEY, allocated_addresses, annotation, announcer, is_api_address, is_left_to_rival,
+    is_ours, sharing,
 };
 use crate::cluster_state::{ClusterState, key};
 use coracle_object::address_pool::{AddressPool, AddressPoolError};
 use coracle_records::annotations::RUNS_INGRESS;
+use coracle_records::held_ports::{self, HELD_PORTS, Port};
 use k8s_openapi::api::core::v1::{Node, Service};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +15,10 @@ use std::net::IpAddr;
 
 /// Ports that Services cannot use on the nodes' own addresses: SSH, the API, the mesh and the kubelet. Without these
 /// the board would be unreachable.
-const RESERVED_PORTS: &[(&str, i32)] = &[("TCP", 22), ("TCP", 6443), ("UDP", 7443), ("TCP", 10250)];
+const RESERVED_PORTS: &[Port] = &[("TCP", 22), ("TCP", 6443), ("UDP", 7443), ("TCP", 10250)];
 
 /// The default ports of the nodes' own ingress.
-const INGRESS_PORTS: &[(&str, i32)] = &[("TCP", 80), ("TCP", 443)];
+const INGRESS_PORTS: &[Port] = &[("TCP", 80), ("TCP", 443)];
 
 /// The result of an address allocation.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub struct Allocation {
     pub addresses: Vec<IpAddr>,
     /// Whether a node has to announce the addresses. It does not for its own.
     pub needs_announcer: bool,
+    /// The value of [`HELD_PORTS`], which only Services on the nodes' own addresses have.
+    pub held_ports: Option<String>,
     /// Reason and message of the event if the allocation failed, or has taken ports from something else.
     pub failure: Option<(&'static str, String)>,
 }
@@ -53,7 +56,7 @@ pub fn allocate(state: &ClusterState, service: &Service) -> Allocation {
         return Allocation {
             addresses: addresses.into_iter().collect(),
             needs_announcer: true,
-            failure: None,
+            ..Allocation::default()
         };
     }
     match pool(state) {
@@ -105,7 +108,7 @@ fn from_pool(state: &ClusterState, service: &Service, pool: &AddressPool) -> All
     Allocation {
         addresses,
         needs_announcer: true,
-        failure: None,
+        ..Allocation::default()
     }
 }
 
@@ -188,32 +191,63 @@ fn free_address(
     addresses.find(|address| !taken.contains_key(address))
 }
 
+/// A Service's right to a port of the nodes' addresses. The strongest comes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    Held,
+    /// It has addresses and no record of its ports, as after an upgrade from 0.3.0 or a `kubectl replace`.
+    Presumed,
+    /// It holds other ports, and a refusal would interrupt them.
+    Added,
+    Wanted,
+}
+
+fn claim(service: &Service, port: Port) -> Claim {
+    match annotation(service, HELD_PORTS) {
+        Some(held) if held_ports::contains(held, port) => Claim::Held,
+        None if !allocated_addresses(Some(service)).is_empty() => Claim::Presumed,
+        Some("") | None => Claim::Wanted,
+        Some(_) => Claim::Added,
+    }
+}
+
+/// Why the Service cannot have this port of the nodes' addresses. A port stays with its holder. Age decides only between equals,
+/// because it has whole seconds, and an older Service may ask for the port later.
+fn port_obstacle(state: &ClusterState, service: &Service, port: Port) -> Option<String> {
+    let (protocol, number) = port;
+    if RESERVED_PORTS.contains(&port) {
+        return Some(format!(
+            "port {number}/{protocol} is reserved on the nodes' addresses"
+        ));
+    }
+
+    let rank = |service| (claim(service, port), age(service));
+    let holder = others(state, service)
+        .filter(|other| !is_left_to_rival(other) && ports(other).any(|theirs| theirs == port))
+        .min_by_key(|other| rank(other))
+        .filter(|other| rank(other) < rank(service))?;
+    let (namespace, name) = key(&holder.metadata);
+    Some(format!(
+        "port {number}/{protocol} of the nodes' addresses belongs to Service {namespace}/{name}"
+    ))
+}
+
 /// The addresses of all nodes that forward traffic to the Service.
 fn from_nodes(state: &ClusterState, service: &Service) -> Allocation {
-    for (protocol, port) in ports(service) {
-        if RESERVED_PORTS.contains(&(protocol, port)) {
-            return allocation_failed(format!(
-                "port {port}/{protocol} is reserved on the nodes' addresses: choose another port, or set an address pool \
-                 for Services with --load-balancer-addresses"
-            ));
-        }
-        let mut others = state
-            .services
-            .iter()
-            .filter(|other| is_ours(other) && !is_left_to_rival(other));
-        let holder = others.find(|other| {
-            key(&other.metadata) != key(&service.metadata)
-                && age(other) < age(service)
-                && ports(other).any(|other_port| other_port == (protocol, port))
+    if let Some(obstacle) = ports(service).find_map(|port| port_obstacle(state, service, port)) {
+        // It keeps what it has, so that its owner can undo a change.
+        let kept = ports(service).filter(|port| {
+            claim(service, *port) <= Claim::Presumed
+                && port_obstacle(state, service, *port).is_none()
         });
-        if let Some(holder) = holder {
-            let (namespace, name) = key(&holder.metadata);
-            return allocation_failed(format!(
-                "port {port}/{protocol} of the nodes' addresses belongs to Service {namespace}/{name}: choose another port, or set \
-                 an address pool for Services with --load-balancer-addresses"
-            ));
-        }
+        return Allocation {
+            held_ports: Some(held_ports::format(kept)),
+            ..allocation_failed(format!(
+                "{obstacle}: choose another port, or set an address pool for Services with --load-balancer-addresses"
+            ))
+        };
     }
+
     let nodes = announcer::eligible_nodes(state, service);
     let families = service
         .spec
@@ -229,7 +263,8 @@ fn from_nodes(state: &ClusterState, service: &Service) -> Allocation {
     Allocation {
         failure: ingress_conflict(state, service).filter(|_| is_new),
         addresses,
-        ..Allocation::default()
+        held_ports: Some(held_ports::format(ports(service))),
+        needs_announcer: false,
     }
 }
 
@@ -250,7 +285,7 @@ fn ingress_conflict(state: &ClusterState, service: &Service) -> Option<(&'static
     ))
 }
 
-pub fn ports(service: &Service) -> impl Iterator<Item = (&str, i32)> {
+pub fn ports(service: &Service) -> impl Iterator<Item = Port<'_>> {
     let ports = service
         .spec
         .iter()

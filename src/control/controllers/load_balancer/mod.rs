@@ -4,7 +4,8 @@
 //! addresses, as in k3s. The result is written to `status.loadBalancer` and to the annotation [`ANNOUNCED_BY`], from
 //! which nodes know what to announce.
 //!
-//! Invariants: an address belongs to one Service, or to several that agree to share it; if two got it at once, the older one keeps it. The announcing node
+//! Invariants: an address belongs to one Service, or to several that agree to share it; if two got it at once, the older one keeps it.
+//! A port of the nodes' addresses stays with the Service that has it in [`HELD_PORTS`]. The announcing node
 //! stays the same while it is able, so that connections survive. Services with a `loadBalancerClass` are left to other
 //! controllers, and all Services if the pool is `none`.
 //! When another load balancer writes a Service's address, this one gives way and stores that in [`OTHER_LOAD_BALANCER`].
@@ -25,6 +26,7 @@ use coracle_client::recorder;
 use coracle_records::annotations::{
     ANNOUNCED_BY, API_ADDRESS_CLASS, OTHER_LOAD_BALANCER, STANDBYS,
 };
+use coracle_records::held_ports::{HELD_PORTS, Port};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use serde_json::{Value, json};
@@ -46,10 +48,11 @@ impl Controller for LoadBalancers {
 
     fn affected_keys(&self, state: &ClusterState, change: &Change) -> Vec<Key> {
         match change {
-            // Other Services may be waiting for an address that is now free, or follow this one's announcer.
+            // Other Services may be waiting for an address or a port that is now free, or follow this one's announcer.
             Change::Service(diff)
                 if allocated_addresses(diff.old.as_deref())
                     != allocated_addresses(diff.new.as_deref())
+                    || port_claim(diff.old.as_deref()) != port_claim(diff.new.as_deref())
                     || [&diff.old, &diff.new]
                         .into_iter()
                         .flatten()
@@ -92,11 +95,19 @@ impl Controller for LoadBalancers {
             && !is_api_address(service)
             && addresses::are_left_to_others(state)
         {
-            return Plan::of(annotations_patch(service, &[], None).into_iter().collect());
+            return Plan::of(
+                annotations_patch(service, &[], None, None)
+                    .into_iter()
+                    .collect(),
+            );
         }
         if is_left_to_rival(service) {
             let rival = annotation(service, OTHER_LOAD_BALANCER);
-            return Plan::of(annotations_patch(service, &[], rival).into_iter().collect());
+            return Plan::of(
+                annotations_patch(service, &[], None, rival)
+                    .into_iter()
+                    .collect(),
+            );
         }
         if rivals::may_give_way(service)
             && let Some(rival) = state.rivals.of(key)
@@ -105,11 +116,12 @@ impl Controller for LoadBalancers {
         }
 
         let mut actions = Vec::new();
-        let (addresses, nodes) = if is_ours(service) {
+        let (addresses, nodes, held_ports) = if is_ours(service) {
             let allocation = addresses::allocate(state, service);
             let Allocation {
                 addresses,
                 needs_announcer,
+                held_ports,
                 failure: refusal,
             } = allocation;
             if let Some((reason, why)) = refusal {
@@ -123,14 +135,19 @@ impl Controller for LoadBalancers {
                     &addresses,
                 )
             });
-            (addresses, nodes.unwrap_or_default())
+            (addresses, nodes.unwrap_or_default(), held_ports)
         } else if is_load_balancer(service) {
             return Plan::default();
         } else {
             // The Service is no longer of this type: remove its addresses.
-            (Vec::new(), Vec::new())
+            (Vec::new(), Vec::new(), None)
         };
-        actions.extend(annotations_patch(service, &nodes, None));
+        actions.extend(annotations_patch(
+            service,
+            &nodes,
+            held_ports.as_deref(),
+            None,
+        ));
         actions.extend(status_patch(service, &addresses));
 
         // Another load balancer may have written its address meanwhile.
@@ -182,6 +199,13 @@ fn allocated_addresses(service: Option<&Service>) -> Vec<IpAddr> {
         .collect()
 }
 
+/// The ports that a Service asks for, and those that it holds.
+fn port_claim(service: Option<&Service>) -> Option<(Vec<Port<'_>>, Option<&str>)> {
+    let service = service.filter(|service| is_ours(service))?;
+    let wanted = addresses::ports(service).collect();
+    Some((wanted, annotation(service, HELD_PORTS)))
+}
+
 /// Whether a change of a node may affect its addresses or its eligibility as announcer.
 fn has_changed(diff: &Diff<Node>) -> bool {
     let relevant = |node: &Option<std::sync::Arc<Node>>| {
@@ -218,12 +242,17 @@ fn give_way(service: &Service, rival: &str) -> Plan {
         "OtherLoadBalancer",
         message,
     );
-    let patch = annotations_patch(service, &[], Some(rival));
+    let patch = annotations_patch(service, &[], None, Some(rival));
     Plan::of(patch.into_iter().chain([event]).collect())
 }
 
 /// `nodes` are the announcer and its standbys.
-fn annotations_patch(service: &Service, nodes: &[String], rival: Option<&str>) -> Option<Action> {
+fn annotations_patch(
+    service: &Service,
+    nodes: &[String],
+    held_ports: Option<&str>,
+    rival: Option<&str>,
+) -> Option<Action> {
     let standbys = nodes
         .get(1..)
         .filter(|rest| !rest.is_empty())
@@ -231,6 +260,7 @@ fn annotations_patch(service: &Service, nodes: &[String], rival: Option<&str>) -
     let desired = [
         (ANNOUNCED_BY, nodes.first().map(String::as_str)),
         (STANDBYS, standbys.as_deref()),
+        (HELD_PORTS, held_ports),
         (OTHER_LOAD_BALANCER, rival),
     ];
 

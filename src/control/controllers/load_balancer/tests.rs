@@ -4,6 +4,7 @@ use crate::action::Action;
 use crate::cluster_state::ClusterState;
 use crate::runner::Controller;
 use coracle_records::annotations::{ANNOUNCED_BY, STANDBYS};
+use coracle_records::held_ports::HELD_PORTS;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -211,7 +212,7 @@ fn without_a_pool_services_use_node_addresses() {
     let with_nodes = |more: Vec<Value>| [nodes.to_vec(), more].concat();
     let (addresses, node, message) = allocated(&with_nodes(vec![service("s", 5, &json!({}))]));
     assert_eq!(addresses.unwrap(), ["10.0.0.1", "10.0.0.3"]);
-    assert_eq!((node, message), (None, String::new()));
+    assert_eq!((node, message), (Some(Value::Null), String::new()));
 
     let others = vec![service("older", 1, &json!({})), service("s", 5, &json!({}))];
     let (addresses, _, message) = allocated(&with_nodes(others));
@@ -232,6 +233,64 @@ fn without_a_pool_services_use_node_addresses() {
     let ssh = service("s", 5, &json!({"spec": {"ports": [{"port": 22}]}}));
     let (_, _, message) = allocated(&with_nodes(vec![ssh]));
     assert!(message.contains("is reserved"), "{message}");
+}
+
+#[test]
+fn a_port_of_the_nodes_stays_with_its_holder() {
+    let holding = |ports: &str| json!({"metadata": {"annotations": {HELD_PORTS: ports}}});
+    let (new, upgraded) = (json!({}), with("10.0.0.1"));
+    // The name "t" sorts after "s", so it is the younger one in the same second.
+    for (case, own, second, theirs, is_refused) in [
+        (
+            "held since the same second",
+            &new,
+            5,
+            &holding("80/TCP"),
+            true,
+        ),
+        (
+            "held by a younger one",
+            &holding("81/TCP"),
+            9,
+            &holding("80/TCP"),
+            true,
+        ),
+        ("held since an earlier version", &new, 9, &upgraded, true),
+        ("an older one is new", &holding("80/TCP"), 1, &new, false),
+        (
+            "an older one has changed",
+            &upgraded,
+            1,
+            &holding("8080/TCP,80/UDP"),
+            false,
+        ),
+        (
+            "an older one was replaced",
+            &holding("80/TCP"),
+            1,
+            &upgraded,
+            false,
+        ),
+        (
+            "both got it at once",
+            &holding("80/TCP"),
+            1,
+            &holding("80/TCP"),
+            true,
+        ),
+    ] {
+        let objects = [
+            node("a", "10.0.0.1", "True"),
+            service("s", 5, own),
+            service("t", second, theirs),
+        ];
+        let (_, _, message) = allocated(&objects);
+        assert_eq!(
+            message.contains("belongs to Service a/t"),
+            is_refused,
+            "{case}"
+        );
+    }
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod api_server;
 mod compose;
 mod converge;
 mod convergence;
+mod held_ports;
 mod manifests;
 mod metrics;
 mod plan_log;

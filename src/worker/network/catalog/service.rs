@@ -73,6 +73,8 @@ pub struct Port {
     pub name: Box<str>,
     pub protocol: Protocol,
     pub port: u16,
+    /// It may be served at the load balancer's addresses, where another Service can hold the same port.
+    pub is_granted: bool,
     pub node_port: Option<u16>,
     /// `None` if it is a name.
     pub target_port: Option<u16>,
@@ -135,6 +137,7 @@ mod raw {
     use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, STANDBYS, ingress};
     use coracle_records::compose::ALIASES;
     use coracle_records::compose_network::{NETWORKS, PUBLISHED, WITHOUT_LOOPBACK};
+    use coracle_records::held_ports::{self, HELD_PORTS};
     use serde::Deserialize;
     use std::collections::BTreeMap;
     use std::net::IpAddr;
@@ -283,11 +286,15 @@ mod raw {
             let seconds = seconds.and_then(|c| c.timeout_seconds?.try_into().ok());
             let ranges = spec.load_balancer_source_ranges.unwrap_or_default();
             let is = |policy: Option<String>| policy.as_deref() == Some("Local");
+            let held = annotations.get(HELD_PORTS);
             let port = |port: ServicePort| {
+                let own_number = number(port.port)?;
+                let wanted = (port.protocol.as_deref().unwrap_or("TCP"), own_number.into());
                 Some(Port {
+                    is_granted: held.is_none_or(|held| held_ports::contains(held, wanted)),
                     name: port.name.unwrap_or_default(),
                     protocol: Protocol::parse(port.protocol.as_deref())?,
-                    port: number(port.port)?,
+                    port: own_number,
                     node_port: number(port.node_port),
                     target_port: number(port.target_port.and_then(|target| target.as_i64())),
                     app_protocol: port.app_protocol,

@@ -21,7 +21,7 @@ pub fn is_used(view: &View) -> bool {
 /// The number under which the port is published.
 pub fn number(service: &ServiceEndpoints, port: &Port) -> Option<u16> {
     let number = match service.kind {
-        crate::catalog::Kind::LoadBalancer => Some(port.port),
+        crate::catalog::Kind::LoadBalancer => port.is_granted.then_some(port.port),
         _ => port.node_port,
     };
     number.filter(|number| service.has_loopback && !RESERVED.contains(number))

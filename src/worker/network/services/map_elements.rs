@@ -67,9 +67,14 @@ fn add_port(elements: &mut Elements, service_port: ServicePort, config: &ProxyCo
         at(address, &inside);
     }
     let external = service.external_ips.iter();
+    let balanced: &[IpAddr] = if port.is_granted {
+        &service.load_balancer_ips
+    } else {
+        &[]
+    };
     // A stopped Compose service leaves its port on the nodes' own addresses to their hosts.
     if is_served || !service.is_published || !service.announcers.is_empty() {
-        for address in external.chain(&service.load_balancer_ips).filter(is_of) {
+        for address in external.chain(balanced).filter(is_of) {
             at(address, &outside);
         }
     }
@@ -96,7 +101,7 @@ fn add_port(elements: &mut Elements, service_port: ServicePort, config: &ProxyCo
     if service.source_ranges.is_empty() {
         return;
     }
-    for address in service.load_balancer_ips.iter().filter(is_of) {
+    for address in balanced.iter().filter(is_of) {
         let key = format!("{address} . {protocol} . {number}");
         for range in outermost(&service.source_ranges, family) {
             let key = format!("{key} . {range}");

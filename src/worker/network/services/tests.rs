@@ -1,6 +1,8 @@
 use super::script::update;
 use super::*;
 use crate::catalog::{Service, Slice, View};
+use coracle_records::compose_network::PUBLISHED;
+use coracle_records::held_ports::HELD_PORTS;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -135,6 +137,34 @@ fn traffic_policies_select_chains() {
         ];
         assert_eq!(found, expected, "{internal} {external} {endpoints:?}");
     }
+}
+
+#[test]
+fn a_port_that_the_service_does_not_hold_is_left_to_its_holder() {
+    let endpoints = service(json!({}), &[("10.42.0.5", "here", "rs")]);
+    let service: Service = serde_json::from_value(json!({
+        "metadata": {"namespace": "n", "name": "web", "annotations": {HELD_PORTS: "80/TCP", PUBLISHED: "true"}},
+        "spec": {"type": "LoadBalancer", "clusterIP": "10.43.0.9", "ports": [{"port": 80}, {"port": 81}],
+            "loadBalancerSourceRanges": ["192.168.7.0/24"]},
+        "status": {"loadBalancer": {"ingress": [{"ip": "192.168.7.7"}]}},
+    }))
+    .unwrap();
+    let view = View::new([Arc::new(ServiceEndpoints {
+        service: Arc::new(service),
+        slices: endpoints.slices.clone(),
+    })]);
+
+    let elements = map_elements::map_elements(&view, &config());
+    let keys: Vec<&str> = elements.keys().map(|(_, key)| key.as_str()).collect();
+    assert!(
+        keys.contains(&"192.168.7.7 . tcp . 80") && keys.contains(&"127.0.0.1 . tcp . 80"),
+        "{keys:?}"
+    );
+    let added: Vec<&str> = keys
+        .into_iter()
+        .filter(|key| key.contains(" . 81"))
+        .collect();
+    assert_eq!(added, ["10.43.0.9 . tcp . 81"]);
 }
 
 #[test]

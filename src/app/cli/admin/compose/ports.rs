@@ -1,11 +1,12 @@
 //! The addresses at which a project's ports are published.
 
 use super::containers::{Container, State};
-use super::deployed::{Deployed, SERVICES, label, name_of};
+use super::deployed::{Deployed, SERVICES, annotation, label, name_of};
 use crate::admin::volume::job::POLL;
 use coracle_diagnosis::cluster::{Code, ObjectName, routing_problems};
 use coracle_object::json_fields::{boolean, integer, list, text};
 use coracle_records::compose::SERVICE;
+use coracle_records::held_ports::{self, HELD_PORTS};
 use serde_json::Value;
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -119,12 +120,24 @@ pub async fn print_addresses(deployed: &Deployed, names: &[&str]) -> Result<(), 
     Ok(())
 }
 
+/// After a change of its ports, a load balancer has its old addresses for a moment.
+fn is_published(service: &Value) -> bool {
+    let holds_all = |held: &str| {
+        list(service, "/spec/ports").iter().all(|port| {
+            i32::try_from(integer(port, "/port"))
+                .is_ok_and(|number| held_ports::contains(held, (text(port, "/protocol"), number)))
+        })
+    };
+    !list(service, "/status/loadBalancer/ingress").is_empty()
+        && annotation(service, HELD_PORTS).is_none_or(holds_all)
+}
+
 async fn await_addresses(deployed: &Deployed, names: &[&str]) -> Result<Vec<Value>, anyhow::Error> {
     let session = &deployed.session;
     let is_pending = |service: &&Value| {
         names.contains(&label(service, SERVICE))
             && text(service, "/spec/type") == "LoadBalancer"
-            && list(service, "/status/loadBalancer/ingress").is_empty()
+            && !is_published(service)
     };
     let id = |service: &Value| ObjectName::new("Service", &session.namespace, name_of(service));
 
@@ -156,5 +169,26 @@ async fn await_addresses(deployed: &Deployed, names: &[&str]) -> Result<Vec<Valu
             }
         }
         tokio::time::sleep(POLL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn old_addresses_do_not_publish_a_new_port() {
+        for (held, expected) in [
+            (None, true),
+            (Some("80/TCP,53/UDP"), true),
+            (Some("80/TCP,53/TCP"), false),
+            (Some(""), false),
+        ] {
+            let service = json!({"metadata": {"annotations": {HELD_PORTS: held}},
+                "spec": {"ports": [{"protocol": "TCP", "port": 80}, {"protocol": "UDP", "port": 53}]},
+                "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}});
+            assert_eq!(is_published(&service), expected, "{held:?}");
+        }
     }
 }
