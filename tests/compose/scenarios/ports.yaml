@@ -83,6 +83,25 @@ port-of-another-project:
     get_from_lan $BOARD:8207
     other down -v >&2
 
+# The older project is changed to the port of a newer one, and changed back.
+changed-to-a-taken-port:
+  compose: {services: {a: {command: *web, ports: ["${PORT:-8252}:80"]}}}
+  files:
+    other/compose.yaml: |
+      services:
+        b: {image: "busybox:1.29", init: true, command: "sh -c 'echo other > /index.html; exec httpd -f -h /'", ports: ["8253:80"]}
+  run: |
+    q up -d
+    await_output hello get_from_lan $BOARD:8252
+    works other up -d
+    await_output other get_from_lan $BOARD:8253
+    PORT=8253 q up -d
+    get_from_lan $BOARD:8253
+    get 127.0.0.1:8253
+    q up -d
+    await_output hello get_from_lan $BOARD:8252
+    other down -v >&2
+
 # Paperless: the owner moves the web interface to another port.
 changed-port:
   compose: {services: {a: {command: *web, ports: ["${PORT:-8208}:80"]}}}
