@@ -6,7 +6,7 @@
 #
 # The tests in earlier_exceptions.txt are left out, because one of them would wait for ever. All others must pass.
 set -euo pipefail
-COMMITS=(5ca77fad 30f59470)
+COMMITS=(5ca77fad 30f59470 d63c067c)
 SUITES=(api node cluster)
 EXCEPTIONS=$PWD/tests/release/earlier_exceptions.txt
 STATE=$PWD/target/release-check/earlier-suites
@@ -36,7 +36,7 @@ install_binaries() {
 # run COMMIT SUITE [FILTER]
 run() {
   local log=$STATE/$1-$2.log skipped
-  mapfile -t skipped < <(awk -v commit="$1" -v suite="$2" '($1 == commit || $1 == "all") && $2 == suite { print "--skip=" $3 }' "$EXCEPTIONS")
+  mapfile -t skipped < <(awk -v commit="$1" -v suite="$2" '(index($1, commit) || $1 == "all") && $2 == suite { print "--skip=" $3 }' "$EXCEPTIONS")
 
   # Tests that cannot run fail, so that none is skipped unseen.
   (cd "$STATE/$1" && CORACLE_TESTS_STRICT=1 RUST_LIB_BACKTRACE=0 "./$2-suite" --include-ignored "${skipped[@]}" "${@:3}") \
