@@ -286,7 +286,12 @@ mod raw {
             let seconds = seconds.and_then(|c| c.timeout_seconds?.try_into().ok());
             let ranges = spec.load_balancer_source_ranges.unwrap_or_default();
             let is = |policy: Option<String>| policy.as_deref() == Some("Local");
-            let held = annotations.get(HELD_PORTS);
+            // The leader does not correct the annotation in a copy that has another load balancer's class.
+            let has_class = spec
+                .load_balancer_class
+                .as_deref()
+                .is_some_and(|class| !class.is_empty());
+            let held = annotations.get(HELD_PORTS).filter(|_| !has_class);
             let port = |port: ServicePort| {
                 let own_number = number(port.port)?;
                 let wanted = (port.protocol.as_deref().unwrap_or("TCP"), own_number.into());

@@ -30,10 +30,8 @@ impl UdpTargets {
                     Some((one.address, slice.port(&port.name, port.protocol)?))
                 });
                 let endpoints: BTreeSet<Target> = endpoints.collect();
-                let external = service
-                    .external_ips
-                    .iter()
-                    .chain(&service.load_balancer_ips);
+                let balanced = service.load_balancer_ips.iter().filter(|_| port.is_granted);
+                let external = service.external_ips.iter().chain(balanced);
                 let addresses = service.cluster_ips.iter().chain(external);
                 let keys = addresses.map(|address| (Some(*address), port.port));
                 let local =

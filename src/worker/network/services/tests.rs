@@ -1,6 +1,7 @@
 use super::script::update;
 use super::*;
 use crate::catalog::{Service, Slice, View};
+use crate::conntrack::{Flow, UDP};
 use coracle_records::compose_network::PUBLISHED;
 use coracle_records::held_ports::HELD_PORTS;
 use serde_json::{Value, json};
@@ -139,22 +140,46 @@ fn traffic_policies_select_chains() {
     }
 }
 
-#[test]
-fn a_port_that_the_service_does_not_hold_is_left_to_its_holder() {
+/// A published Compose service with the ports 80/TCP and 81/UDP.
+fn holding(held: &str, class: Option<&str>) -> View {
     let endpoints = service(json!({}), &[("10.42.0.5", "here", "rs")]);
     let service: Service = serde_json::from_value(json!({
-        "metadata": {"namespace": "n", "name": "web", "annotations": {HELD_PORTS: "80/TCP", PUBLISHED: "true"}},
-        "spec": {"type": "LoadBalancer", "clusterIP": "10.43.0.9", "ports": [{"port": 80}, {"port": 81}],
-            "loadBalancerSourceRanges": ["192.168.7.0/24"]},
+        "metadata": {"namespace": "n", "name": "web", "annotations": {HELD_PORTS: held, PUBLISHED: "true"}},
+        "spec": {"type": "LoadBalancer", "clusterIP": "10.43.0.9", "loadBalancerClass": class,
+            "ports": [{"port": 80}, {"port": 81, "protocol": "UDP"}], "loadBalancerSourceRanges": ["192.168.7.0/24"]},
         "status": {"loadBalancer": {"ingress": [{"ip": "192.168.7.7"}]}},
     }))
     .unwrap();
-    let view = View::new([Arc::new(ServiceEndpoints {
+    View::new([Arc::new(ServiceEndpoints {
         service: Arc::new(service),
         slices: endpoints.slices.clone(),
-    })]);
+    })])
+}
 
-    let elements = map_elements::map_elements(&view, &config());
+#[test]
+fn a_grant_ends_the_flows_that_came_before_it() {
+    let targets = |held| stale_flows::UdpTargets::of(&holding(held, None));
+    let (waiting, granted) = (targets("80/TCP"), targets("80/TCP,81/UDP"));
+    let address = ("192.168.7.7".parse().unwrap(), 81);
+    let early = Flow::of(UDP, address, address);
+    let own = std::collections::BTreeSet::new();
+    assert!(!waiting.is_stale(&waiting, &early, &own));
+    assert!(granted.may_have_stale(&waiting) && granted.is_stale(&waiting, &early, &own));
+}
+
+#[test]
+fn another_load_balancer_needs_no_grant() {
+    let elements = map_elements::map_elements(&holding("", Some("example.com/vip")), &config());
+    assert!(
+        elements
+            .keys()
+            .any(|(_, key)| key == "192.168.7.7 . udp . 81")
+    );
+}
+
+#[test]
+fn a_port_that_the_service_does_not_hold_is_left_to_its_holder() {
+    let elements = map_elements::map_elements(&holding("80/TCP", None), &config());
     let keys: Vec<&str> = elements.keys().map(|(_, key)| key.as_str()).collect();
     assert!(
         keys.contains(&"192.168.7.7 . tcp . 80") && keys.contains(&"127.0.0.1 . tcp . 80"),
@@ -164,7 +189,7 @@ fn a_port_that_the_service_does_not_hold_is_left_to_its_holder() {
         .into_iter()
         .filter(|key| key.contains(" . 81"))
         .collect();
-    assert_eq!(added, ["10.43.0.9 . tcp . 81"]);
+    assert_eq!(added, ["10.43.0.9 . udp . 81"]);
 }
 
 #[test]
