@@ -48,6 +48,7 @@ fn a_terminal_without_an_answer_gets_copied_binds() {
         up(name, &keyboard, "$UP")
     };
 
+    assert_eq!(answer("yes", "yes"), "asked, direct");
     assert_eq!(answer("enter", ""), "asked, direct");
     assert_eq!(answer("no", "n"), "asked, copied");
     assert_eq!(up("closed", "< /dev/null", "$UP"), "asked, copied");
