@@ -23,6 +23,7 @@ eventually() {
 }
 
 if [ ! -e "$programs/etc/passwd" ]; then
+  mkdir -p "${programs%/*}"
   mmdebstrap --quiet --variant=extract --architectures=armhf --include=e2fsprogs,postgresql-15,python3-psycopg2 bookworm "$programs"
   rm -rf --one-file-system "${programs:?}"/{dev,var,usr/share/{doc,locale,man,perl}} "$programs"/usr/lib/*/{libLLVM*,libz3*,perl}
   # Otherwise each start of a pod compiles them under emulation.

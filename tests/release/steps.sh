@@ -250,6 +250,8 @@ step compose-and-docker "$HOST" 'a project goes from a real Docker engine to two
 check_compose_and_docker() {
   local engine
   install_for_compose
+  # The engine has its own, but the node needs the host's to pass Docker's firewall.
+  install_packages iptables
   install_docker_compose
   engine=$(privileged "CORACLE_DEBIAN_ROOTS=${CORACLE_DEBIAN_ROOTS:-}" tests/compose/install_engine.sh)
   privileged tests/applications/compose_and_docker.sh "$SHIPPED" "$(command -v docker-compose)" "$engine"
