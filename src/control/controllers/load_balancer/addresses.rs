@@ -192,7 +192,7 @@ fn free_address(
 }
 
 /// A Service's right to a port of the nodes' addresses. The strongest comes first.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     Held,
     /// It has addresses and no record of its ports, as after an upgrade from 0.3.0 or a `kubectl replace`.
@@ -202,18 +202,50 @@ enum Claim {
     Wanted,
 }
 
-fn claim(service: &Service, port: Port) -> Claim {
-    match annotation(service, HELD_PORTS) {
-        Some(held) if held_ports::contains(held, port) => Claim::Held,
+/// The Service's claim to each of its ports.
+fn claims(service: &Service) -> impl Iterator<Item = (Port<'_>, Claim)> {
+    let record = annotation(service, HELD_PORTS);
+    let held = held_ports::parse(record.unwrap_or_default());
+    let otherwise = match record {
         None if !allocated_addresses(Some(service)).is_empty() => Claim::Presumed,
         Some("") | None => Claim::Wanted,
         Some(_) => Claim::Added,
-    }
+    };
+
+    ports(service).map(move |port| {
+        if held.contains(&port) {
+            (port, Claim::Held)
+        } else {
+            (port, otherwise)
+        }
+    })
 }
 
-/// Why the Service cannot have this port of the nodes' addresses. A port stays with its holder. Age decides only between equals,
-/// because it has whole seconds, and an older Service may ask for the port later.
-fn port_obstacle(state: &ClusterState, service: &Service, port: Port) -> Option<String> {
+/// The ports of the Service to which another one has a better right, each with its holder. A port stays with its holder. Age
+/// decides only between equals, because it has whole seconds, and an older Service may ask for the port later.
+fn taken_ports<'a>(
+    state: &'a ClusterState,
+    service: &'a Service,
+) -> BTreeMap<Port<'a>, &'a Service> {
+    let mut best_ranks: BTreeMap<_, _> = claims(service)
+        .map(|(port, claim)| (port, (claim, age(service))))
+        .collect();
+
+    let mut taken = BTreeMap::new();
+    for other in others(state, service).filter(|other| !is_left_to_rival(other)) {
+        for (port, claim) in claims(other) {
+            let rank = (claim, age(other));
+            if let Some(best) = best_ranks.get_mut(&port).filter(|best| rank < **best) {
+                *best = rank;
+                taken.insert(port, other);
+            }
+        }
+    }
+    taken
+}
+
+/// Why a Service cannot have this port of the nodes' addresses.
+fn port_obstacle(taken: &BTreeMap<Port, &Service>, port: Port) -> Option<String> {
     let (protocol, number) = port;
     if RESERVED_PORTS.contains(&port) {
         return Some(format!(
@@ -221,12 +253,7 @@ fn port_obstacle(state: &ClusterState, service: &Service, port: Port) -> Option<
         ));
     }
 
-    let rank = |service| (claim(service, port), age(service));
-    let holder = others(state, service)
-        .filter(|other| !is_left_to_rival(other) && ports(other).any(|theirs| theirs == port))
-        .min_by_key(|other| rank(other))
-        .filter(|other| rank(other) < rank(service))?;
-    let (namespace, name) = key(&holder.metadata);
+    let (namespace, name) = key(&taken.get(&port)?.metadata);
     Some(format!(
         "port {number}/{protocol} of the nodes' addresses belongs to Service {namespace}/{name}"
     ))
@@ -234,12 +261,14 @@ fn port_obstacle(state: &ClusterState, service: &Service, port: Port) -> Option<
 
 /// The addresses of all nodes that forward traffic to the Service.
 fn from_nodes(state: &ClusterState, service: &Service) -> Allocation {
-    if let Some(obstacle) = ports(service).find_map(|port| port_obstacle(state, service, port)) {
+    let taken = taken_ports(state, service);
+    if let Some(obstacle) = ports(service).find_map(|port| port_obstacle(&taken, port)) {
         // It keeps what it has, so that its owner can undo a change.
-        let kept = ports(service).filter(|port| {
-            claim(service, *port) <= Claim::Presumed
-                && port_obstacle(state, service, *port).is_none()
-        });
+        let kept = claims(service)
+            .filter(|&(port, claim)| {
+                claim <= Claim::Presumed && port_obstacle(&taken, port).is_none()
+            })
+            .map(|(port, _)| port);
         return Allocation {
             held_ports: Some(held_ports::format(kept)),
             ..allocation_failed(format!(

@@ -3,6 +3,7 @@
 
 use super::addresses::ports;
 use k8s_openapi::api::core::v1::Service;
+use std::collections::BTreeSet;
 
 /// Charts use both the current domain and the former one.
 fn annotation<'a>(service: &'a Service, name: &str) -> Option<&'a str> {
@@ -36,9 +37,8 @@ pub fn obstacle(one: &Service, other: &Service) -> Option<String> {
             "to share it, give both the same annotation metallb.io/allow-shared-ip".to_owned(),
         );
     }
-    if let Some((protocol, port)) =
-        ports(one).find(|port| ports(other).any(|theirs| theirs == *port))
-    {
+    let theirs: BTreeSet<_> = ports(other).collect();
+    if let Some((protocol, port)) = ports(one).find(|port| theirs.contains(port)) {
         return Some(format!("both use port {port}/{protocol}"));
     }
     // One node announces the address, so it must be able to serve both.

@@ -292,11 +292,12 @@ mod raw {
                 .as_deref()
                 .is_some_and(|class| !class.is_empty());
             let held = annotations.get(HELD_PORTS).filter(|_| !has_class);
+            let held = held.map(|annotation| held_ports::parse(annotation));
             let port = |port: ServicePort| {
                 let own_number = number(port.port)?;
                 let wanted = (port.protocol.as_deref().unwrap_or("TCP"), own_number.into());
                 Some(Port {
-                    is_granted: held.is_none_or(|held| held_ports::contains(held, wanted)),
+                    is_granted: held.as_ref().is_none_or(|held| held.contains(&wanted)),
                     name: port.name.unwrap_or_default(),
                     protocol: Protocol::parse(port.protocol.as_deref())?,
                     port: own_number,

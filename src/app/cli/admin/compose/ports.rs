@@ -122,10 +122,11 @@ pub async fn print_addresses(deployed: &Deployed, names: &[&str]) -> Result<(), 
 
 /// After a change of its ports, a load balancer has its old addresses for a moment.
 fn is_published(service: &Value) -> bool {
-    let holds_all = |held: &str| {
+    let holds_all = |annotation: &str| {
+        let held = held_ports::parse(annotation);
         list(service, "/spec/ports").iter().all(|port| {
             i32::try_from(integer(port, "/port"))
-                .is_ok_and(|number| held_ports::contains(held, (text(port, "/protocol"), number)))
+                .is_ok_and(|number| held.contains(&(text(port, "/protocol"), number)))
         })
     };
     !list(service, "/status/loadBalancer/ingress").is_empty()
