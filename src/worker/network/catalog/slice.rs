@@ -15,6 +15,7 @@ pub struct Slice {
     pub name: Box<str>,
     /// Name of the Service.
     pub service: Box<str>,
+    /// Sorted by name and protocol.
     pub ports: Box<[SlicePort]>,
     pub endpoints: Box<[Endpoint]>,
 }
@@ -64,12 +65,19 @@ impl Endpoint {
     }
 }
 
+impl SlicePort {
+    fn key(&self) -> (&str, Protocol) {
+        (&self.name, self.protocol)
+    }
+}
+
 impl Slice {
     /// The endpoints' port number for a port of the Service.
     pub fn port(&self, name: &str, protocol: Protocol) -> Option<u16> {
-        let mut ports = self.ports.iter();
-        let found = ports.find(|port| &*port.name == name && port.protocol == protocol);
-        found.map(|port| port.port)
+        let position = self
+            .ports
+            .binary_search_by_key(&(name, protocol), SlicePort::key);
+        Some(self.ports.get(position.ok()?)?.port)
     }
 }
 
@@ -149,11 +157,14 @@ mod raw {
                     port: port.port?.try_into().ok()?,
                 })
             };
+            let mut ports: Box<[_]> = raw.ports.into_iter().flatten().filter_map(port).collect();
+            ports.sort_unstable_by(|one, other| one.key().cmp(&other.key()));
+
             Slice {
                 namespace: raw.metadata.namespace,
                 name: raw.metadata.name,
                 service: service.unwrap_or_default().into(),
-                ports: raw.ports.into_iter().flatten().filter_map(port).collect(),
+                ports,
                 endpoints: raw
                     .endpoints
                     .into_iter()
@@ -195,6 +206,27 @@ mod raw {
         Hints {
             nodes: names(raw.for_nodes).collect(),
             zones: names(raw.for_zones).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn ports_are_found_in_any_order() {
+        let names = ["web", "admin", "", "metrics", "dns"];
+        let ports: Vec<_> = (names.iter().zip(80..))
+            .map(|(name, number)| json!({"name": name, "port": number}))
+            .collect();
+        let slice: Slice =
+            serde_json::from_value(json!({"metadata": {"name": "a"}, "ports": ports})).unwrap();
+
+        for (name, number) in names.iter().zip(80..) {
+            assert_eq!(slice.port(name, Protocol::Tcp), Some(number), "{name}");
+            assert_eq!(slice.port(name, Protocol::Udp), None, "{name}");
         }
     }
 }
