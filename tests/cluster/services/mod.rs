@@ -4,6 +4,7 @@
 pub mod clients;
 mod failover;
 mod ingress;
+mod ports;
 
 use crate::common::seen;
 use crate::common::{WAIT_TIMEOUT, eventually, run};
@@ -34,6 +35,7 @@ tests![
     the_api_address_and_pods_follow_the_survivors = failover::fast,
     pods_leave_a_board_that_has_shut_down = failover::shutdown,
     the_ingress_has_a_name_an_address_and_an_identity = ingress::service_address_and_policies,
+    a_port_stays_with_its_holder_on_every_node = ports::contested,
 ];
 
 /// Like [`servers`], with one pod on each node.

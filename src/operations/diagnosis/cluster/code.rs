@@ -251,9 +251,10 @@ coracle_node_health::codes! {
     /// - Fix: Read `coracle why job/NAME` and `coracle logs job/NAME`.
     /// - Section: Workloads
     JobFailed,
-    /// The Service has no address: its port is taken, the pool is used up, or its class has no controller.
+    /// The Service has no address, or a new port is not served: the port is taken, the pool is used up, the class has
+    /// no controller, or admission blocks the leader.
     /// - Severity: act
-    /// - Fix: Change the port, extend the pool, or remove the class.
+    /// - Fix: Change the port, extend the pool, remove the class, or let the leader update Services.
     /// - Section: Network
     LoadBalancerPending,
     /// A file in the manifests folder could not be applied.

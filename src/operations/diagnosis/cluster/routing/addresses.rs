@@ -9,6 +9,7 @@ use crate::cluster::objects::name_of;
 use crate::cluster::{Code, Problem, Severity};
 use coracle_node_health::path_checks::Observation;
 use coracle_records::annotations::OTHER_LOAD_BALANCER;
+use coracle_records::held_ports::HELD_PORTS;
 use serde_json::Value;
 
 pub fn problem(facts: &Facts, service: &Service) -> Option<Problem> {
@@ -32,6 +33,9 @@ pub fn problem(facts: &Facts, service: &Service) -> Option<Problem> {
         && service.external_addresses.is_empty()
     {
         return Some(pending(facts, service, object));
+    }
+    if let Some(port) = &service.ungranted_port {
+        return Some(ungranted(facts, service, port));
     }
 
     if let Some(problem) = on_lost_node(facts, service) {
@@ -159,6 +163,25 @@ None if service.other_balancer.is_some() => cause.because("another load balancer
         cause,
     )
     .early_if(warning.is_none() && !is_overdue)
+}
+
+fn ungranted(facts: &Facts, service: &Service, port: &str) -> Problem {
+    let name = &service.name.name;
+    let cause = Cause::new(format!(
+        "port {port} of Service {name} is not served on the nodes' addresses"
+    ))
+    .because(format!(
+        "the leader has not added it to the annotation {HELD_PORTS}"
+    ))
+    .mend("check that admission accepts the leader's updates of the Service, and that no server is older than 0.4.0")
+    .command(service.command(&format!("describe service {name}")));
+    Problem::new(
+        Code::LoadBalancerPending,
+        Severity::Act,
+        service.name.clone(),
+        cause,
+    )
+    .early_if(facts.is_within(APPLY_SECONDS, service.edited))
 }
 
 fn unreachable(facts: &Facts, service: &Service) -> Option<Cause> {

@@ -4,8 +4,8 @@ use super::certificates::Secret;
 use super::index::Routing;
 use super::ingress::Ingress;
 use super::policies::Policy;
-use super::service::{Labels, labels_at};
-use super::webhooks;
+use super::service::{Labels, labels_at, ungranted_port};
+use super::{last_edit, webhooks};
 use crate::cluster::reader::each;
 use crate::cluster::{ObjectName, Problem};
 use crate::gather::{events, fetch};
@@ -21,7 +21,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 const NETWORKING: &str = "networking.k8s.io";
-/// Pending load balancers whose events are read.
+/// Pending load balancers whose events or last changes are read.
 const EXPLAINED_MAX: usize = 20;
 
 /// What could not be read is missing here, and is not judged.
@@ -136,6 +136,7 @@ impl Facts<'_> {
         }
         self.read_policies(&mut source).await;
         self.read_load_balancers(&mut source).await;
+        self.read_port_changes(&mut source).await;
         for name in webhooks::failing_objects(self) {
             if let Some(object) = source.get(webhooks::group_of(&name), &name).await {
                 let mut configuration = webhooks::Configuration::new(&object);
@@ -271,6 +272,28 @@ impl Facts<'_> {
             {
                 self.warnings
                     .insert(name.clone(), text(newest, "/message").to_owned());
+            }
+        }
+    }
+
+    /// Reads Services with an ungranted port again, with the times of their changes, which lists leave out.
+    async fn read_port_changes(&mut self, source: &mut Source<'_>) {
+        let client = source.client.clone().with_managed_fields();
+        let services = self.routing.services.values_mut();
+        let waiting = services.filter(|service| service.ungranted_port.is_some());
+
+        for service in waiting.take(EXPLAINED_MAX).collect::<Vec<_>>() {
+            let ObjectName {
+                namespace, name, ..
+            } = &service.name;
+            let path = object_path("", "v1", "services", Some(namespace), Some(name), None);
+            match fetch(&client, &path, &[]).await {
+                Ok(object) => {
+                    service.ungranted_port = ungranted_port(&object);
+                    service.edited = last_edit(&object);
+                }
+                Err(error) if error.is_not_found() => service.ungranted_port = None,
+                Err(error) => source.note("services", &error),
             }
         }
     }

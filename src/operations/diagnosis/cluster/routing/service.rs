@@ -6,6 +6,7 @@ use crate::cluster::ObjectName;
 use crate::cluster::objects::{is_ignored, name_of};
 use coracle_object::json_fields::{Fields, at, integer, list, map, text};
 use coracle_records::annotations::{ANNOUNCED_BY, API_ADDRESS_CLASS, OTHER_LOAD_BALANCER, ingress};
+use coracle_records::held_ports::{self, HELD_PORTS};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -23,6 +24,8 @@ pub struct Service {
     pub external_addresses: Vec<IpAddr>,
     /// The whole object, if it is a LoadBalancer without an address.
     pub pending: Option<Box<Value>>,
+    /// A port that nodes do not serve at the load balancer's addresses, because the leader has not recorded it.
+    pub ungranted_port: Option<String>,
     pub balancer_class: String,
     /// The controller to which the built-in load balancer has given way.
     pub other_balancer: Option<String>,
@@ -73,6 +76,23 @@ pub fn protocol_of(port: &Value) -> String {
     }
 }
 
+pub fn ungranted_port(service: &Value) -> Option<String> {
+    if text(service, "/spec/type") != "LoadBalancer"
+        || list(service, "/status/loadBalancer/ingress").is_empty()
+        || !text(service, "/spec/loadBalancerClass").is_empty()
+    {
+        return None;
+    }
+
+    let record = map(service, "/metadata/annotations").get(HELD_PORTS)?;
+    let held = held_ports::parse(record.as_str()?);
+    list(service, "/spec/ports").iter().find_map(|port| {
+        let number = i32::try_from(integer(port, "/port")).ok()?;
+        let protocol = text(port, "/protocol");
+        (!held.contains(&(protocol, number))).then(|| format!("{number}/{protocol}"))
+    })
+}
+
 impl Service {
     pub fn new(service: &Value) -> Service {
         let kind = text(service, "/spec/type");
@@ -119,6 +139,7 @@ impl Service {
                 .collect(),
             pending: (kind == "LoadBalancer" && balancers.is_empty())
                 .then(|| Box::new(service.clone())),
+            ungranted_port: ungranted_port(service),
             balancer_class: text(service, "/spec/loadBalancerClass").to_owned(),
             other_balancer: service
                 .field(["metadata", "annotations", OTHER_LOAD_BALANCER])
@@ -143,11 +164,13 @@ impl Service {
             .filter(|endpoint| at(endpoint, "/conditions/ready") != Some(&Value::Bool(false)))
             .filter_map(|endpoint| text(endpoint, "/addresses/0").parse().ok());
 
+        let targets: BTreeMap<_, _> = list(slice, "/ports")
+            .iter()
+            .map(|target| ((text(target, "/name"), protocol_of(target)), target))
+            .collect();
+
         for port in &mut self.ports {
-            let mut targets = list(slice, "/ports").iter();
-            let target = targets.find(|target| {
-                text(target, "/name") == port.name && protocol_of(target) == port.protocol
-            });
+            let target = targets.get(&(port.name.as_str(), port.protocol.clone()));
             if let Some(number) =
                 target.and_then(|target| u16::try_from(integer(target, "/port")).ok())
             {

@@ -165,6 +165,26 @@ fn services_need_endpoints() {
 
 #[test]
 #[rustfmt::skip]
+fn old_addresses_do_not_hide_a_port_that_waits() {
+    let balancer = json!({"type": "LoadBalancer", "ports": [{"name": "www", "port": 80, "protocol": "TCP"}]});
+    let holding = |ports: Option<&str>| json!({"service": {"metadata": {"annotations": {"coracle.dev/held-ports": ports}},
+        "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}}});
+    let stale = holding(Some("81/TCP,80/UDP"));
+    let just_edited = json!({"service": {"metadata": {"managedFields": [{"time": NOW}]}}});
+
+    check_service(balancer.clone(), stale.clone(), "LoadBalancerPending Act");
+    check_service(balancer.clone(), merged(stale.clone(), just_edited), "LoadBalancerPending Early");
+    check_service(balancer.clone(), holding(Some("81/TCP,80/TCP")), "");
+    check_service(balancer.clone(), holding(None), "");
+    check_service(merged(balancer.clone(), json!({"loadBalancerClass": "other"})), stale.clone(), "");
+    check_service(merged(balancer.clone(), json!({"type": "NodePort"})), stale.clone(), "");
+
+    let without_addresses = merged(stale, json!({"service": {"status": null}}));
+    check_service(merged(balancer, json!({"externalIPs": ["192.0.2.1"]})), without_addresses, "");
+}
+
+#[test]
+#[rustfmt::skip]
 fn a_closed_port_is_urgent_unless_its_feature_may_be_off() {
     check(json!({"seen": closed(8080, json!({}))}), "ServicePortClosed Act, IngressUnavailable Act");
     check(json!({"seen": closed(81, json!({}))}), "");
