@@ -43,7 +43,7 @@ pub(crate) use objects::workload_of;
 pub use problem::{ObjectName, Problem, Severity};
 pub use remote_agents::RemoteAgents;
 pub(crate) use routing::read_issuance;
-pub use routing::routing_problems;
+pub use routing::{routing_problems, ungranted_port};
 pub use volumes::{VolumeState, volume_states};
 
 use coracle_client::ClientError;

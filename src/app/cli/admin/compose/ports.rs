@@ -1,12 +1,11 @@
 //! The addresses at which a project's ports are published.
 
 use super::containers::{Container, State};
-use super::deployed::{Deployed, SERVICES, annotation, label, name_of};
+use super::deployed::{Deployed, SERVICES, label, name_of};
 use crate::admin::volume::job::POLL;
-use coracle_diagnosis::cluster::{Code, ObjectName, routing_problems};
+use coracle_diagnosis::cluster::{Code, ObjectName, routing_problems, ungranted_port};
 use coracle_object::json_fields::{boolean, integer, list, text};
 use coracle_records::compose::SERVICE;
-use coracle_records::held_ports::{self, HELD_PORTS};
 use serde_json::Value;
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -122,15 +121,7 @@ pub async fn print_addresses(deployed: &Deployed, names: &[&str]) -> Result<(), 
 
 /// After a change of its ports, a load balancer has its old addresses for a moment.
 fn is_published(service: &Value) -> bool {
-    let holds_all = |annotation: &str| {
-        let held = held_ports::parse(annotation);
-        list(service, "/spec/ports").iter().all(|port| {
-            i32::try_from(integer(port, "/port"))
-                .is_ok_and(|number| held.contains(&(text(port, "/protocol"), number)))
-        })
-    };
-    !list(service, "/status/loadBalancer/ingress").is_empty()
-        && annotation(service, HELD_PORTS).is_none_or(holds_all)
+    !list(service, "/status/loadBalancer/ingress").is_empty() && ungranted_port(service).is_none()
 }
 
 async fn await_addresses(deployed: &Deployed, names: &[&str]) -> Result<Vec<Value>, anyhow::Error> {
@@ -176,6 +167,7 @@ async fn await_addresses(deployed: &Deployed, names: &[&str]) -> Result<Vec<Valu
 #[cfg(test)]
 mod tests {
     use super::*;
+    use coracle_records::held_ports::HELD_PORTS;
     use serde_json::json;
 
     #[test]
@@ -187,7 +179,7 @@ mod tests {
             (Some(""), false),
         ] {
             let service = json!({"metadata": {"annotations": {HELD_PORTS: held}},
-                "spec": {"ports": [{"protocol": "TCP", "port": 80}, {"protocol": "UDP", "port": 53}]},
+                "spec": {"type": "LoadBalancer", "ports": [{"protocol": "TCP", "port": 80}, {"protocol": "UDP", "port": 53}]},
                 "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}});
             assert_eq!(is_published(&service), expected, "{held:?}");
         }

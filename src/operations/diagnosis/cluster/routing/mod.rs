@@ -23,6 +23,7 @@ mod webhooks;
 
 pub use index::Routing;
 pub use issuance::read as read_issuance;
+pub use service::ungranted_port;
 
 use super::node_reports::NodeReports;
 use super::reader::each;

@@ -76,6 +76,7 @@ pub fn protocol_of(port: &Value) -> String {
     }
 }
 
+/// The first port that a load balancer with addresses still waits for, such as `80/TCP`.
 pub fn ungranted_port(service: &Value) -> Option<String> {
     if text(service, "/spec/type") != "LoadBalancer"
         || list(service, "/status/loadBalancer/ingress").is_empty()
