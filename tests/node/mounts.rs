@@ -323,8 +323,11 @@ fn volumes_of_an_image_are_writable() {
     node.wait_for(space, "pod/store", "{.status.phase}", "Running");
     wait_inside(&node, space, "store", "wc -c /data/f", "3000000 /data/f\n");
     let log = || node.kubectl(&["-n", space, "logs", "store"]).must().stdout;
-    assert!(eventually(|| log().ends_with("\n1\n")), "{}", log());
-    assert!(log().starts_with("touch: /f: Read-only file system"));
+    let assert_volume_began_empty = || {
+        assert!(eventually(|| log().ends_with("\n1\n")), "{}", log());
+        assert_eq!(log(), "touch: /f: Read-only file system\n1\n");
+    };
+    assert_volume_began_empty();
 
     // The volume belongs to the container's run: the next run gets an empty one.
     let uid = node.value(space, "pod/store", "{.metadata.uid}");
@@ -339,7 +342,7 @@ fn volumes_of_an_image_are_writable() {
     let restarts = "{.status.containerStatuses[0].restartCount}";
     node.wait_for(space, "pod/store", restarts, "1");
     assert!(eventually(|| run("1").exists() && !run("0").exists()));
-    assert!(log().starts_with("touch: "));
+    assert_volume_began_empty();
 }
 
 fn a_volume_at_dev_stays_as_it_is() {
