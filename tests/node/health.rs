@@ -4,7 +4,7 @@ use crate::busybox::IMAGE;
 use crate::common::{TestNode, eventually};
 use crate::namespace;
 use crate::probes::{READY, RESTARTS, apply, condition, inside, wait_for_event};
-use serde_json::json;
+use serde_json::{Value, json};
 
 tests![
     startup_holds_the_others_back,
@@ -19,6 +19,11 @@ tests![
 ];
 
 const STARTED: &str = "{.status.containerStatuses[0].started}";
+
+/// Holds the other probes back until the script has created `file`.
+fn startup_probe_for(file: &str) -> Value {
+    json!({"exec": {"command": ["cat", file]}, "periodSeconds": 1, "failureThreshold": 60, "timeoutSeconds": 10})
+}
 
 fn startup_holds_the_others_back() {
     let node = namespace("probe-startup");
@@ -65,6 +70,7 @@ fn liveness_restarts() {
         // The first run loses its file, the second keeps it. `sleep` as PID 1 ignores SIGTERM.
         "touch /tmp/live; exec sleep 3600",
         json!({
+            "startupProbe": startup_probe_for("/tmp/live"),
             "livenessProbe": {
                 "exec": {"command": ["cat", "/tmp/live"]}, "terminationGracePeriodSeconds": 1,
                 "periodSeconds": 1, "failureThreshold": 2, "timeoutSeconds": 10,
@@ -255,7 +261,7 @@ fn a_pod_on_its_way_out_is_still_watched() {
         "probe-out",
         "leaving",
         "trap 'rm /tmp/up' TERM; touch /tmp/up; while true; do sleep 0.1; done",
-        json!({"readinessProbe": probe, "livenessProbe": probe}),
+        json!({"startupProbe": startup_probe_for("/tmp/up"), "readinessProbe": probe, "livenessProbe": probe}),
         json!({"terminationGracePeriodSeconds": 3600}),
     );
     node.wait_for("probe-out", "pod/leaving", READY, "true");

@@ -12,7 +12,8 @@ tests![
     termination_messages_reach_the_status,
 ];
 
-const STEADY: &str = "trap 'echo going; exit 0' TERM; while true; do sleep 0.1; done";
+const STEADY: &str =
+    "trap 'echo going; exit 0' TERM; touch /tmp/up; while true; do sleep 0.1; done";
 
 fn hooks_run_in_the_container_and_over_http() {
     let node = namespace("hooks");
@@ -29,7 +30,7 @@ fn hooks_run_in_the_container_and_over_http() {
             ),
             container(
                 "web",
-                "mkdir -p /tmp/www; echo x > /tmp/www/bye; trap 'exit 0' TERM; httpd -f -v -p 8080 -h /tmp/www & while true; do sleep 0.1; done",
+                "mkdir -p /tmp/www; echo x > /tmp/www/bye; trap 'exit 0' TERM; httpd -f -v -p 8080 -h /tmp/www & until busybox netstat -ltn | grep -q LISTEN; do sleep 0.1; done; echo listening; while true; do sleep 0.1; done",
                 ", ports: [{name: http, containerPort: 8080}], lifecycle: {preStop: {httpGet: {path: /bye, port: http}}}"
             )
         ),
@@ -41,7 +42,9 @@ fn hooks_run_in_the_container_and_over_http() {
         node.kubectl(&["-n", "hooks", "logs", "p", "-c", container])
             .stdout
     };
-    assert!(eventually(|| logs("main").contains("hello")));
+    assert!(eventually(
+        || logs("main").contains("hello") && logs("web").contains("listening")
+    ));
     let follow = |container: &str| {
         node.kubectl_command()
             .args(["-n", "hooks", "logs", "-f", "p", "-c", container])
@@ -70,7 +73,7 @@ fn a_failing_post_start_hook_ends_the_container() {
             container(
                 "main",
                 STEADY,
-                ", lifecycle: {postStart: {exec: {command: [sh, -c, 'sleep 9 & echo no such table; exit 3']}}}"
+                ", lifecycle: {postStart: {exec: {command: [sh, -c, 'until test -e /tmp/up; do sleep 0.1; done; sleep 9 & echo no such table; exit 3']}}}"
             )
         ),
     );

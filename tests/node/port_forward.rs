@@ -5,6 +5,7 @@ use crate::common::seen;
 use crate::common::{TestNode, WAIT_TIMEOUT, eventually};
 use crate::lifecycle::script_pod;
 use crate::namespace;
+use crate::volumes::wait_inside;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::process::{Command, Stdio};
@@ -97,7 +98,7 @@ fn connect(port: u16) -> TcpStream {
 }
 
 /// Starts a pod whose server listens on loopback only, so that it is reachable only from the pod's network namespace.
-fn server(node: &TestNode, namespace: &str, script: &str) {
+fn start_pod(node: &TestNode, namespace: &str, script: &str) {
     node.kubectl_input(
         &["-n", namespace, "apply", "-f", "-"],
         &script_pod("server", "Never", script),
@@ -106,16 +107,14 @@ fn server(node: &TestNode, namespace: &str, script: &str) {
     node.wait_for(namespace, "pod/server", "{.status.phase}", "Running");
 }
 
-const WEB: &str = "mkdir -p /tmp/www; head -c 3000000 /dev/urandom > /tmp/www/blob; echo hello > /tmp/www/index.html; exec httpd -f -p 127.0.0.1:8080 -h /tmp/www";
-
-/// Starts a web server and waits until it answers, because a failed connection ends the forwarding.
-fn web(node: &TestNode, namespace: &str) {
-    server(node, namespace, WEB);
-    let request = "wget -q -O /dev/null http://127.0.0.1:8080/";
-    assert!(eventually(|| node
-        .kubectl(&["-n", namespace, "exec", "server", "--", "sh", "-c", request])
-        .ok));
+/// Starts a server and waits until it listens, because a failed connection ends the forwarding.
+fn server(node: &TestNode, namespace: &str, script: &str) {
+    start_pod(node, namespace, script);
+    let count_listeners = "busybox netstat -ltn | grep -c LISTEN";
+    wait_inside(node, namespace, "server", count_listeners, "1\n");
 }
+
+const WEB: &str = "mkdir -p /tmp/www; head -c 3000000 /dev/urandom > /tmp/www/blob; echo hello > /tmp/www/index.html; exec httpd -f -p 127.0.0.1:8080 -h /tmp/www";
 
 fn fetch(port: u16, path: &str) -> Vec<u8> {
     let mut stream = connect(port);
@@ -136,7 +135,7 @@ fn serves_both_pages(forward: &Forward) {
 
 fn many_connections_at_once() {
     let node = namespace("forward");
-    web(&node, "forward");
+    server(&node, "forward", WEB);
     let forward = Forward::kubectl(&node, "forward", ":8080");
     assert_eq!(fetch(forward.port, "/"), b"hello\n");
     std::thread::scope(|scope| {
@@ -180,7 +179,7 @@ fn half_open_ends_are_passed_on() {
 
 fn errors_are_reported() {
     let node = namespace("forward-bad");
-    server(&node, "forward-bad", "sleep 3600");
+    start_pod(&node, "forward-bad", "sleep 3600");
     let forward = Forward::kubectl(&node, "forward-bad", ":81");
     let mut answer = Vec::new();
     let _ = forward.connect().read_to_end(&mut answer);
@@ -192,7 +191,7 @@ fn errors_are_reported() {
 
 fn older_clients_come_with_spdy() {
     let node = namespace("forward-spdy");
-    web(&node, "forward-spdy");
+    server(&node, "forward-spdy", WEB);
     let forward = Forward::start(
         node.kubectl_command()
             .env("KUBECTL_PORT_FORWARD_WEBSOCKETS", "false")
@@ -267,7 +266,7 @@ fn nothing_is_left_when_the_client_vanishes() {
 
 fn our_own_command_forwards_too() {
     let node = namespace("forward-own");
-    web(&node, "forward-own");
+    server(&node, "forward-own", WEB);
     let forward = Forward::start(
         crate::common::coracle()
             .env("KUBECONFIG", node.kubeconfig())

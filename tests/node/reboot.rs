@@ -109,7 +109,8 @@ spec:
   containers:
   - name: main
     image: {IMAGE}
-    command: [sh, -c, '{main}; exec sleep 3600']
+    command: [sh, -c, '{main}; touch /tmp/up; exec sleep 3600']
+    startupProbe: {{exec: {{command: [test, -e, /tmp/up]}}, periodSeconds: 1, failureThreshold: 60}}
     readinessProbe: {{exec: {{command: [grep, -q, north, /chart/course]}}, periodSeconds: 1}}
     livenessProbe: {{exec: {{command: [test, -s, /var/run/secrets/kubernetes.io/serviceaccount/token]}}, periodSeconds: 1}}
     volumeMounts: *mounts

@@ -1,7 +1,7 @@
 //! Sidecars (restartable init containers), restart policies of single containers, deadlines and image changes.
 
 use crate::busybox::IMAGE;
-use crate::common::eventually;
+use crate::common::{eventually, wait_for_output};
 use crate::manifests::{self, container};
 use crate::namespace;
 use std::io::{BufRead, BufReader};
@@ -212,14 +212,15 @@ fn the_active_deadline_ends_a_pod() {
             "  activeDeadlineSeconds: 100000\n  containers:\n{}",
             container(
                 "main",
-                "trap 'exit 0' TERM; while true; do sleep 0.1; done",
+                "trap 'exit 0' TERM; echo ready; while true; do sleep 0.1; done",
                 ""
             )
         ),
     );
     node.kubectl_input(&["-n", "pod-deadline", "apply", "-f", "-"], &manifest)
         .must();
-    node.wait_for("pod-deadline", "pod/late", "{.status.phase}", "Running");
+    let log = || node.kubectl(&["-n", "pod-deadline", "logs", "late"]);
+    wait_for_output(log, &["ready"]);
     let patch = |seconds: u32| {
         node.kubectl(&[
             "-n",

@@ -1,7 +1,7 @@
 //! Static pods from manifest files, and their mirror pods.
 
 use crate::busybox::IMAGE;
-use crate::common::{TestNode, eventually, in_mount_namespace, tail};
+use crate::common::{TestNode, eventually, in_mount_namespace, tail, wait_for_output};
 
 tests![
     files_become_pods_and_mirrors,
@@ -67,7 +67,7 @@ fn files_become_pods_and_mirrors() {
     );
     let (hash, mirror) = hashes.split_once(' ').expect("two");
     assert!(hash == mirror && hash.len() == 32, "{hashes}");
-    node.kubectl(&["logs", &web]).must_say("one");
+    wait_for_output(|| node.kubectl(&["logs", &web]), &["one"]);
     node.kubectl(&["exec", &web, "--", "echo", "inside"])
         .must_say("inside");
 

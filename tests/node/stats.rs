@@ -4,11 +4,12 @@ use crate::busybox::IMAGE;
 use crate::common::background::Background;
 use crate::common::host::require_programs;
 use crate::common::seen;
-use crate::common::{TestNode, eventually, free_port, run};
+use crate::common::{TestNode, eventually, eventually_after, free_port, run};
 use crate::namespace;
 use base64::Engine;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 tests![
     the_summary_agrees_with_the_cgroup,
@@ -62,7 +63,8 @@ fn the_summary_agrees_with_the_cgroup() {
     node.wait_for("summary", "pod/busy", "{.status.phase}", "Running");
     let uid = node.value("summary", "pod/busy", "{.metadata.uid}");
     let mut found = serde_json::Value::Null;
-    let complete = eventually(|| {
+    // The node keeps a disk's usage for a minute, and may have measured it before the write.
+    let complete = eventually_after(Duration::from_mins(1), || {
         found = summary(&node);
         let pod = pod_of(&found, "summary");
         let worker = &pod["containers"][1];

@@ -249,8 +249,10 @@
     containers:
     - name: main
       command: [sh, -c, "echo ok > /tmp/health; sleep 3600"]
+      # In place of upstream's long initial delay.
+      startupProbe: {exec: {command: [cat, /tmp/health]}, timeoutSeconds: 5, periodSeconds: 1, failureThreshold: 60}
       # As upstream's: a second, the default, is too short where the machine is busy.
-      livenessProbe: {exec: {command: [cat, /tmp/health]}, initialDelaySeconds: 1, timeoutSeconds: 5, periodSeconds: 1, failureThreshold: 1}
+      livenessProbe: {exec: {command: [cat, /tmp/health]}, timeoutSeconds: 5, periodSeconds: 1, failureThreshold: 1}
   expect: {status: Running, ready: 1/1, restarts: "0", phase: Running}
 - name: readiness-fails
   source: e2e/container_probe.go, "with readiness probe that fails should never be ready and never restart"
