@@ -86,8 +86,9 @@ fn hosts_paths_and_certificates() {
             node.log()
         );
     };
-    says("http", http, "/", &[], "front");
-    says("http", http, "/shop/", &[], "back");
+    // With the newline, because the ingress's own error pages also name the Service.
+    says("http", http, "/", &[], "front\n");
+    says("http", http, "/shop/", &[], "back\n");
     ask("http", http, "other.example.com", "/", &[]).must_say("404");
     node.wait_for(
         "default",
@@ -280,7 +281,7 @@ fn a_restart_refuses_no_connection() {
                    spec: {defaultBackend: {service: {name: front, port: {name: http}}}}\n";
     node.apply(&(web("front") + ingress));
     let visit = || ask("http", http, HOST, "/", &["--max-time", "60"]);
-    assert!(eventually(|| visit().stdout.contains("front")));
+    assert!(eventually(|| visit().stdout == "front\n"));
 
     // The API and the ingress answer before the start has ended, and until then a stop holds no port.
     let await_start = |node: &TestNode, starts: usize| {
@@ -293,7 +294,7 @@ fn a_restart_refuses_no_connection() {
     std::thread::scope(|scope| {
         let visitor = || {
             while !is_done.load(Ordering::Relaxed) {
-                visit().must_say("front");
+                assert_eq!(visit().must().stdout, "front\n");
             }
         };
         scope.spawn(visitor);
