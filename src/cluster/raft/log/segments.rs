@@ -63,7 +63,12 @@ pub enum AppendOutcome {
 pub struct LogFiles(Segments);
 
 impl LogFiles {
-    pub fn read(disk: Arc<dyn Disk>, dir: &Path) -> Result<LogFiles, EngineError> {
+    /// Each file counts only from behind its last record that `is_readable` rejects.
+    pub fn read(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        is_readable: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<LogFiles, EngineError> {
         let failed = |e: io::Error| error(dir, &e);
         disk.make_dir(dir).map_err(failed)?;
         let mut paths = Vec::new();
@@ -76,7 +81,7 @@ impl LogFiles {
         paths.sort();
         let files = paths
             .into_iter()
-            .map(|(first, path)| Segment::read(&*disk, path, first));
+            .map(|(first, path)| Segment::read(&*disk, path, first, is_readable));
         Ok(LogFiles(Segments {
             files: files.collect::<Result<_, _>>()?,
             disk,
@@ -141,7 +146,7 @@ impl LogFiles {
 impl Segments {
     /// Opens or creates an undamaged log.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Segments, EngineError> {
-        LogFiles::read(disk, dir)?.open()
+        LogFiles::read(disk, dir, &|_| true)?.open()
     }
 
     /// Checks that all files still have their names, and makes the next reads reach the disk.
@@ -335,7 +340,12 @@ impl Segments {
 }
 
 impl Segment {
-    fn read(disk: &dyn Disk, path: PathBuf, first: u64) -> Result<Segment, EngineError> {
+    fn read(
+        disk: &dyn Disk,
+        path: PathBuf,
+        mut first: u64,
+        is_readable: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Segment, EngineError> {
         let failed = |e: io::Error| error(&path, &e);
         let file = disk.open(&path).map_err(failed)?;
         let length = file.len().map_err(failed)?;
@@ -346,6 +356,10 @@ impl Segment {
         {
             positions.push((offset + HEADER_BYTES as u64, payload.len() as u32));
             offset += (HEADER_BYTES + payload.len()) as u64;
+            if !is_readable(&payload) {
+                first += positions.len() as u64;
+                positions.clear();
+            }
         }
         Ok(Segment {
             path,

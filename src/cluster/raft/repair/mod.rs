@@ -27,7 +27,7 @@ use coracle_profile::StoreProfile;
 use coracle_store::digest_engine::{DigestEngine, Trust};
 use coracle_store::disk::Disk;
 use coracle_store::encrypted_engine::EncryptedEngine;
-use coracle_store::encryption_keys::EncryptionKeys;
+use coracle_store::encryption_keys::{EncryptionKeys, key_of};
 use coracle_store::engine::{Engine, EngineError};
 use coracle_store::key_encryption_key::KeyEncryptionKey;
 use coracle_store::{Applier, StdDisk};
@@ -189,10 +189,28 @@ impl Repair {
         }
         MIGRATE.clear(disk, dir)?;
         Ok(Inspection {
+            files: self.read_log(state.as_ref().ok())?,
             state,
-            files: LogFiles::read(Arc::clone(&self.disk), &dir.join(LOG))?,
             mark: mark.unwrap_or_default(),
         })
+    }
+
+    /// Leaves out records whose key a rotation has removed. They are purged, but only the state knows that.
+    fn read_log(&self, state: Option<&State>) -> Result<LogFiles, EngineError> {
+        let known = match state {
+            Some(state) => Some(state.sealed.keys().ids()),
+            // Without keys nothing is rebuilt from the log.
+            None => EncryptionKeys::read(&self.disk, &self.dir)
+                .ok()
+                .flatten()
+                .map(|keys| keys.ids()),
+        };
+        let is_readable = |record: &[u8]| {
+            key_of(record)
+                .zip(known.as_ref())
+                .is_none_or(|(id, known)| known.contains(&id))
+        };
+        LogFiles::read(Arc::clone(&self.disk), &self.dir.join(LOG), &is_readable)
     }
 
     /// The engine's errors do not tell damage from a full or read-only disk, or from a wrong key.

@@ -1,11 +1,14 @@
 //! Stores whose purge position is ahead of their state, as a crash of an earlier version left them, and purged records
 //! that are still in a file.
 
+use super::net::{Cluster, create, has};
 use super::{copy_tree, store_profile, write_of};
 use crate::log::disk_stall::DiskStall;
 use crate::log::watermark::Watermark;
-use crate::log::{Log, encode};
+use crate::log::{Log, compaction, encode};
 use crate::repair::State;
+use crate::repair::set_aside::REJOIN;
+use crate::snapshot::local;
 use crate::{OpenError, Raft, recover};
 use coracle_store::engine::{Batch, Engine};
 use coracle_store::{OWNER, Revision, SledEngine, StdDisk};
@@ -119,4 +122,89 @@ async fn a_truncation_needs_no_key_of_a_purged_record() {
     assert_eq!(log.last(), Some(first));
     drop(log);
     raft.close().await;
+}
+
+/// Leaves the log as a rotation does if a write arrives before its purge: the file keeps the records of the removed key.
+async fn rotate_beside_a_write(raft: &Raft) {
+    let sealed = &raft.encrypted_engine;
+    sealed.keys().rotate().unwrap();
+    let reencrypt = || sealed.reencrypt(&[], usize::MAX);
+    raft.applier.while_paused(reencrypt).unwrap();
+    sealed.write_proof().unwrap();
+
+    let upto = raft.last_log_index().unwrap();
+    create(raft, "secrets/100").await;
+    raft.local_snapshot.renew(&raft.core.raft).await;
+    assert!(compaction::purge_upto(&raft.core.raft, upto).await);
+    let purged = raft.core.log.wait_for(|log| log.purged == Some(upto));
+    purged.await.unwrap();
+    assert_eq!(sealed.keys().remove_unused(&[]).unwrap(), 1);
+}
+
+/// After the first and the last, the engine opens and is empty.
+const DAMAGES: [fn(&Path) -> std::io::Result<()>; 3] = [
+    |store| std::fs::write(store.join("db/db"), ""),
+    |store| std::fs::write(store.join("db/conf"), "segment_size: 1"),
+    |store| std::fs::rename(store.join("db"), store.join("moved")),
+];
+
+async fn rotated_single_node() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = Raft::open_single_node(dir.path(), &store_profile())
+        .await
+        .unwrap();
+    write(&raft, 0..20).await;
+    rotate_beside_a_write(&raft).await;
+    raft.close().await;
+    dir
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuilt_state_needs_no_key_of_a_purged_record() {
+    for damage in DAMAGES {
+        let dir = rotated_single_node().await;
+        damage(dir.path()).unwrap();
+
+        for written in 21..24 {
+            let raft = Raft::open_single_node(dir.path(), &store_profile())
+                .await
+                .unwrap();
+            let digest = raft.store.digest_at(Revision(written)).unwrap();
+            assert_eq!(digest.rows, written);
+            write(&raft, written..written + 1).await;
+            raft.close().await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_without_its_keys_does_not_replace_a_snapshot() {
+    for damage in DAMAGES {
+        let dir = rotated_single_node().await;
+        damage(dir.path()).unwrap();
+        std::fs::remove_file(dir.path().join(local::FILE)).unwrap();
+
+        let opened = Raft::open_single_node(dir.path(), &store_profile()).await;
+        assert!(matches!(opened, Err(OpenError::Lost { .. })), "{opened:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_rejoins_without_the_keys_of_its_purged_records() {
+    for damage in DAMAGES {
+        let mut cluster = Cluster::of(3).await;
+        create(&cluster[12], "secrets/0").await;
+        rotate_beside_a_write(&cluster[12]).await;
+        cluster.stop(12).await;
+        let store = cluster.dir.path().join("12");
+        damage(&store).unwrap();
+        // In place of a node's record of the other voters.
+        REJOIN.set(&StdDisk, &store).unwrap();
+
+        cluster.start(12).await;
+        cluster[12].rejoined().await;
+        cluster[12].read_index().await.unwrap();
+        assert!(has(&cluster[12], "secrets/0") && has(&cluster[12], "secrets/100"));
+        cluster.close().await;
+    }
 }
