@@ -3,7 +3,7 @@
 
 use crate::busybox::IMAGE;
 use crate::common::leaks::{HostSnapshot, assert_no_leaks};
-use crate::common::{TestNode, eventually};
+use crate::common::{TestNode, eventually, run};
 use crate::import_busybox;
 use crate::lifecycle::script_pod;
 
@@ -13,6 +13,7 @@ tests![
     at_every_step_of_a_changed_image,
     at_every_step_of_an_end,
     of_a_shim_is_a_crash_of_its_pod,
+    a_start_waits_for_a_lock_that_outlives_the_crash,
 ];
 
 /// Names of `crash::point` during a pod's start, in order.
@@ -258,4 +259,22 @@ fn of_a_shim_is_a_crash_of_its_pod() {
     node.wait_for("default", "pod/once", "{.status.phase}", "Failed");
     node.kubectl(&["delete", "pods", "--all"]).must();
     assert_no_leaks(&node, &before);
+}
+
+fn a_start_waits_for_a_lock_that_outlives_the_crash() {
+    let mut node = TestNode::start();
+    run(&mut node.up_command()).must_fail_with("another process uses this directory");
+    node.kill_hard();
+
+    // The test stands for a child of the node between its fork and its exec.
+    let mut lock = None;
+    assert!(eventually(|| {
+        lock = coracle_host::lock_directory(&node.data_dir()).ok();
+        lock.is_some()
+    }));
+    node.up_unready();
+    let has_met_the_lock = || node.log().contains("another process");
+    assert!(eventually(has_met_the_lock), "{}", node.log());
+    drop(lock);
+    node.wait_until_ready();
 }

@@ -18,7 +18,7 @@ pub mod tar_entries;
 pub mod ticks;
 pub mod writers;
 
-pub use directory_lock::{DirectoryLock, LockError, lock_directory};
+pub use directory_lock::{DirectoryLock, LockError, lock_directory, wait_until_unlocked};
 pub use directory_watch::{DirectoryWatch, WatchState};
 pub use io_priority::UrgentIo;
 pub use memory::{memory_available, memory_limit};

@@ -496,7 +496,7 @@ fn config() -> Result<Config, Box<openraft::ConfigError>> {
     .map_err(Box::new)
 }
 
-/// Locks the store for this process. The lock ends with the process in any case.
+/// Locks the store for this process.
 pub(super) fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn Lock>, OpenError> {
     let path = dir.join("lock");
     disk.lock(&path).map_err(|e| match e.kind() {

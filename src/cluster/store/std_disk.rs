@@ -99,7 +99,6 @@ impl Disk for StdDisk {
         Ok(free)
     }
 
-    /// The lock ends with the process in any case.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
         let file = File::options()
             .create(true)

@@ -144,6 +144,7 @@ fn start(
     let settings = args.pressure.settings(&profile)?;
     host::require_root("up")?;
     log_to_stderr("info");
+    coracle_host::wait_until_unlocked(&data_dir);
     let full_disk = FullDiskStart::begin(&data_dir);
     coracle_node::data_dir::prepare(&data_dir)?;
     super::move_data::by_hand::complete(&data_dir, args.run_dir.as_deref())?;
