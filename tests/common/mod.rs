@@ -369,12 +369,11 @@ impl TestNode {
         }
     }
 
-    /// Kills the node process with SIGKILL, like a crash or the OOM killer. Offline commands can follow at once.
+    /// Kills the node process with SIGKILL, like a crash or the OOM killer.
     pub fn kill_hard(&mut self) {
         let mut child = self.process.take().expect("the node runs");
         child.kill().unwrap();
         child.wait().unwrap();
-        coracle_host::wait_until_unlocked(&self.data_dir());
     }
 
     /// Waits until the node process dies at its crash point.

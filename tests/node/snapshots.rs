@@ -4,9 +4,12 @@ use crate::calendar::{yearly_at, yesterday};
 use crate::common::{TestNode, coracle, eventually, in_mount_namespace, run};
 use crate::{namespace, shared};
 use std::path::Path;
+use std::time::Duration;
 
 tests![
     a_cluster_comes_back_and_its_clients_trust_it,
+    a_restore_waits_for_a_lock_that_outlives_the_node,
+    a_recovery_waits_for_a_lock_that_outlives_the_node,
     a_full_disk_leaves_no_partial_snapshot = || {
         in_mount_namespace(a_full_disk_leaves_no_partial_snapshot);
     },
@@ -139,6 +142,38 @@ fn a_cluster_comes_back_and_its_clients_trust_it() {
     node.kubectl(&["get", "configmap", "new", "-o", "name"])
         .must_say("configmap/new");
     node.apply("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: newer}\n");
+}
+
+/// Stops the node, and keeps its directory locked for a while, as a child does that is slow from its fork to its exec.
+fn stop_with_lingering_lock(node: &mut TestNode) {
+    node.stop();
+    coracle_host::wait_until_unlocked(&node.data_dir());
+    let lock = coracle_host::lock_directory(&node.data_dir()).expect("the lock");
+    std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_secs(2));
+        drop(lock);
+    });
+}
+
+fn a_restore_waits_for_a_lock_that_outlives_the_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("snapshot");
+    let mut node = TestNode::start();
+    node.coracle(&["snapshot", "save", &file.to_string_lossy()])
+        .must();
+
+    stop_with_lingering_lock(&mut node);
+    restore(&file, &node.data_dir(), &["--force"]).must_say("Restored");
+}
+
+fn a_recovery_waits_for_a_lock_that_outlives_the_node() {
+    let mut node = TestNode::start();
+
+    stop_with_lingering_lock(&mut node);
+    run(coracle()
+        .args(["recover", "--yes", "--data-dir"])
+        .arg(node.data_dir()))
+    .must_say("is now the only voter");
 }
 
 fn a_full_disk_leaves_no_partial_snapshot() {

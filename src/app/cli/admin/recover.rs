@@ -30,6 +30,7 @@ pub async fn run(args: RecoverArgs, data_dir: &Path) -> Outcome {
     if !args.yes {
         confirm(data_dir)?;
     }
+    coracle_host::wait_until_unlocked(data_dir);
     coracle_node::data_dir::prepare(data_dir)?;
     let recovered = coracle_node::generation::recover(data_dir, &profile.store)
         .await

@@ -80,6 +80,7 @@ pub async fn run(args: RestoreArgs, data_dir: &Path) -> Outcome {
         join_tokens: args.revoke_tokens,
         authority: args.new_authority,
     };
+    coracle_host::wait_until_unlocked(data_dir);
     coracle_node::data_dir::check_format(data_dir)?;
     let purpose = match (args.confirm, args.rehearsal) {
         (true, _) => RestorePurpose::Replacement,
