@@ -1,10 +1,13 @@
-//! Asks before a command does harm.
+//! The question that every safeguard asks before a command does harm.
 
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
 
-/// Fails unless the user agrees at a terminal. `warning` is whole sentences.
-pub fn ask(warning: &str) -> Result<(), anyhow::Error> {
-    anyhow::ensure!(stdin().is_terminal(), "{warning} Confirm with --yes");
+/// Asks on a terminal, and refuses in a script. `warning` is whole sentences, and `option` answers the question beforehand.
+pub fn ask(warning: &str, option: &str) -> Result<(), anyhow::Error> {
+    // With its output in a file, nobody would see the question.
+    let is_terminal = stdin().is_terminal() && stderr().is_terminal();
+    anyhow::ensure!(is_terminal, "{warning} Confirm with {option}");
+
     eprint!("{warning} Continue? [y/N] ");
     stderr().flush()?;
 

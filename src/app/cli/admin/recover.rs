@@ -66,5 +66,5 @@ fn confirm(data_dir: &Path) -> Result<(), anyhow::Error> {
          only they had is lost. If they return, they give up their stores and follow this one.",
         data_dir.display()
     );
-    super::confirm::ask(&warning)
+    super::confirm::ask(&warning, "--yes")
 }

@@ -4,11 +4,9 @@ use super::claim_job::{self, MOUNT_PATH, Transfer};
 use super::containers::Workload;
 use super::context::Context;
 use super::lifecycle::{self, ServiceArgs};
-use anyhow::ensure;
 use coracle_compose::names::anonymous_directory;
 use coracle_kubectl::Outcome;
 use coracle_kubelet::compose_claim::down::DELETE_VOLUMES;
-use std::io::IsTerminal;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
@@ -55,11 +53,7 @@ pub async fn run(args: &RemoveArgs, context: &Context) -> Outcome {
             "This removes {}{volumes}.",
             services().cloned().collect::<Vec<_>>().join(", ")
         );
-        ensure!(
-            std::io::stdin().is_terminal(),
-            "{warning} Confirm with --force"
-        );
-        crate::admin::confirm::ask(&warning)?;
+        crate::admin::confirm::ask(&warning, "--force")?;
     }
 
     lifecycle::remove(&deployed, &removed, None).await?;

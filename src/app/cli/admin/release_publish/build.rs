@@ -90,10 +90,13 @@ impl ContentArgs {
             None
         } else if stdin().is_terminal() && stderr().is_terminal() {
             Some(|losses| {
-                confirm::ask(&format!(
-                    "{}Its trial cannot tell whether that is intended.",
-                    describe_losses(losses)
-                ))
+                confirm::ask(
+                    &format!(
+                        "{}Its trial cannot tell whether that is intended.",
+                        describe_losses(losses)
+                    ),
+                    "--force",
+                )
             })
         } else if self.refuse_losses {
             Some(|losses| {

@@ -40,7 +40,7 @@ impl Consent {
             secrets.join(", ")
         );
         if !self.yes && std::io::stdin().is_terminal() {
-            confirm::ask(&warning)?;
+            confirm::ask(&warning, "--yes")?;
         } else {
             eprintln!("warning: {warning}");
         }
