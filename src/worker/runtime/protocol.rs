@@ -82,7 +82,7 @@ pub enum FromShim {
     ExecExited {
         code: i32,
     },
-    /// The client was detached: the container exited, or the reason.
+    /// The client was detached. With a reason, its output is incomplete.
     Detached {
         reason: Option<String>,
     },

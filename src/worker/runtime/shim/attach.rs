@@ -1,25 +1,21 @@
 //! A client attached to a running container: its output and input.
 //!
 //! Its streams are pipes to the node process, so the kernel buffers them. A slow client slows the container down, as in
-//! containerd, because `kubectl run -i --rm … > file` must not lose output. But a client that reads nothing for
-//! [`STALL_TIMEOUT`] is detached, so that a dead connection cannot block the container or its log for longer.
+//! containerd, because `kubectl run -i --rm … > file` must not lose output. The container waits for as long as the
+//! client's connection lives.
 
 use crate::logs::Stream;
 use crate::types::RunId;
+use nix::fcntl::{FcntlArg, fcntl};
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
-use std::time::{Duration, Instant};
 
-/// How long a client may read nothing while output waits for it.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum clients attached to one pod's containers.
 pub const ATTACHED_MAX: usize = 32;
 /// Bytes read from a container at a time while a client is attached; as many may then wait in the shim for each client.
 pub const READ_BYTES: usize = 16 * 1024;
-/// Maximum output waiting for one client: the content of two pipes when the container exits, and one read.
-const WAITING_BYTES_MAX: usize = 192 * 1024;
 /// Input read at a time: the size of a terminal's line buffer, termios(3).
 pub const INPUT_BYTES: usize = 4096;
 
@@ -29,10 +25,8 @@ pub struct AttachedClient {
     pub run: RunId,
     pub input: Option<File>,
     outputs: [Option<File>; 2],
+    /// A few reads, because the container's output is not read meanwhile. At its exit, the rest of its pipes is added.
     waiting: VecDeque<(Stream, Vec<u8>)>,
-    waiting_bytes: usize,
-    /// When the client last read something, if output is waiting.
-    stalled_since: Option<Instant>,
     /// Detach the client after it has received all output.
     pub is_finishing: bool,
 }
@@ -45,8 +39,6 @@ impl AttachedClient {
             input,
             outputs,
             waiting: VecDeque::new(),
-            waiting_bytes: 0,
-            stalled_since: None,
             is_finishing: false,
         }
     }
@@ -57,7 +49,7 @@ impl AttachedClient {
     }
 
     /// Sends the container's output to the client, or queues it.
-    pub fn send_output(&mut self, stream: Stream, bytes: &[u8], now: Instant) {
+    pub fn send_output(&mut self, stream: Stream, bytes: &[u8]) {
         if bytes.is_empty() || stream.of(&mut self.outputs).is_none() {
             return;
         }
@@ -70,12 +62,6 @@ impl AttachedClient {
         if rest.is_empty() || stream.of(&mut self.outputs).is_none() {
             return;
         }
-        if self.waiting_bytes + rest.len() > WAITING_BYTES_MAX {
-            // This only happens if a process still writes after its container's exit.
-            return *stream.of(&mut self.outputs) = None;
-        }
-        self.stalled_since.get_or_insert(now);
-        self.waiting_bytes += rest.len();
         self.waiting.push_back((stream, rest.to_vec()));
     }
 
@@ -101,20 +87,34 @@ impl AttachedClient {
     }
 
     /// Sends as much waiting output as the client accepts.
-    pub fn flush(&mut self, now: Instant) {
+    pub fn flush(&mut self) {
         while let Some((stream, bytes)) = self.waiting.pop_front() {
             let written = self.write_stream(stream, &bytes);
-            self.waiting_bytes -= written;
-            if written > 0 {
-                self.stalled_since = Some(now);
-            }
             if let Some(rest @ [_, ..]) = bytes.get(written..) {
                 self.waiting.push_front((stream, rest.to_vec()));
                 return;
             }
         }
-        self.waiting_bytes = 0;
-        self.stalled_since = None;
+    }
+
+    /// Enlarges the client's pipes for all waiting output, because the shim ends with its pod, and a pipe outlives it.
+    pub fn finish(&mut self) {
+        self.is_finishing = true;
+        let waiting: usize = self.waiting.iter().map(|(_, bytes)| bytes.len()).sum();
+        if waiting == 0 {
+            return;
+        }
+
+        for pipe in self.outputs.iter().flatten().map(AsRawFd::as_raw_fd) {
+            // A write may begin a new page of the pipe and leave the last one partly empty.
+            let room = libc::c_int::try_from(2 * waiting).unwrap_or(libc::c_int::MAX);
+            let enlarged = fcntl(pipe, FcntlArg::F_GETPIPE_SZ)
+                .and_then(|size| fcntl(pipe, FcntlArg::F_SETPIPE_SZ(size.saturating_add(room))));
+            if let Err(error) = enlarged {
+                tracing::debug!(%error, "cannot enlarge an attached client's pipe");
+            }
+        }
+        self.flush();
     }
 
     /// The pipe that blocks the waiting output.
@@ -124,11 +124,6 @@ impl AttachedClient {
             .get(*stream as usize)?
             .as_ref()
             .map(AsRawFd::as_raw_fd)
-    }
-
-    /// When to detach the client if it reads nothing.
-    pub fn deadline(&self) -> Option<Instant> {
-        self.stalled_since.map(|since| since + STALL_TIMEOUT)
     }
 
     /// Reads input; empty at its end.
@@ -167,41 +162,45 @@ mod tests {
     #[test]
     fn unread_output_is_queued_in_order() {
         let (mut client, mut reader) = attached();
-        let now = Instant::now();
         let block: Vec<u8> = (0..READ_BYTES).map(|n| n as u8).collect();
         let mut sent = 0;
         while !client.has_waiting_output() {
-            client.send_output(Stream::Stdout, &block, now);
+            client.send_output(Stream::Stdout, &block);
             sent += 1;
         }
-        assert_eq!(client.deadline(), Some(now + STALL_TIMEOUT));
-        client.send_output(Stream::Stderr, b"not wanted", now);
-        let later = now + Duration::from_secs(3);
+        client.send_output(Stream::Stderr, b"not wanted");
         let mut received = vec![0; sent * block.len()];
         let mut at = 0;
         while at < received.len() {
             at += reader.read(&mut received[at..]).unwrap();
-            client.flush(later);
+            client.flush();
         }
         assert_eq!(received, block.repeat(sent));
         assert!(!client.has_waiting_output());
-        assert_eq!(client.deadline(), None);
     }
 
     #[test]
     fn a_closed_reader_does_not_block() {
         let (mut client, reader) = attached();
         drop(reader);
-        client.send_output(Stream::Stdout, &[0; READ_BYTES], Instant::now());
+        client.send_output(Stream::Stdout, &[0; READ_BYTES]);
         assert!(!client.has_waiting_output());
     }
 
+    /// A kernel with pages of 16 KiB, as on a Pi 5, has pipes of 256 KiB.
     #[test]
-    fn waiting_output_is_limited() {
-        let (mut client, _reader) = attached();
-        for _ in 0..100 {
-            client.send_output(Stream::Stdout, &[0; READ_BYTES], Instant::now());
+    fn the_last_output_outlives_the_shim() {
+        const BLOCKS: usize = 20;
+        let (mut client, mut reader) = attached();
+        for _ in 0..BLOCKS {
+            client.send_output(Stream::Stdout, &[7; READ_BYTES]);
         }
-        assert!(client.waiting_bytes <= WAITING_BYTES_MAX);
+
+        client.finish();
+        drop(client);
+
+        let mut received = Vec::new();
+        reader.read_to_end(&mut received).unwrap();
+        assert_eq!(received.len(), BLOCKS * READ_BYTES);
     }
 }

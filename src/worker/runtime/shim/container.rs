@@ -11,7 +11,6 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 /// Bytes read from a container at a time: the default size of a pipe, pipe(7).
 const READ_BYTES: usize = 64 * 1024;
@@ -100,7 +99,6 @@ pub fn read_output(container: &mut Container, rounds: u32, attached: &mut [Attac
             READ_BYTES
         }
     ];
-    let now = Instant::now();
     let log = &mut container.log;
     container.outputs.retain_mut(|(stream, file)| {
         for _ in 0..rounds {
@@ -116,7 +114,7 @@ pub fn read_output(container: &mut Container, rounds: u32, attached: &mut [Attac
                         log.write(*stream, data);
                     }
                     for client in attached.iter_mut().filter(|a| a.run == *run) {
-                        client.send_output(*stream, data, now);
+                        client.send_output(*stream, data);
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -3,13 +3,12 @@
 use super::exits::hang_up;
 use super::{ReadySource, Server};
 use crate::protocol::{FromShim, Response};
-use crate::shim::attach::{ATTACHED_MAX, AttachedClient, STALL_TIMEOUT};
+use crate::shim::attach::{ATTACHED_MAX, AttachedClient};
 use crate::shim::clients::STREAMS;
 use crate::shim::sys;
 use crate::types::{AttachSpec, RunId};
 use std::fs::File;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
-use std::time::Instant;
 
 impl Server {
     pub(super) fn attach(&mut self, client: u64, message: u64, name: &str, requested: AttachSpec) {
@@ -106,24 +105,9 @@ impl Server {
             .any(|attached| attached.run == *run && attached.has_waiting_output())
     }
 
-    /// Timeout of the event loop: until the next stalled client must be detached, otherwise none (-1).
-    pub(super) fn poll_timeout_ms(&self) -> i32 {
-        let first = self
-            .attached
-            .iter()
-            .filter_map(AttachedClient::deadline)
-            .min();
-        first.map_or(-1, |deadline| {
-            let left = deadline.saturating_duration_since(Instant::now());
-            // Round up, otherwise the loop would spin until the deadline.
-            i32::try_from(left.as_millis()).unwrap_or(i32::MAX - 1) + 1
-        })
-    }
-
     pub(super) fn attach_output_ready(&mut self, client: u64) {
-        let now = Instant::now();
         for attached in self.attached.iter_mut().filter(|a| a.client == client) {
-            attached.flush(now);
+            attached.flush();
         }
         self.detach_finished();
     }
@@ -180,27 +164,6 @@ impl Server {
             .collect();
         for client in done {
             self.send(client, &FromShim::Detached { reason: None });
-        }
-    }
-
-    /// Detaches clients that have not read their output in time.
-    pub(super) fn detach_stalled(&mut self) {
-        if self.attached.is_empty() {
-            return;
-        }
-        let now = Instant::now();
-        let overdue: Vec<u64> = self
-            .attached
-            .extract_if(.., |a| a.deadline().is_some_and(|end| end <= now))
-            .map(|a| a.client)
-            .collect();
-        for client in overdue {
-            let reason = format!(
-                "the client took no output for {} s and blocked the container; attach again, or read the log",
-                STALL_TIMEOUT.as_secs()
-            );
-            let reason = Some(reason);
-            self.send(client, &FromShim::Detached { reason });
         }
     }
 

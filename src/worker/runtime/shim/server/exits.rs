@@ -94,7 +94,7 @@ impl Server {
         container.status.state = ContainerState::Exited(exit.clone());
         let run = container.status.run.clone();
         for attached in self.attached.iter_mut().filter(|a| a.run == run) {
-            attached.is_finishing = true;
+            attached.finish();
         }
         self.detach_finished();
         for client in &mut self.clients {

@@ -116,7 +116,7 @@ impl Server {
     pub fn run(mut self) -> ExitCode {
         loop {
             let (interest, what) = self.poll_set();
-            let Ok(ready) = sys::poll(&interest, self.poll_timeout_ms()) else {
+            let Ok(ready) = sys::poll(&interest, -1) else {
                 return ExitCode::FAILURE;
             };
             for (what, _) in what.into_iter().zip(ready).filter(|(_, ready)| *ready) {
@@ -140,7 +140,6 @@ impl Server {
                     ReadySource::Input(run) => self.write_input(&run),
                 }
             }
-            self.detach_stalled();
             self.remove_closed_clients();
             self.kill_tethered_execs();
             let is_idle = self.clients.is_empty() && self.launches.is_empty();
