@@ -14,7 +14,8 @@ tests![
     several_clients_see_the_output,
     input_ends_with_the_first_client_where_asked,
     input_stays_open_where_not_asked,
-    a_stuck_client_blocks_no_other_client,
+    a_reader_that_pauses_gets_all_output,
+    a_killed_client_blocks_nothing,
     a_terminal_is_attached_and_resized,
     run_interactively_and_remove,
     run_with_piped_input,
@@ -223,7 +224,59 @@ fn input_stays_open_where_not_asked() {
         .must();
 }
 
-fn a_stuck_client_blocks_no_other_client() {
+fn a_reader_that_pauses_gets_all_output() {
+    let node = namespace("attach-pause");
+    let image = crate::busybox::IMAGE;
+    let wanted = (1..=2_000_000)
+        .map(|n| format!("{n}\n"))
+        .collect::<String>();
+    let mut by_coracle = crate::common::coracle();
+    by_coracle.env("KUBECONFIG", node.kubeconfig());
+    // kubectl may attach after the command has begun.
+    let dumps = [
+        (node.kubectl_command(), "theirs", "read line; seq 2000000"),
+        (by_coracle, "ours", "seq 2000000"),
+    ];
+
+    std::thread::scope(|scope| {
+        for (mut command, name, script) in dumps {
+            let wanted = &wanted;
+            scope.spawn(move || {
+                command.args(["-n", "attach-pause", "run", name, "-i", "--rm", "-q"]);
+                command.args([
+                    "--restart=Never",
+                    "--image",
+                    image,
+                    "--command",
+                    "--",
+                    "sh",
+                    "-c",
+                    script,
+                ]);
+                command.stdin(Stdio::piped()).stdout(Stdio::piped());
+                let mut client = Background(command.spawn().unwrap());
+                client.0.stdin.take().unwrap().write_all(b"go\n").unwrap();
+
+                let mut output = client.0.stdout.take().unwrap();
+                let mut dump = vec![0];
+                output.read_exact(&mut dump).unwrap();
+                // The pause is the situation, as with ssh or a USB stick.
+                std::thread::sleep(Duration::from_secs(8));
+                output.read_to_end(&mut dump).unwrap();
+
+                assert!(client.0.wait().unwrap().success(), "{name}");
+                assert!(
+                    dump == wanted.as_bytes(),
+                    "{name}: {} of {} bytes",
+                    dump.len(),
+                    wanted.len()
+                );
+            });
+        }
+    });
+}
+
+fn a_killed_client_blocks_nothing() {
     let node = namespace("attach-slow");
     // Much more output than all buffers between the container and the client hold.
     let script = "while read word && test $word != go; do echo heard $word; done; yes 'a line of some length, so that it soon fills every buffer' | head -c 30000000; echo; echo the end; sleep 3600";
@@ -238,15 +291,13 @@ fn a_stuck_client_blocks_no_other_client() {
     }));
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGSTOP).expect("kubectl runs");
     good.send("go\n");
+    good.wait_for_line("a line of some length");
+    drop(stuck);
     good.wait_for_line("the end");
     let log = node
         .kubectl(&["-n", "attach-slow", "logs", "talker", "--tail", "1"])
         .must();
     assert_eq!(log.stdout, "the end\n");
-    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGCONT).expect("kubectl runs");
-    let (code, errors) = stuck.wait();
-    assert_eq!(code, Some(1), "{errors}");
-    assert!(errors.contains("took no output for 5 s"), "{errors}");
     node.kubectl(&["-n", "attach-slow", "delete", "pod", "talker"])
         .must();
 }

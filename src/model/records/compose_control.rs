@@ -19,9 +19,10 @@ pub const STOP_REQUEST: &str = "coracle.dev/compose-stop-request";
 /// - Set by: `coracle compose`; anybody who may change the object
 /// - Section: Names that Coracle sets
 pub const ONE_OFF: &str = "coracle.dev/compose-one-off";
-/// The command of `coracle compose run` starts only when a client has attached, so that no output is lost.
+/// The Compose service, or the container of this name, starts its command only when a client has attached, so that no
+/// output is lost.
 /// - On: Pod
-/// - Set by: `coracle compose`; editor
+/// - Set by: `coracle compose run`, `coracle run`; editor
 /// - Section: Names that Coracle sets
 pub const AWAITS_ATTACH: &str = "coracle.dev/compose-awaits-attach";
 /// The `start_interval` of each container in seconds, as JSON. New pods get it from their Deployment.

@@ -69,21 +69,28 @@ pub async fn copy_streams(
     };
     tokio::select! {
         finish = receiving => finish,
-        never = async { tokio::join!(sending, inputs, sizing); std::future::pending().await } => never,
+        Err(error) = inputs => Err(error).context("cannot read the input"),
+        never = async { tokio::join!(sending, sizing); std::future::pending().await } => never,
     }
 }
 
-async fn send_input(input: Option<impl AsyncRead + Unpin>, sender: mpsc::Sender<Input>) {
-    let Some(mut input) = input else { return };
+/// An error is not passed on as the end of input, or the command would take a part for the whole.
+async fn send_input(
+    input: Option<impl AsyncRead + Unpin>,
+    sender: mpsc::Sender<Input>,
+) -> std::io::Result<()> {
+    let Some(mut input) = input else {
+        return Ok(());
+    };
     loop {
         let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
-        let piece = match input.read_buf(&mut chunk).await {
-            Ok(1..) => Input::Stdin(chunk.freeze()),
-            _ => Input::StdinEnd,
+        let piece = match input.read_buf(&mut chunk).await? {
+            0 => Input::StdinEnd,
+            _ => Input::Stdin(chunk.freeze()),
         };
         let last = piece == Input::StdinEnd;
         if sender.send(piece).await.is_err() || last {
-            return;
+            return Ok(());
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::Outcome;
 use crate::connect::{ClientArgs, Session};
-use crate::remote::{SessionResult, StreamArgs, Target, attach_stdio, exit, open};
+use crate::remote::{SessionResult, Socket, StreamArgs, Target, attach_stdio, exit, open};
 use coracle_object::json_fields::{list, text};
 use coracle_streaming::channel::V5;
 use serde_json::Value;
@@ -18,11 +18,38 @@ pub struct AttachArgs {
 
 pub async fn run(args: AttachArgs, client: ClientArgs) -> Outcome {
     let session = client.connect()?;
-    attach(&session, &args.pod, &args.streams).await
+    connect(&session, &args.pod, &args.streams)
+        .await?
+        .run()
+        .await
 }
 
-/// Waits until the pod runs, then stays attached until the container ends or the user detaches.
-pub async fn attach(session: &Session, pod: &str, streams: &StreamArgs) -> Outcome {
+/// An open connection to a container.
+pub struct Attachment {
+    socket: Socket,
+    stdin: bool,
+    tty: bool,
+    /// Printed after a terminal's session.
+    hint: Option<String>,
+}
+
+impl Attachment {
+    /// Stays attached until the container ends or the user detaches.
+    pub async fn run(self) -> Outcome {
+        let result = attach_stdio(self.socket, self.stdin, self.tty).await?;
+        if let Some(hint) = self.hint.filter(|_| result == SessionResult::Success) {
+            eprintln!("{hint}");
+        }
+        exit(result)
+    }
+}
+
+/// Waits until the pod runs, and attaches to it.
+pub async fn connect(
+    session: &Session,
+    pod: &str,
+    streams: &StreamArgs,
+) -> Result<Attachment, anyhow::Error> {
     let target = Target::find(session, pod, streams.pod_running_timeout).await?;
     let container = target.container(streams.container.as_deref(), streams.quiet)?;
     let spec = target.container_spec(&container)?;
@@ -38,11 +65,13 @@ pub async fn attach(session: &Session, pod: &str, streams: &StreamArgs) -> Outco
     }
     let query = query(&container, streams.stdin, container_tty);
     let socket = open(&session.client, &target.path("attach"), &query, V5).await?;
-    let result = attach_stdio(socket, streams.stdin, tty).await?;
-    if tty && streams.stdin && !streams.quiet && result == SessionResult::Success {
-        print_reattach_hint(session, &target, &container);
-    }
-    exit(result)
+    let hint = reattach_hint(session, &target.pod, &container);
+    Ok(Attachment {
+        socket,
+        stdin: streams.stdin,
+        tty,
+        hint: hint.filter(|_| tty && streams.stdin && !streams.quiet),
+    })
 }
 
 /// Query of an attach request. `tty`: whether the container has a terminal.

@@ -345,7 +345,8 @@ impl Worker {
         compose::extend_spec(&mut spec, &pod, &options).map_err(|e| config(e.0))?;
         spec.oci_runtime = runtime_class::stored(&ctx.dirs, &pod);
         let annotations = pod.metadata.annotations.as_ref();
-        if is_service && annotations.is_some_and(|all| all.contains_key(AWAITS_ATTACH)) {
+        let awaited = annotations.and_then(|all| all.get(AWAITS_ATTACH));
+        if awaited.is_some_and(|name| is_service || *name == container.name) {
             await_attach::wrap(&mut spec, &ctx.dirs, &self.uid, ctx.runtime.executable())
                 .map_err(|e| create(e.to_string()))?;
         }

@@ -1,4 +1,4 @@
-//! Holds the command of `coracle compose run` until its client has attached, so that the client gets all output.
+//! Holds the command of `coracle run` or `compose run` until its client has attached, so that the client gets all output.
 //!
 //! The container's first process is this binary. It waits for a byte in a file, and then becomes the command.
 

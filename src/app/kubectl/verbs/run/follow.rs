@@ -7,7 +7,7 @@ use crate::discovery::Resource;
 use crate::object_ref::ObjectRef;
 use crate::object_watch::wait_for;
 use crate::remote::StreamArgs;
-use crate::verbs::attach::attach;
+use crate::verbs::attach;
 use crate::verbs::debug::wait;
 use crate::verbs::delete::{Cascade, DeleteOptions, delete};
 use crate::verbs::write_args::DryRun;
@@ -23,8 +23,8 @@ pub async fn follow(args: &RunArgs, session: &Session, pod: &str, container: &st
     let started = tokio::time::timeout(limit, wait::until_started(session, pod, container))
         .await
         .map_err(|_| anyhow::anyhow!("timed out waiting for the condition"))??;
-    // Without standard input the log is enough, and it contains the output from the start.
-    if !args.stdin || matches!(started, wait::State::Ended(_)) {
+    // Unless the command waits for us, only the log has the output from the start.
+    if !(args.stdin || args.awaits_attach()) || matches!(started, wait::State::Ended(_)) {
         wait::print_log(session, pod, container).await?;
     } else {
         let streams = StreamArgs {
@@ -34,11 +34,18 @@ pub async fn follow(args: &RunArgs, session: &Session, pod: &str, container: &st
             quiet: args.quiet,
             pod_running_timeout: args.pod_running_timeout,
         };
-        if let Err(cause) = attach(session, pod, &streams).await {
-            eprintln!(
-                "warning: couldn't attach to pod/{pod}, falling back to streaming logs: {cause:#}"
-            );
-            wait::print_log(session, pod, container).await?;
+        match attach::connect(session, pod, &streams).await {
+            // The log is no substitute for a broken stream: it may lack the middle, or repeat the start.
+            Ok(attachment) => _ = attachment.run().await?,
+            Err(cause) if wait::until_ended(session, pod, container).await.is_none() => {
+                return Err(cause);
+            }
+            Err(cause) => {
+                eprintln!(
+                    "warning: couldn't attach to pod/{pod}, falling back to streaming logs: {cause:#}"
+                );
+                wait::print_log(session, pod, container).await?;
+            }
         }
     }
     if args.leave_stdin_open || args.restart == RestartPolicy::Always {

@@ -13,6 +13,7 @@ use crate::connect::ClientArgs;
 use crate::print::result::ResultPrinter;
 use clap::ValueEnum;
 use coracle_object::json_fields::{FieldsMut, text};
+use coracle_records::compose_control::AWAITS_ATTACH;
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 
@@ -108,6 +109,11 @@ impl RunArgs {
         self.attach.unwrap_or(self.stdin)
     }
 
+    /// Whether the command starts only when we have attached. A pod that stays must also start without us.
+    fn awaits_attach(&self) -> bool {
+        self.attaches() && (self.rm || self.restart == RestartPolicy::Never)
+    }
+
     fn check(&self) -> Result<(), anyhow::Error> {
         anyhow::ensure!(!self.image.is_empty(), "--image is required");
         anyhow::ensure!(
@@ -168,6 +174,10 @@ impl RunArgs {
         let mut pod = objects::pod(plan);
         if let Some(patch) = &self.overrides {
             pod = with_overrides(pod, patch)?;
+        }
+        if self.awaits_attach() {
+            let container = text(&pod, "/spec/containers/0/name").to_owned();
+            pod.set(["metadata", "annotations", AWAITS_ATTACH], container);
         }
         let mut objects = vec![pod];
         if let (true, Some(port)) = (self.expose, self.port) {
