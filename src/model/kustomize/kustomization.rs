@@ -244,6 +244,7 @@ impl Kustomization {
             documents::read(text, decode::strict_yaml)
                 .map_or_else(anyhow::Error::from, |_| error.into())
         })?;
+        let value = crate::yaml::without_added_line_end(text, value);
         if let Some(defect) = crate::other_formats::defect(&value) {
             bail!(defect);
         }

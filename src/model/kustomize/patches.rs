@@ -8,6 +8,7 @@ use crate::merge::merge;
 use crate::resource::Resource;
 use crate::resource_set::ResourceSet;
 use crate::selector::Selector;
+use crate::yaml;
 use anyhow::{Context, anyhow, bail, ensure};
 use coracle_object::decode;
 use coracle_object::json_fields::{Fields, FieldsMut, memory_bytes};
@@ -54,7 +55,7 @@ pub fn apply_json_6902(
             .filter(|target| !target.name.is_empty());
         let target = target.context("patchesJson6902: must specify the target name")?;
         directory.budget().visit(1, set.list.len())?;
-        let operations = decode::yaml(&text)?.value;
+        let operations = operations_of(&text)?;
         let selector = Selector::new(target)?;
         for resource in selector.select(&mut set.list)? {
             let apply = |resource: &mut _| apply_operations(&operations, resource);
@@ -63,6 +64,13 @@ pub fn apply_json_6902(
         set.remove_deleted();
     }
     Ok(())
+}
+
+fn operations_of(text: &str) -> Result<Value, decode::YamlError> {
+    Ok(yaml::without_added_line_end(
+        text,
+        decode::yaml(text)?.value,
+    ))
 }
 
 fn source_of(entry: &PatchEntry) -> String {
@@ -91,14 +99,14 @@ fn apply_entry(
     let budget = directory.budget();
     budget.visit(1, set.list.len())?;
     let selector = entry.target.as_ref().map(Selector::new).transpose()?;
-    if let Ok(operations) = decode::yaml(&text)
-        && operations.value.is_array()
+    if let Ok(operations) = operations_of(&text)
+        && operations.is_array()
     {
         let selector = selector.context("must specify a target for JSON patch")?;
         for resource in selector.select(&mut set.list)? {
             resource.remember_id();
             count_growth(resource, budget, |resource| {
-                apply_operations(&operations.value, resource)
+                apply_operations(&operations, resource)
             })?;
         }
         return Ok(());
