@@ -10,6 +10,7 @@ extern crate coracle_kubectl;
 mod admin;
 mod completion;
 mod get_local;
+mod global_flags;
 mod help;
 mod switches;
 mod version;
@@ -26,7 +27,7 @@ use admin::{
     site, snapshot, status, tls, token, ui, upgrade, volume, why, witness,
 };
 use clap::error::ErrorKind;
-use clap::{Parser, Subcommand};
+use clap::{FromArgMatches, Parser, Subcommand};
 use coracle_kubectl::print::object_format::FormatError;
 use coracle_kubectl::print::output;
 use coracle_kubectl::verbs::{
@@ -274,8 +275,14 @@ pub fn main(source: Source) -> ExitCode {
 
 fn parse_and_dispatch(line: Vec<OsString>, status_file: Option<&StatusFile>) -> Outcome {
     let line = config_file::expand(line, <Cli as clap::CommandFactory>::command)?;
-    match Cli::try_parse_from(&line) {
-        Ok(cli) => {
+    let parsed = <Cli as clap::CommandFactory>::command()
+        .try_get_matches_from(&line)
+        .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
+    match parsed {
+        Ok((cli, matches)) => {
+            global_flags::check(&matches)?;
+            // A node runs inside `dispatch`.
+            drop(matches);
             cli.secrets_key.apply();
             dispatch(cli.verb, cli.client)
         }

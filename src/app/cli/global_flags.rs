@@ -1,0 +1,103 @@
+//! Refuses a global flag that the verb would ignore. kubectl's verbs accept all of them, as kubectl does.
+
+use anyhow::ensure;
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+
+/// The IDs and names of the flags that select a server or a user.
+const SERVER_FLAGS: [(&str, &str); 4] = [
+    ("kubeconfig", "--kubeconfig"),
+    ("context", "--context"),
+    ("as", "--as"),
+    ("groups", "--as-group"),
+];
+
+/// What a verb acts on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Host,
+    Cluster,
+    Namespace,
+}
+
+/// The first arm that matches counts.
+fn scope(verb: &[&str]) -> Scope {
+    match verb {
+        ["net", "ping" | "trace"]
+        | ["alerts", "silence" | "unsilence"]
+        | ["site", "kubeconfig"]
+        | ["tls", "adopt" | "renew"]
+        | ["console"] => Scope::Namespace,
+        ["snapshot", "list" | "restore"]
+        | ["release", "keygen" | "public-key"]
+        | [
+            "up" | "join" | "witness" | "configure" | "demo" | "ps" | "kubeconfig" | "recover"
+            | "upgrade" | "move-data" | "reset" | "doctor" | "profile" | "net",
+            ..,
+        ] => Scope::Host,
+        ["volume", "ls"]
+        | [
+            "status" | "image" | "node" | "token" | "alerts" | "snapshot" | "certs" | "tls"
+            | "audit" | "encryption" | "report" | "release" | "site" | "console",
+            ..,
+        ] => Scope::Cluster,
+        _ => Scope::Namespace,
+    }
+}
+
+pub fn check(matches: &ArgMatches) -> Result<(), anyhow::Error> {
+    let subcommands = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+    let words: Vec<&str> = subcommands.map(|(name, _)| name).collect();
+    let (scope, verb) = (scope(&words), words.join(" "));
+    let is_given = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+
+    ensure!(
+        scope == Scope::Namespace || !is_given("namespace"),
+        "`coracle {verb}` cannot be limited to a namespace: leave out --namespace (-n)"
+    );
+    for (id, flag) in SERVER_FLAGS {
+        ensure!(
+            scope != Scope::Host || !is_given(id),
+            "`coracle {verb}` acts on this host, so {flag} does not apply: run it on the node that you mean"
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory;
+
+    #[test]
+    fn a_flag_without_effect_is_refused() {
+        for (line, refused) in [
+            ("--context shop reset --yes", Some("--context")),
+            ("upgrade --cluster --kubeconfig a", Some("--kubeconfig")),
+            ("snapshot ls --as-group a", Some("--as-group")),
+            ("net --as a", Some("--as ")),
+            ("kubeconfig -n family", Some("--namespace")),
+            ("-n family token create", Some("--namespace")),
+            ("snapshot save -n shop", Some("--namespace")),
+            ("volume list -n shop", Some("--namespace")),
+            ("console devices -n shop", Some("--namespace")),
+            ("console -n shop", None),
+            ("snapshot save --kubeconfig a", None),
+            ("volume backups data -n shop", None),
+            ("get nodes -n shop --as a", None),
+            ("reset --yes --data-dir a", None),
+        ] {
+            let words = ["coracle"].into_iter().chain(line.split(' '));
+            let matches = crate::Cli::command().try_get_matches_from(words).unwrap();
+
+            let message = check(&matches).err().map(|error| error.to_string());
+            assert_eq!(message.is_some(), refused.is_some(), "{line}");
+            assert!(
+                message
+                    .unwrap_or_default()
+                    .contains(refused.unwrap_or_default()),
+                "{line}"
+            );
+        }
+    }
+}
