@@ -52,7 +52,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub use coracle_ingress::service::AddressChoice as IngressAddress;
-pub use failover::FailoverSettings;
+pub use failover::{API_SERVICE, FailoverSettings};
 pub use membership::JoinPlan;
 pub use membership::cluster_config::ClusterConfig;
 pub use membership::join_policy::KEY_ANNOTATION;

@@ -25,7 +25,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const NAMESPACE: &str = "kube-system";
 const SETTINGS: &str = "coracle-failover";
-const API_SERVICE: &str = "coracle-api";
+/// The Service in `kube-system` that has the address of `--api-address`.
+pub const API_SERVICE: &str = "coracle-api";
 /// The silence after which a node has failed: longer than a reconnection of Wi-Fi or the renegotiation of a link.
 const FAILED_AFTER: Duration = Duration::from_secs(8);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -5,7 +5,7 @@ import { follow } from './collection.js';
 import { h, render } from './dom.js';
 import { icon } from './icons.js';
 import { button } from './parts.js';
-import { endOfSession, onSessionChange, rememberDevice, session, signOut, takeTokenFromAddress } from './session.js';
+import { endOfSession, namespaceOfSession, onSessionChange, rememberDevice, session, signOut, takeTokenFromAddress } from './session.js';
 import { language, texts as t } from './texts.js';
 import { all, kindList } from './all_kinds.js';
 import { application, applications } from './applications.js';
@@ -85,6 +85,7 @@ class Page {
 function open() {
   page?.close();
   const words = location.hash.replace(/^#\/?/, '').split('/').map(decodeWord);
+  if (namespaceOfSession() && ['', 'applications'].includes(words[0])) words.splice(0, Infinity, 'application', namespaceOfSession());
   page = new Page(words.slice(1));
   if (cluster.seesOnlySites) words[0] ||= 'sites';
   const [first, group, , plural] = words;
@@ -111,7 +112,7 @@ function draw() {
   render(frame,
     button(t.skip, () => main.focus(), { look: 'skip' }),
     h('header', {}, h('a', { href: '#/', class: 'brand' }, icon('boat'), t.product), signedIn && button(icon('user'), openMenu, { look: 'plain', 'aria-label': t.signedInAs(session.user) })),
-    signedIn && h('nav', { 'aria-label': t.menu }, TABS.filter(([word]) => (word === 'sites' ? cluster.hasSites : word || !cluster.seesOnlySites)).map(([word, text, name]) =>
+    signedIn && h('nav', { 'aria-label': t.menu }, TABS.filter(([word]) => isTabShown(word)).map(([word, text, name]) =>
       h('a', { key: word, href: `#/${word}`, 'aria-current': page.tab === word ? 'page' : undefined }, icon(name), h('span', {}, text)))));
   render(main, signedIn && siteBanner(), banner(), page.draw());
   const title = main.querySelector('h1')?.textContent;
@@ -120,6 +121,12 @@ function draw() {
     scrollTo(0, page.scroll);
     page.scroll = undefined;
   }
+}
+
+function isTabShown(word) {
+  if (word === 'sites') return cluster.hasSites;
+  if (namespaceOfSession()) return !['', 'nodes'].includes(word);
+  return word || !cluster.seesOnlySites;
 }
 
 function siteBanner() {

@@ -12,13 +12,14 @@ import { loadColumns } from './pod_load.js';
 import { followStatus, judge, judgeObject, judgePod, judgeWorkload } from './status.js';
 import { column, columnsOf, sorted, table } from './table.js';
 import { addressOf, portsOf } from './web_links.js';
+import { namespaceOfSession } from './session.js';
 import { texts as t } from './texts.js';
 
 const STORED = `coracle.namespace.${siteName ?? ''}`;
 
 /** The namespace that lists are limited to; empty: all. Somebody may have rights in one only. */
 export function namespace() {
-  return sessionStorage.getItem(STORED) ?? '';
+  return namespaceOfSession() ?? sessionStorage.getItem(STORED) ?? '';
 }
 
 /** Follows all objects of a kind in the chosen namespace. */
@@ -29,7 +30,8 @@ export function followKind(page, resource, options) {
 
 /** The search field, and a choice of the namespace. */
 export function filterBar(page, what, namespaced = true, hasStates = true) {
-  const namespaces = namespaced && (page.namespaces ??= page.follow(pathOf(resourceOf('Namespace')), { rows: true }));
+  const hasChoice = namespaced && !namespaceOfSession();
+  const namespaces = hasChoice && (page.namespaces ??= page.follow(pathOf(resourceOf('Namespace')), { rows: true }));
   const names = namespaces ? namespaces.all.map((one) => one.metadata.name).sort(compare) : [];
   const chosen = namespace();
   if (chosen && !names.includes(chosen)) names.push(chosen);
@@ -38,7 +40,7 @@ export function filterBar(page, what, namespaced = true, hasStates = true) {
       type: 'search', placeholder: t.search, 'aria-label': t.searchFor(what), autocapitalize: 'off', spellcheck: 'false', value: page.state.search ?? '',
       oninput: (event) => ((page.state.search = event.target.value), page.update()),
     }),
-    namespaced && h('select', { 'aria-label': t.namespace, value: chosen, onchange: (event) => choose(event.target.value) },
+    hasChoice && h('select', { 'aria-label': t.namespace, value: chosen, onchange: (event) => choose(event.target.value) },
       h('option', { value: '', key: '' }, t.allNamespaces), names.map((name) => h('option', { value: name, key: name }, name))),
     hasStates && isWide() && button(t.onlyProblems, () => ((page.state.onlyProblems = !page.state.onlyProblems), page.update()), { 'aria-pressed': String(Boolean(page.state.onlyProblems)) }));
 }

@@ -98,6 +98,11 @@ export function signOut() {
   setToken('');
 }
 
+/** The only namespace that the link has rights in, if `coracle console -n` made it (src/app/cli/admin/console/account.rs). */
+export function namespaceOfSession() {
+  return /^system:serviceaccount:kube-system:console-(?:view|edit)-(.+)$/.exec(session.user ?? '')?.[1];
+}
+
 /** Calls `listener` whenever somebody else uses the console. */
 export function onSessionChange(listener) {
   listeners.add(listener);

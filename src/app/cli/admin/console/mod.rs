@@ -1,16 +1,19 @@
 //! `coracle console`: prints a link, also as a QR code, that signs a browser in to the console.
 
+mod account;
 mod devices;
 
+use account::Account;
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use coracle_client::{Client, ClientError, encode_segment, verified_tls};
+use coracle_client::{Client, ClientError, encode_segment, object_path, verified_tls};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::{ClientArgs, send};
 use coracle_kubectl::print::output;
 use coracle_kubectl::print::table_args::TableArgs;
 use coracle_kubectl::terminal;
+use coracle_node::API_SERVICE;
 use coracle_object::json_fields::{list, text};
 use coracle_object::time::human_duration;
 use data_encoding::HEXLOWER;
@@ -27,7 +30,8 @@ use tokio::net::TcpStream;
 pub struct ConsoleArgs {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Allow everything; without it, the link may only read, and sees no Secrets.
+    /// Allow everything; without it, the link may only read, and sees no Secrets. With `-n`, both hold for that
+    /// namespace alone.
     #[arg(long)]
     admin: bool,
     /// Keep the browser that opens the link signed in, under this name. Without it, a link lasts 15 minutes.
@@ -84,21 +88,31 @@ async fn print_link(args: &ConsoleArgs, client: &ClientArgs) -> Outcome {
     );
 
     let session = client.connect()?;
-    let account = if args.admin {
-        "console-admin"
-    } else {
-        "console"
+    let account = Account {
+        is_admin: args.admin,
+        namespace: client.namespace.as_deref(),
     };
+    if let Some(namespace) = account.namespace {
+        let path = object_path("", "v1", "namespaces", None, Some(namespace), None);
+        // The node's own copy, which needs no quorum.
+        let path = format!("{path}?resourceVersion=0");
+        session.client.send_value(Method::GET, &path, None).await?;
+    }
+    // The user's own token has no such limits.
+    let may_use_own_token = !args.admin && account.namespace.is_none();
+
     let credential = if let Some(name) = &args.device {
-        let token = device_token(&session.client, name, account, args).await;
+        let token = device_token(&session.client, name, account, args.ttl).await;
         format!(
             "device={}",
             token.context("cannot create a token for the device")?
         )
     } else {
         let spec = json!({"expirationSeconds": LIFETIME_SECONDS});
-        let token = match token(&session.client, account, args.admin, spec).await {
-            Err(error) if error.code() == Some(403) && !args.admin => return own_link(client),
+        let token = match token(&session.client, account, spec).await {
+            Err(error) if error.code() == Some(403) && may_use_own_token => {
+                return own_link(client);
+            }
             token => token.context("cannot create a token for the console")?,
         };
         pack(&token).map_or_else(|| format!("token={token}"), |short| format!("t={short}"))
@@ -109,7 +123,9 @@ async fn print_link(args: &ConsoleArgs, client: &ClientArgs) -> Outcome {
         .await
         .unwrap_or_default();
     let here = coracle_node::name_of(&client.data_dir);
-    let addresses = addresses(&nodes, here.as_deref(), server.host().unwrap_or_default());
+    let api_address = api_address(&session.client).await;
+    let host = server.host().unwrap_or_default();
+    let addresses = addresses(&nodes, here.as_deref(), host, api_address);
     let (address, others) = addresses
         .split_first()
         .context("no node has an address yet: try again when one is Ready")?;
@@ -124,11 +140,7 @@ async fn print_link(args: &ConsoleArgs, client: &ClientArgs) -> Outcome {
         Some(code) => output::write_bytes(format!("\n{code}\n").as_bytes()),
         None => println!("\nFor a QR code, make this window wider."),
     }
-    let rights = if args.admin {
-        "It may change everything"
-    } else {
-        "It may only read (--admin: change everything)"
-    };
+    let rights = account.describe_rights();
     let lifetime = args.device.as_ref().map_or_else(
         || "It signs you in for 15 minutes".to_owned(),
         |name| {
@@ -179,12 +191,12 @@ fn own_link(client: &ClientArgs) -> Outcome {
 async fn device_token(
     client: &Client,
     name: &str,
-    account: &str,
-    args: &ConsoleArgs,
+    account: Account<'_>,
+    seconds: i64,
 ) -> Result<String, anyhow::Error> {
-    let secret = devices::register(client, name, account, args.ttl).await?;
-    let spec = json!({"expirationSeconds": args.ttl, "boundObjectRef": secret});
-    let token = token(client, account, args.admin, spec).await;
+    let secret = devices::register(client, name, &account.name(), seconds).await?;
+    let spec = json!({"expirationSeconds": seconds, "boundObjectRef": secret});
+    let token = token(client, account, spec).await;
     if token.is_err() {
         // If this fails too, the device is listed without a token, and can be revoked.
         let _ = devices::remove(client, name).await;
@@ -193,14 +205,9 @@ async fn device_token(
 }
 
 /// A token of the console's service account, which gets its rights first.
-async fn token(
-    client: &Client,
-    account: &str,
-    admin: bool,
-    spec: Value,
-) -> Result<String, ClientError> {
+async fn token(client: &Client, account: Account<'_>, spec: Value) -> Result<String, ClientError> {
     let writing = async {
-        for (path, object) in objects(account, admin) {
+        for (path, object) in account.objects() {
             let query = [
                 ("fieldManager", "coracle".to_owned()),
                 ("force", "true".to_owned()),
@@ -215,60 +222,45 @@ async fn token(
     let failure = written.ok().and_then(Result::err);
     let request =
         json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec});
-    let path = format!("/api/v1/namespaces/{NAMESPACE}/serviceaccounts/{account}/token");
+    let name = account.name();
+    let path = object_path(
+        "",
+        "v1",
+        "serviceaccounts",
+        Some(NAMESPACE),
+        Some(&name),
+        Some("token"),
+    );
     let content = Some(("application/json", &request));
     let answer = client.send_value(Method::POST, &path, content).await;
     let answer = answer.map_err(|error| failure.unwrap_or(error))?;
     Ok(text(&answer, "/status/token").to_owned())
 }
 
-/// The service account and its rights, with their paths.
-fn objects(account: &str, admin: bool) -> Vec<(String, Value)> {
-    const GROUP: &str = "rbac.authorization.k8s.io";
-    /// The permissions that the role `view` lacks: nodes, volumes and the like, which are in no namespace.
-    const VIEWER: &str = "coracle:console";
-    let rbac = format!("/apis/{GROUP}/v1");
-    let binding = |name: &str, role: &str| {
-        let object = json!({
-            "apiVersion": format!("{GROUP}/v1"), "kind": "ClusterRoleBinding", "metadata": {"name": name},
-            "roleRef": {"apiGroup": GROUP, "kind": "ClusterRole", "name": role},
-            "subjects": [{"kind": "ServiceAccount", "name": account, "namespace": NAMESPACE}],
-        });
-        let path = format!("{rbac}/clusterrolebindings/{}", encode_segment(name));
-        (path, object)
-    };
-    let mut all = Vec::new();
-    if admin {
-        all.push(binding("coracle:console-admin", "cluster-admin"));
-    } else {
-        let read = json!(["get", "list", "watch"]);
-        let rule = |group: &str, resources: &[&str]| json!({"apiGroups": [group], "resources": resources, "verbs": read});
-        let role = json!({
-            "apiVersion": format!("{GROUP}/v1"), "kind": "ClusterRole", "metadata": {"name": VIEWER},
-            "rules": [
-                rule("", &["nodes", "persistentvolumes"]),
-                rule("storage.k8s.io", &["storageclasses", "volumeattachments"]),
-                rule("apiextensions.k8s.io", &["customresourcedefinitions"]),
-                rule("coracle.dev", &["sites"]),
-                {"nonResourceURLs": ["/coracle/status", "/coracle/sites"], "verbs": ["get"]},
-            ],
-        });
-        all.push((
-            format!("{rbac}/clusterroles/{}", encode_segment(VIEWER)),
-            role,
-        ));
-        all.push(binding(VIEWER, VIEWER));
-        all.push(binding("coracle:console-view", "view"));
-    }
-    all.push((
-        format!("/api/v1/namespaces/{NAMESPACE}/serviceaccounts/{account}"),
-        json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": account, "namespace": NAMESPACE}}),
-    ));
-    all
+/// The address of `--api-address`, which outlives each board. Without it, the link still works while its node does.
+async fn api_address(client: &Client) -> Option<IpAddr> {
+    let path = object_path(
+        "",
+        "v1",
+        "services",
+        Some(NAMESPACE),
+        Some(API_SERVICE),
+        None,
+    );
+    let path = format!("{path}?resourceVersion=0");
+    let service = client.send_value(Method::GET, &path, None).await.ok()?;
+    text(&service, "/status/loadBalancer/ingress/0/ip")
+        .parse()
+        .ok()
 }
 
 /// Hosts for the link, the best first. `server` is the host that this command uses, and `here` the node on this host.
-fn addresses(nodes: &Value, here: Option<&str>, server: &str) -> Vec<String> {
+fn addresses(
+    nodes: &Value,
+    here: Option<&str>,
+    server: &str,
+    api_address: Option<IpAddr>,
+) -> Vec<String> {
     let server = server.trim_matches(['[', ']']);
     let address: Option<IpAddr> = server.parse().ok();
     let only_here =
@@ -277,6 +269,7 @@ fn addresses(nodes: &Value, here: Option<&str>, server: &str) -> Vec<String> {
     if !only_here && !server.is_empty() {
         found.push(server.to_owned());
     }
+    found.extend(api_address.map(|address| address.to_string()));
     let mut nodes: Vec<&Value> = list(nodes, "/items").iter().collect();
     nodes.sort_by_key(|node| Some(text(node, "/metadata/name")) != here);
     for node in nodes {
@@ -436,12 +429,15 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                addresses(&nodes, here, server).join(" "),
+                addresses(&nodes, here, server, None).join(" "),
                 expected,
                 "{server}"
             );
         }
-        assert!(addresses(&Value::Null, None, "localhost").is_empty());
+        assert!(addresses(&Value::Null, None, "localhost", None).is_empty());
+
+        let with_failover = addresses(&nodes, Some("b"), "127.0.0.1", "192.0.2.9".parse().ok());
+        assert_eq!(with_failover[..2], ["192.0.2.9", "192.0.2.2"]);
     }
 
     #[test]
