@@ -125,6 +125,9 @@ fn a_phone_mends_a_deployment() {
     downloads_an_image(&browser, &lab);
     markup_stays_text(&browser, &lab);
 
+    a_drain_keeps_pods_without_a_controller(&browser, &lab);
+    a_link_is_limited_to_a_namespace(&browser, &lab);
+
     // Who may only read has no buttons that change anything.
     browser.open(&link(&["console"]));
     browser.press("Workloads");
@@ -140,6 +143,60 @@ fn a_phone_mends_a_deployment() {
     browser.see("the link is out of date");
     assert!(browser.evaluate("window.hacked").is_null());
     browser.assert_without_exceptions();
+}
+
+fn a_drain_keeps_pods_without_a_controller(browser: &Browser, lab: &Lab) {
+    let node = &lab.nodes[0];
+    let place = format!(r#"--overrides={{"spec":{{"nodeName":"{}"}}}}"#, node.name);
+    let image = format!("--image={}", busybox::IMAGE);
+    node.kubectl(&[
+        "run",
+        "bare",
+        &image,
+        &place,
+        "--command",
+        "--",
+        "sleep",
+        "1000",
+    ])
+    .must();
+
+    browser.press("Nodes");
+    browser.press(&node.name);
+    browser.press("Empty for maintenance");
+    browser.see("No controller would create");
+    assert!(browser.text().contains("default/bare"));
+    let cordoned = node.value(
+        "default",
+        &format!("node/{}", node.name),
+        "{.spec.unschedulable}",
+    );
+    assert_eq!(cordoned, "");
+}
+
+fn a_link_is_limited_to_a_namespace(browser: &Browser, lab: &Lab) {
+    let node = &lab.nodes[0];
+    assert!(!node.coracle(&["console", "-n", "family"]).ok);
+    node.kubectl(&["create", "namespace", "family"]).must();
+    let create = "-n family create deployment photos --image=none --replicas=0";
+    node.kubectl(&create.split(' ').collect::<Vec<_>>()).must();
+
+    let link = node.coracle(&["console", "-n", "family", "--device", "mum"]);
+    browser.open(link.must().stdout.trim());
+    browser.see("photos");
+    let status = |path: &str| {
+        browser.evaluate(&format!(
+            "fetch('{path}', {{headers: {{Authorization: `Bearer ${{localStorage['coracle.device']}}`}}}}).then((answer) => answer.status)"
+        ))
+    };
+    assert_eq!(status("/api/v1/namespaces/family/configmaps"), 200);
+    for path in [
+        "/api/v1/namespaces/family/secrets",
+        "/api/v1/namespaces/default/configmaps",
+        "/coracle/status",
+    ] {
+        assert_eq!(status(path), 403, "{path}");
+    }
 }
 
 /// Only the server has the image, so the agent gets it from there.

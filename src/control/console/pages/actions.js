@@ -70,16 +70,26 @@ export function cordon(name, unschedulable) {
   return attempt(() => patch(path({ kind: 'Node', name }), { spec: { unschedulable } }), success);
 }
 
-/** Cordons a node and evicts its pods, until none is left. `report` gets each step as text; `signal` ends it. */
-export async function drain(name, report, signal) {
-  if (!(await ask(t.sureDrain(name), t.sureDrainWhy, t.drain))) return;
-  if (!(await cordon(name, true))) return;
+/** The pods that a drain evicts. Like `kubectl drain`, it refuses pods that nothing would create again. */
+async function podsToEvict(node) {
   const evictable = (pod) => !pod.metadata.ownerReferences?.some((owner) => owner.kind === 'DaemonSet')
     && !pod.metadata.annotations?.['kubernetes.io/config.mirror'] && !['Succeeded', 'Failed'].includes(pod.status.phase);
+  const all = await get(`${pathOf(resourceOf('Pod'))}${query({ fieldSelector: `spec.nodeName=${node}` })}`);
+  const pods = all.items.filter(evictable);
+
+  const unmanaged = pods.filter(({ metadata }) => !metadata.deletionTimestamp && !metadata.ownerReferences?.some((owner) => owner.controller));
+  if (unmanaged.length) throw new Error(t.drainWouldLose(unmanaged.map(({ metadata }) => `${metadata.namespace}/${metadata.name}`)));
+  return pods;
+}
+
+/** Cordons a node and evicts its pods, until none is left. `report` gets each step as text; `signal` ends it. */
+export async function drain(name, report, signal) {
+  if (!(await attempt(() => podsToEvict(name)))) return;
+  if (!(await ask(t.sureDrain(name), t.sureDrainWhy, t.drain))) return;
+  if (!(await cordon(name, true))) return;
   await attempt(async () => {
     while (!signal.aborted) {
-      const all = await get(`${pathOf(resourceOf('Pod'))}${query({ fieldSelector: `spec.nodeName=${name}` })}`);
-      const left = all.items.filter(evictable);
+      const left = await podsToEvict(name);
       if (!left.length) return report(t.drained(name));
       report(t.draining(left.length));
       for (const { metadata } of left.filter((pod) => !pod.metadata.deletionTimestamp)) {

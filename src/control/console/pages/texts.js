@@ -188,6 +188,7 @@ export const texts = {
   undoOther: 'Its pods get their previous settings.',
   sureDrain: (name) => `Empty ${name}?`,
   sureDrainWhy: 'It takes no new pods, and its pods move to other nodes. What they keep in temporary directories is lost.',
+  drainWouldLose: (pods) => `No controller would create ${list.format(pods)} again. Delete what you no longer need, and try again.`,
   draining: (number) => `${count(number, 'pod is', 'pods are')} still here …`,
   drainWaits: (name, why) => `${name} cannot leave yet: ${why}`,
   drained: (name) => `${name} is empty. You can switch it off.`,
