@@ -27,6 +27,7 @@ pub mod report;
 pub mod reset;
 pub mod secrets_key;
 pub mod service_file;
+mod setting_changes;
 pub mod silences;
 pub mod site;
 pub mod snapshot;
