@@ -36,6 +36,8 @@ pub struct Error {
     /// Such as `services.web.ports`; empty if the error is about no key.
     pub key: String,
     pub message: String,
+    /// The variable whose placeholder is where its value must be known.
+    pub misplaced_variable: Option<String>,
 }
 
 impl Error {
@@ -46,11 +48,17 @@ impl Error {
             location: None,
             key: String::new(),
             message: message.to_string(),
+            misplaced_variable: None,
         }
     }
 
     pub(crate) fn of_kind(self, kind: ErrorKind) -> Error {
         Error { kind, ..self }
+    }
+
+    pub(crate) fn about_placeholder(mut self, name: &str) -> Error {
+        self.misplaced_variable = Some(name.to_owned());
+        self
     }
 
     /// Adds the location, unless the error has one.

@@ -2,6 +2,7 @@
 
 use super::LoadOptions;
 use super::node::Node;
+use super::usage::VariableUsage;
 use crate::{Error, ErrorKind, FileKind, Files, Location};
 use coracle_object::text;
 use std::cell::{Cell, RefCell};
@@ -29,6 +30,7 @@ pub struct Context<'a> {
     pub warnings: RefCell<BTreeMap<String, Location>>,
     /// The variables that included projects give to their secrets and configs.
     pub included_variables: RefCell<Variables>,
+    pub usage: RefCell<VariableUsage>,
     bytes: Cell<usize>,
     reads: Cell<usize>,
 }
@@ -48,6 +50,7 @@ impl<'a> Context<'a> {
             files,
             warnings: RefCell::default(),
             included_variables: RefCell::default(),
+            usage: RefCell::default(),
             bytes: Cell::new(0),
             reads: Cell::new(0),
         }

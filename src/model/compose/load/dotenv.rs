@@ -26,6 +26,7 @@ pub fn read(
     context: &Context,
 ) -> Result<(), Error> {
     let text = context.read(path)?;
+    context.usage.borrow_mut().files.insert(path.to_owned());
     let mut location = context.first_line(path);
     let mut rest = text.as_str();
     while !rest.is_empty() {

@@ -62,6 +62,10 @@ impl Interpolator<'_> {
     fn evaluate(&self, expression: &str, depth: usize) -> Result<String, Error> {
         let (name, modifier) = split_name(expression).ok_or_else(malformed)?;
         let value = self.lookup(name)?;
+        if value.is_some() || modifier.is_empty() {
+            let mut usage = self.context.usage.borrow_mut();
+            usage.record(name, value.as_deref());
+        }
         if modifier.is_empty() {
             if value.is_none() {
                 let message = format!("the variable {name} is not set, so it is empty");
@@ -80,7 +84,8 @@ impl Interpolator<'_> {
             {
                 Err(Error::new(format!(
                     "{name} gets its value at each site, so `+` cannot test it here"
-                )))
+                ))
+                .about_placeholder(name))
             }
             ("-" | "?", Some(value)) => Ok(value),
             ("-", None) | ("+", Some(_)) => self.expand_nested(argument, depth + 1),

@@ -31,12 +31,14 @@ mod short;
 #[cfg(test)]
 mod tests;
 mod types;
+mod usage;
 mod yaml;
 
 pub use context::FILE_BYTES_MAX;
 pub use options::{FILE_NAMES, LoadOptions};
 pub use project::Project;
 pub use scalar::parse_bytes;
+pub use usage::VariableUsage;
 
 use crate::{Error, Files};
 use context::{Context, Scope};
@@ -110,6 +112,7 @@ fn load_project(context: &Context) -> Result<Project, Error> {
         warnings: warnings
             .map(|(message, location)| Error::new(message).at(&location))
             .collect(),
+        usage: context.usage.take(),
         source,
     })
 }

@@ -129,7 +129,7 @@ pub fn read_variable_files(model: &mut Value, source: &Node, scope: &Scope) -> R
 
 fn read_env_files(service: &Value, scope: &Scope) -> Result<Variables, Error> {
     let own = service.field("environment").entries();
-    let own = own
+    let own: Variables = own
         .filter_map(|(name, value)| Some((name.to_owned(), value.as_str()?.to_owned())))
         .collect();
 
@@ -149,6 +149,15 @@ fn read_env_files(service: &Value, scope: &Scope) -> Result<Variables, Error> {
                 &mut variables,
                 scope.context,
             )?;
+        }
+    }
+
+    let placeholders = &scope.context.options.placeholders;
+    for (name, value) in &mut variables {
+        if let Some(placeholder) = placeholders.get(name) {
+            value.clone_from(placeholder);
+        } else if !own.contains_key(name) && !placeholders.values().any(|known| known == value) {
+            scope.context.usage.borrow_mut().record(name, Some(value));
         }
     }
     Ok(variables)

@@ -23,6 +23,7 @@ fn misplaced(name: &str) -> String {
 pub fn explain(mut error: Error, options: &LoadOptions) -> Error {
     if let Some(name) = find(&error.message, options) {
         error.message = misplaced(name);
+        return error.about_placeholder(name);
     }
     error
 }
@@ -45,7 +46,7 @@ pub fn check(
 
     let mut texts = value.entries().map(|(key, _)| key).chain(value.as_str());
     if let Some(name) = texts.find_map(|text| find(text, options)) {
-        return Err(source.locate(path, Error::new(misplaced(name))));
+        return Err(source.locate(path, Error::new(misplaced(name)).about_placeholder(name)));
     }
     for item in value.items() {
         check(item, path, source, options)?;

@@ -22,6 +22,7 @@ pub struct Project {
     /// The variables of the process and the `.env` files.
     pub environment: BTreeMap<String, String>,
     pub warnings: Vec<Error>,
+    pub usage: super::VariableUsage,
     /// The merged files, which know where each value was written.
     pub(super) source: Node,
 }

@@ -135,10 +135,12 @@ pub fn inherited(node: &mut Node, scope: &Scope) -> Result<(), Error> {
         if name.ends_with(char::is_whitespace) {
             return Err(Error::new("remove the space after the variable's name"));
         }
-        if value.is_null()
-            && let Some(text) = scope.variables.get(name)
-        {
-            value.data = text.as_str().into();
+        if value.is_null() {
+            let text = scope.variables.get(name).map(String::as_str);
+            scope.context.usage.borrow_mut().record(name, text);
+            if let Some(text) = text {
+                value.data = text.into();
+            }
         }
         Ok(())
     })
