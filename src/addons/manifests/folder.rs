@@ -1,5 +1,6 @@
 //! Reads a folder. Each file or directory in it is an entry, whose objects are applied and removed together.
 
+use crate::compose::release::{Declared, ReleaseLoader};
 use crate::compose::{self, ProjectSource};
 use crate::manifest::ObjectId;
 use crate::{charts, documents};
@@ -12,7 +13,7 @@ use data_encoding::HEXLOWER;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -78,14 +79,14 @@ impl Rendered {
 pub struct Reader {
     directories: RefCell<BTreeSet<PathBuf>>,
     project_files: RefCell<BTreeSet<PathBuf>>,
-    /// For a release: the texts that stand for its values in Compose files.
-    pub placeholders: Option<BTreeMap<String, String>>,
+    /// Loads the Compose projects of a release.
+    pub release: Option<ReleaseLoader>,
 }
 
 impl Reader {
-    pub fn for_release(placeholders: BTreeMap<String, String>) -> Reader {
+    pub fn for_release(declared: Declared) -> Reader {
         Reader {
-            placeholders: Some(placeholders),
+            release: Some(ReleaseLoader::new(declared)),
             ..Reader::default()
         }
     }

@@ -23,8 +23,8 @@ pub mod warnings;
 pub use folder::{Rendered, checksum, sort_objects};
 
 use anyhow::Context;
+use compose::release::{Declared, ProjectInputs, ReleaseLoader};
 use coracle_client::Client;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -42,13 +42,17 @@ pub async fn run(settings: Settings, client: Client, stop: CancellationToken) {
 }
 
 /// Reads the source of a release: all entries of a folder, or a Compose project's directory or file.
-///
-/// `placeholders` has the text that stands for each of the release's values in Compose files.
 pub fn render(
     path: &Path,
-    placeholders: &BTreeMap<String, String>,
-) -> Result<Rendered, anyhow::Error> {
-    let reader = folder::Reader::for_release(placeholders.clone());
+    declared: &Declared,
+) -> Result<(Rendered, ProjectInputs), anyhow::Error> {
+    let reader = folder::Reader::for_release(declared.clone());
+    let rendered = render_with(&reader, path)?;
+    let inputs = reader.release.map(ReleaseLoader::into_inputs);
+    Ok((rendered, inputs.unwrap_or_default()))
+}
+
+fn render_with(reader: &folder::Reader, path: &Path) -> Result<Rendered, anyhow::Error> {
     if compose::is_file(path) || compose::is_project(path) {
         return reader.single_project(path);
     }

@@ -163,6 +163,11 @@ impl SigningKey {
         )
     }
 
+    pub(crate) fn public_of_seed(seed: &[u8; 32]) -> Option<PublicKey> {
+        let pair = Ed25519KeyPair::from_seed_unchecked(seed).ok()?;
+        Some(SigningKey(pair.into()).public())
+    }
+
     pub fn public(&self) -> PublicKey {
         PublicKey(self.0.public_key().as_ref().try_into().unwrap_or_default())
     }

@@ -6,6 +6,7 @@ pub mod change;
 mod files;
 mod live;
 pub mod preflight;
+pub mod release;
 #[cfg(test)]
 mod tests;
 
@@ -143,10 +144,12 @@ impl ProjectSource {
         let options = LoadOptions {
             working_directory: self.directory.clone(),
             files: self.files.clone(),
-            placeholders: reader.placeholders.clone().unwrap_or_default(),
             ..LoadOptions::default()
         };
-        let project = coracle_compose::load(&options, &files)?;
+        let project = match &reader.release {
+            Some(release) => release.load(options, &files)?,
+            None => coracle_compose::load(&options, &files)?,
+        };
 
         let options = TranslateOptions {
             forbids_host_paths: true,
@@ -156,7 +159,7 @@ impl ProjectSource {
         for object in &translation.objects {
             budget.allocate(object.to_string().len())?;
             // A release's folder is on another computer than its pods.
-            if reader.placeholders.is_none() {
+            if reader.release.is_none() {
                 self.check_binds(object)?;
             }
         }

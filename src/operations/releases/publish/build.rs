@@ -6,12 +6,14 @@ use super::error::{PublishError, at};
 use super::listing::{ListedRelease, damaged_files, describe_releases};
 use super::objects::{self, ObjectKey, Objects};
 use super::repack::{self, ImageInput, RepackedImage};
-use super::{Publisher, declarations, immutable, legacy, projects, sites};
+use super::{Publisher, declarations, immutable, legacy, projects, secrets, sites};
 use crate::binding::bind;
 use crate::channel::{File, PLACES, Release, Role, SignedImage, reaches};
+use crate::keys::PublicKey;
 use crate::render::ObjectList;
 use crate::site::untried_changes;
 use crate::values::{Declaration, SiteTable};
+use coracle_manifests::compose::release::ProjectInputs;
 use coracle_upgrade::{Binary, Version};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -95,11 +97,12 @@ impl Publisher {
     pub fn build(mut self, contents: &Contents) -> Result<Built, PublishError> {
         let mut findings = Findings::default();
         let sites = sites::read_table(&self.blobs, self.channel.sites.as_ref())?;
-        let mut objects = self.read_objects(contents, &sites, &mut findings)?;
+        let (mut objects, inputs) = self.read_objects(contents, &sites, &mut findings)?;
         let values = declarations::declare(
             &mut objects,
             &contents.values,
             &self.channel.declared,
+            &inputs.resolved,
             &sites,
             &mut findings,
         )?;
@@ -112,6 +115,7 @@ impl Publisher {
         let mut min_version = projects::min_version(&objects, given_version);
         let binaries = read_binaries(contents, min_version)?;
         let repacked = repack::read_images(&contents.images, &self.scratch)?;
+        self.check_secrets(&objects, &values, &inputs, &repacked, &mut findings)?;
         let images: Vec<_> = repacked.iter().map(|image| image.signed.clone()).collect();
         let pulled_images = checks::check_images(&objects, &images, &mut findings)?;
 
@@ -199,14 +203,55 @@ impl Publisher {
         contents: &Contents,
         sites: &SiteTable,
         findings: &mut Findings,
-    ) -> Result<Vec<Value>, PublishError> {
-        let markers = projects::markers(&contents.values, &self.channel.declared);
-        let objects = objects::read(&contents.manifests, &self.scratch, &markers, findings)?;
+    ) -> Result<(Vec<Value>, ProjectInputs), PublishError> {
+        let path = &contents.manifests;
+        let declared = projects::declared(&contents.values, &self.channel.declared);
+        let (objects, inputs) = objects::read(path, &self.scratch, &declared, findings)?;
 
         if objects.iter().any(coracle_manifests::compose::is_namespace) {
-            projects::check_undeclared(&contents.manifests, &markers, sites, findings);
+            projects::check_resolved(path, &declared, &inputs, sites, findings)?;
         }
-        Ok(objects)
+        Ok((objects, inputs))
+    }
+
+    /// The keys that sites accept for this channel.
+    fn trusted_keys(&self) -> Result<Vec<PublicKey>, PublishError> {
+        let mut keys = match self.keys() {
+            Err(PublishError::NoChannel(_)) => Vec::new(),
+            keys => keys?.trusted,
+        };
+        keys.push(self.key.public());
+        Ok(keys)
+    }
+
+    fn check_secrets(
+        &self,
+        objects: &[Value],
+        values: &[Declaration],
+        inputs: &ProjectInputs,
+        images: &[RepackedImage],
+        findings: &mut Findings,
+    ) -> Result<(), PublishError> {
+        let keys = self.trusted_keys()?;
+        secrets::check_inputs(inputs, findings);
+        secrets::check_sealed(objects, values, findings)?;
+        secrets::check_contents(objects, inputs, &keys, findings)?;
+
+        for image in images {
+            for blob in &image.blobs {
+                let path = self.scratch.join(blob.name());
+                if secrets::has_channel_key(&path, &keys).map_err(at(&path))? {
+                    let place = format!("the image {}", image.signed.name);
+                    findings.leaks.push(secrets::Leak::SigningKey(place));
+                    break;
+                }
+            }
+        }
+
+        if findings.leaks.is_empty() {
+            return Ok(());
+        }
+        Err(PublishError::Leaks(std::mem::take(&mut findings.leaks)))
     }
 
     fn report(&self, mut findings: Findings) -> Result<Built, PublishError> {

@@ -2,6 +2,7 @@
 
 use super::PublishError;
 use super::objects::{ObjectKey, Objects, is_kept};
+use super::secrets::Leak;
 use crate::binding;
 use crate::channel::SignedImage;
 use coracle_compose::plan::losses::Loss;
@@ -15,6 +16,8 @@ pub(super) struct Findings {
     pub warnings: Vec<String>,
     /// They stop a build that is not forced.
     pub objections: Vec<String>,
+    /// They stop any build.
+    pub leaks: Vec<Leak>,
     /// What the release takes away from one that sites may run.
     pub losses: BTreeSet<Loss>,
 }
@@ -45,7 +48,7 @@ pub(super) fn check_schema(key: &ObjectKey, mut object: Value, findings: &mut Fi
         findings.object(format!("{key}: {path}: {problem}"));
     }
     for path in problems.unknown {
-        findings.warn(format!("{key} has the unknown field {path}"));
+        findings.object(format!("{key} has the unknown field {path}"));
     }
 }
 

@@ -5,16 +5,15 @@ use super::checks::{Findings, check_schema};
 use super::objects::ObjectKey;
 use super::sites::{check_value, missing};
 use crate::values::{Declaration, Replacement, SiteTable, substitute};
-use coracle_compose::existing::project_of;
-use coracle_object::json_fields::map;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A name that the objects use stays declared, so that a forgotten flag does not send placeholders to the sites.
 pub(super) fn declare(
     objects: &mut [Value],
     given: &[Declaration],
     earlier: &[Declaration],
+    resolved: &BTreeSet<String>,
     sites: &SiteTable,
     findings: &mut Findings,
 ) -> Result<Vec<Declaration>, PublishError> {
@@ -36,7 +35,11 @@ pub(super) fn declare(
         if !declaration.is_secret && earlier.iter().any(|old| old.is_secret && old.name == *name) {
             return Err(PublishError::SecretAsValue(name.clone()));
         }
-        if !mentioned.contains(name) {
+        if resolved.contains(name) {
+            findings.warn(format!(
+                "{name} is used outside the environment and commands, so all sites get the same value"
+            ));
+        } else if !mentioned.contains(name) {
             findings.warn(format!("no object uses ${{{name}}}"));
         }
     }
@@ -94,28 +97,8 @@ pub(super) fn check_with_samples(
     for object in objects {
         let key = ObjectKey::of(object);
         let mut rendered = object.clone();
-        let mentioned = substitute(std::slice::from_mut(&mut rendered), &samples)?;
+        substitute(std::slice::from_mut(&mut rendered), &samples)?;
         check_schema(&key, rendered, findings);
-
-        let is_sealed = declarations
-            .iter()
-            .any(|declared| declared.is_secret && mentioned.contains(&declared.name));
-        if key.kind == "Secret" {
-            for name in mentioned.iter().filter(|name| !samples.contains_key(*name)) {
-                findings.warn(format!(
-                    "${{{name}}} stays plain text in {key}; to replace it, add --secret {name}"
-                ));
-            }
-        }
-
-        let has_data = ["/data", "/stringData"]
-            .iter()
-            .any(|field| !map(object, field).is_empty());
-        if key.kind == "Secret" && has_data && !is_sealed && project_of(object).is_none() {
-            findings.warn(format!(
-                "anybody who can read the channel can read {key}; see --secret"
-            ));
-        }
     }
     Ok(())
 }

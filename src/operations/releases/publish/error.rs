@@ -1,5 +1,6 @@
 //! Why a channel was not changed.
 
+use super::Leak;
 use crate::channel::NoObjects;
 use crate::index::IndexError;
 use crate::keys::PublicKey;
@@ -99,6 +100,12 @@ pub enum PublishError {
     AmbiguousImage { name: String, architecture: String },
     #[error("{}\nNothing was published. If this is intended, add --force.", .0.join("\n"))]
     Checks(Vec<String>),
+    #[error("{}\nNothing was published.", .0.iter().map(Leak::to_string).collect::<Vec<_>>().join("\n"))]
+    Leaks(Vec<Leak>),
+    #[error(
+        "{0} gets each site's value, but a Compose file needs it when the release is built; use two variables"
+    )]
+    NeededEarly(String),
     #[error(transparent)]
     Losses(anyhow::Error),
     #[error(transparent)]

@@ -3,6 +3,7 @@
 mod build;
 mod catalog;
 mod checks;
+mod credentials;
 mod declarations;
 mod directory;
 mod encode;
@@ -14,6 +15,7 @@ mod maintain;
 mod objects;
 mod projects;
 mod repack;
+mod secrets;
 mod sites;
 #[cfg(test)]
 mod tests;
@@ -26,4 +28,5 @@ pub use error::PublishError;
 pub use listing::{ListedRelease, ListedSite, Listing, list, list_sites};
 pub use maintain::Pruned;
 pub use repack::ImageInput;
+pub use secrets::Leak;
 pub use sites::{SiteChange, VALUE_BYTES_MAX};

@@ -3,6 +3,7 @@
 use super::checks::Findings;
 use super::error::{PublishError, at};
 use crate::channel::KEPT_KINDS;
+use coracle_manifests::compose::release::{Declared, ProjectInputs};
 use coracle_manifests::{Rendered, compose};
 use coracle_object::json_fields::{Fields, FieldsMut, boolean, present, text};
 use serde_json::{Value, json};
@@ -81,10 +82,10 @@ pub(super) fn is_kept(object: &Value) -> bool {
 pub(super) fn read(
     path: &Path,
     scratch: &Path,
-    markers: &BTreeMap<String, String>,
+    declared: &Declared,
     findings: &mut Findings,
-) -> Result<Vec<Value>, PublishError> {
-    let rendered = parse(path, scratch, markers, findings)?;
+) -> Result<(Vec<Value>, ProjectInputs), PublishError> {
+    let (rendered, inputs) = parse(path, scratch, declared, findings)?;
     findings.warnings.extend(rendered.warnings);
 
     let mut objects: Vec<Value> = Vec::new();
@@ -108,7 +109,7 @@ pub(super) fn read(
             }
         }
     }
-    Ok(objects)
+    Ok((objects, inputs))
 }
 
 fn is_kustomization(path: &Path) -> bool {
@@ -120,9 +121,9 @@ fn is_kustomization(path: &Path) -> bool {
 fn parse(
     path: &Path,
     scratch: &Path,
-    markers: &BTreeMap<String, String>,
+    declared: &Declared,
     findings: &mut Findings,
-) -> Result<Rendered, PublishError> {
+) -> Result<(Rendered, ProjectInputs), PublishError> {
     let folder = if fs::metadata(path).map_err(at(path))?.is_dir() {
         if path.join("Chart.yaml").is_file() {
             return Err(PublishError::Chart(path.display().to_string()));
@@ -146,7 +147,7 @@ fn parse(
                 )
             })
             .map_err(at(path))?;
-        return coracle_manifests::render(&folder, markers).map_err(|error| {
+        return coracle_manifests::render(&folder, declared).map_err(|error| {
             let message = format!("{error:#}");
             let original = path.to_string_lossy();
             let message = message
@@ -155,7 +156,7 @@ fn parse(
             PublishError::Manifests(anyhow::Error::msg(message))
         });
     };
-    coracle_manifests::render(&folder, markers).map_err(PublishError::Manifests)
+    coracle_manifests::render(&folder, declared).map_err(PublishError::Manifests)
 }
 
 /// Warns of files that look like manifests, but that a folder of manifests skips.
@@ -241,6 +242,12 @@ fn remove_server_fields(object: &mut Value) {
             "selfLink",
         ],
     );
+    // That of a Secret has its former content.
+    remove(
+        object,
+        "/metadata/annotations",
+        &["kubectl.kubernetes.io/last-applied-configuration"],
+    );
     if !is_exported {
         return;
     }
@@ -252,7 +259,6 @@ fn remove_server_fields(object: &mut Value) {
         "/metadata/annotations",
         &[
             "deployment.kubernetes.io/revision",
-            "kubectl.kubernetes.io/last-applied-configuration",
             "pv.kubernetes.io/bind-completed",
             "pv.kubernetes.io/bound-by-controller",
             "volume.kubernetes.io/selected-node",

@@ -1,5 +1,6 @@
 //! What a release with a Compose project needs beyond its objects.
 
+use super::PublishError;
 use super::checks::Findings;
 use super::objects::{ObjectKey, Objects};
 use crate::channel::version_numbers;
@@ -7,14 +8,21 @@ use crate::compose::{FIRST_VERSION, marker};
 use crate::values::{Declaration, SiteTable};
 use coracle_compose::existing::project_of;
 use coracle_manifests::compose::is_namespace;
+use coracle_manifests::compose::release::{Declared, ProjectInputs};
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The marker for each name that this release or an earlier one declares.
-pub(super) fn markers(given: &[Declaration], earlier: &[Declaration]) -> BTreeMap<String, String> {
+/// Each name that this release or an earlier one declares gets a marker.
+pub(super) fn declared(given: &[Declaration], earlier: &[Declaration]) -> Declared {
     let names = given.iter().chain(earlier).map(|declared| &declared.name);
-    names.map(|name| (name.clone(), marker(name))).collect()
+    let public = given.iter().filter(|declared| !declared.is_secret);
+    Declared {
+        markers: names.map(|name| (name.clone(), marker(name))).collect(),
+        public: public
+            .map(|declared| (declared.name.clone(), declared.default.clone()))
+            .collect(),
+    }
 }
 
 /// Raises the minimum version for a release with a project. An invalid one stays, and is reported later.
@@ -28,30 +36,39 @@ pub(super) fn min_version<'a>(objects: &[Value], given: Option<&'a str>) -> Opti
     given
 }
 
-/// Objects to variables that sites have values for, but that Compose has resolved because nothing declares them.
-pub(super) fn check_undeclared(
+/// Objects to variables that sites have values for, but that Compose has resolved.
+pub(super) fn check_resolved(
     path: &Path,
-    markers: &BTreeMap<String, String>,
+    declared: &Declared,
+    inputs: &ProjectInputs,
     sites: &SiteTable,
     findings: &mut Findings,
-) {
-    let names = sites
+) -> Result<(), PublishError> {
+    let names: BTreeSet<&String> = sites
         .values()
-        .flat_map(|site| site.values.keys().chain(site.secrets.keys()));
-    let undeclared: BTreeSet<&String> = names.filter(|name| !markers.contains_key(*name)).collect();
+        .flat_map(|site| site.values.keys().chain(site.secrets.keys()))
+        .collect();
 
-    let render = |markers: &BTreeMap<String, String>| {
-        coracle_manifests::render(path, markers)
+    let render = |declared: &Declared| {
+        coracle_manifests::render(path, declared)
             .ok()
-            .map(|rendered| rendered.objects)
+            .map(|(rendered, _)| rendered.objects)
     };
-    for name in undeclared {
-        let mut with_name = markers.clone();
-        with_name.insert(name.clone(), marker(name));
-        if render(&with_name) != render(markers) {
+    for name in names {
+        if inputs.resolved.contains(name) {
+            return Err(PublishError::NeededEarly(name.clone()));
+        }
+        if declared.markers.contains_key(name) {
+            continue;
+        }
+
+        let mut with_name = declared.clone();
+        with_name.markers.insert(name.clone(), marker(name));
+        if render(&with_name) != render(declared) {
             findings.object(super::declarations::undeclared(name));
         }
     }
+    Ok(())
 }
 
 /// Only for a Secret that the previous release lacks.
@@ -65,7 +82,7 @@ pub(super) fn warn_of_readable_secrets(
     });
     for project in secrets.filter_map(project_of).collect::<BTreeSet<_>>() {
         findings.warn(format!(
-            "anybody who can read the channel can read the environment and files of the project {project}, also values from .env; only --secret is sealed"
+            "anybody who can read the channel can read the Compose file and the mounted files of the project {project}; only --secret is sealed"
         ));
     }
 }

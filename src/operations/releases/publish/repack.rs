@@ -51,7 +51,7 @@ pub(super) struct RepackedImage {
     pub signed: SignedImage,
     index: Blob,
     /// In the order of the archive.
-    blobs: Vec<Blob>,
+    pub blobs: Vec<Blob>,
 }
 
 pub(super) fn read_images(

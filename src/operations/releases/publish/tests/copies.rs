@@ -11,6 +11,10 @@ fn secret(text: &str) -> [Value; 1] {
     [object("Secret", json!({"stringData": {"a": text}}))]
 }
 
+fn config(text: &str) -> [Value; 1] {
+    [object("ConfigMap", json!({"data": {"a": text}}))]
+}
+
 impl Fixture {
     fn index(&self) -> Vec<u8> {
         fs::read(self.root().join(INDEX)).unwrap()
@@ -56,9 +60,9 @@ async fn a_stale_copy_undoes_neither_a_withdrawal_nor_a_revocation() {
     let fixture = Fixture::new();
     let [key, spare] = [1, 9].map(|seed| SigningKey::from_seed(seed).public());
     let mut stale = Vec::new();
-    fixture.build(&secret("a")).unwrap();
+    fixture.build(&config("a")).unwrap();
     stale.push((fixture.index(), Regression::LacksWithdrawal(2)));
-    fixture.build(&secret("b")).unwrap();
+    fixture.build(&config("b")).unwrap();
     stale.push((fixture.index(), Regression::ListsWithdrawn(2)));
     fixture.open().withdraw(2).unwrap();
     stale.push((fixture.index(), Regression::RevokedKey(spare)));
@@ -81,7 +85,7 @@ async fn a_stale_copy_undoes_neither_a_withdrawal_nor_a_revocation() {
 
     let rebuilt = Fixture::new();
     rebuilt.overtake(&known);
-    rebuilt.build(&secret("c")).unwrap();
+    rebuilt.build(&config("c")).unwrap();
     assert_eq!(rebuilt.refusal(&known).await, None);
 }
 
@@ -123,7 +127,9 @@ async fn a_rebuilt_channel_needs_the_secrets_that_it_uses() {
         if has_site {
             job.add_site();
         }
-        job.build(&secret(text)).unwrap();
+        // Only a ConfigMap may have an undeclared placeholder.
+        let objects = is_secret.map_or_else(|| config(text), |_| secret(text));
+        job.build(&objects).unwrap();
         assert_eq!(job.refusal(&known).await, expected);
     }
 }
@@ -131,10 +137,10 @@ async fn a_rebuilt_channel_needs_the_secrets_that_it_uses() {
 #[test]
 fn a_site_gets_a_dropped_release_only_with_a_trusted_signature() {
     let first = Fixture::new();
-    let serial = first.build(&secret("a")).unwrap().serial;
+    let serial = first.build(&config("a")).unwrap().serial;
     let second = Fixture::new();
     second.overtake(&first.summary());
-    second.build(&secret("b")).unwrap();
+    second.build(&config("b")).unwrap();
 
     let allowance = Allowance(vec![Allowed { serial, share: 100 }]);
     let kept = second.summary().after(&first.summary(), &[serial].into());

@@ -2,6 +2,7 @@
 
 mod copies;
 mod projects;
+mod secrets;
 
 use super::*;
 use crate::channel::{BLOBS, Blob, INDEX, Role};

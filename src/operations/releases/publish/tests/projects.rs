@@ -5,7 +5,7 @@ use data_encoding::BASE64;
 
 const SHOP: &str = "services:\n  web:\n    image: shop:1\n";
 
-fn project() -> Fixture {
+pub(super) fn project() -> Fixture {
     let mut fixture = Fixture::new();
     fs::create_dir(&fixture.contents.manifests).unwrap();
     fixture.contents.images = vec![fixture.archive("amd64", b"layer")];
@@ -19,7 +19,7 @@ fn project() -> Fixture {
     fixture
 }
 
-fn build(fixture: &Fixture, lines: &str) -> Result<Built, PublishError> {
+pub(super) fn build(fixture: &Fixture, lines: &str) -> Result<Built, PublishError> {
     let file = fixture.directory.path().join("manifests/compose.yaml");
     fs::write(file, format!("{SHOP}{lines}")).unwrap();
     fixture.open().build(&fixture.contents)
@@ -37,7 +37,7 @@ async fn values_stay_text_and_literal_placeholders_stay_literal() {
         built
             .warnings
             .concat()
-            .contains("can read the environment and files")
+            .contains("can read the Compose file and the mounted files")
     );
 
     let key = SiteKey::generate();
