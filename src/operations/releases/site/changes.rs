@@ -2,6 +2,7 @@
 
 use super::error::SiteError;
 use super::judge::{Observation, name_of};
+use super::network_policies::{self, Direction, Transition, is_policy};
 use super::observe::{has_ready_pod, pods_of};
 use super::overlap::{FIRST_STAGE, Overlap, Switch};
 use super::plan::{Plan, is_from_release, is_same, must_be_replaced};
@@ -36,6 +37,42 @@ impl<'a> Changes<'a> {
         }
     }
 
+    /// Makes sure that no pod loses its NetworkPolicy when `removed` is deleted and the release applied.
+    pub async fn hand_over_policies(
+        &mut self,
+        removed: &[ObjectId],
+    ) -> Result<Option<ObjectError>, ClientError> {
+        let transition = Transition {
+            plan: self.plan,
+            direction: Direction::Trial,
+            deleted: removed,
+        };
+        transition.protect_outgoing_pods(self.client).await?;
+
+        for policy in network_policies::replacements(&self.plan.objects, removed) {
+            if let Err(error) = self.apply_one(policy.clone()).await {
+                return Ok(Some(error));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The same before a rollback.
+    pub async fn hand_back_policies(&mut self) -> Result<(), ClientError> {
+        let plan = self.plan;
+        let transition = Transition {
+            plan,
+            direction: Direction::Rollback,
+            deleted: &plan.created,
+        };
+        transition.protect_outgoing_pods(self.client).await?;
+
+        for policy in plan.saved.iter().filter(|object| is_policy(object)) {
+            self.restore(&ObjectId::of(policy), policy.clone()).await?;
+        }
+        Ok(())
+    }
+
     /// Returns an error of an object unless all is done. A final one stops it.
     pub async fn apply(
         &mut self,
@@ -46,13 +83,13 @@ impl<'a> Changes<'a> {
         let left = removal::at_once(&mut self.api, &overlap.removed(self.plan)).await;
         node_ports::vacate(self.client, &self.plan.objects).await?;
 
+        // No pod starts before its policy exists.
+        let mut objects: Vec<&Value> = self.plan.objects.iter().collect();
+        objects.retain(|object| !overlap.postpones(object));
+        objects.sort_by_key(|object| (text(object, "/kind") != "Namespace", !is_policy(object)));
+
         let mut first_error = None;
-        for object in self
-            .plan
-            .objects
-            .iter()
-            .filter(|object| !overlap.postpones(object))
-        {
+        for object in objects {
             stored.confirm().await?;
             match self.apply_one(overlap.marked(self.plan, object)).await {
                 Err(error) if error.is_final && left.is_empty() => return Ok(Some(error)),

@@ -17,6 +17,7 @@ mod holds;
 mod inventory;
 mod judge;
 mod migration;
+mod network_policies;
 mod node_ports;
 mod nodes;
 mod observe;

@@ -4,12 +4,13 @@
 
 use super::conflicts;
 use super::judge::name_of;
+use super::network_policies::selects;
 use super::plan::Plan;
 use super::pod_specs::template;
 use coracle_compose::plan::is_planned;
 use coracle_diagnosis::cluster::ObjectName;
 use coracle_manifests::manifest::ObjectId;
-use coracle_object::json_fields::{FieldsMut, boolean, list, map, text};
+use coracle_object::json_fields::{Fields, FieldsMut, boolean, list, map, text};
 use serde_json::Value;
 
 /// It marks pods that have started while dropped objects still existed. The trial replaces them.
@@ -114,6 +115,20 @@ fn routes_to(ingress: &Value, service: &Value) -> bool {
         && backends.any(|backend| backend == service.name)
 }
 
+/// Whether it is a policy or a disruption budget for the pods of `retained`. One that would restrict new pods does not count.
+fn guards_only(object: &Value, retained: &[&Value], plan: &Plan) -> bool {
+    let selector = match text(object, "/kind") {
+        "NetworkPolicy" => object.field(["spec", "podSelector"]),
+        "PodDisruptionBudget" => object.field(["spec", "selector"]),
+        _ => return false,
+    };
+    let is_selected = |workload: &Value| {
+        name(workload).namespace == name(object).namespace
+            && template(workload).is_some_and(|pod| selects(selector, pod))
+    };
+    retained.iter().copied().any(is_selected) && !plan.objects.iter().any(is_selected)
+}
+
 impl<'a> Overlap<'a> {
     /// One for each stage of the trial.
     pub fn stages(plan: &'a Plan) -> Vec<Overlap<'a>> {
@@ -138,8 +153,12 @@ impl<'a> Overlap<'a> {
             }
         };
 
+        let mut retained: Vec<&Value> = dropped(plan).filter(may_stay).collect();
+        let guards = dropped(plan).filter(|object| guards_only(object, &retained, plan));
+        retained.extend(guards.collect::<Vec<_>>());
+
         let mut overlap = Overlap {
-            retained: dropped(plan).filter(may_stay).collect(),
+            retained,
             switches: Vec::new(),
         };
         if !overlap.retained.is_empty() {

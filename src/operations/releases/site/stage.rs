@@ -110,6 +110,13 @@ impl<'a> Stage<'a> {
             self.list(&all, Progress::Applying).await?;
 
             let removed = self.overlap.removed(self.plan);
+            if let Some(error) = self.changes.hand_over_policies(&removed).await? {
+                // An overlap would take this for a conflict with a dropped object, and go on.
+                if error.is_final {
+                    return Ok(Some(Verdict::failed(error.message)));
+                }
+                return Ok(self.judge.not_applied(error, lap(last)));
+            }
             removal::in_order(
                 &self.site.client,
                 stored,

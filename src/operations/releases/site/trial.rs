@@ -13,7 +13,7 @@ use super::requests::Requests;
 use super::stage::{INTERVAL, Stage};
 use super::state::Verdict;
 use super::store::{Stored, read_plan, remove_plans};
-use super::{Site, claims, inventory, migration, prepare, removal};
+use super::{Site, claims, inventory, migration, network_policies, prepare, removal};
 use crate::channel::Release;
 use coracle_manifests::manifest::{ObjectId, Progress};
 use coracle_manifests::objects::ObjectError;
@@ -26,6 +26,8 @@ use tokio::time::{Instant, sleep};
 const UNDO_ROUNDS_MAX: u32 = 300;
 /// After so many rounds it leaves an object that is still being deleted to a later repair.
 const FINALIZER_ROUNDS: u32 = 5;
+/// After so many rounds it restores network policies with all other objects, instead of before them.
+const POLICY_ROUNDS: u32 = 10;
 /// The next trial waits this long for restored workloads, because their faults would count as faults from before.
 const SETTLE_MAX: Duration = Duration::from_secs(30);
 
@@ -155,6 +157,16 @@ impl Runner<'_> {
 
     async fn undo(&mut self, stored: &Stored) -> Result<Rollback, SiteError> {
         let client = &self.site.client;
+        // A webhook of the trial may refuse this until the rollback has deleted it.
+        for _ in 0..POLICY_ROUNDS {
+            stored.confirm().await?;
+            match self.changes.hand_back_policies().await {
+                Ok(()) => break,
+                Err(error) => tracing::warn!("cannot restore the network policies first: {error}"),
+            }
+            sleep(INTERVAL).await;
+        }
+
         let successors = overlap::successors(self.plan);
         if let Err(error) = removal::in_order(client, stored, &self.plan.created, &successors).await
         {
@@ -183,6 +195,9 @@ impl Runner<'_> {
             sleep(INTERVAL).await;
         };
 
+        if !saved.iter().any(network_policies::is_policy) {
+            network_policies::remove_copies_of_trial(client).await?;
+        }
         if let Err(error) = claims::remove_unbound(self.site, self.plan).await {
             tracing::warn!("cannot remove the trial's unbound claims: {error}");
         }

@@ -2,6 +2,7 @@
 
 use super::release;
 use crate::site::judge::{Fault, Judge, Observation, Pods, name};
+use crate::site::network_policies::{Direction, Transition};
 use crate::site::overlap::{Overlap, successors};
 use crate::site::plan::{Plan, Survey, Wanted};
 use crate::site::state::{State, Verdict};
@@ -191,5 +192,75 @@ fn only_a_full_quota_ends_the_overlap_and_no_word_in_a_name() {
 
         let mut judge = Judge::new(&release(1), &plan.baseline).during(&Overlap::of(&plan));
         assert_eq!(judge.observe(&seen, Duration::ZERO).is_some(), lacks_quota);
+    }
+}
+
+fn labelled(app: &str) -> Value {
+    let template = json!({"metadata": {"labels": {"app": app}}, "spec": {}});
+    object("apps/v1", "Deployment", app, &json!({"template": template}))
+}
+
+/// An empty `app` selects all pods.
+fn policy(name: &str, app: &str) -> Value {
+    let labels = if app.is_empty() {
+        json!({})
+    } else {
+        json!({"app": app})
+    };
+    let spec = json!({"podSelector": {"matchLabels": labels}, "policyTypes": ["Ingress"]});
+    object("networking.k8s.io/v1", "NetworkPolicy", name, &spec)
+}
+
+fn pod_of(app: &str) -> Value {
+    let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": format!("{app}-1"), "uid": "set"});
+    let labels = json!({"app": app, "pod-template-hash": "1"});
+    json!({"metadata": {"name": app, "uid": app, "labels": labels, "ownerReferences": [owner]}})
+}
+
+#[test]
+fn a_dropped_policy_stays_with_its_workload_unless_it_restricts_the_new_one() {
+    for (selected, stays) in [("old", true), ("", false), ("other", false)] {
+        let old = policy("a", selected);
+        let plan = plan(vec![labelled("old"), old.clone()], vec![labelled("new")]);
+        assert_eq!(
+            Overlap::of(&plan).retained.contains(&&old),
+            stays,
+            "{selected}"
+        );
+    }
+}
+
+#[test]
+fn outgoing_pods_get_a_copy_of_the_policy_that_leaves_them() {
+    let pods = ["foreign", "old", "new"].map(pod_of);
+    for (before, after, forwards, backwards) in [
+        (policy("a", "old"), policy("b", "new"), "old", "new"),
+        (policy("a", "old"), policy("a", "new"), "old", "new"),
+        (policy("a", ""), policy("b", ""), "old", "new"),
+        (policy("a", ""), policy("a", ""), "", ""),
+    ] {
+        let plan = plan(
+            vec![labelled("old"), before.clone()],
+            vec![labelled("new"), after.clone()],
+        );
+        for (direction, live, existing, app) in [
+            (Direction::Trial, &before, &pods[..2], forwards),
+            (Direction::Rollback, &after, &pods[..], backwards),
+        ] {
+            let transition = Transition {
+                plan: &plan,
+                direction,
+                deleted: &[],
+            };
+            let copies = transition.copies(live, existing);
+            assert_eq!(copies.len(), usize::from(!app.is_empty()), "{live}");
+            for copy in copies {
+                assert_eq!(
+                    copy["spec"]["podSelector"]["matchLabels"],
+                    pod_of(app)["metadata"]["labels"]
+                );
+                assert_eq!(copy["metadata"]["ownerReferences"][1]["uid"], app);
+            }
+        }
     }
 }
