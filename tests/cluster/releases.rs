@@ -299,7 +299,11 @@ fn a_bad_image_or_binary_is_reported_with_its_cause() {
     fs::remove_file(path("manifests/pods.yaml")).unwrap();
 
     shell(r#"cat "$(command -v busybox)" stamp > other"#);
-    build("--binary other");
+    run(Command::new(program())
+        .args("release build manifests --channel channel --key key".split(' '))
+        .current_dir(files.path()))
+    .must_fail_with("Confirm with --force");
+    build("--binary other --force");
     await_status(
         site,
         "has refused release 3 and stays at release 1, because the binary other was refused: it is not a coracle",
@@ -339,6 +343,11 @@ spec:
       terminationGracePeriodSeconds: 0
       serviceAccountName: ACCOUNT
       containers: [{name: main, image: coracle.local/hello, command: [COMMAND]}]
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: COMMANDpolicy}
+spec: {podSelector: {matchLabels: {app: web}}}
 ";
 
 const WEB_NEEDS: &str = r"
@@ -364,7 +373,7 @@ fn a_trial_survives_a_bad_rename_a_rollout_undo_and_a_finalizer() {
             .replace("COMMAND", command);
         fs::write(files.path().join("web.yaml"), web + others).unwrap();
         release(&format!(
-            "build web.yaml --channel channel --key key --stable-for 1 --ready-within {seconds}"
+            "build web.yaml --channel channel --key key --stable-for 1 --ready-within {seconds} --refuse-losses=false"
         ));
     };
     let key = release("keygen key").stdout;
@@ -396,8 +405,14 @@ fn a_trial_survives_a_bad_rename_a_rollout_undo_and_a_finalizer() {
         "deployment/web",
         "{.status.replicas}"
     ) == "2"));
+    // The release has renamed the policy of the old pod.
+    let policies = || site.kubectl(&["get", "networkpolicies", "-o=name"]).stdout;
+    assert!(policies().contains("outgoing-pods"));
     site.kubectl(&["rollout", "undo", "deployment/web"]).must();
     await_status(site, "rolled it back during the trial");
+    assert!(eventually(
+        || seen(policies()).trim() == "networkpolicy.networking.k8s.io/policy"
+    ));
 
     // Its pods still need the account, which is deleted after the ConfigMap.
     build(["web", "web", ""], "", 1);

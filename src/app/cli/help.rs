@@ -51,7 +51,7 @@ const EXAMPLES: [&str; 32] = [
     "coracle profile detect",
     "sudo coracle ps --all",
     "sudo coracle recover",
-    "coracle release push manifests --key shop.key --refuse-losses --wait",
+    "coracle release push manifests --key shop.key --wait",
     "sudo coracle report",
     "sudo coracle reset",
     "coracle site rollout status",

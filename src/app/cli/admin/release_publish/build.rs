@@ -11,7 +11,6 @@ use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_releases::SigningKey;
 use coracle_releases::publish::{Built, ConfirmLosses, Contents, Declaration};
-use std::io::{IsTerminal, stderr, stdin};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -51,7 +50,7 @@ struct ContentArgs {
     /// Refuse the release unless its archives and binaries cover this architecture. May be repeated.
     #[arg(long, value_delimiter = ',', value_parser = ["amd64", "arm64", "arm", "riscv64"])]
     arch: Vec<String>,
-    /// Each site replaces ${NAME} by its own value. May be repeated.
+    /// Each site replaces ${NAME} by its own value, which anybody may read. May be repeated.
     #[arg(long, value_name = "NAME[=DEFAULT]")]
     value: Vec<String>,
     /// Each site replaces ${NAME} in Secrets by the secret that was sealed for it. May be repeated.
@@ -69,46 +68,20 @@ struct ContentArgs {
     /// They must stay ready for this long.
     #[arg(long, value_name = "DURATION", default_value_t = 60, value_parser = seconds::<0>)]
     stable_for: u64,
-    /// Publish in spite of failed checks, such as for an empty folder or a changed immutable field.
+    /// Publish in spite of losses and failed checks, such as for a Secret that is not sealed or a changed immutable field.
     #[arg(long)]
     force: bool,
-    /// Without a terminal, refuse a release that takes away a workload, a port or a mount with data. Otherwise that is a warning.
-    #[arg(long)]
+    /// Refuse a release that takes away a workload, a port or a mount with data, or ask on a terminal. `=false` publishes it.
+    #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     refuse_losses: bool,
 }
 
-fn describe_losses(losses: &[String]) -> String {
-    format!(
-        "The release takes this away from the sites:\n  {}\n",
+fn confirm_losses(losses: &[String]) -> Result<(), anyhow::Error> {
+    let warning = format!(
+        "The release takes this away from the sites:\n  {}\nIts trial cannot tell whether that is intended.",
         losses.join("\n  ")
-    )
-}
-
-impl ContentArgs {
-    fn confirm_losses(&self) -> Option<ConfirmLosses> {
-        if self.force {
-            None
-        } else if stdin().is_terminal() && stderr().is_terminal() {
-            Some(|losses| {
-                confirm::ask(
-                    &format!(
-                        "{}Its trial cannot tell whether that is intended.",
-                        describe_losses(losses)
-                    ),
-                    "--force",
-                )
-            })
-        } else if self.refuse_losses {
-            Some(|losses| {
-                anyhow::bail!(
-                    "{}Nothing was published. If this is intended, add --force.",
-                    describe_losses(losses)
-                )
-            })
-        } else {
-            None
-        }
-    }
+    );
+    confirm::ask(&warning, "--force")
 }
 
 fn declare_value(text: &str) -> Declaration {
@@ -121,6 +94,16 @@ fn declare_value(text: &str) -> Declaration {
 }
 
 pub async fn build(args: BuildArgs) -> Result<(), anyhow::Error> {
+    if let (Ok(key), Ok(channel)) = (
+        args.contents.key.canonicalize(),
+        args.channel.canonicalize(),
+    ) {
+        anyhow::ensure!(
+            !key.starts_with(channel),
+            "{} is in the channel's directory, and would be published with it; move the key elsewhere",
+            key.display()
+        );
+    }
     publish(args.contents, Location::Directory(args.channel))
         .await
         .map(drop)
@@ -149,7 +132,7 @@ async fn publish(args: ContentArgs, location: Location) -> Result<u64, anyhow::E
         !args.secret.iter().any(|name| name.contains('=')),
         "--secret takes only a name; give each site its secret with `coracle release site seal`"
     );
-    let confirm_losses = args.confirm_losses();
+    let asks = args.refuse_losses && !args.force;
     let values = args.value.iter().map(|text| declare_value(text));
     let secrets = args.secret.into_iter().map(|name| Declaration {
         name,
@@ -167,7 +150,7 @@ async fn publish(args: ContentArgs, location: Location) -> Result<u64, anyhow::E
         ready_within_seconds: args.ready_within,
         stable_for_seconds: args.stable_for,
         force: args.force,
-        confirm_losses,
+        confirm_losses: asks.then_some(confirm_losses as ConfirmLosses),
     };
     let publisher = location.creator(SigningKey::read(&args.key)?)?;
     let Built {

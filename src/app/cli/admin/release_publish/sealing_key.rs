@@ -1,12 +1,12 @@
 //! Takes a site's sealing key from the hub. A person must confirm it, because the hub could name a key of its own.
 
+use crate::admin::confirm;
 use anyhow::{Context, ensure};
 use coracle_client::optional;
 use coracle_hub::Site;
 use coracle_hub::report::Report;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_releases::SitePublicKey;
-use std::io::{self, IsTerminal};
 
 /// 96 bits, so that nobody can make another key that begins with them.
 const FINGERPRINT_DIGITS: usize = 24;
@@ -65,17 +65,10 @@ pub fn confirmed(
     let request = format!(
         "The hub names the sealing key {key} for {site}. Compare it with `coracle release site-key` at the site, and not through the hub."
     );
-    ensure!(
-        io::stdin().is_terminal(),
-        "{request} Confirm it with --fingerprint and its first {FINGERPRINT_DIGITS} digits"
-    );
-    eprint!("{request} Are they the same? [y/N] ");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    ensure!(
-        matches!(answer.trim(), "y" | "Y" | "yes"),
-        "nothing was changed"
-    );
+    confirm::ask(
+        &request,
+        &format!("--fingerprint and its first {FINGERPRINT_DIGITS} digits"),
+    )?;
     Ok(key)
 }
 
