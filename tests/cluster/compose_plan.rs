@@ -223,7 +223,7 @@ impl Site {
     }
 
     fn publish(&mut self) {
-        self.release("build release --image image.tar --channel channel --key key --stable-for 1")
+        self.release("build release --image image.tar --channel channel --key key --stable-for 1 --refuse-losses=false")
             .must();
         self.releases += 1;
     }
