@@ -17,7 +17,7 @@ pub enum CredentialError {
     Algorithm,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TsigKey {
     pub name: String,
     pub algorithm: Algorithm,

@@ -17,6 +17,8 @@ pub enum Error {
     Signing(#[from] rcgen::Error),
     #[error("the cluster's clock is in the past")]
     ClockBehind,
+    #[error("the local authority's name constraints do not permit {}", .0.join(", "))]
+    NotPermitted(Vec<String>),
     #[error("cannot reach the authority: {0}")]
     Unreachable(String),
     #[error("the authority has answered with HTTP status {0}")]
@@ -100,6 +102,7 @@ impl Error {
             Error::Validation { .. }
             | Error::Unusable(_)
             | Error::WrongCertificate
+            | Error::NotPermitted(_)
             | Error::UnknownProfile { .. } => true,
             _ => false,
         }
@@ -108,7 +111,9 @@ impl Error {
     /// The names without which the order might succeed.
     pub(crate) fn bad_names(&self) -> &[String] {
         match self {
-            Error::Refused { names, .. } | Error::Validation { names, .. } => names,
+            Error::Refused { names, .. }
+            | Error::Validation { names, .. }
+            | Error::NotPermitted(names) => names,
             Error::Dns {
                 name,
                 cause:
@@ -126,7 +131,12 @@ impl Error {
             Error::Damaged { .. } => {
                 "restore that Secret, or delete it and set the authority again with `coracle tls`"
             }
-            Error::UnknownProfile { .. } => "correct or leave out --profile of `coracle tls acme`",
+            Error::UnknownProfile { .. } => {
+                "correct --profile of `coracle tls acme`, or clear it with \"\""
+            }
+            Error::NotPermitted(_) => {
+                "run `coracle tls local`, and install the output of `coracle tls export-ca` on your devices again"
+            }
             Error::ClockBehind => "set the servers' clocks",
             Error::Unreachable(_) => {
                 "check the servers' connection and clocks, and --directory and --ca-file of `coracle tls acme`"

@@ -12,6 +12,7 @@
 
 mod acme;
 mod certificate;
+pub mod constraints;
 mod controller;
 pub mod credentials;
 mod dns;

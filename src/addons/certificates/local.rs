@@ -1,15 +1,18 @@
 //! The local authority, for names that no public authority knows. It has nothing in common with the cluster's own.
 
 use crate::certificate::Certificate;
+use crate::constraints::Constraints;
 use crate::record::Record;
 use crate::settings::{self, Issuer, Local};
 use crate::{DAY, Error, store};
 use coracle_client::Client;
+use coracle_object::json_fields::text;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair, KeyUsagePurpose, date_time_ymd,
+    KeyPair, KeyUsagePurpose, SerialNumber, date_time_ymd,
 };
-use serde_json::json;
+use ring::rand::{SecureRandom, SystemRandom};
+use serde_json::{Value, json};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -56,30 +59,66 @@ fn validity(previous: Option<&Certificate>, now: i64) -> Range<i64> {
 }
 
 impl Authority {
-    /// Its validity does not depend on any clock.
-    pub(crate) fn generate() -> Result<Authority, Error> {
-        let key = KeyPair::generate()?;
-        let id = store::digest(&[&key.public_key_pem()]);
+    pub(crate) fn generate(constraints: Option<&Constraints>) -> Result<Authority, Error> {
+        Authority::certify(&KeyPair::generate()?, constraints)
+    }
 
+    /// The subject depends only on the key, so devices with an earlier certificate keep accepting the names that it permits.
+    /// The validity does not depend on any clock.
+    fn certify(key: &KeyPair, constraints: Option<&Constraints>) -> Result<Authority, Error> {
+        let id = store::digest(&[&key.public_key_pem()]);
         let mut params = CertificateParams::default();
         params.distinguished_name = subject(&format!("Coracle local authority {id:.8}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        params.name_constraints = constraints.map(Constraints::extension);
         params.not_before = date_time_ymd(2024, 1, 1);
         params.not_after = date_time_ymd(2099, 12, 31);
 
+        // Firefox refuses two certificates with the same issuer and serial number.
+        let mut serial = [0; 16];
+        SystemRandom::new()
+            .fill(&mut serial)
+            .map_err(|_| rcgen::Error::RingUnspecified)?;
+        params.serial_number = Some(SerialNumber::from_slice(&serial));
+
         Ok(Authority {
-            certificate: params.self_signed(&key)?.pem(),
+            certificate: params.self_signed(key)?.pem(),
             key: key.serialize_pem(),
         })
     }
 
+    /// `None` for an authority of version 0.4.0 or earlier, which may sign for any name.
+    pub fn constraints(&self) -> Result<Option<Constraints>, Error> {
+        Constraints::of_certificate(&self.certificate).map_err(|_| damaged(CERTIFICATE_KEY))
+    }
+
+    /// The same authority for `domains`, and for `hosts` beside its own. One without constraints stays as it is.
+    pub(crate) fn adapted(
+        self,
+        domains: &[String],
+        hosts: Vec<String>,
+    ) -> Result<Authority, Error> {
+        let Some(old) = self.constraints()? else {
+            return Ok(self);
+        };
+        let new = Constraints::new(domains, old.hosts.iter().cloned().chain(hosts));
+        if new == old {
+            return Ok(self);
+        }
+        Authority::certify(&self.key_pair()?, Some(&new))
+    }
+
     pub async fn load(client: &Client) -> Result<Option<Authority>, Error> {
-        let secret = store::get(client, store::OWN_SECRETS, SECRET).await?;
+        Authority::read(&store::get(client, store::OWN_SECRETS, SECRET).await?)
+    }
+
+    fn read(secret: &Value) -> Result<Option<Authority>, Error> {
         if secret.is_null() {
             return Ok(None);
         }
-        let read = |key| store::data(&secret, key).ok_or_else(|| damaged(key));
+        let read = |key| store::data(secret, key).ok_or_else(|| damaged(key));
         let authority = Authority {
             certificate: read(CERTIFICATE_KEY)?,
             key: read(PRIVATE_KEY)?,
@@ -88,9 +127,12 @@ impl Authority {
         Ok(Some(authority))
     }
 
+    fn key_pair(&self) -> Result<KeyPair, Error> {
+        KeyPair::from_pem(&self.key).map_err(|_| damaged(PRIVATE_KEY))
+    }
+
     fn signer(&self) -> Result<rcgen::Issuer<'static, KeyPair>, Error> {
-        let key = KeyPair::from_pem(&self.key).map_err(|_| damaged(PRIVATE_KEY))?;
-        rcgen::Issuer::from_ca_cert_pem(&self.certificate, key)
+        rcgen::Issuer::from_ca_cert_pem(&self.certificate, self.key_pair()?)
             .map_err(|_| damaged(CERTIFICATE_KEY))
     }
 
@@ -103,6 +145,14 @@ impl Authority {
         if now < EARLIEST_TIME {
             return Err(Error::ClockBehind);
         }
+        if let Some(constraints) = self.constraints()? {
+            let mut refused = names.to_vec();
+            refused.retain(|name| !constraints.permits(name));
+            if !refused.is_empty() {
+                return Err(Error::NotPermitted(refused));
+            }
+        }
+
         let time =
             |seconds: i64| date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds.unsigned_abs());
 
@@ -125,28 +175,28 @@ impl Authority {
     }
 }
 
-/// Turns the local authority on, and creates it the first time.
-pub async fn enable(client: &Client, domains: Vec<String>) -> Result<Local, Error> {
-    let authority = if let Some(existing) = Authority::load(client).await? {
-        existing
-    } else {
-        let new = Authority::generate()?;
-        let data = json!({CERTIFICATE_KEY: new.certificate, PRIVATE_KEY: new.key});
-        store::create(
-            client,
-            store::OWN_SECRETS,
-            &json!({"metadata": {"name": SECRET}, "stringData": data}),
-        )
-        .await?;
-        new
+/// Turns the local authority on, and creates it the first time. It is constrained to `domains` and the Ingresses' names without a dot.
+pub async fn enable(client: &Client, domains: Vec<String>) -> Result<Authority, Error> {
+    let wanted = store::wanted_secrets(client).await?.into_values();
+    let hosts: Vec<String> = wanted.flat_map(|wanted| wanted.hosts).collect();
+
+    let secret = store::get(client, store::OWN_SECRETS, SECRET).await?;
+    let authority = match Authority::read(&secret)? {
+        Some(existing) => existing.adapted(&domains, hosts)?,
+        None => Authority::generate(Some(&Constraints::new(&domains, hosts)))?,
     };
+    let object = json!({
+        "metadata": {"name": SECRET, "resourceVersion": text(&secret, "/metadata/resourceVersion")},
+        "stringData": {CERTIFICATE_KEY: authority.certificate, PRIVATE_KEY: authority.key},
+    });
+    store::write_if_unchanged(client, store::OWN_SECRETS, &object).await?;
 
     let local = Local {
         domains,
         authority: store::digest(&[&authority.certificate]),
     };
     settings::save(client, Issuer::Local, &local).await?;
-    Ok(local)
+    Ok(authority)
 }
 
 pub(crate) async fn issue(

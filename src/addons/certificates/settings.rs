@@ -52,8 +52,10 @@ pub(crate) enum Distrust {
 impl Distrust {
     pub fn advice(&self) -> &'static str {
         match self {
-            Distrust::Staging => "run `coracle tls acme` without --staging",
-            Distrust::Local => "run `coracle tls local` without this domain",
+            Distrust::Staging => "run `coracle tls acme --agree-tos --staging=false`",
+            Distrust::Local => {
+                "run `coracle tls local --domain` with the other domains, or with \"\" for none"
+            }
         }
     }
 }
@@ -66,7 +68,7 @@ pub struct Settings {
     pub version: String,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Acme {
     pub directory: String,
@@ -84,26 +86,26 @@ pub struct Acme {
 }
 
 /// RFC 8555, section 7.3.4.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct ExternalAccount {
     pub id: String,
     pub key: Vec<u8>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum DnsProvider {
     Cloudflare(Cloudflare),
     Rfc2136(Rfc2136),
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Cloudflare {
     pub api: String,
     pub token: String,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Rfc2136 {
     pub host: String,
     pub port: u16,
@@ -128,7 +130,7 @@ impl Settings {
         })
     }
 
-    /// For commands that replace settings, and must work when those are damaged.
+    /// For `tls off`, which must work when those are damaged.
     pub fn read_undamaged(secret: &Value) -> Settings {
         Settings {
             acme: store::decode(secret, Issuer::Acme.name()).unwrap_or_default(),
@@ -183,7 +185,7 @@ pub(crate) fn is_private(name: &str) -> bool {
     !name.contains('.') || PRIVATE_DOMAINS.iter().any(|domain| is_in(name, domain))
 }
 
-fn is_in(name: &str, domain: &str) -> bool {
+pub(crate) fn is_in(name: &str, domain: &str) -> bool {
     name.strip_suffix(domain)
         .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }

@@ -62,7 +62,7 @@ fn new_record(hosts: &str) -> Record {
 fn issued(hosts: &str, days_ago: i64) -> Record {
     let mut record = new_record(hosts);
     record.succeed(
-        Authority::generate()
+        Authority::generate(None)
             .unwrap()
             .sign(&record.names, None, NOW - days_ago * DAY)
             .unwrap(),
@@ -340,7 +340,7 @@ fn unusable_certificates_are_refused() {
 #[test]
 fn the_local_authority_survives_a_wrong_clock() {
     assert!(matches!(
-        Authority::generate().unwrap().sign(&[], None, DAY),
+        Authority::generate(None).unwrap().sign(&[], None, DAY),
         Err(Error::ClockBehind)
     ));
 
@@ -367,7 +367,7 @@ fn adoption_is_advised_only_where_it_works() {
 
 #[test]
 fn a_local_certificate_from_a_clock_that_jumped_is_valid_at_the_true_time() {
-    let authority = Authority::generate().unwrap();
+    let authority = Authority::generate(None).unwrap();
     let good = issued("a.lan", 10);
     for (jump_days, suits_apple) in [
         (240, true),
@@ -456,4 +456,30 @@ fn a_change_to_a_less_trusted_authority_is_a_loss() {
             "{host}: from {old} to {new}"
         );
     }
+}
+
+#[test]
+fn the_local_authority_signs_only_what_its_constraints_permit() {
+    let names = names::<Vec<String>>;
+    let signs = |authority: &Authority, name| authority.sign(&names(name), None, NOW).is_ok();
+    let constraints =
+        crate::constraints::Constraints::new(&names("fritz.box"), names("nas box a.test"));
+    let first = Authority::generate(Some(&constraints)).unwrap();
+    assert_eq!(first.constraints().unwrap(), Some(constraints));
+    for name in ["a.lan", "*.a.fritz.box", "nas"] {
+        assert!(signs(&first, name), "{name}");
+    }
+    for name in ["a.test", "a.nas", "box", "printer", "plan"] {
+        assert!(!signs(&first, name), "{name}");
+    }
+
+    let second = first.adapted(&names("a.test"), names("printer")).unwrap();
+    assert!(signs(&second, "a.test nas printer") && !signs(&second, "fritz.box"));
+
+    let unconstrained = Authority::generate(None).unwrap();
+    let certificate = unconstrained.certificate.clone();
+    assert_eq!(
+        unconstrained.adapted(&[], Vec::new()).unwrap().certificate,
+        certificate
+    );
 }

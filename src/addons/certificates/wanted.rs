@@ -112,7 +112,7 @@ impl Omission {
             Omission::NoHosts | Omission::Address(_) => "list host names in the Ingress's `tls`",
             Omission::Private(_) => "run `coracle tls local`",
             Omission::Public(_) => {
-                "add its domain with `coracle tls local --domain DOMAIN`, or run `coracle tls acme --agree-tos`"
+                "list its domain in `coracle tls local --domain DOMAIN,…`, or run `coracle tls acme --agree-tos`"
             }
             Omission::Mixed(_) | Omission::TooMany => {
                 "split the entry in the Ingress's `tls`, with another `secretName` for each part"

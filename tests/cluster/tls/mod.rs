@@ -217,18 +217,16 @@ fn limits_last_and_foreign_secrets_stay() {
 
 fn change_the_authority_and_back(site: &Site) {
     let public = site.certificate("shop");
-    let warning = site
-        .coracle("tls local --domain=shop.site.test")
-        .must()
-        .stderr;
-    assert!(warning.contains("default/shop, default/twin"), "{warning}");
-    let (_, copy) = warning.split_once("stays in the Secret ").unwrap();
-    assert_eq!(site.certificate(copy.split_once('.').unwrap().0), public);
+    site.coracle("tls local --domain=shop.site.test")
+        .must_fail_with("default/shop, default/twin");
+    site.coracle("tls local --domain=shop.site.test --yes")
+        .must_say("domain: (none) -> shop.site.test");
+    site.coracle("tls local").must_say("No setting has changed");
 
     let local = site.await_other_certificate("shop", &public);
     site.await_output("why ingress/shop", &["from the local authority"]);
 
-    site.coracle("tls local").must();
+    site.coracle("tls local --domain=").must();
     assert_eq!(site.await_other_certificate("shop", &local), public);
 }
 
@@ -265,4 +263,7 @@ fn adopt_for_the_local_authority(site: &Site) {
         &site.write("leaf.crt", &leaf),
     ];
     run(Command::new("openssl").args(verify)).must();
+
+    let show = ["x509", "-noout", "-ext", "nameConstraints", "-in", &root];
+    run(Command::new("openssl").args(show)).must_say("DNS:lan");
 }

@@ -1,19 +1,17 @@
 //! `coracle alerts`: sets, shows and tries the webhook and the heartbeat.
 
+use super::alert_settings::{self, SetArgs, format_name};
 use super::silences::{self, SilenceArgs, UnsilenceArgs};
-use anyhow::Context;
 use clap::Subcommand;
-use coracle_alerts::{Format, NAMESPACE, SECRET, Settings, host_of};
-use coracle_client::{Client, ListParams, object_path};
+use coracle_alerts::{NAMESPACE, SECRET, Settings, host_of};
+use coracle_client::{Client, object_path};
 use coracle_kubectl::Outcome;
 use coracle_kubectl::connect::ClientArgs;
 use coracle_kubectl::print::table_args::TableArgs;
 use coracle_kubectl::print::table_args::{OutputArgs, print_json};
-use coracle_object::duration::parse_non_negative_ms;
 use http::Method;
-use k8s_openapi::api::core::v1::{Node, Secret};
+use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
-use std::io::BufRead;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
@@ -29,7 +27,7 @@ pub struct AlertsArgs {
 
 #[derive(Debug, Subcommand)]
 enum AlertsVerb {
-    /// Call a webhook when somebody must act, and when that ends. Replaces all earlier settings.
+    /// Call a webhook when somebody must act, and when that ends.
     Set(SetArgs),
     /// Let the server send a test message and a heartbeat now.
     Test,
@@ -43,43 +41,11 @@ enum AlertsVerb {
     Unsilence(UnsilenceArgs),
 }
 
-#[derive(Debug, clap::Args)]
-struct SetArgs {
-    /// The webhook. `-` reads it from the input, which keeps it out of the shell's history.
-    #[arg(value_name = "URL", required_unless_present = "heartbeat")]
-    url: Option<String>,
-    /// The form of the messages: json, ntfy, slack or alertmanager [default: json].
-    #[arg(long, value_parser = parse_format, requires = "url")]
-    format: Option<Format>,
-    /// How long a problem must last before the call, and be gone before the next [default: 20s].
-    #[arg(long, value_name = "DURATION", value_parser = parse_seconds, requires = "url")]
-    after: Option<u64>,
-    /// In the format json, also send a message when one of several problems ends. Its state is `firing`, with a `newCount` of 0.
-    #[arg(long, requires = "url")]
-    report_each_end: bool,
-    /// The cluster's name in messages [default: the name of its oldest node].
-    #[arg(long, requires = "url")]
-    name: Option<String>,
-    /// Request this URL regularly, for a service that watches for silence. `-` reads it from the input.
-    #[arg(long, value_name = "URL")]
-    heartbeat: Option<String>,
-    /// Time between two heartbeats [default: 5m].
-    #[arg(long, value_name = "DURATION", value_parser = parse_seconds, requires = "heartbeat")]
-    heartbeat_interval: Option<u64>,
-    /// Also trust this certificate authority, beside those of the servers' hosts.
-    #[arg(long, value_name = "FILE")]
-    ca_file: Option<std::path::PathBuf>,
-}
-
-fn parse_format(text: &str) -> Result<Format, &'static str> {
-    serde_json::from_value(text.into()).map_err(|_| "use json, ntfy, slack or alertmanager")
-}
-
-fn parse_seconds(text: &str) -> Result<u64, String> {
-    Ok(parse_non_negative_ms(text)?.unsigned_abs().div_ceil(1000))
-}
-
 pub async fn run(args: AlertsArgs, client: ClientArgs) -> Outcome {
+    anyhow::ensure!(
+        args.verb.is_none() || !args.output.is_json(),
+        "--output before a command has no effect; `coracle alerts silences` takes it after its name"
+    );
     let session = client.connect()?;
     let client = &session.client;
     match args.verb {
@@ -91,7 +57,10 @@ pub async fn run(args: AlertsArgs, client: ClientArgs) -> Outcome {
             }
             Err(error) => return Err(error.into()),
         },
-        Some(AlertsVerb::Set(args)) => set(client, args).await?,
+        Some(AlertsVerb::Set(args)) => {
+            show(&alert_settings::set(client, args).await?);
+            println!("To try it: coracle alerts test");
+        }
         Some(AlertsVerb::Silence(args)) => silences::add(&session, args).await?,
         Some(AlertsVerb::Silences(table)) => silences::list(client, table).await?,
         Some(AlertsVerb::Unsilence(args)) => silences::end(&session, args).await?,
@@ -135,64 +104,9 @@ async fn print_settings(client: &Client) -> Result<(), anyhow::Error> {
     Ok(())
 }
 
-fn read_url(typed: String) -> Result<String, anyhow::Error> {
-    if typed != "-" {
-        return Ok(typed);
-    }
-    let line = std::io::stdin()
-        .lock()
-        .lines()
-        .next()
-        .context("the input has no URL")?;
-    Ok(line
-        .context("the input is not UTF-8")?
-        .trim_start_matches('\u{feff}')
-        .trim()
-        .to_owned())
-}
-
-async fn set(client: &Client, args: SetArgs) -> Result<(), anyhow::Error> {
-    let defaults = Settings::default();
-    let name = if args.name.is_some() {
-        args.name
-    } else {
-        let (nodes, _) = client.list::<Node>(None, &ListParams::default()).await?;
-        let oldest = nodes
-            .into_iter()
-            .map(|node| node.metadata)
-            .min_by_key(|node| node.creation_timestamp.clone());
-        oldest.and_then(|node| node.name)
-    };
-    let settings = Settings {
-        name: name.unwrap_or(defaults.name),
-        url: args.url.map(read_url).transpose()?,
-        format: args.format.unwrap_or_default(),
-        after_seconds: args.after.unwrap_or(defaults.after_seconds),
-        reports_each_end: args.report_each_end,
-        heartbeat_url: args.heartbeat.map(read_url).transpose()?,
-        heartbeat_seconds: args
-            .heartbeat_interval
-            .unwrap_or(defaults.heartbeat_seconds),
-        authority: args
-            .ca_file
-            .as_deref()
-            .map(super::up::sign_in_args::read)
-            .transpose()?,
-    };
-    settings.check().map_err(anyhow::Error::msg)?;
-    let secret = settings.to_secret();
-    match client.create(Some(NAMESPACE), &secret).await {
-        Err(error) if error.is_conflict() => client.replace(Some(NAMESPACE), SECRET, &secret).await,
-        created => created,
-    }?;
-    show(&settings);
-    println!("To try it: coracle alerts test");
-    Ok(())
-}
-
 fn show(settings: &Settings) {
     if let Some(url) = &settings.url {
-        let format = format!("{:?}", settings.format).to_lowercase();
+        let format = format_name(settings.format);
         println!(
             "{} is called ({format}) when a problem of {:?} has lasted for {} s.",
             host_of(url),

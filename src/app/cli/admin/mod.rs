@@ -1,5 +1,6 @@
 //! Coracle's own verbs: they run a node, or manage the host and the cluster.
 
+mod alert_settings;
 pub mod alerts;
 pub mod audit;
 pub mod certs;
@@ -28,6 +29,7 @@ pub mod reset;
 pub mod secrets_key;
 pub mod service_file;
 mod setting_changes;
+mod setting_flags;
 pub mod silences;
 pub mod site;
 pub mod snapshot;

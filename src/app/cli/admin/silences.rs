@@ -1,5 +1,7 @@
 //! `coracle alerts silence`, `silences` and `unsilence`.
 
+use super::setting_changes::SettingChanges;
+use super::setting_flags::{Given, merge_list};
 use anyhow::{Context, ensure};
 use coracle_client::{Client, ClientError, server_time};
 use coracle_diagnosis::cluster::daily_hours::DailyHours;
@@ -25,27 +27,78 @@ const ATTEMPTS_MAX: usize = 20;
 const NAME_BYTES_MAX: usize = 253;
 
 #[derive(Debug, clap::Args)]
+#[command(
+    after_help = "An existing silence keeps the settings that you leave out. An empty --during or --reason clears it."
+)]
 pub struct SilenceArgs {
     /// A problem code, an object, or both, as `coracle status` shows them.
     #[arg(value_name = "CODE|KIND/NAME", required = true, num_args = 1..=2)]
     matcher: Vec<String>,
-    /// How long it lasts, such as 30m, 12h or 7d.
+    /// How long it lasts, such as 30m, 12h or 7d. A new silence needs it.
     #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
-    seconds: i64,
+    seconds: Option<i64>,
     /// Only in these recurring periods, such as 20:00-07:30, sun or "sat 14:00-20:00". Can be repeated.
-    #[arg(
-        long,
-        value_name = "PERIOD",
-        value_delimiter = ',',
-        requires = "time_zone"
-    )]
-    during: Vec<String>,
+    #[arg(long, value_name = "PERIOD", value_delimiter = ',')]
+    during: Vec<Given<String>>,
     /// The time zone of those periods, such as Europe/Berlin.
-    #[arg(long, value_name = "ZONE", requires = "during")]
+    #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
     /// A note that `coracle status` shows with the problem.
     #[arg(long)]
     reason: Option<String>,
+}
+
+impl SilenceArgs {
+    fn merge(
+        self,
+        matcher: &Matcher,
+        old: Option<&Silence>,
+        now: i64,
+    ) -> Result<Silence, anyhow::Error> {
+        let until = match (self.seconds, old) {
+            (Some(seconds), _) => {
+                let days_max = days_max(matcher.code.as_deref(), matcher.object.as_ref());
+                ensure!(
+                    (1..=days_max * DAY_SECONDS).contains(&seconds),
+                    "a silence lasts from 1s to {days_max}d"
+                );
+                Timestamp::from_second(now + seconds)?.to_string()
+            }
+            (None, Some(old)) => old.until.clone(),
+            (None, None) => anyhow::bail!("a new silence needs --for"),
+        };
+
+        let hours = old.and_then(|old| old.during.clone());
+        let (old_periods, old_zone) = hours.map(|hours| (hours.periods, hours.time_zone)).unzip();
+        let periods = merge_list(self.during, old_periods.unwrap_or_default());
+        let during = if periods.is_empty() {
+            ensure!(self.time_zone.is_none(), "--time-zone needs --during");
+            None
+        } else {
+            let time_zone = self
+                .time_zone
+                .or(old_zone)
+                .context("--during needs --time-zone")?;
+            Some(DailyHours { periods, time_zone })
+        };
+
+        let reason = self.reason.or_else(|| old.map(|old| old.reason.clone()));
+        Ok(Silence {
+            code: matcher.code.clone(),
+            object: matcher.object.clone(),
+            until,
+            during,
+            reason: reason.unwrap_or_default(),
+        })
+    }
+}
+
+fn changes(old: &Silence, new: &Silence) -> SettingChanges {
+    let mut changes = SettingChanges::default();
+    changes.value("until", Some(&old.until), Some(&new.until));
+    changes.value("during", old.during.as_ref(), new.during.as_ref());
+    changes.value("reason", Some(&old.reason), Some(&new.reason));
+    changes
 }
 
 #[derive(Debug, clap::Args)]
@@ -98,11 +151,16 @@ impl Matcher {
         Ok(matcher)
     }
 
+    /// The record's silence, if it has exactly this code and object.
+    fn same_in(&self, json: &str, now: i64) -> Option<Silence> {
+        let silence = Silence::parse(json, now).ok()?;
+        (silence.code == self.code && silence.object == self.object).then_some(silence)
+    }
+
     /// Returns whether there was a silence with exactly this code and object.
     fn remove_from(&self, records: &mut Records, now: i64) -> bool {
         let before = records.len();
-        let is_same = |silence: Silence| silence.code == self.code && silence.object == self.object;
-        records.retain(|_, json| !Silence::parse(json, now).is_ok_and(is_same));
+        records.retain(|_, json| self.same_in(json, now).is_none());
         records.len() < before
     }
 }
@@ -165,23 +223,10 @@ async fn update(
 
 pub async fn add(session: &Session, args: SilenceArgs) -> Result<(), anyhow::Error> {
     let matcher = Matcher::parse(session, &args.matcher).await?;
-    let days_max = days_max(matcher.code.as_deref(), matcher.object.as_ref());
-    ensure!(
-        (1..=days_max * DAY_SECONDS).contains(&args.seconds),
-        "a silence lasts from 1s to {days_max}d"
-    );
-
     let now = server_time::ask(&session.client).await?.as_second();
-    let silence = Silence {
-        code: matcher.code.clone(),
-        object: matcher.object.clone(),
-        until: Timestamp::from_second(now + args.seconds)?.to_string(),
-        during: args.time_zone.map(|time_zone| DailyHours {
-            periods: args.during,
-            time_zone,
-        }),
-        reason: args.reason.unwrap_or_default(),
-    };
+    let records = load(&session.client, now).await?.data.unwrap_or_default();
+    let old = records.values().find_map(|json| matcher.same_in(json, now));
+    let silence = args.merge(&matcher, old.as_ref(), now)?;
     silence.check(now)?;
 
     update(&session.client, now, |records| {
@@ -199,6 +244,9 @@ pub async fn add(session: &Session, args: SilenceArgs) -> Result<(), anyhow::Err
         Ok(())
     })
     .await?;
+    if let Some(old) = &old {
+        changes(old, &silence).print();
+    }
     println!("Silenced until {}.", describe_time(&silence));
     if !silence.is_within_hours(now) {
         println!("It does not hold at this hour.");

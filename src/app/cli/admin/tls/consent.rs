@@ -1,11 +1,9 @@
-//! Asks before working certificates are replaced with ones that clients may not trust. A script gets a
-//! warning and copies of them.
+//! Asks before working certificates are replaced with ones that clients may not trust.
 
 use crate::admin::confirm;
 use coracle_certificates::settings::{self, Settings};
 use coracle_certificates::{losses, store, target};
 use coracle_client::Client;
-use std::io::IsTerminal;
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Consent {
@@ -39,17 +37,15 @@ impl Consent {
             "This replaces the certificates in these Secrets with ones that clients may not trust: {}.",
             secrets.join(", ")
         );
-        if !self.yes && std::io::stdin().is_terminal() {
-            confirm::ask(&warning, "--yes")?;
-        } else {
-            eprintln!("warning: {warning}");
+        if self.yes {
+            eprintln!("{warning}");
+            return Ok(());
         }
+        confirm::ask(&warning, "--yes")?;
 
-        if !self.yes {
-            for id in secrets {
-                if let Some(copy) = target::save_copy(client, id).await? {
-                    eprintln!("The present certificate of {id} stays in the Secret {copy}.");
-                }
+        for id in secrets {
+            if let Some(copy) = target::save_copy(client, id).await? {
+                eprintln!("The present certificate of {id} stays in the Secret {copy}.");
             }
         }
         Ok(())

@@ -4,11 +4,14 @@ mod acme;
 mod consent;
 mod list;
 
+use super::setting_changes::SettingChanges;
+use super::setting_flags::{Given, merge_list, or_empty};
 use anyhow::{Context, ensure};
 use clap::Subcommand;
 use consent::Consent;
+use coracle_certificates::constraints::Constraints;
 use coracle_certificates::local::{self, Authority};
-use coracle_certificates::settings::{self, Acme, Issuer, Local, PRIVATE_DOMAINS, Settings};
+use coracle_certificates::settings::{self, Issuer, PRIVATE_DOMAINS, Settings};
 use coracle_certificates::{losses, record, store, target};
 use coracle_client::Client;
 use coracle_kubectl::Outcome;
@@ -20,6 +23,7 @@ use serde_json::json;
 use std::process::ExitCode;
 
 const OFF: &str = "no authority is set; run `coracle tls acme --agree-tos` for public names, or `coracle tls local` for a LAN's";
+const NO_AUTHORITY: &str = "there is no local authority; create it with `coracle tls local`";
 const FOLLOW: &str = "To follow the certificates: coracle tls ls";
 
 #[derive(Debug, clap::Args)]
@@ -33,13 +37,13 @@ pub struct TlsArgs {
 
 #[derive(Debug, Subcommand)]
 enum TlsVerb {
-    /// Get certificates from Let's Encrypt or another ACME authority. Replaces all earlier ACME settings.
+    /// Get certificates from Let's Encrypt or another ACME authority.
     Acme(Box<acme::AcmeArgs>),
     /// Issue certificates for a LAN's names, such as nas.lan, from an authority in the cluster.
     Local {
-        /// Also issue for this domain and all names below it. Can be repeated. Replaces the earlier list.
-        #[arg(long, value_delimiter = ',', value_parser = parse_domain)]
-        domain: Vec<String>,
+        /// Also issue for this domain and all names below it. Can be repeated. Replaces the earlier list, and an empty value clears it.
+        #[arg(long, value_delimiter = ',', value_parser = or_empty(parse_domain))]
+        domain: Vec<Given<String>>,
         #[command(flatten)]
         consent: Consent,
     },
@@ -99,6 +103,10 @@ fn parse_domain(text: &str) -> Result<String, String> {
 }
 
 pub async fn run(args: TlsArgs, client: ClientArgs) -> Outcome {
+    ensure!(
+        args.verb.is_none() || !args.output.is_json(),
+        "--output before a command has no effect; `coracle tls ls` takes it after its name"
+    );
     let session = client.connect()?;
     let client = &session.client;
     match args.verb {
@@ -109,35 +117,9 @@ pub async fn run(args: TlsArgs, client: ClientArgs) -> Outcome {
                 "local": settings.local.map(|local| json!({"domains": local.domains})),
             }));
         }
-        None => show(&load(client).await?),
-        Some(TlsVerb::Acme(args)) => {
-            let consent = args.consent;
-            let acme = args.into_settings()?;
-            let proposed = Acme {
-                directory: acme.directory.clone(),
-                ..Acme::default()
-            };
-            consent
-                .ask_for_change(client, |new| new.acme = Some(proposed))
-                .await?;
-
-            settings::save(client, Issuer::Acme, &acme).await?;
-            println!("{}\n{FOLLOW}", acme::describe(&acme));
-        }
-        Some(TlsVerb::Local { domain, consent }) => {
-            let change = |new: &mut Settings| {
-                new.local
-                    .get_or_insert_default()
-                    .domains
-                    .clone_from(&domain);
-            };
-            consent.ask_for_change(client, change).await?;
-
-            println!("{}", describe_local(&local::enable(client, domain).await?));
-            println!(
-                "Your devices must trust it: coracle tls export-ca > coracle-ca.crt\n{FOLLOW}"
-            );
-        }
+        None => show(client).await?,
+        Some(TlsVerb::Acme(args)) => set_acme(client, *args).await?,
+        Some(TlsVerb::Local { domain, consent }) => set_local(client, domain, consent).await?,
         Some(TlsVerb::Ls(table)) => list::print(client, table).await?,
         Some(TlsVerb::Renew { secret, .. }) => match secret {
             Some(secret) => renew(client, &SecretArg { secret }.id(&session)).await?,
@@ -157,9 +139,7 @@ pub async fn run(args: TlsArgs, client: ClientArgs) -> Outcome {
             );
         }
         Some(TlsVerb::ExportCa) => {
-            let authority = Authority::load(client).await?;
-            let authority = authority
-                .context("there is no local authority; create it with `coracle tls local`")?;
+            let authority = Authority::load(client).await?.context(NO_AUTHORITY)?;
             print!("{}", authority.certificate);
         }
         Some(TlsVerb::Off { authority, consent }) => {
@@ -188,29 +168,125 @@ async fn load(client: &Client) -> Result<Settings, anyhow::Error> {
     )?)
 }
 
-fn show(settings: &Settings) {
+/// Damaged settings cannot be kept, and only the user may give them up.
+async fn load_for_change(client: &Client) -> Result<Settings, anyhow::Error> {
+    let secret = store::get(client, store::OWN_SECRETS, settings::SECRET).await?;
+    Settings::read(&secret).context("to start afresh, run `coracle tls off` for that authority")
+}
+
+async fn set_acme(client: &Client, args: acme::AcmeArgs) -> Result<(), anyhow::Error> {
+    let consent = args.consent;
+    let old = load_for_change(client).await?.acme;
+    let new = args.merge(old.as_ref())?;
+    consent
+        .ask_for_change(client, |settings| settings.acme = Some(new.clone()))
+        .await?;
+
+    settings::save(client, Issuer::Acme, &new).await?;
+    acme::changes(&old.unwrap_or_default(), &new).print();
+    println!("{}\n{FOLLOW}", acme::describe(&new));
+    Ok(())
+}
+
+async fn set_local(
+    client: &Client,
+    given: Vec<Given<String>>,
+    consent: Consent,
+) -> Result<(), anyhow::Error> {
+    let old = load_for_change(client).await?.local;
+    let old_domains = old
+        .as_ref()
+        .map(|old| old.domains.clone())
+        .unwrap_or_default();
+    let domains = merge_list(given, old_domains.clone());
+    let change = |new: &mut Settings| {
+        new.local
+            .get_or_insert_default()
+            .domains
+            .clone_from(&domains)
+    };
+    consent.ask_for_change(client, change).await?;
+
+    let before = Authority::load(client).await?;
+    let before = before.map(|old| old.constraints()).transpose()?.flatten();
+    let after = local::enable(client, domains.clone())
+        .await?
+        .constraints()?;
+
+    let mut changes = SettingChanges::default();
+    changes.value(
+        "local",
+        Some(if old.is_some() { "on" } else { "off" }),
+        Some("on"),
+    );
+    changes.list("domain", &old_domains, &domains);
+    let hosts = |constraints: Option<&Constraints>| -> Vec<String> {
+        constraints
+            .into_iter()
+            .flat_map(|known| known.hosts.clone())
+            .collect()
+    };
+    changes.list(
+        "names without a dot",
+        &hosts(before.as_ref()),
+        &hosts(after.as_ref()),
+    );
+    changes.print();
+    println!("{}", describe_local(&domains, after.as_ref()));
+
+    let is_wider = before
+        .zip(after)
+        .is_some_and(|(before, after)| after.names().any(|name| !before.permits(name)));
+    let demand = if is_wider {
+        "For the new names, your devices must install its certificate again"
+    } else {
+        "Your devices must trust it"
+    };
+    println!("{demand}: coracle tls export-ca > coracle-ca.crt\n{FOLLOW}");
+    Ok(())
+}
+
+async fn show(client: &Client) -> Result<(), anyhow::Error> {
+    let settings = load(client).await?;
     if let Some(acme) = &settings.acme {
         println!("{}", acme::describe(acme));
     }
     if let Some(local) = &settings.local {
-        println!("{}", describe_local(local));
+        let authority = Authority::load(client).await?.context(NO_AUTHORITY)?;
+        println!(
+            "{}",
+            describe_local(&local.domains, authority.constraints()?.as_ref())
+        );
     }
     if settings.is_off() {
         println!("Coracle issues no certificates: {OFF}.");
     }
+    Ok(())
 }
 
-fn describe_local(local: &Local) -> String {
-    let domains: Vec<&str> = local
-        .domains
+fn describe_local(domains: &[String], constraints: Option<&Constraints>) -> String {
+    let domains: Vec<&str> = domains
         .iter()
         .map(String::as_str)
         .chain(PRIVATE_DOMAINS)
         .collect();
-    format!(
-        "The local authority issues for names without a dot, and for the domains {}.",
-        domains.join(", ")
-    )
+    let domains = domains.join(", ");
+    match constraints {
+        None => format!(
+            "The local authority issues for names without a dot, and for the domains {domains}.\n\
+             It has no name constraints. To replace it, delete the Secret kube-system/coracle-tls-authority, and run `coracle tls local`."
+        ),
+        Some(Constraints { hosts, .. }) if hosts.is_empty() => {
+            format!("The local authority issues for the domains {domains}.")
+        }
+        Some(Constraints { hosts, .. }) => {
+            let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
+            format!(
+                "The local authority issues for {}, and for the domains {domains}.",
+                hosts.join(", ")
+            )
+        }
+    }
 }
 
 async fn renew(client: &Client, id: &str) -> Result<(), anyhow::Error> {
