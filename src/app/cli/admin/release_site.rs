@@ -1,5 +1,6 @@
 //! The verbs of `coracle release` that act on one site.
 
+use super::setting_changes::SettingChanges;
 use anyhow::Context;
 use coracle_client::Client;
 use coracle_diagnosis::cause::sentence;
@@ -108,14 +109,40 @@ pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
 }
 
 async fn ask(client: &Client, request: Request, effect: &str) -> Result<(), anyhow::Error> {
+    let changes = match &request {
+        Request::Retry | Request::Repair => None,
+        Request::Pin(_) | Request::Values(_) => match Requests::read(client).await {
+            // The write below is refused too, and has the advice.
+            Err(error) if error.code() == Some(403) => None,
+            old => Some(changes(&old?, &request)),
+        },
+    };
+
     match request.send(client).await {
         Err(error) if error.code() == Some(403) => anyhow::bail!(
             "{error}\nRun this on one of the site's servers. Or publish the same manifests again: that repairs and retries at every site, and restarts no unchanged pod."
         ),
         sent => sent?,
     }
+    if let Some(changes) = changes {
+        changes.print();
+    }
     println!("The site {effect}. `coracle release status` shows the result.");
     Ok(())
+}
+
+fn changes(old: &Requests, request: &Request) -> SettingChanges {
+    let mut changes = SettingChanges::default();
+    match request {
+        Request::Pin(number) => changes.value("pin", old.pin, *number),
+        Request::Values(values) => {
+            for (name, value) in values {
+                changes.value(name, old.values.get(name), value.as_ref());
+            }
+        }
+        Request::Retry | Request::Repair => {}
+    }
+    changes
 }
 
 fn parse_changes(changes: &[String]) -> Result<BTreeMap<String, Option<String>>, anyhow::Error> {

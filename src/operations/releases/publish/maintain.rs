@@ -50,14 +50,14 @@ impl Publisher {
         }
     }
 
-    /// Changes the share of the newest release, and returns its number.
-    pub fn set_share(mut self, share: u8) -> Result<u64, PublishError> {
+    /// Changes the share of the newest release, and returns its number and its former share.
+    pub fn set_share(mut self, share: u8) -> Result<(u64, u8), PublishError> {
         let newest = self
             .channel
             .releases
             .last_mut()
             .ok_or(PublishError::NoRelease)?;
-        newest.share = share;
+        let former = std::mem::replace(&mut newest.share, share);
         let number = newest.number;
 
         let mut withdrawn = self.channel.withdrawn.iter();
@@ -66,7 +66,7 @@ impl Publisher {
         }
 
         self.commit()?;
-        Ok(number)
+        Ok((number, former))
     }
 
     /// Returns the number of the newest remaining release for all sites.

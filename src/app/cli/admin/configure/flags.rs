@@ -1,6 +1,9 @@
 //! Changes the flags in the text of `/etc/coracle/options`. No I/O.
 
+use crate::admin::report::is_public_option;
 use crate::admin::service_file::{FILE, OPTIONS, variable};
+use crate::admin::setting_changes::SettingChanges;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// systemd and a shell would each read these in their own way.
 const SPECIAL: [char; 5] = ['"', '\'', '\\', '$', '`'];
@@ -114,6 +117,44 @@ pub fn edit(text: &str, arguments: &[String]) -> Result<String, FlagError> {
     Ok(lines.join("\n") + "\n")
 }
 
+/// The values of each flag in the file. A switch has the value `true`.
+fn values_by_name(text: &str) -> BTreeMap<&str, Vec<&str>> {
+    let words = variable(text, OPTIONS)
+        .unwrap_or_default()
+        .split_whitespace();
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for flag in group(words).unwrap_or_default() {
+        let mut words = flag.words.into_iter();
+        let attached = words.next().and_then(|word| Some(word.split_once('=')?.1));
+        let mut values: Vec<&str> = attached.into_iter().chain(words).collect();
+        if values.is_empty() {
+            values.push("true");
+        }
+        all.entry(flag.name).or_default().extend(values);
+    }
+    all
+}
+
+/// Compares the texts before and after [`edit`]. It shows the values that a bug report shows.
+pub fn changes(before: &str, after: &str) -> SettingChanges {
+    let [before, after] = [before, after].map(values_by_name);
+    let mut changes = SettingChanges::default();
+    for name in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
+        let [old, new] =
+            [&before, &after].map(|flags| flags.get(name).map(|values| values.join(",")));
+        let is_switch = old
+            .iter()
+            .chain(&new)
+            .all(|value| value == "true" || value == "false");
+        if is_switch || is_public_option(name) {
+            changes.value(name, old, new);
+        } else {
+            changes.secret(name, old, new);
+        }
+    }
+    changes
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,6 +181,19 @@ mod tests {
         ] {
             assert_eq!(edited(text, arguments).unwrap(), expected);
         }
+    }
+
+    #[test]
+    fn changes_are_listed_without_secrets() {
+        let file = |options: &str| format!("{OPTIONS}=\"{options}\"\n");
+        let changes = changes(
+            &file("--hub --profile=a --bridge b"),
+            &file("--bridge=b --profile c --hub-token sesame"),
+        );
+        assert_eq!(
+            changes.to_string(),
+            "hub: true -> (none)\nhub-token: (none) -> (hidden)\nprofile: a -> c\n"
+        );
     }
 
     #[test]

@@ -96,6 +96,7 @@ pub async fn run() -> Outcome {
     // A lost SSH session must not leave flags with which the node fails.
     let _hangups = signal(SignalKind::hangup())?;
     write(&after)?;
+    flags::changes(&before, &after).print();
     eprintln!("Restarting the node. Its pods keep running.");
     match manager.restart(&data_dir).await {
         Ok(()) => println!("The node is up with the new flags."),

@@ -6,6 +6,7 @@ mod location;
 mod sealing_key;
 mod site;
 
+use super::setting_changes::SettingChanges;
 use clap::{Subcommand, value_parser};
 use coracle_diagnosis::cause::shell_word;
 use coracle_hub::channel::{Checkout, Scope};
@@ -123,9 +124,12 @@ pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
         Verb::Pull { directory } => pull(directory, client).await?,
         Verb::Build(args) => build::build(args).await?,
         Verb::Share { percent, channel } => {
-            let number = channel
+            let (number, former) = channel
                 .change(client, |open| open.set_share(percent))
                 .await?;
+            let mut changes = SettingChanges::default();
+            changes.value("share", Some(former), Some(percent));
+            changes.print();
             println!("Release {number} is for {percent} % of the sites.");
         }
         Verb::List(args) => list::releases(&args, client).await?,

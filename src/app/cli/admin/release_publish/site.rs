@@ -3,11 +3,12 @@
 use super::location::Location;
 use super::sealing_key::{self, Fingerprint};
 use super::{ChannelArgs, list};
+use crate::admin::setting_changes::SettingChanges;
 use anyhow::Context;
 use coracle_hub::channel::Scope;
 use coracle_hub::report::Report;
 use coracle_kubectl::connect::ClientArgs;
-use coracle_releases::publish::{self, PublishError, SiteChange, VALUE_BYTES_MAX};
+use coracle_releases::publish::{self, ListedSite, PublishError, SiteChange, VALUE_BYTES_MAX};
 use coracle_releases::{SigningKey, SitePublicKey};
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
@@ -161,6 +162,33 @@ pub async fn run(verb: SiteVerb, client: &ClientArgs) -> Result<(), anyhow::Erro
         .await
 }
 
+fn changes(old: &ListedSite, change: &SiteChange) -> SettingChanges {
+    let mut changes = SettingChanges::default();
+    let removed: Vec<&String> = match change {
+        SiteChange::Add(_) | SiteChange::ReplaceKey(_) => Vec::new(),
+        SiteChange::Set(values) => {
+            for (name, value) in values {
+                changes.value(name, old.values.get(name), Some(value));
+            }
+            Vec::new()
+        }
+        SiteChange::Seal { name, .. } => {
+            // The publisher cannot read the old secret, so each new one differs.
+            let is_known = old.secrets.contains(name) || old.values.contains_key(name);
+            changes.secret(name, is_known.then_some("old"), Some("new"));
+            Vec::new()
+        }
+        SiteChange::Unset(names) => names.iter().collect(),
+        SiteChange::Remove => old.values.keys().chain(&old.secrets).collect(),
+    };
+
+    for name in removed {
+        changes.value(name, old.values.get(name), None);
+        changes.secret(name, old.secrets.contains(name).then_some(()), None);
+    }
+    changes
+}
+
 /// Changes one site's entry.
 struct Editor {
     site: String,
@@ -190,23 +218,20 @@ impl Editor {
         })
     }
 
-    /// The site's key in the signed channel.
-    fn signed_key(&self) -> Result<Option<String>, anyhow::Error> {
+    /// The site's entry in the signed channel.
+    fn entry(&self) -> Result<Option<ListedSite>, anyhow::Error> {
         let sites = match publish::list_sites(self.location.root(), Some(self.key.public())) {
             Err(PublishError::NoChannel(_)) => Vec::new(),
             sites => sites.map_err(|error| self.location.explain(error))?,
         };
-        Ok(sites
-            .into_iter()
-            .find(|site| site.name == self.site)
-            .map(|site| site.key))
+        Ok(sites.into_iter().find(|site| site.name == self.site))
     }
 
     /// Takes the hub's key for a new site. A signed key changes only with the fingerprint of its successor.
     fn enrol(&self, report: &Report, confirmation: &ConfirmationArgs) -> Result<(), anyhow::Error> {
         let site = &self.site;
         let fingerprint = confirmation.fingerprint.as_ref();
-        let change = match self.signed_key()? {
+        let change = match self.entry()?.map(|entry| entry.key) {
             None => SiteChange::Add(sealing_key::confirmed(site, report, fingerprint)?),
             Some(signed) if fingerprint.is_some_and(|given| !given.matches(&signed)) => {
                 let key = sealing_key::confirmed(site, report, fingerprint)?;
@@ -273,10 +298,12 @@ impl Editor {
         } else {
             self.stuck_at()
         };
+        let changes = self.entry()?.map(|old| changes(&old, &change));
         let publisher = self.location.publisher(self.key, None)?;
         let is_in_newest = publisher.amend_site(&self.site, change, running.unwrap_or(u64::MAX))?;
         self.location.publish().await?;
 
+        changes.unwrap_or_default().print();
         if is_in_newest {
             println!(
                 "Saved. It applies to the newest release, for which {} lacked values.",

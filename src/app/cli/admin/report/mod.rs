@@ -13,6 +13,8 @@ mod system;
 #[cfg(test)]
 mod tests;
 
+pub(super) use options::is_public_option;
+
 use super::doctor;
 use anyhow::Context;
 use coracle_kubectl::Outcome;

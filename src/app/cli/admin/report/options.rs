@@ -27,6 +27,10 @@ const VARIABLES: &str = "CORACLE_COMMAND CORACLE_SECRETS_KEY CORACLE_TOKEN HTTP_
     NO_PROXY RUST_LOG";
 const PUBLIC_WORDS: &str = "up join witness demo true false";
 
+pub fn is_public_option(name: &str) -> bool {
+    is_listed(PUBLIC_OPTIONS, name)
+}
+
 #[derive(Default)]
 pub struct Options {
     pub text: String,

@@ -2,6 +2,7 @@
 
 use super::wait::WaitArgs;
 use crate::admin::release::seconds;
+use crate::admin::setting_changes::SettingChanges;
 use anyhow::{Context, ensure};
 use coracle_hub::channel::api;
 use http::Method;
@@ -110,11 +111,23 @@ pub async fn run(verb: Verb, client: ClientArgs) -> Outcome {
             RolloutState::update(&client, |state| state.skip(&names, &sites, now)).await??;
         }
         Verb::Set { soak, alarm_after } => {
-            RolloutState::update(&client, |RolloutState { timing, .. }| {
+            let (old, new) = RolloutState::update(&client, |RolloutState { timing, .. }| {
+                let old = *timing;
                 timing.soak_seconds = soak.unwrap_or(timing.soak_seconds);
                 timing.alarm_after_seconds = alarm_after.unwrap_or(timing.alarm_after_seconds);
+                (old, *timing)
             })
             .await?;
+
+            let time = |seconds: u64| Some(format!("{seconds}s"));
+            let mut changes = SettingChanges::default();
+            changes.value("soak", time(old.soak_seconds), time(new.soak_seconds));
+            changes.value(
+                "alarm-after",
+                time(old.alarm_after_seconds),
+                time(new.alarm_after_seconds),
+            );
+            changes.print();
         }
     }
 
