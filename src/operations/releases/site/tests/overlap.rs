@@ -237,7 +237,7 @@ fn outgoing_pods_get_a_copy_of_the_policy_that_leaves_them() {
         (policy("a", "old"), policy("b", "new"), "old", "new"),
         (policy("a", "old"), policy("a", "new"), "old", "new"),
         (policy("a", ""), policy("b", ""), "old", "new"),
-        (policy("a", ""), policy("a", ""), "", ""),
+        (policy("a", "old"), policy("a", ""), "", "new"),
     ] {
         let plan = plan(
             vec![labelled("old"), before.clone()],
