@@ -21,7 +21,7 @@ pub fn run(bytes: &[u8]) {
         authority: Authority::Full,
     };
     let policy = Policy::parse(["--keep-last=1", "--keep-weekly=2"]).expect("a policy");
-    let removed = expired(&chain, &source, false, policy);
+    let removed = expired(&chain, &source, policy);
     assert!(
         chain
             .newest_good()

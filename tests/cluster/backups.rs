@@ -147,7 +147,7 @@ fn retention_chooses_as_restic_does() {
         let all = Value::from([kept, removed.clone()].concat());
         let chain = Chain::parse(&all.to_string(), "").unwrap();
         let policy = Policy::parse(options.iter().map(String::as_str)).unwrap();
-        let ours = expired(&chain, &source, false, policy);
+        let ours = expired(&chain, &source, policy);
         let ours: Vec<&str> = ours.iter().map(|backup| backup.id.as_str()).collect();
         let theirs: Vec<&str> = removed
             .iter()

@@ -43,6 +43,7 @@ pub struct Backup {
     pub volume: Option<String>,
     pub cluster: Option<String>,
     pub settings: Option<String>,
+    /// A restored cluster of version 0.4.0 has made it before its confirmation.
     pub is_on_branch: bool,
     pub summary: Option<Summary>,
     /// By their short IDs.

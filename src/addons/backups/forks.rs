@@ -19,8 +19,7 @@ pub enum Origin {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Authority {
     Full,
-    /// It is a restore that nobody has confirmed, and may write to a branch.
-    Provisional,
+    /// It only reads such a repository.
     Rehearsal,
 }
 
@@ -49,7 +48,7 @@ pub enum Refusal {
     )]
     Forked { newest: String, good: String },
     #[error(
-        "This cluster was restored on an empty board, and the original may still write to the repository, so no backup was made. If this cluster replaces it, run `coracle snapshot confirm`."
+        "This cluster is a rehearsal, and the repository is the original's, so no backup was made. If this cluster replaces the original, run `coracle snapshot confirm`."
     )]
     Unconfirmed,
 }
@@ -68,20 +67,20 @@ impl Refusal {
 /// How the next backup may be made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Permit {
-    pub is_on_branch: bool,
     pub may_be_empty: bool,
 }
 
 impl Source {
     /// `is_accepted`: a person wants to go on with this volume as it is.
     pub fn permit(&self, chain: &Chain, is_accepted: bool) -> Result<Permit, Refusal> {
-        let is_on_branch = self.needs_branch(chain)?;
+        let is_foreign = |backup: &Backup| backup.cluster != self.cluster || backup.is_on_branch;
+        if self.authority == Authority::Rehearsal && chain.backups().iter().any(is_foreign) {
+            return Err(Refusal::Unconfirmed);
+        }
+
         let ends = chain.newest().zip(chain.newest_good());
         let Some((newest, good)) = ends.filter(|_| !is_accepted) else {
-            return Ok(Permit {
-                is_on_branch,
-                may_be_empty: true,
-            });
+            return Ok(Permit { may_be_empty: true });
         };
 
         if self.is_forked(chain) {
@@ -94,7 +93,6 @@ impl Source {
             return Err(Refusal::NewVolume);
         }
         Ok(Permit {
-            is_on_branch,
             may_be_empty: newest.kind == Kind::Empty && newest.is_of(&self.volume),
         })
     }
@@ -111,24 +109,6 @@ impl Source {
             "empty-volume"
         } else {
             "intact"
-        }
-    }
-
-    fn needs_branch(&self, chain: &Chain) -> Result<bool, Refusal> {
-        let backups = || chain.backups().iter();
-        let trunk = backups().rfind(|backup| !backup.is_on_branch);
-        let Some(trunk) = trunk.filter(|trunk| trunk.cluster != self.cluster) else {
-            return Ok(false);
-        };
-
-        // A trunk that has gone on beside our branch shows that the original lives.
-        let is_overtaken = backups().any(|backup| {
-            backup.is_on_branch && backup.cluster == self.cluster && backup.number <= trunk.number
-        });
-        match self.authority {
-            Authority::Full => Ok(false),
-            Authority::Provisional if !is_overtaken => Ok(true),
-            Authority::Provisional | Authority::Rehearsal => Err(Refusal::Unconfirmed),
         }
     }
 
@@ -192,7 +172,7 @@ pub enum NoLatest {
     )]
     Forked { ours: String, theirs: String },
     #[error(
-        "A restored cluster that nobody has confirmed has made a newer backup. Choose it with `--snapshot {branch}`, or, if that was a rehearsal, the original's newest with `--snapshot {trunk}`."
+        "A restored cluster that nobody had confirmed has made a newer backup. Choose it with `--snapshot {branch}`, or, if that was a rehearsal, the original's newest with `--snapshot {trunk}`."
     )]
     NewerBranch { branch: String, trunk: String },
 }

@@ -73,14 +73,9 @@ impl Policy {
     }
 }
 
-/// The good backups that are no longer wanted. `is_on_branch`: all backups of other clusters stay.
-pub fn expired<'a>(
-    chain: &'a Chain,
-    source: &Source,
-    is_on_branch: bool,
-    policy: Policy,
-) -> Vec<&'a Backup> {
-    let mut good = removable(chain, source, is_on_branch);
+/// The good backups that are no longer wanted.
+pub fn expired<'a>(chain: &'a Chain, source: &Source, policy: Policy) -> Vec<&'a Backup> {
+    let mut good: Vec<&Backup> = chain.backups().iter().rev().collect();
     good.retain(|backup| backup.is_good());
     let forks = forked_clusters(chain, source);
     let is_own = |backup: &Backup| {
@@ -114,18 +109,10 @@ pub fn expired<'a>(
 }
 
 /// The empty backups before the newest one.
-pub fn older_empty<'a>(chain: &'a Chain, source: &Source, is_on_branch: bool) -> Vec<&'a Backup> {
-    let removable = removable(chain, source, is_on_branch).into_iter();
-    let empty = removable.filter(|backup| backup.kind == Kind::Empty);
+pub fn older_empty(chain: &Chain) -> Vec<&Backup> {
+    let newest_first = chain.backups().iter().rev();
+    let empty = newest_first.filter(|backup| backup.kind == Kind::Empty);
     empty.skip(1).collect()
-}
-
-/// The newest first.
-fn removable<'a>(chain: &'a Chain, source: &Source, is_on_branch: bool) -> Vec<&'a Backup> {
-    let backups = chain.backups().iter().rev();
-    backups
-        .filter(|backup| !is_on_branch || backup.cluster == source.cluster)
-        .collect()
 }
 
 /// The clusters that have made backups since this one began. An earlier generation has made none.

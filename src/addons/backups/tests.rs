@@ -86,11 +86,11 @@ fn a_branch_counts_only_for_its_own_lineage() {
     ];
     for (cluster, lineage, expected) in [
         ("c", "", ["a", "d", ""]),
-        ("c.one", "one", ["d", "", "b"]),
-        ("c.two", "one two", ["d", "", ""]),
+        ("c.one", "one", ["d", "", "b a"]),
+        ("c.two", "one two", ["d", "", "b a"]),
     ] {
         let chain = chain(&backups, lineage);
-        let expired = expired(&chain, &source(cluster), cluster != "c", keep_last(1));
+        let expired = expired(&chain, &source(cluster), keep_last(1));
         let found = [
             ids(chain.newest_good()),
             ids(chain.foreign_head()),
@@ -107,20 +107,24 @@ fn a_branch_counts_only_for_its_own_lineage() {
     // The original has lived on, so the branch was a rehearsal's, and ends.
     let later = [&backups[..], &["2030-01-04 e number=2 cluster=c"]].concat();
     assert_eq!(ids(forks::latest(&chain(&later, ""), None, false)), "e");
-    let restored = Source {
-        authority: Authority::Provisional,
+}
+
+#[test]
+fn a_rehearsal_writes_only_to_a_repository_of_its_own() {
+    let rehearsal = Source {
+        authority: Authority::Rehearsal,
         ..source("c.one")
     };
-    assert!(
-        restored
-            .permit(&chain(&backups, "one"), false)
-            .unwrap()
-            .is_on_branch
-    );
-    assert_eq!(
-        restored.permit(&chain(&later, "one"), true),
-        Err(Refusal::Unconfirmed)
-    );
+    for (tags, is_allowed) in [
+        (["cluster=c.one", "cluster=c.one"], true),
+        (["cluster=c", "cluster=c"], false),
+        (["cluster=c", "cluster=c.one"], false),
+        (["cluster=c.one branch-consistent"; 2], false),
+    ] {
+        let backups = tags.map(|tags| format!("2030-01-01 a {tags}"));
+        let refusal = rehearsal.permit(&chain(&backups, "one"), true).err();
+        assert_eq!(refusal, (!is_allowed).then_some(Refusal::Unconfirmed));
+    }
 }
 
 #[test]
@@ -150,7 +154,7 @@ fn retention_counts_along_the_chain() {
         let policy = Policy::parse([format!("--keep-{policy}").as_str()]).unwrap();
 
         let chain = chain(&backups, "");
-        let expired = expired(&chain, &source("c"), false, policy);
+        let expired = expired(&chain, &source("c"), policy);
         assert_eq!(ids(expired), expected, "{dates} {policy:?}");
     }
 }
@@ -164,7 +168,7 @@ fn the_other_side_of_a_fork_keeps_its_recent_backups() {
         "2030-01-04 f number=4 cluster=c",
     ];
     let chain = chain(&backups, "");
-    assert_eq!(ids(expired(&chain, &source("c"), false, keep_last(1))), "a");
+    assert_eq!(ids(expired(&chain, &source("c"), keep_last(1))), "a");
 }
 
 #[test]
@@ -243,7 +247,7 @@ proptest! {
         policy in policies(),
     ) {
         let chain = chain(&backups, "");
-        let expired = expired(&chain, &source("c"), false, policy);
+        let expired = expired(&chain, &source("c"), policy);
         let good = chain.backups().iter().rev().filter(|backup| backup.is_good());
         for wanted in good.take(policy.last.max(1) as usize) {
             prop_assert!(!expired.contains(&wanted), "{wanted:?}");
@@ -257,14 +261,14 @@ proptest! {
         for backup in restored.iter_mut().take(earlier) {
             *backup += " cluster=earlier";
         }
-        let goes = |backups: &[String]| ids(expired(&chain(backups, ""), &source("c"), false, policy));
+        let goes = |backups: &[String]| ids(expired(&chain(backups, ""), &source("c"), policy));
         prop_assert_eq!(goes(&restored), goes(&backups));
     }
 
     /// Otherwise each backup would begin by removing some.
     #[test]
     fn a_second_retention_removes_nothing(mut backups in histories(&[""]), policy in policies()) {
-        let goes = |backups: &[String]| ids(expired(&chain(backups, ""), &source("c"), false, policy));
+        let goes = |backups: &[String]| ids(expired(&chain(backups, ""), &source("c"), policy));
         let first = goes(&backups);
         backups.retain(|backup| !first.split(' ').any(|id| backup.split(' ').nth(1) == Some(id)));
         prop_assert_eq!(goes(&backups), "");

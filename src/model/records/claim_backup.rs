@@ -96,7 +96,7 @@ pub enum Wait {
     EmptyVolume,
     /// The volume has backups, but a newer one comes from another volume or cluster.
     Forked,
-    /// The cluster was restored on an empty board, and may be a rehearsal.
+    /// The cluster is a rehearsal.
     Unconfirmed,
     /// The claim was restored from another cluster's repository.
     Inherited,

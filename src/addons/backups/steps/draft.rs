@@ -1,7 +1,8 @@
 //! The first pass sends most of the data while the claim's pods run.
 
 use super::{
-    DATA, Progress, StepError, back_up, prune, read_chain, restic, snapshot_of, source, variable,
+    DATA, DRAFT_TAG, Progress, StepError, back_up, prune, read_chain, restic, snapshot_of, source,
+    variable,
 };
 use crate::chain::Chain;
 use crate::forks::{Refusal, Source};
@@ -29,15 +30,14 @@ pub fn run(options: &[String]) -> Result<(), StepError> {
         volume: source.volume.clone(),
         number: chain.next_number(),
         tags: tags(&source, &chain),
-        is_on_branch: permit.is_on_branch,
         may_be_empty: permit.may_be_empty,
         is_shared: false,
         snapshot: String::new(),
         is_empty: false,
     };
-    progress.is_shared = !clear_locks(&progress)?;
+    progress.is_shared = !clear_locks()?;
     if !progress.is_shared {
-        prune::apply_lowered_retention(&chain, &source, &progress);
+        prune::apply_lowered_retention(&chain, &source);
     }
 
     // A write through a mapping changes a file's time only if the page was clean. After this sync, each write leaves a time
@@ -78,10 +78,9 @@ fn tags(source: &Source, chain: &Chain) -> String {
 }
 
 /// Removes the locks of dead processes on this host, and those older than 30 minutes. Returns whether no lock stays.
-fn clear_locks(progress: &Progress) -> Result<bool, StepError> {
-    let tag = progress.draft_tag();
+fn clear_locks() -> Result<bool, StepError> {
     for _ in 0..UNLOCK_TRIES {
-        let exclusive = ["forget", "--quiet", "--tag", &tag, "--keep-last=1"];
+        let exclusive = ["forget", "--quiet", "--tag", DRAFT_TAG, "--keep-last=1"];
         // Other errors show again in later steps, and must not stop the backup.
         if restic::run(&exclusive, Errors::Hidden)?.code != EXIT_LOCKED {
             return Ok(true);
@@ -105,23 +104,22 @@ fn first_pass(
         Some(good) => format!("--parent={}", good.id),
         None => "--force".to_owned(),
     };
-    let tag = progress.draft_tag();
     let tries = variable("LOCK_TRIES").and_then(|tries| tries.parse().ok());
 
     for remaining in (0..tries.unwrap_or(LOCK_TRIES_DEFAULT)).rev() {
-        let pass = back_up(&["--tag", &tag, "--retry-lock=30s", &base], added)?;
+        let pass = back_up(&["--tag", DRAFT_TAG, "--retry-lock=30s", &base], added)?;
         match pass.code {
             // Files may vanish while the application runs.
             0 | EXIT_INCOMPLETE => return snapshot_of(&pass),
             EXIT_LOCKED if remaining == 0 => {}
             EXIT_LOCKED => {
                 restic(&["unlock"])?;
-                progress.is_shared &= !clear_locks(progress)?;
+                progress.is_shared &= !clear_locks()?;
             }
             _ if pass.is_repository_full() => {
                 // The disk may hold the repositories of other claims too.
                 if !progress.is_shared {
-                    prune::free_space(progress)?;
+                    prune::free_space()?;
                 }
                 return Err(StepError::Full);
             }

@@ -15,6 +15,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 const DATA: &str = "/data";
+const DRAFT_TAG: &str = "draft";
 const PROGRESS: &str = "/cache/progress.json";
 
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +69,6 @@ struct Progress {
     number: u64,
     /// All tags but the kind.
     tags: String,
-    is_on_branch: bool,
     may_be_empty: bool,
     /// Another host holds a lock, so nothing can have the repository for itself.
     is_shared: bool,
@@ -86,18 +86,9 @@ impl Progress {
         Ok(std::fs::write(PROGRESS, serde_json::to_vec(self)?)?)
     }
 
-    /// A branch has other tags, so that the original ignores it in any release.
     fn final_tags(&self) -> String {
-        let branch = if self.is_on_branch { "branch-" } else { "" };
         let kind = if self.is_empty { "empty" } else { "consistent" };
-        format!("{branch}{kind},{}", self.tags)
-    }
-
-    fn draft_tag(&self) -> String {
-        match variable("CLUSTER").filter(|_| self.is_on_branch) {
-            Some(cluster) => format!("draft-{cluster}"),
-            None => "draft".to_owned(),
-        }
+        format!("{kind},{}", self.tags)
     }
 }
 
@@ -120,10 +111,10 @@ fn source() -> Source {
             _ => Origin::Unknown,
         },
         cluster: variable("CLUSTER"),
-        authority: match (is_set("UNCONFIRMED"), is_set("MAY_BRANCH")) {
-            (false, _) => Authority::Full,
-            (true, true) => Authority::Provisional,
-            (true, false) => Authority::Rehearsal,
+        authority: if is_set("UNCONFIRMED") {
+            Authority::Rehearsal
+        } else {
+            Authority::Full
         },
     }
 }

@@ -1,6 +1,6 @@
 //! The last step makes the backup count, reads a part of the repository back, and only then removes older backups.
 
-use super::{Progress, StepError, read_chain, restic, source, variable};
+use super::{DRAFT_TAG, Progress, StepError, read_chain, restic, source, variable};
 use crate::chain::{Backup, Chain};
 use crate::forks::Source;
 use crate::restic::Errors;
@@ -48,20 +48,11 @@ pub fn run(options: &[String]) -> Result<(), StepError> {
         read_back()?;
         if progress.is_empty {
             println!("The claim has no files. This backup is restored only by its ID.");
-            forget_all(&retention::older_empty(
-                &chain,
-                &source,
-                progress.is_on_branch,
-            ))?;
+            forget_all(&retention::older_empty(&chain))?;
         } else {
             apply_retention(&chain, &source, &progress, options)?;
         }
-        forget(&[
-            "--tag",
-            &progress.draft_tag(),
-            "--unsafe-allow-remove-all",
-            "--prune",
-        ])?;
+        forget(&["--tag", DRAFT_TAG, "--unsafe-allow-remove-all", "--prune"])?;
     }
     print!("{}", table(std::slice::from_ref(new)));
     Ok(())
@@ -75,43 +66,32 @@ fn apply_retention(
 ) -> Result<(), StepError> {
     let options: Vec<&str> = options.iter().map(String::as_str).collect();
     if let Some(policy) = Policy::parse(options.iter().copied()) {
-        return forget_all(&retention::expired(
-            chain,
-            source,
-            progress.is_on_branch,
-            policy,
-        ));
+        return forget_all(&retention::expired(chain, source, policy));
     }
     if options.is_empty() {
         return Ok(());
     }
 
     // restic applies a person's own options, by date and only to this volume.
-    let tags = match source.cluster.as_ref().filter(|_| progress.is_on_branch) {
-        Some(cluster) => format!(
-            "branch-consistent,volume={},cluster={cluster}",
-            source.volume
-        ),
-        None => format!("consistent,volume={}", source.volume),
-    };
+    let tags = format!("consistent,volume={}", source.volume);
     let new = format!("number={}", progress.number);
     forget(&[&["--tag", &tags, "--keep-tag", &new], options.as_slice()].concat())
 }
 
 /// Removes the backups that are unwanted even before the next one, which may need their space.
-pub fn apply_lowered_retention(chain: &Chain, source: &Source, progress: &Progress) {
+pub fn apply_lowered_retention(chain: &Chain, source: &Source) {
     let options = variable("RETENTION").unwrap_or_default();
     let Some(policy) = Policy::parse(options.split_whitespace()) else {
         return;
     };
-    let expired = retention::expired(chain, source, progress.is_on_branch, policy);
+    let expired = retention::expired(chain, source, policy);
     if expired.is_empty() {
         return;
     }
 
     let removed = read_back()
         .and_then(|()| forget_all(&expired))
-        .and_then(|()| free_space(progress))
+        .and_then(|()| free_space())
         .and_then(|()| restic(&["prune", "--quiet"]).map(drop));
     // An append-only server refuses it, and the last step reports damage. Neither must stop the backup.
     if let Err(error) = removed {
@@ -120,8 +100,8 @@ pub fn apply_lowered_retention(chain: &Chain, source: &Source, progress: &Progre
 }
 
 /// Removes drafts and unused files. It rewrites no pack, because that would need space itself.
-pub fn free_space(progress: &Progress) -> Result<(), StepError> {
-    forget(&["--tag", &progress.draft_tag(), "--unsafe-allow-remove-all"])?;
+pub fn free_space() -> Result<(), StepError> {
+    forget(&["--tag", DRAFT_TAG, "--unsafe-allow-remove-all"])?;
     restic(&["prune", "--quiet", "--max-repack-size=0"]).map(drop)
 }
 

@@ -1,7 +1,7 @@
 //! The second pass runs while the claim's pods are paused. restic stores its snapshot also if it cannot read files, so that is a
 //! draft too, until the next step tags it.
 
-use super::{DATA, Progress, StepError, back_up, snapshot_of};
+use super::{DATA, DRAFT_TAG, Progress, StepError, back_up, snapshot_of};
 use crate::forks::Refusal;
 use crate::restic::EXIT_INCOMPLETE;
 use crate::volume_files;
@@ -17,7 +17,7 @@ pub fn run(options: &[String]) -> Result<(), StepError> {
         return Err(Refusal::EmptyVolume.into());
     }
 
-    progress.snapshot = pass(&progress.snapshot, &progress.draft_tag(), options)?;
+    progress.snapshot = pass(&progress.snapshot, DRAFT_TAG, options)?;
     // `restic tag` needs the repository for itself. A further pass does not, and reads no file again.
     if progress.is_shared {
         progress.snapshot = pass(&progress.snapshot, &progress.final_tags(), options)?;

@@ -1,7 +1,7 @@
 //! How a cluster signs its backups, so that it can tell them from those of a copy of itself.
 
 use super::jobs::variable;
-use super::schedule::{CLUSTER, MAY_BRANCH, UNCONFIRMED};
+use super::schedule::{CLUSTER, UNCONFIRMED};
 use crate::cluster_state::ClusterState;
 use coracle_records::generation::{self, ServingMode};
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -13,7 +13,7 @@ const ID_CHARS: usize = 8;
 pub struct Identity {
     /// The cluster's ID. After a restore, a dot and the generation's ID follow.
     pub tag: String,
-    pub mode: ServingMode,
+    pub is_rehearsal: bool,
     /// See [`lineage`].
     pub lineage: String,
 }
@@ -29,9 +29,7 @@ impl Identity {
 
         Some(Identity {
             tag: cluster_tag(system.metadata.uid.as_deref()?, record.map(AsRef::as_ref)),
-            mode: record
-                .map(|record| ServingMode::of(record))
-                .unwrap_or_default(),
+            is_rehearsal: record.is_some_and(|record| is_rehearsal(record)),
             lineage: record.map(|record| lineage(record)).unwrap_or_default(),
         })
     }
@@ -57,14 +55,8 @@ pub fn lineage(record: &ConfigMap) -> String {
     ids.join(" ")
 }
 
-/// What a backup may do in another cluster's repository. A script of 0.3.0, which a person may have edited, knows only the first.
-pub fn mode_variables(mode: ServingMode) -> [(&'static str, &'static str); 2] {
-    let may_branch = matches!(mode, ServingMode::Provisional | ServingMode::Pending);
-    [
-        (UNCONFIRMED, !mode.is_authoritative()),
-        (MAY_BRANCH, may_branch),
-    ]
-    .map(|(name, is_set)| (name, if is_set { "yes" } else { "no" }))
+fn is_rehearsal(record: &ConfigMap) -> bool {
+    ServingMode::of(record) != ServingMode::Full
 }
 
 /// Whether the leader has yet to tell a backup's template of this generation, or of its confirmation.
@@ -72,9 +64,6 @@ pub fn lags_behind(job_spec: &Value, record: &ConfigMap) -> bool {
     let id = generation::id(record).unwrap_or_default();
     let suffix = format!(".{id:.ID_CHARS$}");
     let has_id = variable(job_spec, CLUSTER).is_some_and(|tag| tag.ends_with(&suffix));
-    let is_told = |(name, value)| variable(job_spec, name).unwrap_or("no") == value;
-    !has_id
-        || !mode_variables(ServingMode::of(record))
-            .into_iter()
-            .all(is_told)
+    let is_told_rehearsal = variable(job_spec, UNCONFIRMED) == Some("yes");
+    !has_id || is_told_rehearsal != is_rehearsal(record)
 }

@@ -211,6 +211,14 @@ pub fn set_variable(job_spec: &mut Value, name: &str, value: &str) {
     put_variable(job_spec, &json!({"name": name, "value": value}));
 }
 
+pub(super) fn remove_variable(job_spec: &mut Value, name: &str) {
+    for (step, _) in STEPS {
+        if let Some(Value::Array(variables)) = job_spec.pointer_mut(&format!("{step}/env")) {
+            variables.retain(|variable| text(variable, "/name") != name);
+        }
+    }
+}
+
 /// Returns the value that [`set_variable`] has set.
 pub fn variable<'a>(job_spec: &'a Value, name: &str) -> Option<&'a str> {
     let mut variables = list(job_spec, "/template/spec/containers/0/env").iter();

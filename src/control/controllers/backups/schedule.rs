@@ -1,7 +1,7 @@
 //! A CronJob that backs up a claim: the template that it should have, and why it waits.
 
-use super::identity::{Identity, mode_variables};
-use super::jobs::{set_variable, update_scripts, variable};
+use super::identity::Identity;
+use super::jobs::{remove_variable, set_variable, update_scripts, variable};
 use super::settings::Settings;
 use crate::cluster_state::{ClusterState, key};
 use crate::job::end_condition;
@@ -25,7 +25,8 @@ pub const CLUSTER: &str = "CLUSTER";
 /// The variable that names the generations whose branches count.
 pub const LINEAGE: &str = "LINEAGE";
 pub const UNCONFIRMED: &str = "UNCONFIRMED";
-pub const MAY_BRANCH: &str = "MAY_BRANCH";
+/// Version 0.4.0 has stored it in templates and Jobs.
+const MAY_BRANCH: &str = "MAY_BRANCH";
 const VOLUME_ORIGIN: &str = "VOLUME_ORIGIN";
 const BACKED_UP: &str = "backed-up";
 const HOST_LABEL: &str = "kubernetes.io/hostname";
@@ -69,9 +70,9 @@ impl<'a> Schedule<'a> {
         let mut wanted = current_job_spec(self.cron_job, self.claim?, self.nodes_run_steps());
         if let Some(identity) = &self.identity {
             set_variable(&mut wanted, CLUSTER, &identity.tag);
-            for (name, value) in mode_variables(identity.mode) {
-                set_variable(&mut wanted, name, value);
-            }
+            let unconfirmed = if identity.is_rehearsal { "yes" } else { "no" };
+            set_variable(&mut wanted, UNCONFIRMED, unconfirmed);
+            remove_variable(&mut wanted, MAY_BRANCH);
             if !identity.lineage.is_empty() {
                 set_variable(&mut wanted, LINEAGE, &identity.lineage);
             }
@@ -115,8 +116,7 @@ impl<'a> Schedule<'a> {
     /// A Job of an earlier release names no cluster, and would not spare another cluster's repository.
     fn is_of_this_generation(&self, job: &Job) -> bool {
         self.identity.as_ref().is_none_or(|identity| {
-            variable_of(job, CLUSTER)
-                .map_or(identity.mode.is_authoritative(), |tag| tag == identity.tag)
+            variable_of(job, CLUSTER).map_or(!identity.is_rehearsal, |tag| tag == identity.tag)
         })
     }
 
@@ -128,7 +128,7 @@ impl<'a> Schedule<'a> {
                 && self.is_of_this_generation(job)
                 && variable_of(job, MAY_BRANCH) != Some("yes")
         };
-        if !identity.mode.serves() && !self.jobs().any(is_proof) {
+        if identity.is_rehearsal && !self.jobs().any(is_proof) {
             return Some(Wait::Unconfirmed);
         }
 

@@ -229,6 +229,21 @@ fn a_rehearsal_makes_no_backup_until_it_is_confirmed() {
 }
 
 #[test]
+fn a_backup_on_a_branch_does_not_let_a_rehearsal_go_on() {
+    let mut site = Site::new();
+    site.others.push(json!({"apiVersion": "v1", "kind": "ConfigMap",
+        "metadata": {"name": generation::NAME, "namespace": generation::NAMESPACE},
+        "data": {generation::ID: "second", generation::UNCONFIRMED: "true", "mode": "provisional"}}));
+    site.settle();
+    set_variable(site.template(), "MAY_BRANCH", "yes");
+    site.succeed();
+
+    site.settle();
+    assert_eq!(site.annotation(BACKUP_WAITS), "unconfirmed");
+    assert_eq!(variable(site.template(), "MAY_BRANCH"), None);
+}
+
+#[test]
 fn a_restored_schedule_runs_only_in_its_own_cluster() {
     for (origin, wait) in [("site", ""), ("site.first", ""), ("other", "inherited")] {
         let mut site = Site::new();

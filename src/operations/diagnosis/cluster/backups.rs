@@ -194,7 +194,7 @@ impl<'a> Facts<'a> {
             Wait::NewVolume => "its volume is not the one of the earlier backups",
             Wait::EmptyVolume => "its volume has no files any more",
             Wait::Forked => "they have forked, and the newest comes from another volume or cluster",
-            Wait::Unconfirmed => "this restored cluster may be a rehearsal",
+            Wait::Unconfirmed => "this cluster is a rehearsal",
             Wait::Inherited => "another cluster may still write to their repository",
         };
         let cause = Cause::new(format!("the backups of claim {claim} wait: {why}"))
