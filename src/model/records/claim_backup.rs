@@ -19,6 +19,16 @@ pub const BACKUP_WAITS: &str = "coracle.dev/backup-waits";
 /// - Set by: The backup controller; editor
 /// - Section: Names that Coracle sets
 pub const BACKUP_DAMAGED: &str = "coracle.dev/backup-damaged";
+/// The writable mounts of a Compose project that its backups lack. `coracle status` reports them.
+/// - On: Backup CronJob
+/// - Set by: The backup controller; editor
+/// - Section: Names that Coracle sets
+pub const BACKUP_LACKS: &str = "coracle.dev/backup-lacks";
+/// The repository's directory, if the last backup has found it on the disk of the claim's data. `coracle status` reports it.
+/// - On: Backup CronJob
+/// - Set by: The backup controller; editor
+/// - Section: Names that Coracle sets
+pub const BACKUP_ON_SAME_DISK: &str = "coracle.dev/backup-on-same-disk";
 /// The cluster that made the backup from which this schedule was restored. If that is another one, the schedule waits for
 /// `volume backup --accept-volume`.
 /// - On: Backup CronJob
@@ -74,13 +84,18 @@ pub const EXIT_EMPTY_VOLUME: i32 = 21;
 pub const EXIT_DAMAGED: i32 = 22;
 pub const EXIT_FORKED: i32 = 23;
 pub const EXIT_UNCONFIRMED: i32 = 24;
+/// After these two, the backup is stored and can be restored, but does not count as good.
+pub const EXIT_SAME_DISK: i32 = 26;
+pub const EXIT_LACKS_MOUNTS: i32 = 27;
 /// The schedule reports these itself, for as long as their cause lasts.
-pub const FINAL_EXIT_CODES: [i32; 5] = [
+pub const FINAL_EXIT_CODES: [i32; 7] = [
     EXIT_NEW_VOLUME,
     EXIT_EMPTY_VOLUME,
     EXIT_DAMAGED,
     EXIT_FORKED,
     EXIT_UNCONFIRMED,
+    EXIT_SAME_DISK,
+    EXIT_LACKS_MOUNTS,
 ];
 /// The exit code of a restore whose backup does not fit the new volume.
 pub const EXIT_NO_SPACE: i32 = 25;

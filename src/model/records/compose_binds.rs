@@ -8,6 +8,17 @@ use serde::{Deserialize, Serialize};
 /// - Section: Names that Coracle sets
 pub const DIRECT_BINDS: &str = "coracle.dev/compose-binds";
 
+/// The project's `host_paths` in full, as JSON. Its backups may leave these out.
+/// - On: PersistentVolumeClaim
+/// - Set by: `coracle compose`, the manifests folder, releases; editor
+/// - Section: Names that Coracle sets
+pub const HOST_PATHS: &str = "coracle.dev/compose-host-paths";
+/// The paths in the Compose file's `x-coracle` at the last `coracle compose up`, as JSON.
+/// - On: Namespace
+/// - Set by: `coracle compose`; anybody who may change the object
+/// - Section: Names that Coracle sets
+pub const FILE_PATHS: &str = "coracle.dev/compose-paths";
+
 /// The value of [`DIRECT_BINDS`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
