@@ -14,6 +14,16 @@ coracle_node_health::codes! {
     ///   files: it cuts the damaged parts out of them, and a restore of such a backup reports no error.
     /// - Section: Backups
     BackupDamaged,
+    /// The backups of a Compose project lack a mount that a service can write to. They are made, but do not count as good.
+    /// - Severity: act
+    /// - Fix: List the path in `x-coracle.host_paths` to leave it out, or in `claim_paths` and import its data.
+    /// - Section: Backups
+    BackupIncomplete,
+    /// The repository is on the same disk as the claim's data. Backups are made, but do not count as good.
+    /// - Severity: act
+    /// - Fix: Put the repository on another disk, or accept it with `coracle volume backup CLAIM --same-disk`.
+    /// - Section: Backups
+    BackupOnSameDisk,
     /// A scheduled backup is an hour late, or a day late while one is running, or its schedule has no next time, or the last one is dated in the future.
     /// - Severity: act; watch if the CronJob is suspended
     /// - Fix: Check the CronJob `backup-CLAIM` and its Job, and run `coracle volume backup CLAIM`.
