@@ -27,6 +27,7 @@ use coracle_object::json_fields::{Fields, FieldsMut};
 use coracle_object::names::check_label;
 use coracle_object::storage::LOCAL_PATH_CLASS;
 use coracle_records::compose::{CLAIM, PROJECT};
+use coracle_records::compose_binds::HOST_PATHS;
 use groups::Group;
 use mounts::Mount;
 use serde_json::{Value, json};
@@ -230,6 +231,15 @@ fn namespace_and_claim(root: &Setting, options: &TranslateOptions) -> Vec<Value>
     });
     let mut claim = object(project, "v1", "PersistentVolumeClaim", CLAIM);
     claim.set(["metadata", "annotations"], keep);
+    if !options.host_paths.is_empty() {
+        let in_full = |path: &String| {
+            crate::files::clean(&project.directory.join(path))
+                .display()
+                .to_string()
+        };
+        let paths: Value = options.host_paths.iter().map(in_full).collect();
+        claim.set(["metadata", "annotations", HOST_PATHS], paths.to_string());
+    }
     claim.set("spec", spec);
     vec![namespace, claim]
 }

@@ -505,12 +505,17 @@ pub fn warn_of_separated_binds(mounts: &[Mount]) {
 
 /// A mistyped path in `x-coracle` would leave the data in the wrong place.
 pub fn warn_of_unused_paths(extension: &Setting, mounts: &[Mount]) {
-    for entry in ["claim_paths", "host_paths"]
-        .iter()
-        .flat_map(|key| extension.get(key).children())
-    {
+    let entries = ["claim_paths", "host_paths"].into_iter().flat_map(|key| {
+        let children = extension.get(key).children();
+        children.into_iter().map(move |entry| (key, entry))
+    });
+    for (key, entry) in entries {
         let listed = clean(&entry.project().directory.join(entry.text()));
-        let mut binds = mounts.iter().filter_map(Mount::bind_path);
+        // Backups may leave out an export that is listed.
+        let mut binds = mounts.iter().filter_map(|mount| match &mount.source {
+            Source::Nfs { path, .. } if key == "host_paths" => Some(Path::new(*path)),
+            _ => mount.bind_path(),
+        });
         if !binds.any(|bind| bind.starts_with(&listed) || listed.starts_with(bind)) {
             entry.warn(format!("no active service mounts {}", entry.text()));
         }

@@ -7,16 +7,11 @@ use coracle_compose::files::clean;
 use coracle_compose::translate::{BindMode, TranslateOptions};
 use coracle_object::json_fields::Fields;
 use coracle_records::compose::UP_OPTIONS;
+use coracle_records::compose_binds::FILE_PATHS;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-
-/// The paths in the Compose file's `x-coracle` at the last `coracle compose up`, as JSON.
-/// - On: Namespace
-/// - Set by: `coracle compose`; anybody who may change the object
-/// - Section: Names that Coracle sets
-const FILE_PATHS: &str = "coracle.dev/compose-paths";
 
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
 pub struct TranslateArgs {
