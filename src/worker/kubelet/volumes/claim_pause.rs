@@ -442,9 +442,10 @@ fn runs_backup_steps(pod: &Pod) -> bool {
     is_backup(pod) || annotation(pod, coracle_object::storage::INSPECTS_VOLUME).is_some()
 }
 
-/// Gives a backup's container this node's binary, which is static and so runs in any image.
+/// Gives the container of a backup, or of a claim's copy, this node's binary, which is static and so runs in any image.
 pub fn program_mount(pod: &Pod, executable: &std::path::Path) -> Option<coracle_runtime::Mount> {
-    runs_backup_steps(pod).then(|| coracle_runtime::Mount {
+    let copies_claim = annotation(pod, coracle_records::replacement::NEW_VOLUME_FOR).is_some();
+    (runs_backup_steps(pod) || copies_claim).then(|| coracle_runtime::Mount {
         source: executable.to_owned(),
         target: coracle_records::claim_backup::STEP_PROGRAM.into(),
         read_only: true,

@@ -2,7 +2,7 @@
 //! process then stays responsive, and can end.
 
 use super::Ownership;
-use super::compose::{self, ClaimMount, Request, down, import};
+use super::compose::{self, ClaimMount, Request, attributes, down, import};
 use super::nfs::program as nfs;
 use crate::containers::await_attach;
 use coracle_host::back_off;
@@ -79,6 +79,9 @@ pub fn main(arguments: &[String]) -> ExitCode {
             let output = io::BufWriter::new(io::stdout().lock());
             import::send(Path::new(root), Path::new(path), output)
                 .map_err(|error| error.to_string())
+        }
+        [attributes::COPY, from, to] => {
+            attributes::copy(Path::new(from), Path::new(to)).map_err(|error| error.to_string())
         }
         [PREPARE_CLAIM] => answer_claim_request().map_err(|error| error.to_string()),
         [down::DELETE_VOLUMES, root, paths @ ..] => down::delete_volumes(Path::new(root), paths)

@@ -1,7 +1,7 @@
 //! The stream of `coracle compose import` and `export`: a tar archive with numeric owners, whose last entry says that it is complete.
 
-use super::Error;
 use super::claim::{CONTENT, Permissions};
+use super::{Error, attributes};
 use crate::volumes::{VolumeError, disk};
 use crate::walk::walk;
 use std::collections::HashMap;
@@ -14,6 +14,7 @@ use tar::{EntryType, Header};
 
 /// A tar archive that is cut between two entries looks whole.
 const COMPLETE: &str = "complete";
+const ATTRIBUTE: &str = "attribute";
 
 /// A directory or file to import, as it was before the transfer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -50,8 +51,7 @@ impl Tree {
         archive.follow_symlinks(false);
         let mut first_names = HashMap::new();
         visit(&self.root, |path, found| {
-            let mut name = PathBuf::from(CONTENT);
-            name.extend(path.strip_prefix(&self.root).unwrap_or(path));
+            let name = self.name_of(path);
             let mut header = Header::new_gnu();
             header.set_metadata(found);
             header.set_size(0);
@@ -74,6 +74,19 @@ impl Tree {
             }
         })?;
 
+        // They come last, because new files would inherit their directory's default ACL.
+        visit(&self.root, |path, found| {
+            if is_skipped(found) {
+                return Ok(());
+            }
+            for record in attributes::records(path, &self.name_of(path))? {
+                let mut header = Header::new_gnu();
+                header.set_size(record.len() as u64);
+                archive.append_data(&mut header, ATTRIBUTE, record.as_slice())?;
+            }
+            Ok(())
+        })?;
+
         // The copy of a running database would be torn.
         if Tree::scan(&self.root)? != *self {
             return Err(Error::SourceChanged(self.root.clone()));
@@ -86,10 +99,16 @@ impl Tree {
             .map_err(disk("send", &self.root))?;
         Ok(())
     }
+
+    fn name_of(&self, path: &Path) -> PathBuf {
+        let mut name = PathBuf::from(CONTENT);
+        name.extend(path.strip_prefix(&self.root).unwrap_or(path));
+        name
+    }
 }
 
 /// Calls `each` for `root` and everything below it, parents first.
-fn visit(
+pub(super) fn visit(
     root: &Path,
     mut each: impl FnMut(&Path, &Metadata) -> io::Result<()>,
 ) -> Result<(), VolumeError> {
@@ -133,6 +152,10 @@ pub fn unpack(input: impl Read, directory: &Path) -> io::Result<bool> {
         let name = entry.path()?.into_owned();
         if name == Path::new(COMPLETE) {
             return Ok(true);
+        }
+        if name == Path::new(ATTRIBUTE) {
+            attributes::apply(entry, directory)?;
+            continue;
         }
         if !name.starts_with(CONTENT) || !entry.unpack_in(directory).map_err(root_cause)? {
             return Err(io::ErrorKind::InvalidFilename.into());

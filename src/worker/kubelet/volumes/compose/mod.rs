@@ -4,6 +4,7 @@
 //! deletes what a container has written, only a rollback moves it aside, and the next process finishes or discards an interrupted change.
 
 pub mod archive;
+pub(super) mod attributes;
 mod claim;
 pub mod down;
 mod image_files;
