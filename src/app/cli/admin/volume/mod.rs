@@ -35,12 +35,12 @@ pub struct VolumeArgs {
 
 #[derive(Debug, Subcommand)]
 enum VolumeVerb {
-    /// List the claims of all namespaces that are replicated or have backups.
+    /// List the claims that are replicated or have backups: in all namespaces, or in that of -n.
     #[command(visible_alias = "list")]
     Ls(OutputArgs),
     /// Turn a claim into a replicated one. Its workloads are stopped while the files are copied.
     Replicate(replace::ReplicateArgs),
-    /// Back up a claim now. With --repository, also from now on by a schedule.
+    /// Back up a claim now. With --repository, also from now on by a schedule, which keeps the settings that you leave out.
     Backup(backup::BackupArgs),
     /// List the backups of a claim.
     Backups {
@@ -74,7 +74,7 @@ struct Named {
 
 pub async fn run(args: VolumeArgs, client: ClientArgs) -> Outcome {
     match args.verb {
-        VolumeVerb::Ls(output) => list(&client.connect()?.client, output).await?,
+        VolumeVerb::Ls(output) => list(&client.connect()?, output).await?,
         VolumeVerb::Replicate(args) => {
             Box::pin(replace::replicate(Objects(&client.connect()?), args)).await?;
         }
@@ -193,7 +193,8 @@ async fn replicated(
     Ok(volumes.into_iter().filter_map(describe).collect())
 }
 
-async fn list(client: &Client, output: OutputArgs) -> Result<(), anyhow::Error> {
+async fn list(session: &Session, output: OutputArgs) -> Result<(), anyhow::Error> {
+    let client = &session.client;
     let now = coracle_client::server_time::ask(client).await?.as_second();
     let mut lines = vec![
         [
@@ -214,6 +215,7 @@ async fn list(client: &Client, output: OutputArgs) -> Result<(), anyhow::Error> 
     }
 
     let mut states = volume_states(client, now).await?;
+    states.retain(|state| !session.namespace_explicit || state.namespace == session.namespace);
     if let Ok(ready) = &ready {
         for state in &mut states {
             state.count_only(ready);
