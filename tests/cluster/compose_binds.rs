@@ -64,6 +64,12 @@ fn a_terminal_without_an_answer_gets_copied_binds() {
 fn direct_binds_are_backed_up_and_restored_with_the_volumes() {
     let board = Board::start("documents");
     board.inside("printf good > /data/f; printf good > /db/f; chown 7:8 /data/f");
+    board
+        .try_back_up()
+        .must_fail_with("would lack the writable mounts");
+    board
+        .compose(&format!("up -d --host-path {}", board.text("documents")))
+        .must();
     let said = board.back_up();
     said.must_say(&format!("leaves out {}.", board.text("documents")));
 
